@@ -37,7 +37,7 @@ type consumer struct {
 	e *Engine
 	c ConsumerConfig
 
-	polling        chan struct{} // semaphore: held to poll or to replace the assignment
+	polling        chans.Mutex   // held to poll or to replace the assignment
 	autoCommitting chan struct{} // semaphore: held by the running automatic commit
 	closing        chan struct{} // closed when Close begins
 	waiter         *broker.Waiter
@@ -114,7 +114,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	c.setDefaults()
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
-		polling: make(chan struct{}, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
+		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.checkPollTimeout)
@@ -279,7 +279,7 @@ func (c *consumer) leaveAndFree(pollEnded bool) {
 }
 
 func (c *consumer) freeAfterPoll() {
-	c.polling <- struct{}{}
+	c.polling.Lock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closeUnassigned()
@@ -304,10 +304,5 @@ func (c *consumer) stopPolling(ctx context.Context) error {
 	if c.inCallback() {
 		return nil
 	}
-	select {
-	case c.polling <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
+	return c.polling.LockWithin(ctx)
 }

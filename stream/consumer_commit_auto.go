@@ -58,12 +58,10 @@ func (c *consumer) checkCommitInterval() {
 
 // commitBetweenRecords is the automatic commit in the middle of a fetch of Records.
 func (c *consumer) commitBetweenRecords(ctx context.Context) {
-	select {
-	case c.polling <- struct{}{}:
-		defer c.endPoll()
-	default:
+	if !c.polling.TryLock() {
 		return // the next record tries again
 	}
+	defer c.endPoll()
 	if err := c.maybeAutoCommit(ctx); err != nil && !loopEnds(ctx, err) {
 		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
 	}

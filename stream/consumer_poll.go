@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -49,18 +50,14 @@ func (c *consumer) PollInto(ctx context.Context, dst []Record) (int, error) {
 // beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting. Outside a loop it gives
 // up without an error if the holder is in a callback when MaxWait has passed.
 func (c *consumer) beginPoll(ctx context.Context, inLoop bool) (began bool, err error) {
-	select {
-	case <-c.closing:
+	if chans.IsClosed(c.closing) {
 		return false, kafka.ErrClosed
-	default:
 	}
 	if c.inCallback() {
 		return false, fmt.Errorf("%w: a listener or interceptor must not poll", kafka.ErrRebalance)
 	}
-	select {
-	case c.polling <- struct{}{}:
+	if c.polling.TryLock() {
 		return true, nil
-	default:
 	}
 	c.queuedPolls.Add(1)
 	defer c.queuedPolls.Add(-1)
@@ -102,7 +99,7 @@ func (c *consumer) endPoll() {
 		c.recordPoll()
 		c.mu.Unlock()
 	}
-	<-c.polling
+	c.polling.Unlock()
 }
 
 // pollInto polls, runs the interceptors and advances the positions past the returned records.

@@ -41,7 +41,7 @@ func (c *consumer) revokeIdle() {
 		c.revokeIdleOnce()
 		c.mu.Lock()
 		c.mu.revokingIdle = false
-		<-c.polling
+		c.polling.Unlock()
 		c.mu.Unlock()
 	}
 }
@@ -50,16 +50,11 @@ func (c *consumer) revokeIdle() {
 func (c *consumer) beginRevokeIdle() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.mu.inBody || c.mu.closing || !c.hasSurplus.Load() {
+	if !c.mu.inBody || c.mu.closing || !c.hasSurplus.Load() || !c.polling.TryLock() {
 		return false
 	}
-	select {
-	case c.polling <- struct{}{}:
-		c.hasSurplus.Store(false)
-		c.mu.revokingIdle = true
-	default:
-		return false
-	}
+	c.hasSurplus.Store(false)
+	c.mu.revokingIdle = true
 	return true
 }
 

@@ -140,9 +140,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	if c.c.Listener != nil {
 		return nil
 	}
-	select {
-	case c.polling <- struct{}{}:
-	default:
+	if !c.polling.TryLock() {
 		return nil // the running poll joins
 	}
 	defer c.endPoll()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
@@ -82,10 +83,8 @@ func (e *Engine) Close() error {
 // callUnlessClosing is callRecovering for a call that Close waits for. It stops waiting for fn when Close begins, and does
 // not call it afterwards.
 func (e *Engine) callUnlessClosing(fn func()) {
-	select {
-	case <-e.closing:
+	if chans.IsClosed(e.closing) {
 		return
-	default:
 	}
 	select {
 	case <-usercode.Go(func() { e.callRecovering(fn) }):

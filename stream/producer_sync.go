@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -319,12 +320,7 @@ func (c *syncCall) wait(ctx context.Context) error {
 	}
 	done := c.mu.done
 	c.mu.Unlock()
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
+	return chans.Await(ctx, done)
 }
 
 // abandon marks the outcome of unresolved records as unknown. The results belong to the caller afterwards, and resolve

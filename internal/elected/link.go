@@ -157,10 +157,7 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper
 
 		changed := l.mu.changed.Next()
 		l.mu.Unlock()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		_ = chans.Await(ctx, changed) // the switch looks at ctx
 		l.mu.Lock()
 		switch failure := l.mu.failure; {
 		case failure != nil && (ctx.Err() != nil || l.mu.failures > seen && givesUp(failure)):

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -34,9 +35,9 @@ type cursor struct {
 	expiry *time.Timer
 	pages  chan page
 
-	turn   chan struct{} // held to use the next two fields
-	last   page          // its reply may have been lost
-	serial int           // of last
+	turn   chans.Mutex // held to use the next two fields
+	last   page        // its reply may have been lost
+	serial int         // of last
 }
 
 var errNoCursor = fmt.Errorf("%w: the server has restarted during the list, or the loop has paused for %v; list again",
@@ -54,7 +55,7 @@ func (cs *cursors) open(id int64, items source) error {
 	case cs.mu.open == nil:
 		cs.mu.open = map[int64]*cursor{}
 	}
-	c := &cursor{pages: make(chan page), turn: make(chan struct{}, 1), serial: -1}
+	c := &cursor{pages: make(chan page), turn: make(chans.Mutex, 1), serial: -1}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.expiry = time.AfterFunc(cursorTimeout, func() { cs.close(id) })
 	cs.mu.open[id] = c
@@ -104,12 +105,10 @@ func (cs *cursors) page(ctx context.Context, id int64, serial int) (page, error)
 		return page{}, errNoCursor
 	}
 
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return page{}, kafka.ContextError(ctx)
+	if err := c.turn.LockWithin(ctx); err != nil {
+		return page{}, err
 	}
+	defer c.turn.Unlock()
 	if serial == c.serial+1 && !c.last.isLast {
 		select {
 		case c.last = <-c.pages:

@@ -176,10 +176,8 @@ func (s *Server) exclusively(ctx context.Context, key exclusiveKey, fn func(cont
 	defer cancel()
 	own := &exclusiveCall{cancel: cancel, ended: make(chan struct{})}
 	for other := s.tryBegin(key, own); other != nil; other = s.tryBegin(key, own) {
-		select {
-		case <-other.ended:
-		case <-ctx.Done():
-			return kafka.ContextError(ctx)
+		if err := chans.Await(ctx, other.ended); err != nil {
+			return err
 		}
 	}
 	defer func() {

@@ -288,10 +288,7 @@ func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
 		}
 		changed := w.mu.changed.Next()
 		w.mu.Unlock()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		_ = chans.Await(ctx, changed) // the loop looks at ctx
 		w.mu.Lock()
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/chans"
-	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Barrier stands for all that was written before it was taken. It is the serial of the first capture that is sure to see
@@ -53,10 +52,8 @@ func (p *Progress) Wait(ctx context.Context, t Barrier) error {
 		if int64(t) > p.begun.Load() {
 			chans.Signal(p.wanted)
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return kafka.ContextError(ctx)
+		if err := chans.Await(ctx, changed); err != nil {
+			return err
 		}
 	}
 	return nil

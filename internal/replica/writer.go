@@ -145,14 +145,7 @@ func (w *Writer) HasJustSeized() bool {
 	return w.isClaimed() && !w.seizedAt.IsZero() && time.Since(w.seizedAt) < w.o.Lease
 }
 
-func (w *Writer) isClaimed() bool {
-	select {
-	case <-w.claimed:
-		return true
-	default:
-		return false
-	}
-}
+func (w *Writer) isClaimed() bool { return chans.IsClosed(w.claimed) }
 
 // awaitClaim reports false if the work ends before the copy is claimed.
 func (w *Writer) awaitClaim() bool {

@@ -46,12 +46,7 @@ type connecting struct {
 }
 
 func (c *connecting) hasFailed() bool {
-	select {
-	case <-c.done:
-		return c.err != nil || c.conn.Ctx.Err() != nil
-	default:
-		return false
-	}
+	return chans.IsClosed(c.done) && (c.err != nil || c.conn.Ctx.Err() != nil)
 }
 
 func newKeeperLink(options *Options, seeds []string) *keeperLink {
@@ -90,12 +85,10 @@ func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
 	}
 	l.mu.Unlock()
 
-	select {
-	case <-attempt.done:
-		return attempt.conn, attempt.err
-	case <-ctx.Done():
-		return nil, kafka.ContextError(ctx)
+	if err := chans.Await(ctx, attempt.done); err != nil {
+		return nil, err
 	}
+	return attempt.conn, attempt.err
 }
 
 // dial opens a connection for Kafka's requests to the server that has the queues. It ends with the link's own connection,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -32,12 +33,10 @@ func (a *attempt) whenThereIsRoom(store func() error) error {
 	a.queue.logger.Warn("job waits for room on a full disk", a.logAttrs("error", err)...)
 	defer client.StandAside(a.ctx)()
 	for tries := 1; isFull(err); tries++ {
-		select {
-		case <-time.After(roomBackoff.After(tries)):
-			err = store()
-		case <-a.ctx.Done():
+		if !chans.Sleep(a.ctx, roomBackoff.After(tries)) {
 			return fmt.Errorf("%w: %w", errNoRoom, err)
 		}
+		err = store()
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -124,10 +125,8 @@ func Run(ctx context.Context, source Source, client stream.Client, o Options) (I
 		}
 
 		r.stuck = failures >= 3 && errors.Is(err, ErrSequence)
-		select {
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, resumeBackoff.After(failures+1)) {
 			return r.info, ctx.Err()
-		case <-time.After(resumeBackoff.After(failures + 1)):
 		}
 	}
 

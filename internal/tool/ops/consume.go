@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -315,12 +316,10 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 			return err
 		}
 		if len(known) == 0 { // a poll needs a partition
-			select {
-			case <-ctx.Done():
+			if !chans.Sleep(ctx, wait) {
 				return ctx.Err()
-			case <-time.After(wait):
-				continue
 			}
+			continue
 		}
 		rs, err := c.Poll(ctx, pollRecords)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -119,12 +120,7 @@ func (w *perfWriter) next(ctx context.Context, m *meter, i int64, r *stream.Reco
 	size := int64(w.req.RecordSize)
 	*r = stream.Record{Topic: w.req.Topic, Value: w.letters[i%perfLetters*size%perfLetters:][:size]}
 	if w.req.Throughput > 0 {
-		if wait := time.Duration(float64(i)/w.req.Throughput*1e9) - m.elapsed(); wait > 0 {
-			select {
-			case <-time.After(wait):
-			case <-ctx.Done():
-			}
-		}
+		chans.Sleep(ctx, time.Duration(float64(i)/w.req.Throughput*1e9)-m.elapsed())
 	}
 	return m.elapsed()
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -67,10 +68,7 @@ func (s *Server) accept(ctx context.Context) {
 	for ctx.Err() == nil {
 		c, err := s.listener.Accept()
 		if err != nil { // closed, or out of file descriptors
-			select {
-			case <-ctx.Done():
-			case <-time.After(acceptBackoff):
-			}
+			chans.Sleep(ctx, acceptBackoff)
 			continue
 		}
 		select {
