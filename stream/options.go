@@ -84,13 +84,16 @@ type Options struct {
 	// Remote keeps a copy of the engine in an object store; nil: none.
 	Remote *Remote
 
-	cachePart
+	optionsPart
 }
 
-type cachePart = hidden.Part[cacheOptions]
+type optionsPart = hidden.Part[optionsInside]
 
-// cacheOptions make an engine the cache of a queue on Kafka. Package elected sets them.
-type cacheOptions struct {
+// optionsInside are the options that only the packages of this module can set.
+type optionsInside struct {
+	IsWriterKilled bool // see replica.Settings
+
+	// Hosting and Commit make the engine the cache of a queue on Kafka.
 	Hosting *broker.Hosting
 	// Commit runs the transactions of Delivery.Finish and Save. It produces the records, calls link with their results, and commits
 	// them together with the vouchers. After an error, either nothing has happened, or nothing that the engine does counts any more.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -81,7 +82,7 @@ func (o *Options) remoteSettings() *replica.Settings {
 		return nil
 	}
 	s := &replica.Settings{
-		Store: r.Store, Sync: r.Sync, Rank: r.Rank, MustExist: r.MustExist,
+		Store: r.Store, Sync: r.Sync, Rank: r.Rank, MustExist: r.MustExist, IsWriterKilled: hidden.Of(o).IsWriterKilled,
 		Interval: cmp.Or(r.Interval, defaultRemoteInterval),
 		Keep:     cmp.Or(r.Keep, defaultRemoteKeep),
 		Lease:    cmp.Or(r.Lease, defaultRemoteLease),

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -191,7 +192,8 @@ func TestServeHandsOver(t *testing.T) {
 func (f *fixture) fenceWriter() {
 	t := f.t
 	o := stream.Options{Remote: &stream.Remote{Store: remote.Dir(storeDir(f.tmp))}}
-	successor := kit.Must(stream.OpenContext(replica.WithWriterKilled(t.Context()), filepath.Join(f.tmp, "next"), &o))(t)
+	hidden.Of(&o).IsWriterKilled = true
+	successor := kit.Must(stream.OpenContext(t.Context(), filepath.Join(f.tmp, "next"), &o))(t)
 	streamtest.Produce(t, successor, "orders", "jam")
 	kit.Check(t, successor.Close())
 }

@@ -61,7 +61,7 @@ func (p statePartitioner) Partition(r *stream.Record, partitions int) int32 {
 	return p.others.Partition(r, partitions)
 }
 
-// commit runs a transaction of the cache; see cacheOptions in package stream.
+// commit runs a transaction of the cache; see optionsInside in package stream.
 func (o *output) commit(records []stream.Record, link func([]stream.Result) error, vouchers func(*meta.Batch)) error {
 	t := o.term
 	if !t.enter() {

@@ -21,6 +21,9 @@ type Settings struct {
 	Rank                  int64
 	MustExist             bool
 	Progress              func(done, total int64) // bytes of a download; it may be nil
+	// IsWriterKilled has Acquire claim the copy without the takeover delay. It is for streamtest, which has killed the last writer
+	// itself. The claim fences that as any other does.
+	IsWriterKilled bool
 }
 
 // Options configures Acquire. All fields are needed.

@@ -286,7 +286,7 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 	switch {
 	case head.Successor != nil && *head.Successor > s.o.Rank:
 		return silence >= head.takeoverDelay()/heartbeatsPerLease, nil // the standby that has asked goes first
-	case head.Number == 0 || head.Released || s.local.isWriterOf(head) || isWriterKilled(ctx):
+	case head.Number == 0 || head.Released || s.local.isWriterOf(head) || s.o.IsWriterKilled:
 		return true, nil
 	case !s.probedAt.IsZero():
 		return silence >= head.takeoverDelay() && time.Since(s.probedAt) >= head.takeoverDelay()/2, nil

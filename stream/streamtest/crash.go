@@ -1,12 +1,11 @@
 package streamtest
 
 import (
-	"context"
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -45,7 +44,9 @@ func crash(t testing.TB, eng *stream.Engine, image func(*vfs.Sim) *vfs.Sim) *str
 	}
 	m.current = nil
 	in.kill()
-	eng, err := m.boot(replica.WithWriterKilled(context.Background()), image(in.disk))
+	o := m.o
+	hidden.Of(&o).IsWriterKilled = true
+	eng, err := m.boot(image(in.disk), o)
 	if err != nil {
 		t.Fatalf("streamtest: open the engine after the crash: %v", err)
 	}
@@ -79,8 +80,8 @@ type machine struct {
 }
 
 // boot opens the next engine. mu is held, or m is new.
-func (m *machine) boot(ctx context.Context, disk *vfs.Sim) (*stream.Engine, error) {
-	in, err := openInstance(ctx, disk, m.o)
+func (m *machine) boot(disk *vfs.Sim, o stream.Options) (*stream.Engine, error) {
+	in, err := openInstance(disk, o)
 	if err != nil {
 		return nil, err
 	}

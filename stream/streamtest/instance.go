@@ -31,7 +31,7 @@ type instance struct {
 
 // openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is the
 // caller's.
-func openInstance(ctx context.Context, disk *vfs.Sim, o stream.Options) (*instance, error) {
+func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	internals.SetFS(&o, disk)
 	if o.MinFree == 0 {
@@ -42,7 +42,7 @@ func openInstance(ctx context.Context, disk *vfs.Sim, o stream.Options) (*instan
 	}
 	muteEvents(&o.Events, &in.halted)
 	var err error
-	if in.eng, err = stream.OpenContext(ctx, dataDir, &o); err != nil {
+	if in.eng, err = stream.Open(dataDir, &o); err != nil {
 		return nil, err
 	}
 	internals.Broker(in.eng).Injection.Injector = in

@@ -29,7 +29,6 @@ package streamtest
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"testing"
 
@@ -63,7 +62,7 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 		o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
 	m := &machine{o: o}
-	eng, err := m.boot(context.Background(), vfs.NewSim(0))
+	eng, err := m.boot(vfs.NewSim(0), m.o)
 	if err != nil {
 		t.Fatalf("open an engine in memory: %v", err)
 	}

@@ -143,7 +143,7 @@ func (r *tortureRun) perform() {
 }
 
 func (r *tortureRun) open(disk *vfs.Sim, what string) bool {
-	in, err := openInstance(context.Background(), disk, r.options)
+	in, err := openInstance(disk, r.options)
 	if err != nil {
 		r.fail(fmt.Sprintf("cannot %s: %v", what, err))
 		return false
