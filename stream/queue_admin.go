@@ -118,9 +118,7 @@ func (e *Engine) queueStats(ps ...stats.Partition) (s QueueStats) {
 
 var deadJobs = query.Filter{States: rules.DeadStates}
 
-func newDeadLetter(d *query.Job) DeadLetter {
-	return DeadLetter{newJob(d).Record, d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
-}
+func newDeadLetter(j Job) DeadLetter { return DeadLetter{j.Record, j.LastError, j.Ended, j.Attempts} }
 
 func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
 	if err := ctx.Err(); err != nil {
@@ -130,19 +128,9 @@ func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
 }
 
 func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLetter, error] {
-	ctx = usercode.OrBackground(ctx)
 	return func(yield func(DeadLetter, error) bool) {
-		q, err := a.queue(ctx, name)
-		if err != nil {
-			yield(DeadLetter{}, err)
-			return
-		}
-		for d, err := range q.Reader.Scan(ctx, query.Query{Filter: deadJobs}) {
-			var letter DeadLetter
-			if err == nil {
-				letter = newDeadLetter(&d)
-			}
-			if !yield(letter, err) {
+		for job, err := range a.e.Jobs(name).List(ctx, JobFilter{States: []JobState{JobDead}}) {
+			if !yield(newDeadLetter(job), err) {
 				return
 			}
 		}
@@ -157,7 +145,7 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 	}
 	var filter func(query.Job) bool
 	if only != nil {
-		filter = func(d query.Job) bool { return only(newDeadLetter(&d)) }
+		filter = func(d query.Job) bool { return only(newDeadLetter(newJob(&d))) }
 	}
 	n, err := q.Operator.Redrive(ctx, filter)
 	return a.e.confirmCount(ctx, n, err)
