@@ -19,6 +19,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/wait"
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -51,66 +52,68 @@ func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 // One job goes through every method of the door, with the same results on each backend. The scenarios of this package have the
 // edge cases, the crashes and the races, through the public methods.
 func TestDoor(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		ctx := r.ctx
-		q := r.queue(stream.QueueConfig{KeepFinished: time.Hour})
-		backend := hidden.Of(r.jobsOf("q")).Backend
-		kit.Eq(t, "queues", kit.Must(backend.QueueNames(ctx))(t), []string{"q"})
-		r.ok(backend.PauseJobs(ctx, "q", true))
-		info := kit.Must(backend.PeekQueue(ctx, "q"))(t)
-		kit.Eq(t, "queue", fmt.Sprint(info.Topics, info.KeepFinished, info.Open, info.Paused), "[jobs] 1h0m0s 1 true")
-		r.ok(backend.PauseJobs(ctx, "q", false))
-		_, err := backend.PeekQueue(ctx, "other")
-		kit.Is(t, err, stream.ErrUnknownGroup)
+	backend.EachAlone(t, func(t *testing.T, kind backend.Kind) { runQueueRig(t, kind, 0, checkDoor) }) // Each may skip some
+}
 
-		_, err = backend.OpenIntake(ctx, "q", "other")
-		kit.Is(t, err, stream.ErrInvalidConfig)
-		parent := enqueueThroughDoor(r, kit.Must(backend.OpenIntake(ctx, "q", "jobs"))(t))
-		kit.Eq(t, "job", kit.Must(backend.GetJob(ctx, "q", "p"))(t).Offset, parent.Offset)
-		finder := door.Finder(backend)
-		name, state, err := finder.FindOpenJob(ctx, "jobs", "p")
-		kit.Eq(t, "open job", fmt.Sprint(name, " ", state, " ", err), "q ready <nil>")
+func checkDoor(t *testing.T, r *queueRig) {
+	ctx := r.ctx
+	q := r.queue(stream.QueueConfig{KeepFinished: time.Hour})
+	backend := hidden.Of(r.jobsOf("q")).Backend
+	kit.Eq(t, "queues", kit.Must(backend.QueueNames(ctx))(t), []string{"q"})
+	r.ok(backend.PauseJobs(ctx, "q", true))
+	info := kit.Must(backend.PeekQueue(ctx, "q"))(t)
+	kit.Eq(t, "queue", fmt.Sprint(info.Topics, info.KeepFinished, info.Open, info.Paused), "[jobs] 1h0m0s 1 true")
+	r.ok(backend.PauseJobs(ctx, "q", false))
+	_, err := backend.PeekQueue(ctx, "other")
+	kit.Is(t, err, stream.ErrUnknownGroup)
 
-		attempt := hidden.Of(r.receive(q, 1, "new#1")[0]).Attempt
-		kit.Eq(t, "time", attempt.Now().UnixMilli(), time.Now().UnixMilli())
-		for _, name := range []string{"a", "b"} {
-			child := stream.Record{Topic: "jobs", Value: []byte(name), Headers: []stream.Header{stream.Child(name)}}
-			r.ok(attempt.Save(ctx, client.Note{Name: name, Value: []byte("1")}, []stream.Record{child}))
-		}
-		r.ok(backend.SignalJob(ctx, "q", "p", "go", []byte("2")))
-		r.ok(q.Reject(ctx, fmt.Errorf("down"), r.receive(q, 1, "a#1")...))
-		value, ok, err := attempt.Saved("a")
-		kit.Eq(t, "note", fmt.Sprintf("%s %v %v", value, ok, err), "1 true <nil>")
-		kit.Eq(t, "recalled", kit.Must(attempt.Recall([]string{"b", "c"}))(t).Notes, []client.RecalledNote{{Value: []byte("1")}, {}})
-		child, ok, err := attempt.Child("a")
-		kit.Eq(t, "child", fmt.Sprint(child.Outcome, ok, err), "died true <nil>")
+	_, err = backend.OpenIntake(ctx, "q", "other")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	parent := enqueueThroughDoor(r, kit.Must(backend.OpenIntake(ctx, "q", "jobs"))(t))
+	kit.Eq(t, "job", kit.Must(backend.GetJob(ctx, "q", "p"))(t).Offset, parent.Offset)
+	finder := door.Finder(backend)
+	name, state, err := finder.FindOpenJob(ctx, "jobs", "p")
+	kit.Eq(t, "open job", fmt.Sprint(name, " ", state, " ", err), "q ready <nil>")
 
-		kit.Eq(t, "notes", fmt.Sprintf("%s", kit.Must(backend.JobNotes(ctx, "q", "p", nil))(t)), "map[a:1 b:1 "+stream.SignalPrefix+"go:2]")
-		kit.Eq(t, "notes from b", only(t, backend.ListNotes(ctx, "q", parent, jobtable.HandlerNote, "b")).Name, "b")
-		kit.Eq(t, "signals", only(t, backend.ListNotes(ctx, "q", parent, jobtable.SignalNote, "")).Name, "go")
-		kit.Eq(t, "children from b", only(t, backend.ListChildren(ctx, "q", parent, "b")).Name, "b")
-		all, open, err := backend.CountChildren(ctx, "q", parent)
-		kit.Eq(t, "children", fmt.Sprint(all, open, err), "2 1 <nil>")
+	attempt := hidden.Of(r.receive(q, 1, "new#1")[0]).Attempt
+	kit.Eq(t, "time", attempt.Now().UnixMilli(), time.Now().UnixMilli())
+	for _, name := range []string{"a", "b"} {
+		child := stream.Record{Topic: "jobs", Value: []byte(name), Headers: []stream.Header{stream.Child(name)}}
+		r.ok(attempt.Save(ctx, client.Note{Name: name, Value: []byte("1")}, []stream.Record{child}))
+	}
+	r.ok(backend.SignalJob(ctx, "q", "p", "go", []byte("2")))
+	r.ok(q.Reject(ctx, fmt.Errorf("down"), r.receive(q, 1, "a#1")...))
+	value, ok, err := attempt.Saved("a")
+	kit.Eq(t, "note", fmt.Sprintf("%s %v %v", value, ok, err), "1 true <nil>")
+	kit.Eq(t, "recalled", kit.Must(attempt.Recall([]string{"b", "c"}))(t).Notes, []client.RecalledNote{{Value: []byte("1")}, {}})
+	child, ok, err := attempt.Child("a")
+	kit.Eq(t, "child", fmt.Sprint(child.Outcome, ok, err), "died true <nil>")
 
-		dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
-		kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
-		kit.Eq(t, "errors", kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t), []stream.DeadCount{{ErrorKind: "down", Jobs: 1}})
-		_, err = backend.ChangeJobs(ctx, "q", door.Cancel, stream.JobFilter{}, time.Time{})
-		kit.Is(t, err, stream.ErrInvalidConfig)
-		kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", door.RunNow, dead, time.Time{}))(t), 1)
-		page, next, err := backend.PageJobs(ctx, "q", stream.JobReady, "", 1)
-		kit.Eq(t, "page", fmt.Sprint(len(page), next != "", err), "1 true <nil>")
+	kit.Eq(t, "notes", fmt.Sprintf("%s", kit.Must(backend.JobNotes(ctx, "q", "p", nil))(t)), "map[a:1 b:1 "+stream.SignalPrefix+"go:2]")
+	kit.Eq(t, "notes from b", only(t, backend.ListNotes(ctx, "q", parent, jobtable.HandlerNote, "b")).Name, "b")
+	kit.Eq(t, "signals", only(t, backend.ListNotes(ctx, "q", parent, jobtable.SignalNote, "")).Name, "go")
+	kit.Eq(t, "children from b", only(t, backend.ListChildren(ctx, "q", parent, "b")).Name, "b")
+	all, open, err := backend.CountChildren(ctx, "q", parent)
+	kit.Eq(t, "children", fmt.Sprint(all, open, err), "2 1 <nil>")
 
-		r.ok(attempt.Finish(ctx, []byte("done"), nil))
-		kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", wait.Ticket{At: &parent}))(t).Result), "done")
+	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
+	kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
+	kit.Eq(t, "errors", kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t), []stream.DeadCount{{ErrorKind: "down", Jobs: 1}})
+	_, err = backend.ChangeJobs(ctx, "q", door.Cancel, stream.JobFilter{}, time.Time{})
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", door.RunNow, dead, time.Time{}))(t), 1)
+	page, next, err := backend.PageJobs(ctx, "q", stream.JobReady, "", 1)
+	kit.Eq(t, "page", fmt.Sprint(len(page), next != "", err), "1 true <nil>")
 
-		local, isLocal := backend.(door.Local)
-		host, isHost := backend.(door.Host[stream.QueueConfig, stream.Delivery])
-		kit.Eq(t, "optional parts", []bool{isLocal, isHost}, []bool{r.worker == nil, r.worker == nil})
-		if isLocal {
-			checkOptionalParts(r, local, host)
-		}
-	})
+	r.ok(attempt.Finish(ctx, []byte("done"), nil))
+	kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", wait.Ticket{At: &parent}))(t).Result), "done")
+
+	local, isLocal := backend.(door.Local)
+	host, isHost := backend.(door.Host[stream.QueueConfig, stream.Delivery])
+	kit.Eq(t, "optional parts", []bool{isLocal, isHost}, []bool{r.worker == nil, r.worker == nil})
+	if isLocal {
+		checkOptionalParts(r, local, host)
+	}
 }
 
 // enqueueThroughDoor stores the job "p", a duplicate and a replacement. It returns the place of the last.

@@ -20,7 +20,7 @@ import (
 
 // The screens and the operations for queues, jobs and schedules need only a client.
 func TestQueuesOnEachBackend(t *testing.T) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backend.EachAlone(t, func(t *testing.T, kind backend.Kind) {
 		synctest.Test(t, func(t *testing.T) {
 			c := connect(t, kind)
 			ctx := t.Context()
