@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/elected"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
