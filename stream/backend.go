@@ -40,7 +40,7 @@ func (a admin) PeekQueue(ctx context.Context, name string) (QueueInfo, error) {
 		return QueueInfo{}, err
 	}
 	settings, members := q.Use()
-	return newQueueInfo(&settings, members, q.RemoteMembers()), nil
+	return newQueueInfo(&settings, members, q.ExternalMembers()), nil
 }
 
 func (a admin) PauseJobs(ctx context.Context, name string, paused bool) error {

@@ -200,7 +200,7 @@ func newQueueInfo(settings *meta.Queue, members int, clients []member.Descriptio
 	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: members, Paused: settings.Paused}
 	meta.CopyQueueSettings(&info, settings)
 	for _, m := range clients {
-		info.Clients = append(info.Clients, QueueClient{m.Remote.ID, m.Remote.ClientID, m.Remote.Host, m.InWork})
+		info.Clients = append(info.Clients, QueueClient{m.External.ID, m.External.ClientID, m.External.Host, m.InWork})
 	}
 	return info
 }
@@ -210,7 +210,7 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 	if d.Members > 0 {
 		g.State = group.Stable.String()
 	}
-	g.Queue = new(newQueueInfo(&d.Settings, d.Members, d.RemoteMembers))
+	g.Queue = new(newQueueInfo(&d.Settings, d.Members, d.ExternalMembers))
 	g.Queue.QueueStats = a.e.queueStats(d.Partitions...)
 	g.Queue.Partitions = map[TopicPartition]QueueStats{}
 	for _, p := range d.Partitions {
@@ -249,7 +249,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if d.Err != nil {
 		say("records are held back: %v", d.Err)
 	}
-	if err := a.e.b.Remote.CheckLease(); err != nil {
+	if err := a.e.b.Remote.CheckAssurance(); err != nil {
 		say("no job starts: %v", err)
 	}
 	if p, err := a.e.b.Catalog.Partition(d.TopicPartition); err == nil {
@@ -298,7 +298,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
-	if text := explainRemoteMembers(q.RemoteMembers, d.Topic); text != "" {
+	if text := explainRemoteMembers(q.ExternalMembers, d.Topic); text != "" {
 		say("%s", text)
 	}
 	return strings.Join(parts, "; ")
@@ -320,8 +320,8 @@ func explainRemoteMembers(members []member.Description, topic string) string {
 	if count == 0 {
 		return ""
 	}
-	text := fmt.Sprintf("the Kafka client %q", busiest.Remote.ClientID)
-	if host := strings.TrimPrefix(busiest.Remote.Host, "/"); host != "" { // a keeper on Kafka knows no addresses
+	text := fmt.Sprintf("the Kafka client %q", busiest.External.ClientID)
+	if host := strings.TrimPrefix(busiest.External.Host, "/"); host != "" { // a keeper on Kafka knows no addresses
 		text += " at " + host
 	}
 	text += fmt.Sprintf(" holds %d of the queue's jobs", busiest.InWork)

@@ -85,7 +85,7 @@ func (e *Engine) measureQueues(m *Metrics) (err error) {
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
-			Clients: len(d.RemoteMembers), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
+			Clients: len(d.ExternalMembers), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
 		}
 		m.addKinds(q.Name(), d.Kinds)
 	}

@@ -180,7 +180,7 @@ func recordsOf(calls []*txnCall) (records []Record) {
 func vouchersOf(calls []*txnCall) func(*meta.Batch) {
 	return func(b *meta.Batch) {
 		for _, c := range calls {
-			c.pin.AddReceipt(b)
+			c.pin.AddVoucher(b)
 		}
 	}
 }

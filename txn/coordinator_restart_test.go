@@ -105,7 +105,7 @@ var scripts = []script{
 		s.txn(p, "t3", 3, true, p0, p2)
 		kit.Advance(2 * finishAfter)
 	}},
-	{"of a remote producer", func(s *play) {
+	{"of an external producer", func(s *play) {
 		p := s.began(s.b.external("f"))
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p2)

@@ -115,7 +115,7 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 		gather func(a *agingBroker)
 		state  group.State
 	}{
-		{"a remote member waits for others", func(a *agingBroker) {
+		{"an external member waits for others", func(a *agingBroker) {
 			m := a.member("a", group.Range())
 			m.r.InitialDelay = 3 * time.Second
 			m.join()

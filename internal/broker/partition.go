@@ -119,7 +119,7 @@ func (p *Partition) ensureOpen() (*LogHandle, error) {
 const producerExpiryInterval = time.Hour
 
 // maxSparedProducers is the number of producers up to which a newly opened log skips the first check. That check can
-// only go by record timestamps, and a remote producer may be about to retry a batch of old records. The limit is for
+// only go by record timestamps, and an external producer may be about to retry a batch of old records. The limit is for
 // engines that never run until the second check.
 const maxSparedProducers = 1000
 

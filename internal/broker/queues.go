@@ -124,7 +124,7 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) ledger.Log {
 	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
-func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register func()) error {
+func (h queueHost) Reserve(name, fromGroup string, settings meta.Queue, register func()) error {
 	b := h.b
 	if err := b.beginWriteCall(); err != nil {
 		return err

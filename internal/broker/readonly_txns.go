@@ -67,7 +67,7 @@ func (ts *Transactions) readOutcomes() (map[txnPart]log.Outcome, error) {
 		switch state := txn.State(t.State); {
 		case state == txn.PrepareCommit && t.Last != nil:
 			add(t.Last.ProducerID, t.Last.Epoch, t.Partitions, log.Committed)
-		case state == txn.Ongoing && clean: // its remote producer may still commit
+		case state == txn.Ongoing && clean: // its external producer may still commit
 			add(t.ProducerID, t.Epoch, t.Partitions, log.Undecided)
 		}
 		return nil

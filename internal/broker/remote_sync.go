@@ -56,8 +56,8 @@ func (r *Remote) Await(ctx context.Context) error {
 var errNotAssured = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
 	"take over", kafka.ErrLeaseLost)
 
-// CheckLease implements ledger.Fence. Without Syncs it returns nil.
-func (r *Remote) CheckLease() error {
+// CheckAssurance implements ledger.Fence. Without Syncs it returns nil.
+func (r *Remote) CheckAssurance() error {
 	if r.syncs && !r.writer.IsAssured() {
 		return r.Explain(errNotAssured)
 	}
@@ -75,7 +75,7 @@ func (r *Remote) ConfirmAttempts() error {
 			return err
 		}
 	}
-	return r.CheckLease()
+	return r.CheckAssurance()
 }
 
 func (r *Remote) onAssuranceChange(held bool) {

@@ -124,7 +124,7 @@ func (ts *Transactions) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Pro
 	defer ts.b.endCall()
 	p, err := ts.coordinator.Init(ctx, r)
 	if !r.Local && !ts.b.cleaner.txnsLeft.Swap(true) {
-		ts.b.cleaner.wake() // a remote producer never leaves, so only expiry frees its id
+		ts.b.cleaner.wake() // an external producer never leaves, so only expiry frees its id
 	}
 	return p, err
 }

@@ -397,7 +397,7 @@ func TestCloseInATransaction(t *testing.T) {
 	})
 }
 
-// A remote producer cannot commit a transaction that has lost acknowledged records in a power cut (D1).
+// An external producer cannot commit a transaction that has lost acknowledged records in a power cut (D1).
 func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("f", false)

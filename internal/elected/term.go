@@ -200,7 +200,7 @@ func (t *term) loadQueue() error {
 		return err
 	}
 	if q := t.coordinator().Queue(t.queue); q != nil {
-		q.Intake.ExpectRemoteProducers()
+		q.Intake.ExpectExternalProducers()
 	}
 	return nil
 }

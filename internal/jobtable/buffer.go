@@ -4,7 +4,7 @@ import (
 	"github.com/google/btree"
 )
 
-// buffer has a table's changes of the keys that no delta describes: notes, links, receipts and the ids of the history.
+// buffer has a table's changes of the keys that no delta describes: notes, links, vouchers and the ids of the history.
 // Each commit writes them as they are. Reads see them until a commit of them has succeeded.
 type buffer struct {
 	changes *btree.BTreeG[change] // by key; nil: none

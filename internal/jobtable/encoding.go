@@ -15,7 +15,7 @@ const (
 	kindKeyQueue  = 'k'
 	kindNote      = 'n'
 	kindLink      = kindNote + 1
-	kindReceipt   = 'r'
+	kindVoucher   = 'r'
 
 	// These stand under AllPartitions.
 	kindOwner  = 'i'
@@ -46,8 +46,8 @@ func CheckKey(partition int32, key, value []byte) (err error) {
 		err = checkNote(key, value)
 	case kind == kindLink:
 		_, err = decodeLink(value)
-	case kind == kindReceipt:
-		_, err = decodeReceipt(key, value)
+	case kind == kindVoucher:
+		_, err = decodeVoucher(key, value)
 	default:
 		err = checkEntry(key, value)
 	}

@@ -233,7 +233,7 @@ func TestSpanLargerThanAChunk(t *testing.T) {
 	}
 }
 
-// storeOfAWorkflow has a key of each kind that notes, children, successors, receipts and the history use.
+// storeOfAWorkflow has a key of each kind that notes, children, successors, vouchers and the history use.
 func storeOfAWorkflow(t testing.TB) *fakeStore {
 	store := newFakeStore()
 	topic, tables, err := store.open(DefaultLimits, 1)
@@ -256,14 +256,14 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 		Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5, RecordTime: 3,
 	})
 	store.checkpoint(topic)
-	receipts := []Receipt{
+	vouchers := []Voucher{
 		{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}},
 		{Offset: 1, Serial: 3, Time: 3, Finishes: true, Value: []byte("v"), Children: []NamedChild{{Place: place}}},
 	}
-	for _, receipt := range receipts {
-		store.keys[string(prefixOf(0))+receipt.Key()] = string(receipt.Encode())
+	for _, voucher := range vouchers {
+		store.keys[string(prefixOf(0))+voucher.Key()] = string(voucher.Encode())
 	}
-	kit.Eq(t, "receipts", kit.Must(table.Receipts())(t), receipts)
+	kit.Eq(t, "vouchers", kit.Must(table.Vouchers())(t), vouchers)
 	return store
 }
 

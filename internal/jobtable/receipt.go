@@ -6,17 +6,17 @@ import (
 	"math"
 )
 
-// Receipt is the effect that a transaction has on a job in work. The batch that commits the transaction stores it, since
+// Voucher is the effect that a transaction has on a job in work. The batch that commits the transaction stores it, since
 // only the queue's own commits may change the table. The commit that stores the effect deletes it.
-type Receipt struct {
+type Voucher struct {
 	Offset int64
-	Serial int64 // tells apart the receipts of one job, and orders them
+	Serial int64 // tells apart the vouchers of one job, and orders them
 	Time   int64 // of the call, in ms of the wall clock
 
 	Finishes bool   // the job is accepted; otherwise it gets a HandlerNote
 	Name     string // of the note
 	Value    []byte // the result, or that of the note
-	// Children are those of a note. A receipt that finishes its job has the job's next rounds here, without names.
+	// Children are those of a note. A voucher that finishes its job has the job's next rounds here, without names.
 	Children []NamedChild
 }
 
@@ -26,13 +26,13 @@ type NamedChild struct {
 	Place Place
 }
 
-// Key returns the receipt's key, without the table's prefix.
-func (r *Receipt) Key() string {
-	return string(binary.BigEndian.AppendUint64([]byte(offsetKey(kindReceipt, r.Offset)), uint64(r.Serial)))
+// Key returns the voucher's key, without the table's prefix.
+func (r *Voucher) Key() string {
+	return string(binary.BigEndian.AppendUint64([]byte(offsetKey(kindVoucher, r.Offset)), uint64(r.Serial)))
 }
 
 // Encode returns the value for Key.
-func (r *Receipt) Encode() []byte {
+func (r *Voucher) Encode() []byte {
 	v := appendText(appendVarints(nil, oneIf(r.Finishes), r.Time), r.Name)
 	v = appendText(v, string(r.Value))
 	for _, c := range r.Children {
@@ -41,41 +41,41 @@ func (r *Receipt) Encode() []byte {
 	return v
 }
 
-func decodeReceipt(key, v []byte) (receipt Receipt, err error) {
-	receipt.Offset, err = decodeOffsetKey(key)
+func decodeVoucher(key, v []byte) (voucher Voucher, err error) {
+	voucher.Offset, err = decodeOffsetKey(key)
 	if err != nil || len(key) != offsetKeyLength+8 {
-		return Receipt{}, corrupt("receipt of a job", key)
+		return Voucher{}, corrupt("voucher of a job", key)
 	}
-	receipt.Serial = int64(binary.BigEndian.Uint64(key[offsetKeyLength:]))
+	voucher.Serial = int64(binary.BigEndian.Uint64(key[offsetKeyLength:]))
 
 	r := reader{rest: v}
-	receipt.Finishes = r.upTo(1) == 1
-	receipt.Time = r.number()
-	receipt.Name = r.text(math.MaxInt32)
-	receipt.Value = []byte(r.text(math.MaxInt32))
+	voucher.Finishes = r.upTo(1) == 1
+	voucher.Time = r.number()
+	voucher.Name = r.text(math.MaxInt32)
+	voucher.Value = []byte(r.text(math.MaxInt32))
 	for len(r.rest) > 0 && !r.failed {
 		place := r.place()
-		receipt.Children = append(receipt.Children, NamedChild{r.text(math.MaxInt32), place})
+		voucher.Children = append(voucher.Children, NamedChild{r.text(math.MaxInt32), place})
 	}
 	if r.failed {
-		return Receipt{}, corrupt("receipt of a job", v)
+		return Voucher{}, corrupt("voucher of a job", v)
 	}
-	return receipt, nil
+	return voucher, nil
 }
 
-// Receipts returns all receipts, by offset and serial.
-func (t *Table) Receipts() (receipts []Receipt, err error) {
-	scanErr := t.scanKeys(string([]byte{kindReceipt}), string([]byte{kindReceipt + 1}), func(key, value []byte) bool {
-		var receipt Receipt
-		receipt, err = decodeReceipt(key, value)
-		receipts = append(receipts, receipt)
+// Vouchers returns all vouchers, by offset and serial.
+func (t *Table) Vouchers() (vouchers []Voucher, err error) {
+	scanErr := t.scanKeys(string([]byte{kindVoucher}), string([]byte{kindVoucher + 1}), func(key, value []byte) bool {
+		var voucher Voucher
+		voucher, err = decodeVoucher(key, value)
+		vouchers = append(vouchers, voucher)
 		return err == nil
 	})
 	if err := cmp.Or(scanErr, err); err != nil {
 		return nil, err
 	}
-	return receipts, nil
+	return vouchers, nil
 }
 
-// RemoveReceipt removes a receipt, if the store has it.
-func (t *Table) RemoveReceipt(r *Receipt) { t.deleteKey(r.Key()) }
+// RemoveVoucher removes a voucher, if the store has it.
+func (t *Table) RemoveVoucher(r *Voucher) { t.deleteKey(r.Key()) }

@@ -63,7 +63,7 @@ func (t *checkTopicCall) serve(_ context.Context, in *incoming) error {
 	if err != nil {
 		return err
 	}
-	q.Intake.ExpectRemoteProducers()
+	q.Intake.ExpectExternalProducers()
 	return q.Intake.CheckTopic(t.topic)
 }
 

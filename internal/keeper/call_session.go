@@ -100,14 +100,14 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
 	}
 	options := member.Options{
-		Remote:  &member.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
-		Rejoins: o.rejoins, DefersSettings: o.defersSettings, Drops: in.Drops,
+		External: &member.External{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
+		Rejoins:  o.rejoins, DefersSettings: o.defersSettings, Drops: in.Drops,
 	}
 	member, err := in.host.JoinQueue(ctx, o.config, options)
 	if err != nil {
 		return err
 	}
-	member.Queue().Intake.ExpectRemoteProducers()
+	member.Queue().Intake.ExpectExternalProducers()
 	return in.addSession(sessionKey{in.queueName, o.worker}, member)
 }
 

@@ -48,13 +48,13 @@ func jobsPrefixes(topic TopicID, queue string) func(partition int32) []byte {
 // StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.
 func (b *Batch) StageJobs(t *jobtable.Topic) []*jobtable.Table { return t.Stage(jobBatch{b}) }
 
-// SetJobReceipt adds a receipt of a queue's job in p to the batch.
-func (b *Batch) SetJobReceipt(p PartitionID, queue string, r *jobtable.Receipt) {
+// SetJobVoucher adds a voucher of a queue's job in p to the batch.
+func (b *Batch) SetJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) {
 	b.set(append(p.jobsPrefix(queue), r.Key()...), r.Encode())
 }
 
-// HasJobReceipt reports whether a batch with SetJobReceipt has been committed, and the receipt not removed since.
-func (s *Store) HasJobReceipt(p PartitionID, queue string, r *jobtable.Receipt) (bool, error) {
+// HasJobVoucher reports whether a batch with SetJobVoucher has been committed, and the voucher not removed since.
+func (s *Store) HasJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) (bool, error) {
 	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
 }
 

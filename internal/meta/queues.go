@@ -46,8 +46,8 @@ type Queue struct {
 	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
 	// a field above, the field holds.
 	GroupConfig map[string]string `json:"groupConfig,omitempty"`
-	// RemoteOnly says that a Kafka client has created the queue, and that no program has opened it since.
-	RemoteOnly bool `json:"guestsOnly,omitempty"`
+	// ExternalOnly says that a Kafka client has created the queue, and that no program has opened it since.
+	ExternalOnly bool `json:"guestsOnly,omitempty"`
 }
 
 // MaxMillis is the greatest number of milliseconds that a time.Duration holds.

@@ -186,8 +186,8 @@ func (m *Mirror) Estimate(id meta.PartitionID, from, to int64) (records, first i
 	return log.Count(from, to)
 }
 
-// Claim implements queue.Host. The cluster has the groups, and Extend has got their offsets.
-func (m *Mirror) Claim(_, _ string, _ meta.Queue, register func()) error {
+// Reserve implements queue.Host. The cluster has the groups, and Extend has got their offsets.
+func (m *Mirror) Reserve(_, _ string, _ meta.Queue, register func()) error {
 	register()
 	return nil
 }

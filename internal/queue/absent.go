@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -24,9 +25,7 @@ func (c *Coordinator) changeWhenIdle(ctx context.Context, name string, fn func()
 		c.options.Logger.Warn("waiting for the leases of workers that are not connected", "queue", name)
 	}
 	for err == errAbsentHolder {
-		select {
-		case <-time.After(absencePause):
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, absencePause) {
 			return fmt.Errorf("%w: %w", kafka.ContextError(ctx), err)
 		}
 		err = c.change(ctx, fn)

@@ -121,8 +121,8 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 		p.logUnseenDeath(job, e)
 	case outcome == jobtable.Succeeded:
 		ended.Value = e.Result
-		if e.Receipt != nil {
-			ended.Time = e.Receipt.Time
+		if e.Voucher != nil {
+			ended.Time = e.Voucher.Time
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
@@ -24,11 +25,11 @@ type Host interface {
 	Topic(name string) (id meta.TopicID, partitions int)
 	// Log returns a new reader of a partition, or nil if the partition is gone. See ledger.Log.Watch for wake.
 	Log(id meta.PartitionID, wake func()) ledger.Log
-	// Claim calls register unless the name is a consumer group's. No group can take the name during the call.
+	// Reserve calls register unless the name is a consumer group's. No group can take the name during the call.
 	//
 	// If fromGroup is not "", it first stores the queue with that group's offsets as its floors. That group may have the
 	// same name, and is then deleted in the same batch.
-	Claim(name, fromGroup string, settings meta.Queue, register func()) error
+	Reserve(name, fromGroup string, settings meta.Queue, register func()) error
 	// Copy appends records to a topic, waits until they are durable, and returns a result for each.
 	Copy(topic string, copies []deadletter.Copy) []error
 }
@@ -57,7 +58,7 @@ type Coordinator struct {
 	clock   *clock.Clock
 	beganAt int64 // wall clock in ms
 	cache   *records.Cache
-	admin   chan struct{} // a lock, held to create, delete and close queues
+	admin   chans.Mutex // held to create, delete and close queues
 	mu      struct {
 		sync.Mutex
 		queues  map[string]*Queue
@@ -69,7 +70,7 @@ type Coordinator struct {
 
 // New reads the settings of all queues. Their state is read on first use.
 func New(o Options) (*Coordinator, error) {
-	c := &Coordinator{options: o, admin: make(chan struct{}, 1)}
+	c := &Coordinator{options: o, admin: make(chans.Mutex, 1)}
 	c.clock = clock.New(o.Wheel, o.Now, o.NowIsSteady)
 	c.mu.queues = map[string]*Queue{}
 	c.mu.byTopic = map[string][]*Queue{}
@@ -223,12 +224,10 @@ func (c *Coordinator) change(ctx context.Context, fn func() error) error {
 	if c.options.ReadOnly {
 		return kafka.ErrReadOnly
 	}
-	select {
-	case c.admin <- struct{}{}:
-		defer func() { <-c.admin }()
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
+	if err := c.admin.LockWithin(ctx); err != nil {
+		return err
 	}
+	defer c.admin.Unlock()
 
 	if c.mu.closed { // it changes under both locks
 		return kafka.ErrClosed
@@ -285,8 +284,8 @@ func (c *Coordinator) Repaired(ctx context.Context) error {
 
 // Close returns all leases and ends the goroutines. Save must follow.
 func (c *Coordinator) Close() {
-	c.admin <- struct{}{}
-	defer func() { <-c.admin }()
+	c.admin.Lock()
+	defer c.admin.Unlock()
 	c.mu.Lock()
 	wasClosed := c.mu.closed
 	c.mu.closed = true

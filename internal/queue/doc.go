@@ -27,7 +27,7 @@
 //	wait        Wait, and its tickets; package stall notices that all workers wait
 //	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
 //	query       Get and Scan; it has no state
-//	member      the callers that ask for jobs: receivers, pools, remote workers and Kafka clients, with their requests and rates
+//	member      the callers that ask for jobs: receivers, pools, external workers and Kafka clients, with their requests and rates
 //	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions
 //	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
 //	keys        what a key allows: its slots, and the line for them
@@ -87,10 +87,10 @@
 //   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
 //     lock does a bounded amount of work.
 //   - A numbered lease ends only by its holder or by its time, not with its member or this process.
-//   - A pinned lease does not end. So a receipt in the store belongs to a job in work, and goes with its effect.
+//   - A pinned lease does not end. So a voucher in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken.
 //   - At most one open job has a given id, and the id leads to it.
-//   - A crash, or the silence of a remote member, makes a job dead only if the job had been delivered alone.
+//   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone.
 //   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
 //     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
 //     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.

@@ -70,7 +70,7 @@ func (e *fakeEngine) Estimate(id meta.PartitionID, from, to int64) (records, fir
 	return e.logOf(id).Count(from, to)
 }
 
-func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
+func (e *fakeEngine) Reserve(_, _ string, _ meta.Queue, register func()) error {
 	register()
 	return nil
 }

@@ -50,7 +50,7 @@ func TestNextRoundLosesToAReplacement(t *testing.T) {
 			f.reopen(0)
 			f.log.commit(2)
 		},
-		"only the receipt knows of the round": func(f *fixture, pin *lease.Pin) {
+		"only the voucher knows of the round": func(f *fixture, pin *lease.Pin) {
 			f.log.addInTxn(2, replacement)
 			f.nextRound(pin)
 			f.decide(pin)

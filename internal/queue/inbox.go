@@ -3,6 +3,7 @@ package queue
 import (
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -37,10 +38,7 @@ func (q *Queue) post(fn func(in *inbox) bool) {
 		return
 	}
 
-	select {
-	case in.signal <- struct{}{}:
-	default:
-	}
+	chans.Signal(in.signal)
 	if !in.running && !in.stopped {
 		in.running = true
 		q.ledger.Goroutines.Go(q.dispatch)

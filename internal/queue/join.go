@@ -39,7 +39,7 @@ func (c *Coordinator) Join(
 			if options.FromGroup != "" {
 				first.Topics = ledger.SortedSet(settings.Topics)
 			}
-			if err := c.options.Host.Claim(name, options.FromGroup, first, func() { c.add(name, first) }); err != nil {
+			if err := c.options.Host.Reserve(name, options.FromGroup, first, func() { c.add(name, first) }); err != nil {
 				return err
 			}
 		}
@@ -104,12 +104,12 @@ func (q *Queue) noteExit() {
 	q.wake()
 }
 
-// Members describes the members, without sessions. Those in this process come first, then the remote members by id.
+// Members describes the members, without sessions. Those in this process come first, then the external members by id.
 func (q *Queue) Members() []member.Description {
 	q.ledger.Mu.Lock()
 	defer q.ledger.Mu.Unlock()
 	return q.members.Describe()
 }
 
-// RemoteMembers is Members without those in this process.
-func (q *Queue) RemoteMembers() []member.Description { return member.RemoteAmong(q.Members()) }
+// ExternalMembers is Members without those in this process.
+func (q *Queue) ExternalMembers() []member.Description { return member.ExternalAmong(q.Members()) }

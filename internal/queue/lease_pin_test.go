@@ -21,7 +21,7 @@ import (
 // decide stands for the commit of a pin's transaction.
 func (f *fixture) decide(pin *lease.Pin) {
 	b := f.store.NewBatch()
-	pin.AddReceipt(b)
+	pin.AddVoucher(b)
 	kit.Check(f, b.Commit(true))
 }
 
@@ -40,7 +40,7 @@ func (f *fixture) storedKeys() int {
 	synctest.Wait()
 	f.reopen(0)
 	table := f.queue.partition(jobs).Table
-	keys := len(kit.Must(table.Receipts())(f)) + int(table.Spans(jobtable.Reports)+table.Spans(jobtable.History))
+	keys := len(kit.Must(table.Vouchers())(f)) + int(table.Spans(jobtable.Reports)+table.Spans(jobtable.History))
 	for _, first := range []int64{kit.Must(table.FirstWithNotes(0))(f), kit.Must(table.FirstWithLink(0))(f)} {
 		if first != ledger.Never {
 			keys++
@@ -168,7 +168,7 @@ func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
 	}
 }
 
-func TestReceiptsAreAppliedOnceAfterACrash(t *testing.T) {
+func TestVouchersAreAppliedOnceAfterACrash(t *testing.T) {
 	withQueue(t, meta.Queue{DedupWindow: time.Hour}, 0, func(f *fixture) {
 		f.log.add(withID, record{})
 		leases := f.take("0/1", "1/1")

@@ -12,5 +12,5 @@ import (
 // The settings of an earlier version have no MaxRunTime. A program's queue then gets the default. (F15)
 func TestMaxRunTimeOfOldSettings(t *testing.T) {
 	kit.Eq(t, "a program's queue", lease.MaxRunTime(meta.Queue{}), time.Hour)
-	kit.Eq(t, "a client's queue", lease.MaxRunTime(meta.Queue{RemoteOnly: true}), 0)
+	kit.Eq(t, "a client's queue", lease.MaxRunTime(meta.Queue{ExternalOnly: true}), 0)
 }

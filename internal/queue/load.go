@@ -161,7 +161,7 @@ func (p *partition) attach() error {
 	if err := p.dropJobsFrom(end); err != nil {
 		return err
 	}
-	if err := q.leases.ApplyReceipts(p.Partition); err != nil {
+	if err := q.leases.ApplyVouchers(p.Partition); err != nil {
 		return err
 	}
 

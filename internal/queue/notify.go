@@ -42,7 +42,7 @@ func (c *Coordinator) DropBatches(tp kafka.TopicPartition) {
 	}
 }
 
-// FenceChanged says that the result of ledger.Fence.CheckLease has changed. It may be called under any lock.
+// FenceChanged says that the result of ledger.Fence.CheckAssurance has changed. It may be called under any lock.
 func (c *Coordinator) FenceChanged() {
 	for _, q := range c.Queues() {
 		q.post(func(in *inbox) bool { return in.running })

@@ -12,15 +12,15 @@ import (
 
 // Stats is a queue at one moment.
 type Stats struct {
-	Settings      meta.Queue
-	Counts        stats.Counts
-	Times         stats.Times
-	Kinds         map[string]stats.KindCounts // nil: no job has had one
-	Members       int
-	RemoteMembers []member.Description // among the members
-	Alone         bool                 // a job runs alone, or waits to
-	Missing       []string             // topics of members that do not exist
-	Partitions    []stats.Partition
+	Settings        meta.Queue
+	Counts          stats.Counts
+	Times           stats.Times
+	Kinds           map[string]stats.KindCounts // nil: no job has had one
+	Members         int
+	ExternalMembers []member.Description // among the members
+	Alone           bool                 // a job runs alone, or waits to
+	Missing         []string             // topics of members that do not exist
+	Partitions      []stats.Partition
 }
 
 // Stats counts the queue's jobs. If the queue has stopped, only its totals are set. With stats.FromStore, an error may also
@@ -49,7 +49,7 @@ func (q *Queue) statsOfTables(source stats.Source) (s Stats, first error) {
 	}
 	s = Stats{
 		Settings: q.ledger.Settings, Counts: q.totals.Counts, Times: q.totals.Times, Kinds: q.totals.Kinds(), Members: q.members.Count(),
-		RemoteMembers: member.RemoteAmong(q.members.Describe()), Alone: q.poison.IsExclusive(),
+		ExternalMembers: member.ExternalAmong(q.members.Describe()), Alone: q.poison.IsExclusive(),
 	}
 
 	overruns := q.leases.Overruns()

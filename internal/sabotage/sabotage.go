@@ -55,8 +55,8 @@ const (
 	IDForgotten Switch = "accepted-id-forgotten"
 	// CancelIgnored leaves a scheduled job as it is when it is cancelled.
 	CancelIgnored Switch = "cancelled-job-stays"
-	// ReceiptLost commits the records of a Finish or a Save without its effect on the job.
-	ReceiptLost Switch = "records-without-receipt"
+	// VoucherLost commits the records of a Finish or a Save without its effect on the job.
+	VoucherLost Switch = "records-without-voucher"
 	// NoteNotSynced lets Save return before its note is durable.
 	NoteNotSynced Switch = "note-not-synced"
 	// SignalMissed lets a job suspend although a signal has come while it was running.
@@ -90,7 +90,7 @@ var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
-	CancelIgnored, ReceiptLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
+	CancelIgnored, VoucherLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
 	FailureForgotten, TicketUnchecked, OldVersionWins, ChildStaysDead,
 	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
 	RemoteOpenUnfinished,

@@ -59,8 +59,8 @@ func TestQueueShowsKafkaClients(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		killJobs(t, eng, "q", "t")
-		remote := member.Remote{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
-		kit.Must(internals.Broker(eng).Queues().Queue("q").JoinRemote(t.Context(), queue.RemoteJoin{Remote: remote}))(t)
+		remote := member.External{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
+		kit.Must(internals.Broker(eng).Queues().Queue("q").JoinExternal(t.Context(), queue.ExternalJoin{External: remote}))(t)
 		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Kafka clients", "mailer")
 	})
 }

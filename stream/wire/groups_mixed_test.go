@@ -83,7 +83,7 @@ func TestGroupChangesProtocol(t *testing.T) {
 	}
 }
 
-// A busy remote member delays only the partition that it has to give up.
+// A busy external member delays only the partition that it has to give up.
 func TestBusyRemoteMember(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		var in inbox

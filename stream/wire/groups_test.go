@@ -191,7 +191,7 @@ func TestMixedGroup(t *testing.T) {
 	}
 }
 
-// A remote member keeps its generation, reads on and commits across a restart and a crash of the engine.
+// An external member keeps its generation, reads on and commits across a restart and a crash of the engine.
 func TestMemberOutlivesTheEngine(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		var in inbox

@@ -164,7 +164,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	case call.acks < acksAll || call.acks > 1:
 		return kerr.InvalidRequiredAcks
 	}
-	if err := c.b.Remote.CheckLease(); err != nil && c.syncsFirst(call) {
+	if err := c.b.Remote.CheckAssurance(); err != nil && c.syncsFirst(call) {
 		// Otherwise a client without idempotence would add a duplicate with each retry of a long outage.
 		return refusef(kerr.NotEnoughReplicas, "the remote store cannot be reached")
 	}

@@ -57,7 +57,7 @@ func (c *conn) shareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kms
 		if err == nil {
 			for i, m := range q.Members() {
 				g.Members = append(g.Members, c.describedShareMember(m, i))
-				g.GroupEpoch = max(g.GroupEpoch, m.Remote.Epoch)
+				g.GroupEpoch = max(g.GroupEpoch, m.External.Epoch)
 			}
 			g.GroupState = shareState(len(g.Members))
 			g.AssignmentEpoch = g.GroupEpoch
@@ -70,10 +70,10 @@ func (c *conn) shareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kms
 // describedShareMember also shows the program's own Queue values, which it numbers by their places in the list.
 func (c *conn) describedShareMember(m member.Description, place int) kmsg.ShareGroupDescribeResponseGroupMember {
 	out := kmsg.ShareGroupDescribeResponseGroupMember{
-		MemberID: m.Remote.ID, RackID: orNull(m.Remote.Rack), MemberEpoch: m.Remote.Epoch, ClientID: m.Remote.ClientID,
-		ClientHost: m.Remote.Host, SubscribedTopicNames: m.Topics,
+		MemberID: m.External.ID, RackID: orNull(m.External.Rack), MemberEpoch: m.External.Epoch, ClientID: m.External.ClientID,
+		ClientHost: m.External.Host, SubscribedTopicNames: m.Topics,
 	}
-	if m.Remote.ID == "" {
+	if m.External.ID == "" {
 		out.MemberID = fmt.Sprint("runnel-", place+1)
 		out.ClientID = "runnel"
 	}

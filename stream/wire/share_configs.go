@@ -42,7 +42,7 @@ var groupSettings = withQueueSettings(map[string]groupSetting{
 		kind: aLong, standard: "0", valid: numberIn(0, meta.MaxMillis),
 		get: func(q meta.Queue) string { return fmt.Sprint(lease.MaxRunTime(q).Milliseconds()) },
 		set: func(q *meta.Queue, v string) {
-			if q.MaxRunTime = millisOf(v); q.MaxRunTime == 0 && !q.RemoteOnly {
+			if q.MaxRunTime = millisOf(v); q.MaxRunTime == 0 && !q.ExternalOnly {
 				q.MaxRunTime = -1 // 0 would stand for the default
 			}
 		},
@@ -110,7 +110,7 @@ func millisOf(value string) time.Duration { return time.Duration(numberOf(value)
 
 // newShareGroup returns the settings of a queue that a client creates.
 func newShareGroup() meta.Queue {
-	settings := meta.Queue{RemoteOnly: true}
+	settings := meta.Queue{ExternalOnly: true}
 	for _, s := range groupSettings {
 		if s.set != nil {
 			s.set(&settings, s.standard)
@@ -248,7 +248,7 @@ func (c *conn) checkGroupEdits(edits []settingEdit) error {
 // the queue: their values may be the program's by now.
 func resetGroupSettings(settings *meta.Queue) {
 	for name := range settings.GroupConfig {
-		if settings.RemoteOnly || groupSettings[name].set == nil {
+		if settings.ExternalOnly || groupSettings[name].set == nil {
 			editGroupSetting(settings, settingEdit{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
-// A share group (KIP-932) is one of the engine's queues, and its members are that queue's remote members.
+// A share group (KIP-932) is one of the engine's queues, and its members are that queue's external members.
 //
 //	share_members.go     a group's members, and their topics
 //	share_sessions.go    which connection holds a member's jobs
@@ -190,7 +190,7 @@ func (c *conn) leaveShareGroup(key shareKey) error {
 	return err
 }
 
-// subscribe makes the sender a remote member of the queue, or a new one if its topics have changed.
+// subscribe makes the sender an external member of the queue, or a new one if its topics have changed.
 func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) error {
 	// A name that no topic can have is one of a topic that never comes.
 	topics := slices.DeleteFunc(slices.Clone(req.SubscribedTopicNames), func(name string) bool {
@@ -198,7 +198,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	})
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
-	remote := member.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
+	remote := member.External{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
 
 	members := &c.shareMembers
 	members.mu.Lock()
@@ -224,7 +224,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	if err != nil {
 		return err
 	}
-	joined, err := q.JoinRemote(c.ctx, queue.RemoteJoin{Remote: remote, Topics: topics, Starts: starts})
+	joined, err := q.JoinExternal(c.ctx, queue.ExternalJoin{External: remote, Topics: topics, Starts: starts})
 	if err != nil {
 		return err
 	}

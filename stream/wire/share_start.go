@@ -23,7 +23,7 @@ const (
 
 // defaultReset is Kafka's, unless a program has opened the queue. It counts on every record being a job.
 func defaultReset(settings meta.Queue) string {
-	if settings.RemoteOnly {
+	if settings.ExternalOnly {
 		return resetLatest
 	}
 	return resetEarliest

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -51,12 +52,7 @@ func (c *Copier) awaitStep(ctx context.Context) error {
 	c.Hurry()
 	c.queue.Mu.Unlock()
 	defer c.queue.Mu.Lock()
-	select {
-	case <-step:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
+	return chans.Await(ctx, step)
 }
 
 // HasUntriedCopies reports whether the copier is at work, and has met no failure. It takes the lock.

@@ -7,10 +7,12 @@ package deadletter
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
@@ -66,20 +68,12 @@ const copyPause = 20 * time.Millisecond
 // run is the copier's goroutine. It ends after a step that has found nothing to copy.
 func (c *Copier) run() {
 	for c.step() {
-		select {
-		case <-c.hurry:
-		case <-time.After(copyPause):
-		}
+		chans.SleepUnless(context.Background(), copyPause, c.hurry)
 	}
 }
 
 // Hurry ends the copier's current or next pause. It needs no lock.
-func (c *Copier) Hurry() {
-	select {
-	case c.hurry <- struct{}{}:
-	default:
-	}
-}
+func (c *Copier) Hurry() { chans.Signal(c.hurry) }
 
 // step copies some records with one sync, and reports whether there may be more. It takes the lock.
 func (c *Copier) step() (more bool) {

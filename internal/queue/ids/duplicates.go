@@ -154,13 +154,13 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 	}
 	owner := jobtable.Owner{Location: jobtable.Location{Offset: job.Offset}}
 	ended := q.Now.Wall
-	if e.Receipt == nil {
+	if e.Voucher == nil {
 		r.NoteArrivals()
 		owner.Event = r.arrivals.seal()
 	} else {
 		// Only the marks up to the table's last commit are known to be from before the end. In doubt a record runs.
 		owner.Event = r.of(p).storedEvent
-		ended = e.Receipt.Time
+		ended = e.Voucher.Time
 	}
 
 	switch {

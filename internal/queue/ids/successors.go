@@ -14,7 +14,7 @@ func (r *Registry) IsAnnounced(id string) bool {
 	return r.lines.IsAnnounced(id)
 }
 
-// LoadSuccessors brings those of all partitions into memory, with the next rounds that only a receipt knows of. A partition that
+// LoadSuccessors brings those of all partitions into memory, with the next rounds that only a voucher knows of. A partition that
 // cannot be read holds up no other, and is tried again at the next call.
 func (r *Registry) LoadSuccessors() {
 	if r.hasAllSuccessors {

@@ -74,7 +74,7 @@ const maxRecentDuplicates = 4096
 
 // recentDuplicates spares a producer in another process a call of WatchID before each record.
 type recentDuplicates struct {
-	isWanted bool         // set by ExpectRemoteProducers
+	isWanted bool         // set by ExpectExternalProducers
 	records  []ledger.Key // oldest first
 	blockers map[ledger.Key]ledger.Key
 }
@@ -85,8 +85,8 @@ func (in *Intake) forgetDuplicate(record ledger.Key) {
 	own.duplicatesFrom = max(own.duplicatesFrom, record.Offset+1)
 }
 
-// ExpectRemoteProducers has the queue remember its last duplicates from now on, for JobOf.
-func (in *Intake) ExpectRemoteProducers() {
+// ExpectExternalProducers has the queue remember its last duplicates from now on, for JobOf.
+func (in *Intake) ExpectExternalProducers() {
 	in.queue.Mu.Lock()
 	defer in.queue.Mu.Unlock()
 	if !in.duplicates.isWanted {
@@ -111,7 +111,7 @@ func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (jo
 		return job, err
 	}
 
-	in.ExpectRemoteProducers()
+	in.ExpectExternalProducers()
 	owner, err := in.reader.Get(ctx, id)
 	if err != nil {
 		return record, err

@@ -143,7 +143,7 @@ func (l *Lease) TakeRecord() *records.Record {
 }
 
 // InterruptWith has *interrupt called with kafka.ErrJobCancelled if the job is cancelled before the lease ends, or has
-// been. It also gets the error of ledger.Fence.CheckLease.
+// been. It also gets the error of ledger.Fence.CheckAssurance.
 func (l *Lease) InterruptWith(interrupt *context.CancelCauseFunc) {
 	l.interrupt.Store(interrupt)
 	if l.cancelled.Load() {

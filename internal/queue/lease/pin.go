@@ -22,9 +22,9 @@ import (
 //
 //  1. PinFinish or PinSave. From then on the job stays in work: whatever would end the lease waits.
 //  2. The records are appended. Pin.Link follows if some are children or next rounds.
-//  3. Pin.AddReceipt adds the effect on the job to the batch that commits the transaction. Only the dispatcher stores a job table,
-//     and only the transaction coordinator commits records, so this receipt joins the two.
-//  4. Pin.Resolve applies that effect in memory, and the next commit stores it and deletes the receipt. After a crash, ApplyReceipts
+//  3. Pin.AddVoucher adds the effect on the job to the batch that commits the transaction. Only the dispatcher stores a job table,
+//     and only the transaction coordinator commits records, so this voucher joins the two.
+//  4. Pin.Resolve applies that effect in memory, and the next commit stores it and deletes the voucher. After a crash, ApplyVouchers
 //     does so instead, before the crash counts against any job.
 
 // MaxNextBytes limits one record of such a transaction, where its topic does not.
@@ -33,7 +33,7 @@ const MaxNextBytes = 64 << 20
 // Pin is a change of a job that waits for the outcome of a transaction.
 type Pin struct {
 	lease    *Lease
-	receipt  jobtable.Receipt
+	voucher  jobtable.Voucher
 	children []notes.NewChild
 	position int64 // see client.Note
 }
@@ -76,7 +76,7 @@ func (l *Lease) PinFinish(ctx context.Context, result []byte) (*Pin, error) {
 		return nil, l.lostTo(kafka.ErrJobCancelled)
 	}
 	l.isFinishing = true
-	return l.pin(jobtable.Receipt{Finishes: true, Value: result}), nil
+	return l.pin(jobtable.Voucher{Finishes: true, Value: result}), nil
 }
 
 // PinSave is Save for a transaction. Resolve must follow. Further errors: kafka.ErrInvalidConfig for a child in a topic
@@ -92,19 +92,19 @@ func (l *Lease) PinSave(n client.Note, children []notes.NewChild) (*Pin, error) 
 	if err := notes.CheckSave(l.partition, &l.job, &n, children); err != nil {
 		return nil, err
 	}
-	pin := l.pin(jobtable.Receipt{Name: n.Name, Value: n.Value})
+	pin := l.pin(jobtable.Voucher{Name: n.Name, Value: n.Value})
 	pin.position = n.Position
 	pin.children = children
 	return pin, nil
 }
 
-func (l *Lease) pin(r jobtable.Receipt) *Pin {
+func (l *Lease) pin(r jobtable.Voucher) *Pin {
 	l.pins++
 	r.Offset = l.Offset
 	r.Serial = l.partition.Table.Sequence()
 	r.Time = l.queue().Now.Wall
 	r.Value = bytes.Clone(r.Value)
-	return &Pin{lease: l, receipt: r}
+	return &Pin{lease: l, voucher: r}
 }
 
 // Link says where the children of PinSave are, or the next rounds of PinFinish. After children, queue.Queue.Flush must follow
@@ -125,44 +125,44 @@ func (pin *Pin) Link(places []ledger.Place) error {
 		if !p.IsUsable() {
 			return p.Failed()
 		}
-		if pin.receipt.Finishes {
+		if pin.voucher.Finishes {
 			l.set.ids.LoadSuccessors()
 			if err := l.set.ids.ExpectNextRound(p, at.Offset, &l.job); err != nil {
 				return err
 			}
-			pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Place: p.StoredPlace(at.Offset)})
+			pin.voucher.Children = append(pin.voucher.Children, jobtable.NamedChild{Place: p.StoredPlace(at.Offset)})
 			continue
 		}
 
 		name := pin.children[i].Name
 		l.set.notes.Link(p, at.Offset, jobtable.Link{Parent: l.partition.StoredPlace(l.Offset), Name: name})
-		pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Name: name, Place: p.StoredPlace(at.Offset)})
+		pin.voucher.Children = append(pin.voucher.Children, jobtable.NamedChild{Name: name, Place: p.StoredPlace(at.Offset)})
 	}
 	return nil
 }
 
 // unlink follows the abort of a transaction. The links of children go when the queue passes their offsets.
 func (pin *Pin) unlink() {
-	for _, c := range pin.receipt.Children {
-		if p := pin.lease.queue().PartitionAt(&c.Place); pin.receipt.Finishes && p != nil {
+	for _, c := range pin.voucher.Children {
+		if p := pin.lease.queue().PartitionAt(&c.Place); pin.voucher.Finishes && p != nil {
 			pin.lease.set.ids.DropSuccessors(p, c.Place.Offset, c.Place.Offset+1)
 		}
 	}
-	pin.receipt.Children = nil
+	pin.voucher.Children = nil
 }
 
-// AddReceipt adds the change to the batch that commits the transaction. It needs no lock.
-func (pin *Pin) AddReceipt(b *meta.Batch) {
-	if sabotage.On(sabotage.ReceiptLost) {
+// AddVoucher adds the change to the batch that commits the transaction. It needs no lock.
+func (pin *Pin) AddVoucher(b *meta.Batch) {
+	if sabotage.On(sabotage.VoucherLost) {
 		return
 	}
-	b.SetJobReceipt(pin.lease.partition.ID, pin.lease.queue().Name, &pin.receipt)
+	b.SetJobVoucher(pin.lease.partition.ID, pin.lease.queue().Name, &pin.voucher)
 }
 
 // IsCommitted reads whether a transaction that has ended was committed. It needs no lock.
 func (pin *Pin) IsCommitted() (bool, error) {
 	q := pin.lease.queue()
-	return q.Store.HasJobReceipt(pin.lease.partition.ID, q.Name, &pin.receipt)
+	return q.Store.HasJobVoucher(pin.lease.partition.ID, q.Name, &pin.voucher)
 }
 
 // SetInDoubt says that the outcome will not be known soon, so queue.Queue.Drain does not wait for it.
@@ -185,8 +185,8 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 	q.Begin()
 
 	isKnown := !p.IsDeleted && !l.revoked
-	if isCommitted && isKnown && !pin.receipt.Finishes {
-		if err := notes.ApplySave(p, l.job, &pin.receipt, pin.position); err != nil {
+	if isCommitted && isKnown && !pin.voucher.Finishes {
+		if err := notes.ApplySave(p, l.job, &pin.voucher, pin.position); err != nil {
 			return err
 		}
 	}
@@ -194,14 +194,14 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 		pin.unlink()
 	}
 	l.pins--
-	if pin.receipt.Finishes {
+	if pin.voucher.Finishes {
 		l.isFinishing = false
 		if isCommitted {
-			l.End(Ack{Type: Accept, result: pin.receipt.Value, isCommitted: true})
+			l.End(Ack{Type: Accept, result: pin.voucher.Value, isCommitted: true})
 		}
 	}
 	if isCommitted && !p.IsDeleted {
-		p.Table.RemoveReceipt(&pin.receipt)
+		p.Table.RemoveVoucher(&pin.voucher)
 		p.MarkUnsaved()
 	}
 	if l.pins == 0 {
@@ -271,8 +271,8 @@ func (s *Set) AwaitPendingAcks(ctx context.Context) error {
 	return s.awaitPins(ctx, pending, func(l *Lease) bool { return l.isPinned() && !l.isInDoubt })
 }
 
-// applyFinish applies the receipt of an earlier process that finishes its job.
-func (s *Set) applyFinish(p *ledger.Partition, job jobtable.Job, r *jobtable.Receipt) error {
+// applyFinish applies the voucher of an earlier process that finishes its job.
+func (s *Set) applyFinish(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher) error {
 	for _, next := range r.Children {
 		if other := p.Queue.PartitionAt(&next.Place); other != nil {
 			if err := s.ids.ExpectNextRound(other, next.Place.Offset, &job); err != nil {
@@ -280,20 +280,20 @@ func (s *Set) applyFinish(p *ledger.Partition, job jobtable.Job, r *jobtable.Rec
 			}
 		}
 	}
-	_, err := p.Apply(job, job, rules.Event{Kind: rules.Accepted, Result: r.Value, IsCommitted: true, Receipt: r})
+	_, err := p.Apply(job, job, rules.Event{Kind: rules.Accepted, Result: r.Value, IsCommitted: true, Voucher: r})
 	return err
 }
 
-// ApplyReceipts applies the transactions that the last process has committed, and whose effects it has not stored.
-func (s *Set) ApplyReceipts(p *ledger.Partition) error {
+// ApplyVouchers applies the transactions that the last process has committed, and whose effects it has not stored.
+func (s *Set) ApplyVouchers(p *ledger.Partition) error {
 	if p.Table.Spans(jobtable.InWork.Index()) == 0 {
 		return nil
 	}
-	receipts, err := p.Table.Receipts()
+	vouchers, err := p.Table.Vouchers()
 	if err != nil {
 		return err
 	}
-	for _, r := range receipts {
+	for _, r := range vouchers {
 		job, err := p.Table.GetSingle(r.Offset)
 		switch {
 		case err != nil || job.State != jobtable.InWork:
@@ -305,7 +305,7 @@ func (s *Set) ApplyReceipts(p *ledger.Partition) error {
 		if err != nil {
 			return err
 		}
-		p.Table.RemoveReceipt(&r)
+		p.Table.RemoveVoucher(&r)
 		p.MarkUnsaved()
 	}
 	return nil

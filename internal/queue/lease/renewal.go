@@ -9,10 +9,10 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/clock"
 )
 
-// MaxRunTime returns for how long a remote member's heartbeats renew a lease. It is 0 for a queue that only remote
+// MaxRunTime returns for how long an external member's heartbeats renew a lease. It is 0 for a queue that only external
 // members use, unless one has set it: they expect Kafka, where heartbeats renew nothing.
 func MaxRunTime(settings meta.Queue) time.Duration {
-	if settings.RemoteOnly || settings.MaxRunTime < 0 {
+	if settings.ExternalOnly || settings.MaxRunTime < 0 {
 		return max(settings.MaxRunTime, 0)
 	}
 	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // earlier versions have not stored it

@@ -7,7 +7,7 @@
 //   - A numbered lease ends only by its holder or by its time, not with this process; see numbered.go.
 //   - cancel.go cancels jobs, which may be in work.
 //
-// The package owns the leases and the receipts in the tables. Package queue chooses the jobs, and package member has the
+// The package owns the leases and the vouchers in the tables. Package queue chooses the jobs, and package member has the
 // callers that ask for them. The methods of Lease and Pin take the queue's lock if they need it, and those of Set, Holder and
 // RunLimit need it, unless they say otherwise.
 package lease

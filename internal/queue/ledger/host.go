@@ -68,8 +68,8 @@ type CopiedLog interface {
 
 // Fence keeps jobs from running in this process while another one may have taken over the queues.
 type Fence interface {
-	// CheckLease returns why no job may run now, or nil. It may be called with a queue's lock.
-	CheckLease() error
+	// CheckAssurance returns why no job may run now, or nil. It may be called with a queue's lock.
+	CheckAssurance() error
 	// ConfirmAttempts is called after the commit of attempts, without a lock, and may wait. After an error their jobs do not
 	// start, and the queue tries again at the next queue.Coordinator.FenceChanged.
 	ConfirmAttempts() error
@@ -78,7 +78,7 @@ type Fence interface {
 // CheckFence returns why no job may run now, or nil. It needs no lock.
 func (q *Queue) CheckFence() error {
 	if q.Fence != nil {
-		return q.Fence.CheckLease()
+		return q.Fence.CheckAssurance()
 	}
 	return nil
 }

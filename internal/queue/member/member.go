@@ -17,14 +17,14 @@ import (
 type Options struct {
 	Rate       float64 // starts a second; 0: no limit
 	Prioritize bool    // its topics are served in their order, not in turn
-	FromGroup  string  // see queue.Host.Claim
-	// Backoff becomes that of the queue's remote members, also after the member has left.
+	FromGroup  string  // see queue.Host.Reserve
+	// Backoff becomes that of the queue's external members, also after the member has left.
 	Backoff *client.JobBackoff
 	// Drops, unless nil, becomes the logger that is told what the queue drops.
 	Drops *slog.Logger
 
-	// Remote, unless nil, describes a member in another process, which takes numbered leases.
-	Remote *Remote
+	// External, unless nil, describes a member in another process, which takes numbered leases.
+	External *External
 	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
 	Rejoins bool
 	// DefersSettings says that its settings replace those of an existing queue only when it first asks for a job.
@@ -45,14 +45,14 @@ type Member struct {
 	draining   bool      // it acquires no more
 
 	deferred  *deferredSettings // nil once they are applied
-	remote    *Remote           // nil for a session, and for a member in this process
-	sessionOf string            // the remote member's id, if it is a Session's
+	external  *External         // nil for a session, and for a member in this process
+	sessionOf string            // the external member's id, if it is a Session's
 }
 
 // New returns a member that has yet to Enter.
 func (s *Set) New(topics []string, options Options) *Member {
-	m := &Member{set: s, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate), remote: options.Remote}
-	m.holder.MayFallSilent = options.Remote != nil
+	m := &Member{set: s, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate), external: options.External}
+	m.holder.MayFallSilent = options.External != nil
 	m.paceTimer.Init(s.queue.Wake)
 	m.topicNames = ledger.SortedSet(topics)
 	if m.prioritize {
@@ -64,11 +64,11 @@ func (s *Set) New(topics []string, options Options) *Member {
 // Topics returns the names of its topics, which must not be changed. It needs no lock.
 func (m *Member) Topics() []string { return m.topicNames }
 
-// SetEpoch changes the epoch with which a remote member is described.
+// SetEpoch changes the epoch with which an external member is described.
 func (m *Member) SetEpoch(epoch int32) {
 	m.set.queue.Mu.Lock()
 	defer m.set.queue.Mu.Unlock()
-	m.remote.Epoch = epoch
+	m.external.Epoch = epoch
 }
 
 // Acquire waits for up to max jobs and returns their leases, once their attempts are durable. It waits through storage

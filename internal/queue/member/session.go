@@ -13,19 +13,19 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
-// A remote member is a worker in another process: a member of a share group. It brings no settings, and takes the queue as it
-// finds it. As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and stands for the remote
+// An external member is a worker in another process: a member of a share group. It brings no settings, and takes the queue as it
+// finds it. As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and stands for the external
 // member in descriptions. A Session holds its jobs. A crash of this process counts against none of those. Jobs that a session
 // leaves without an acknowledgement come in ever smaller sets.
 
-// NewRemote is New for a remote member, which takes no jobs.
-func (s *Set) NewRemote(topics []string, remote *Remote) *Member {
+// NewExternal is New for an external member, which takes no jobs.
+func (s *Set) NewExternal(topics []string, external *External) *Member {
 	m := s.New(topics, Options{})
-	m.remote = remote
+	m.external = external
 	return m
 }
 
-// Session holds the jobs of a remote member, and knows them by their offsets. Kafka calls it a share session. A change that
+// Session holds the jobs of an external member, and knows them by their offsets. Kafka calls it a share session. A change that
 // needs a queue without members ends it. Its methods are safe for concurrent use, and
 // return kafka.ErrClosed after its end.
 type Session struct{ member *Member }
@@ -40,7 +40,7 @@ const (
 	firstRetrySet = 32
 )
 
-// OpenSession opens a session for the remote member with that id, which is not "" and need not be a member. Close or Abandon
+// OpenSession opens a session for the external member with that id, which is not "" and need not be a member. Close or Abandon
 // must follow. It takes the lock.
 func (s *Set) OpenSession(memberID string) (*Session, error) {
 	q := s.queue
@@ -65,7 +65,7 @@ func (s *Session) queue() *ledger.Queue { return s.member.set.queue }
 // Close ends the session. Its jobs get their attempts back. It is idempotent.
 func (s *Session) Close() { s.member.Leave() }
 
-// Abandon ends the session of a remote member that is gone. Its jobs have failed their attempts. It is idempotent.
+// Abandon ends the session of an external member that is gone. Its jobs have failed their attempts. It is idempotent.
 func (s *Session) Abandon() {
 	m := s.member
 	q := s.queue()
@@ -183,7 +183,7 @@ func (r *Request) MakeRoomFor(p *ledger.Partition, job *jobtable.Job) bool {
 	return true
 }
 
-// Return gives back jobs that Take has returned, and that have not reached the remote member.
+// Return gives back jobs that Take has returned, and that have not reached the external member.
 func (s *Session) Return(leases []*lease.Lease) {
 	q := s.queue()
 	q.Mu.Lock()

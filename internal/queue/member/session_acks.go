@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// RangeAck is a remote member's word on the offsets from First to Last.
+// RangeAck is an external member's word on the offsets from First to Last.
 type RangeAck struct {
 	First, Last int64
 	Renew       bool // restarts the leases, in place of a type
@@ -21,10 +21,10 @@ type RangeAck struct {
 	BacksOff    bool   // a Release is followed by the queue's backoff, if it has one
 }
 
-// remoteBackoff returns that of the last NewQueue. A function cannot be stored, so the default stands in for it after a
-// restart. A queue that only remote members use has none, as on Kafka.
-func (s *Set) remoteBackoff() *client.JobBackoff {
-	if s.queue.Settings.RemoteOnly {
+// externalBackoff returns that of the last NewQueue. A function cannot be stored, so the default stands in for it after a
+// restart. A queue that only external members use has none, as on Kafka.
+func (s *Set) externalBackoff() *client.JobBackoff {
+	if s.queue.Settings.ExternalOnly {
 		return nil
 	}
 	return cmp.Or(s.backoff, &client.JobBackoff{})
@@ -39,7 +39,7 @@ func (s *Session) backoffsOf(tp kafka.TopicPartition, acks []RangeAck) map[*leas
 	q := s.queue()
 	q.Mu.Lock()
 	q.Begin()
-	backoff := s.member.set.remoteBackoff()
+	backoff := s.member.set.externalBackoff()
 	held, _ := s.leasesOf(tp, acks) // Acknowledge gets the same error
 	q.Mu.Unlock()
 
@@ -93,7 +93,7 @@ func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []RangeAck) (*ledger
 
 	var ended []lease.Ack
 	for _, h := range held {
-		// A cancelled job is renewed too. The remote member cannot be told, and goes on, so the job keeps the slot of its
+		// A cancelled job is renewed too. The external member cannot be told, and goes on, so the job keeps the slot of its
 		// key.
 		if h.ack.Renew {
 			h.lease.Extend(q.Now.Time)

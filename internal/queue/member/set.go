@@ -45,7 +45,7 @@ type Set struct {
 
 	members  map[*Member]struct{}
 	sessions int                // among the members
-	backoff  *client.JobBackoff // see remoteBackoff
+	backoff  *client.JobBackoff // see externalBackoff
 
 	requests  []*Request // waiting, oldest first
 	serving   []*Request // their attempts are being committed
@@ -126,18 +126,18 @@ func (s *Set) CheckDeadLetter(topic string) error {
 
 // Description is a member at one moment.
 type Description struct {
-	Remote Remote   // zero for a member in this process
-	Topics []string // must not be changed
-	InWork int      // jobs that it holds
+	External External // zero for a member in this process
+	Topics   []string // must not be changed
+	InWork   int      // jobs that it holds
 }
 
-// Remote describes a worker in another process.
-type Remote struct {
+// External describes a worker in another process.
+type External struct {
 	ID, ClientID, Host, Rack string
 	Epoch                    int32
 }
 
-// Describe returns the members, without sessions. Those in this process come first, then the remote members by id.
+// Describe returns the members, without sessions. Those in this process come first, then the external members by id.
 func (s *Set) Describe() (all []Description) {
 	inSessions := map[string]int{}
 	for m := range s.members {
@@ -148,21 +148,21 @@ func (s *Set) Describe() (all []Description) {
 	for m := range s.members {
 		switch {
 		case m.isSession():
-		case m.remote != nil:
-			all = append(all, Description{*m.remote, m.topicNames, m.holder.InWork() + inSessions[m.remote.ID]})
+		case m.external != nil:
+			all = append(all, Description{*m.external, m.topicNames, m.holder.InWork() + inSessions[m.external.ID]})
 		default:
 			all = append(all, Description{Topics: m.topicNames, InWork: m.holder.InWork()})
 		}
 	}
 	slices.SortFunc(all, func(a, b Description) int {
-		return cmp.Or(cmp.Compare(a.Remote.ID, b.Remote.ID), slices.Compare(a.Topics, b.Topics))
+		return cmp.Or(cmp.Compare(a.External.ID, b.External.ID), slices.Compare(a.Topics, b.Topics))
 	})
 	return all
 }
 
-// RemoteAmong drops the members in this process from a list.
-func RemoteAmong(members []Description) []Description {
-	return slices.DeleteFunc(members, func(m Description) bool { return m.Remote.ID == "" })
+// ExternalAmong drops the members in this process from a list.
+func ExternalAmong(members []Description) []Description {
+	return slices.DeleteFunc(members, func(m Description) bool { return m.External.ID == "" })
 }
 
 // Demand counts the members that work on a topic, and their waiting requests.

@@ -57,8 +57,8 @@ func (b *Book) Link(p *ledger.Partition, offset int64, link jobtable.Link) {
 	}
 }
 
-// ApplySave gives a job the note and the children of a receipt. After an error nothing has changed.
-func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Receipt, position int64) error {
+// ApplySave gives a job the note and the children of a voucher. After an error nothing has changed.
+func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, position int64) error {
 	notes := []jobtable.Note{{Kind: jobtable.HandlerNote, Name: r.Name, Value: r.Value}}
 	totals, err := totalsWith(p, &job, &notes[0])
 	if err != nil {

@@ -98,7 +98,7 @@ type Event struct {
 	StartedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
 	RecordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
 	Result     []byte            // Accepted
-	Receipt    *jobtable.Receipt // Accepted: it has happened in the last process
+	Voucher    *jobtable.Voucher // Accepted: it has happened in the last process
 
 	LeaseNumber int64 // Started; 0: the lease ends with this process
 

@@ -12,7 +12,7 @@ const (
 	Patience = 10 * time.Second
 	// memory is how long further stalls end at once. A backlog of such jobs would otherwise take Patience for each.
 	memory = time.Minute
-	// recheck is the time between two checks meanwhile. A remote worker can begin a wait before its last job's acknowledgement has
+	// recheck is the time between two checks meanwhile. An external worker can begin a wait before its last job's acknowledgement has
 	// arrived, and is counted twice until then.
 	recheck = 50 * time.Millisecond
 )

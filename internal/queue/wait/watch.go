@@ -7,6 +7,7 @@ package wait
 import (
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -80,12 +81,7 @@ func (ws *Waits) removeWatch(w *watch) {
 	}
 }
 
-func (w *watch) signal() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
-}
+func (w *watch) signal() { chans.Signal(w.changed) }
 
 // Tell follows the end of a job or a span. state is a dead one, or jobtable.Finished.
 func (ws *Waits) Tell(p *ledger.Partition, ended *jobtable.Ended, state jobtable.State) {

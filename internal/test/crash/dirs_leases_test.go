@@ -29,7 +29,7 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 	createTopic(t, eng, oldTasks, stream.TopicConfig{})
 	produceOldJobs(t, eng, oldJob(0, "key", "in work"))
 	config := stream.QueueConfig{Group: oldLeases, Topics: []string{oldTasks}, PerKey: 1, Lease: time.Hour}
-	options := member.Options{Remote: &member.Remote{ID: "worker"}}
+	options := member.Options{External: &member.External{ID: "worker"}}
 	worker := kit.Must(internals.HostOf(eng).JoinQueue(t.Context(), config, options))(t)
 	kit.Must(worker.Take(t.Context(), oldLeaseNumber, member.Order{MaxJobs: 1}))(t)
 	config.Lease = time.Minute // so the settings have to keep the longer one

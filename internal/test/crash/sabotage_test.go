@@ -54,7 +54,7 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.CancelIgnored: {"TestJobsAsAModel", "3", "G11"},
 	sabotage.TickTwice:     {"TestCronAsAModel", "1", "C5"},
 
-	sabotage.ReceiptLost:     {"TestWorkflowsAsAModel", "3", anyImage},
+	sabotage.VoucherLost:     {"TestWorkflowsAsAModel", "3", anyImage},
 	sabotage.NoteNotSynced:   {"TestWorkflowsAsAModel", "3", "G15"},
 	sabotage.SignalMissed:    {"TestWorkflowsAsAModel", "3", "G16"},
 	sabotage.ChildUnreported: {"TestWorkflowsAsAModel", "3", "G16/G17"},

@@ -185,7 +185,7 @@ func TestFullQueueKeepsJobsWithoutRecords(t *testing.T) {
 // takeRemotely leaves the next job with a worker in another process that is gone.
 func (p *pair) takeRemotely() {
 	queues := internals.Broker(p.src).Queues()
-	options := member.Options{Remote: &member.Remote{}, Rejoins: true}
+	options := member.Options{External: &member.External{}, Rejoins: true}
 	worker := kit.Must(queues.Join(p.ctx, "q", meta.Queue{Topics: []string{"t"}}, options))(p)
 	kit.Must(worker.Take(p.ctx, 1, member.Order{MaxJobs: 1, MaxBytes: 1}))(p)
 	worker.Leave()

@@ -48,7 +48,7 @@ func (p *partition) hasHoles() bool {
 	return slices.ContainsFunc(p.pieces, func(part piece) bool { return part.hole != nil })
 }
 
-// abortOngoing keeps a remote producer from committing a transaction that a hole may have cut. One that is not marked
+// abortOngoing keeps an external producer from committing a transaction that a hole may have cut. One that is not marked
 // as synced outlives only a clean shutdown.
 func (s *survey) abortOngoing() error {
 	s.cutTxns = map[string]meta.Txn{}

@@ -13,16 +13,16 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
-// Workers in other processes come through these calls: Kafka clients as remote members with sessions (package member), and Queue
+// Workers in other processes come through these calls: Kafka clients as external members with sessions (package member), and Queue
 // values with numbered leases (package lease).
 
-// maxRemoteTopics is the number of topics up to which remote members may make a queue grow. All are stored in one value.
-const maxRemoteTopics = 1000
+// maxExternalTopics is the number of topics up to which external members may make a queue grow. All are stored in one value.
+const maxExternalTopics = 1000
 
-// RemoteJoin is what a remote member joins with.
-type RemoteJoin struct {
-	Remote member.Remote
-	Topics []string
+// ExternalJoin is what an external member joins with.
+type ExternalJoin struct {
+	External member.External
+	Topics   []string
 	// Starts has the first offsets in topics that are new to the queue; the others are ignored. The logs must be durable
 	// up to them. A partition without one, or whose topic has been replaced since, is read from its log start.
 	Starts map[kafka.TopicPartition]Start
@@ -45,7 +45,7 @@ func (c *Coordinator) Ensure(ctx context.Context, name string, first meta.Queue)
 		if err := c.options.Store.CheckQueue(name); err != nil {
 			return err
 		}
-		if err := c.options.Host.Claim(name, "", first, func() { q = c.add(name, first) }); err != nil {
+		if err := c.options.Host.Reserve(name, "", first, func() { q = c.add(name, first) }); err != nil {
 			return err
 		}
 		q.ledger.Mu.Lock()
@@ -56,11 +56,11 @@ func (c *Coordinator) Ensure(ctx context.Context, name string, first meta.Queue)
 	return q, err
 }
 
-// JoinRemote adds a remote member, and durably adds its topics. The member takes no jobs; see OpenSession.
+// JoinExternal adds an external member, and durably adds its topics. The member takes no jobs; see OpenSession.
 // Errors: kafka.ErrInvalidConfig, ErrCorrupt.
-func (q *Queue) JoinRemote(ctx context.Context, in RemoteJoin) (m *Member, err error) {
+func (q *Queue) JoinExternal(ctx context.Context, in ExternalJoin) (m *Member, err error) {
 	err = q.coordinator.change(ctx, func() error {
-		m, err = q.joinRemote(in)
+		m, err = q.joinExternal(in)
 		return err
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func (q *Queue) JoinRemote(ctx context.Context, in RemoteJoin) (m *Member, err e
 	return m, nil
 }
 
-func (q *Queue) joinRemote(in RemoteJoin) (*Member, error) {
+func (q *Queue) joinExternal(in ExternalJoin) (*Member, error) {
 	if err := q.ledger.Lock(); err != nil {
 		return nil, err
 	}
@@ -87,12 +87,12 @@ func (q *Queue) joinRemote(in RemoteJoin) (*Member, error) {
 	case slices.Contains(in.Topics, q.ledger.Settings.DeadLetter):
 		return nil, fmt.Errorf("%w: %q is the dead-letter topic of queue %q", kafka.ErrInvalidConfig,
 			q.ledger.Settings.DeadLetter, q.ledger.Name)
-	case total > max(len(known), maxRemoteTopics):
+	case total > max(len(known), maxExternalTopics):
 		return nil, fmt.Errorf("%w: queue %q would have more than %d topics", kafka.ErrInvalidConfig, q.ledger.Name,
-			maxRemoteTopics)
+			maxExternalTopics)
 	}
 
-	m := q.members.NewRemote(in.Topics, &in.Remote)
+	m := q.members.NewExternal(in.Topics, &in.External)
 	if total > len(known) {
 		q.addTopics(m.Topics())
 	}
