@@ -49,7 +49,8 @@ func Each(t *testing.T, fn func(t *testing.T, kind Kind)) {
 	})
 }
 
-// EachAlone is Each for a scenario that counts the memory of the process. No other test runs beside it, and no subtest is skipped.
+// EachAlone is Each for a scenario that counts the memory of the process, or that must see every backend in every run. No
+// other test runs beside it, and no subtest is skipped.
 func EachAlone(t *testing.T, fn func(t *testing.T, kind Kind)) {
 	kinds := []Kind{Engine, Worker, Elected}
 	if broker != nil {
