@@ -256,7 +256,7 @@ func TestMaxCompactionLagErasesAValue(t *testing.T) {
 		{0, false, 62 * time.Minute},
 		{0, true, 62 * time.Minute},
 		{1000 * time.Hour, false, 62 * time.Minute},
-		{1000 * time.Hour, true, 67 * time.Minute},
+		{1000 * time.Hour, true, 67 * time.Minute}, // a cleaner that has just found the log empty looks again after 5 minutes
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, sim := t.Context(), vfs.NewSim(1)
@@ -277,7 +277,7 @@ func TestMaxCompactionLagErasesAValue(t *testing.T) {
 				r := &stream.Record{Topic: "a", Key: []byte("ann"), Value: value, Timestamp: time.Now().Add(c.ahead)}
 				kit.Must(p.ProduceSync(ctx, r))(t)
 			}
-			kit.Advance(67 * time.Minute) // a cleaner that has just found the log empty looks again after 5 minutes
+			kit.Advance(c.within)
 			kit.Eq(t, fmt.Sprintf("files with %+v", c), filesWith(t, sim, "/data", secret), nil)
 		})
 	}
