@@ -35,6 +35,9 @@ func drain(
 		}
 		for _, r := range rs {
 			tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
+			if before := got[tp]; len(before) > 0 && r.Offset <= before[len(before)-1].Offset {
+				return nil, nil, fmt.Errorf("A5: offset %d of %v follows %d", r.Offset, tp, before[len(before)-1].Offset)
+			}
 			got[tp] = append(got[tp], r)
 		}
 	}
