@@ -118,10 +118,10 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening d
 		qs.release(l)
 		return nil, err
 	}
-	if opening.Drops != nil {
-		l.drops.Store(opening.Drops)
-	}
 	l.update(func() {
+		if opening.Drops != nil {
+			l.drops.Store(opening.Drops)
+		}
 		l.mu.open++
 		l.mu.isWorker = l.mu.isWorker || !opening.DefersSettings
 		l.stand()
@@ -130,6 +130,9 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening d
 		l.update(func() {
 			l.mu.open--
 			l.mu.isWorker = l.mu.isWorker && l.mu.open > 0
+			if l.mu.open == 0 {
+				l.drops.Store(nil)
+			}
 		})
 		l.handOver(ctx)
 		qs.release(l)
