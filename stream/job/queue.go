@@ -133,7 +133,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {
 		return nil, errors.Join(err, q.queue.Close(ctx))
 	}
-	q.jobs = stream.JobsOf(c, config.Name)
+	q.jobs = cmp.Or(stream.JobsOf(c, config.Name), new(stream.Jobs)) // a user's fake of a client may have none
 	client.QueueFields{
 		Workers: &q.config.Workers, MaxAttempts: &q.config.MaxAttempts,
 		Lease: &q.config.Lease, MaxRunTime: &q.config.MaxRunTime, DrainTimeout: &q.config.DrainTimeout,
