@@ -34,7 +34,12 @@ func backendOf(c stream.Client) (backend, error) {
 
 func (b backend) jobs(queue Text) *stream.Jobs { return stream.JobsOf(b.client, string(queue)) }
 
-func (b backend) hasQueue(ctx context.Context, name Text) bool {
+// meansQueue reports whether to take a name for a queue's, and not a consumer group's. Only an engine offers groups here, so for
+// a cluster the caller goes on to learn why it has no such queue.
+func (b backend) meansQueue(ctx context.Context, name Text) bool {
+	if b.engine == nil {
+		return name != ""
+	}
 	_, err := b.PeekQueue(ctx, string(name))
 	return err == nil
 }

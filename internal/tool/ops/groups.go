@@ -237,7 +237,7 @@ func explanationOf(group string, x stream.Explanation) Explanation {
 }
 
 func explainGroups(ctx context.Context, b backend, req GroupRequest, out Out[Explanation]) error {
-	req.Queue = req.Queue || b.hasQueue(ctx, req.Group)
+	req.Queue = req.Queue || b.meansQueue(ctx, req.Group)
 	names, err := req.names(ctx, b)
 	if err != nil {
 		return err

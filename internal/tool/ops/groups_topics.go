@@ -36,7 +36,7 @@ type topicRemover struct{ execute bool }
 
 func (r topicRemover) run(ctx context.Context, b backend, req RemoveTopicRequest, out Out[TopicRemoved]) error {
 	name := string(req.Group)
-	isQueue := req.Queue || b.hasQueue(ctx, req.Group)
+	isQueue := req.Queue || b.meansQueue(ctx, req.Group)
 	survey := req.surveyGroup
 	if isQueue {
 		survey = req.surveyQueue
