@@ -298,14 +298,14 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
-	if text := explainRemoteMembers(q.ExternalMembers, d.Topic); text != "" {
+	if text := explainExternalMembers(q.ExternalMembers, d.Topic); text != "" {
 		say("%s", text)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// explainRemoteMembers names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
-func explainRemoteMembers(members []member.Description, topic string) string {
+// explainExternalMembers names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
+func explainExternalMembers(members []member.Description, topic string) string {
 	var busiest member.Description
 	count := 0
 	for _, m := range members {
