@@ -62,7 +62,7 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
-      - run: go test ./...
+      - run: go test -run . ./... # with -run, the scenarios of queues use all backends
 
   newest-go:
     runs-on: ubuntu-latest
@@ -74,7 +74,7 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: stable
-      - run: go test ./...
+      - run: go test -run . ./... # with -run, the scenarios of queues use all backends
 
   next-go:
     # Go's development branch can be broken for reasons of its own, which should not hold up a pull request.

@@ -22,14 +22,22 @@ func TestMain(m *testing.M) {
 
 // Every embedded system does every row that it takes part in, and passes the verifier.
 func TestEverySystem(t *testing.T) {
-	for _, s := range peers {
-		t.Run(s.Name, func(t *testing.T) {
+	for _, key := range versus.TriedRows {
+		t.Run(key, func(t *testing.T) {
 			t.Parallel()
-			for _, key := range versus.TriedRows {
+			isTaken := false
+			for _, s := range peers {
 				err := versus.Try(t.Context(), s, key, t.TempDir())
-				if err != nil && !errors.Is(err, versus.ErrNotTaken) {
-					t.Errorf("%s: %v", key, err)
+				if errors.Is(err, versus.ErrNotTaken) {
+					continue
 				}
+				isTaken = true
+				if err != nil {
+					t.Errorf("%s: %v", s.Name, err)
+				}
+			}
+			if !isTaken && (strings.HasPrefix(key, "clients/") || strings.HasPrefix(key, "workers/")) {
+				t.Error("no system takes part in this row, which only this module can run")
 			}
 		})
 	}
@@ -59,7 +67,8 @@ func TestRemoteRows(t *testing.T) {
 	t.Log(&stdout)
 	first := slices.IndexFunc(harness.Columns, func(c harness.Column) bool { return c.Metric == harness.CPUPerRecord })
 	for _, column := range harness.Columns[first:] {
-		kit.Eq(t, column.Title, strings.Contains(stdout.String(), column.Title), true)
+		kit.Contains(t, stdout.String(), column.Title)
 	}
+	kit.Contains(t, stdout.String(), "Rate", "p50", "p99")
 	kit.Eq(t, "files left", len(kit.Must(os.ReadDir(dir))(t)), 0)
 }

@@ -46,6 +46,9 @@ func (l faultyLog) spoil(at int64, visit store.Visit) store.Visit {
 
 func (l faultyLog) Scan(p int, visit store.Visit) error { return l.Log.Scan(p, l.spoil(l.at, visit)) }
 
+func (faultyLog) Requests() int64       { return 0 }
+func (faultyLog) FirstFetch() time.Time { return time.Time{} }
+
 func (l faultyLog) Getter() (store.Get, error) {
 	get, err := l.Log.Getter()
 	return func(offset int64, visit store.Visit) error { return get(offset, l.spoil(offset, visit)) }, err
@@ -53,7 +56,7 @@ func (l faultyLog) Getter() (store.Get, error) {
 
 // A wrong, missing or doubled record fails each workload, as the first and as the last record of a log.
 func TestVerifierCatchesFaults(t *testing.T) {
-	for _, name := range strings.Fields(kit.Size("P1 P10", "P1 P4 P7 P9 P10 P11")) {
+	for _, name := range strings.Fields(kit.Size("P1 P10", "P1 P4 P7 P9 P10 P11 clients/pipe/consume/100B")) {
 		for what, fault := range faults {
 			for at := range int64(2) {
 				tr := tinyTrial(name, t.TempDir())
