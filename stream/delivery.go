@@ -32,6 +32,7 @@ type Delivery struct {
 	// the job's. An interceptor sets it before the handler runs.
 	NextTrace []Header
 
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	deliveryPart
 }
 

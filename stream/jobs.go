@@ -236,6 +236,7 @@ func (f *JobFilter) toQueue() (query.Filter, error) {
 // ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After ErrOutcomeUnknown the
 // change is in effect in this process, and is stored as soon as possible.
 type Jobs struct {
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	jobsPart
 	queue string
 }

@@ -84,6 +84,7 @@ type Options struct {
 	// Remote keeps a copy of the engine in an object store; nil: none.
 	Remote *Remote
 
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	optionsPart
 }
 

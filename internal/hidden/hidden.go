@@ -7,6 +7,7 @@ package hidden
 // Part holds a T.
 type Part[T any] struct{ value T }
 
+//lint:ignore U1000 staticcheck does not see that it implements the generic Holder
 func (p *Part[T]) part() *T { return &p.value }
 
 // Holder is a pointer to a struct that embeds a Part.

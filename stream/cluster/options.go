@@ -73,6 +73,7 @@ type Options struct {
 	// Logger receives the errors that no call can return. Default: they are discarded.
 	Logger *slog.Logger
 
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	tuningPart
 }
 

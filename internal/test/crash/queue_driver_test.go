@@ -291,7 +291,8 @@ func (b *queueBoot[M]) open() bool {
 
 // openWith opens the engine, and creates the topics "a", "b" and "dead" if they are missing.
 func (b *queueBoot[M]) openWith(o stream.Options, topics ...stream.TopicConfig) bool {
-	o.FS, o.WallClock = b.disk, b.wall
+	internals.SetFS(&o, b.disk)
+	o.WallClock = b.wall
 	o.MinFree = -1
 	eng, err := stream.Open(engineDir, &o)
 	if !b.succeeded("open", err) {
