@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// tableNotes is the offset under which a table has the notes that belong to no job. No log reaches it, and a Translation leaves
-// it out.
+// tableNotes is the offset under which a table has the notes that belong to no job. No log reaches it. Of these, a Translation
+// keeps only the overdue jobs, since it has no unread records.
 const tableNotes = maxOffset
 
 // Successor is a record that will take an id, and that the queue has not read yet.

@@ -188,6 +188,10 @@ func (t *tableTranslation) addNote(key, value []byte) error {
 	}
 	offset, _ := decodeOffsetKey(key)
 	note := Note{NoteKind(key[offsetKeyLength]), string(key[offsetKeyLength+1:]), bytes.Clone(value)}
+	if note.Kind == overdueNote {
+		t.addOverdue(note.Name)
+		return nil
+	}
 	if note.Kind == ChildNote {
 		child, _ := DecodeChild(value)
 		child.Place = t.Place(child.Place)
@@ -197,6 +201,13 @@ func (t *tableTranslation) addNote(key, value []byte) error {
 		t.to.SetNote(offset, note)
 	}
 	return nil
+}
+
+func (t *tableTranslation) addOverdue(name string) {
+	entry, _ := decodeOverdue(name) // checkNote has read it
+	if entry.Offset = t.offsets.Of(entry.Offset); entry.Offset < NoRecord {
+		t.to.AddOverdue(entry)
+	}
 }
 
 func (t *tableTranslation) addLink(key, value []byte) error {

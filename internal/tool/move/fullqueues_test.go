@@ -206,6 +206,32 @@ func TestFullQueueKeepsALease(t *testing.T) {
 	})
 }
 
+// A debounced job whose limit has run out goes before an earlier record of its key that has become due later.
+func TestFullQueueKeepsThePlaceOfAnOverdueJob(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.enqueue()
+		p.deleteBefore(p.src, 1) // the offsets differ on the target
+		config := stream.QueueConfig{Group: "q", Topics: []string{"t"}, PerKey: 1}
+		q := p.queueWith(config)
+		p.enqueue(stream.JobID("holder"))
+		p.enqueue(stream.JobID("later"), stream.NotBefore(time.Now().Add(30*time.Minute)))
+		for range 2 {
+			p.enqueue(stream.JobID("overdue"), stream.Replace(time.Minute))
+			time.Sleep(20 * time.Minute)
+		}
+		kit.Check(p, q.Close(p.ctx))
+		p.finishFull()
+
+		q = kit.Must(p.dst.NewQueue(p.ctx, config))(p)
+		defer q.Close(p.ctx)
+		for _, id := range []string{"holder", "overdue", "later"} {
+			d := kit.Must(q.Receive(p.ctx, 1))(p)[0]
+			kit.Eq(p, "next job", d.ID, id)
+			kit.Check(p, q.Accept(p.ctx, d))
+		}
+	})
+}
+
 // A ticket finds its job at the new offset, also if that is cancelled and still with its worker. Its id does not lead to such a job.
 func TestFullQueueFindsACancelledJobInWork(t *testing.T) {
 	withPair(t, func(p *pair) {
