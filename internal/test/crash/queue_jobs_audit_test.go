@@ -258,6 +258,9 @@ func (m *jobsModel) checkMissing(j *jobModel, start int64, faulty bool) {
 	if fate == 0 || j.now.has(fateDropped) || m.mayBeDismissed(j) || m.mayBeRemoved(j) || !j.admitted {
 		fate |= fateDropped
 	}
+	if m.mayBeDismissed(j) && m.hasJumped { // it may only be out of sight, and is back if the clock is corrected
+		fate |= fateDead
+	}
 	j.become(fate)
 }
 

@@ -46,6 +46,7 @@ type jobsModel struct {
 	lastBurst []*jobModel
 	longTxn   *jobsTxn // nil unless it is open
 	stepsBack []stepBack
+	hasJumped bool // the wall clock has stepped forward so far that the queue may distrust it
 
 	configured bool      // the queue exists, and has the stored settings of config
 	openedAt   time.Time // of the queue; zero while it is closed
@@ -201,6 +202,7 @@ func (m *jobsModel) onSend(j *jobModel) {
 // beforeStep precedes a step of the wall clock.
 func (m *jobsModel) beforeStep(d time.Duration) {
 	m.lastStep = time.Now()
+	m.hasJumped = m.hasJumped || d > time.Minute
 	wall := m.wall()
 	if d < 0 {
 		m.stepsBack = append(m.stepsBack, stepBack{from: wall, to: wall.Add(d), sent: len(m.all)})
