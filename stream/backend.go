@@ -90,6 +90,8 @@ func (in engineIntake) Announce(ctx context.Context, id string, record ledger.Pl
 func (a admin) WallClock() time.Time { return time.UnixMilli(a.e.b.NowMillis()) }
 func (a admin) InVirtualTime() bool  { return a.e.b.Injection.VirtualTime.Load() }
 
+func (a admin) StepProbe() client.StepProbe { return a.e.b.Injection.Steps }
+
 func (a admin) ReadAhead(name string) error {
 	q, err := a.e.b.QueueAdmin.Queue(name)
 	if err != nil {

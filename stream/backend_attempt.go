@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -61,7 +62,7 @@ func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Rec
 	if err != nil {
 		return err
 	}
-	return a.queue.txns.call(ctx, &txnCall{lease: a.lease, pin: pin, records: records, linked: nextRounds, observed: observed})
+	return a.queue.txns.call(ctx, &txnCall{pin: pin, records: records, linked: nextRounds, observed: observed})
 }
 
 // prepareNextRounds lets the records with the job's own id take that over, and returns their indexes.
@@ -86,18 +87,23 @@ func (a *engineAttempt) isNextRound(r *Record) bool {
 }
 
 func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Record) (err error) {
+	var undos []jobtable.Undo
+	if note.IsUndo {
+		undos = undosOf(note.Name, records)
+		records = nil
+	}
 	observed := a.observe(false, records)
 	defer func() { observed.returned(err) }()
 
 	if len(records) == 0 {
-		commit, err := a.lease.Save(note)
+		commit, err := a.lease.Save(note, undos...)
 		if err != nil {
 			return err
 		}
 		return a.queue.engine.confirm(ctx, commit.Wait(ctx))
 	}
 
-	call := &txnCall{lease: a.lease, records: records, observed: observed}
+	call := &txnCall{records: records, observed: observed}
 	var children []notes.NewChild
 	for i, r := range call.records {
 		if name, ok := r.header(HeaderChild); ok {
@@ -105,7 +111,6 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 			children = append(children, notes.NewChild{Name: string(name), Topic: r.Topic})
 		}
 	}
-	call.hasChildren = len(children) > 0
 	if call.pin, err = a.lease.PinSave(note, children); err != nil {
 		return err
 	}
@@ -114,11 +119,25 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 
 func (a *engineAttempt) Saved(name string) ([]byte, bool, error) { return a.lease.Note(name) }
 
-func (a *engineAttempt) Recall(names []string) (client.Memory, error) { return a.lease.Recall(names) }
+func (a *engineAttempt) Recall(from string) (client.Memory, error) { return a.lease.Recall(from) }
 
-func (a *engineAttempt) Child(name string) (ChildJob, bool, error) {
-	found, ok, err := a.lease.Child(name)
-	return newChildJob(&found), ok, err
+func (a *engineAttempt) PeekSignal(name string) (client.Arrival, error) {
+	return a.lease.PeekSignal(name)
+}
+
+func (a *engineAttempt) PeekMessage(box string) (client.Arrival, error) {
+	return a.lease.PeekMessage(box)
+}
+
+func (a *engineAttempt) BeginStep(step client.RunningStep) { a.lease.BeginStep(step) }
+
+func (a *engineAttempt) Children(names []string) ([]ChildJob, error) {
+	found, err := a.lease.Children(names)
+	children := make([]ChildJob, len(found))
+	for i := range found {
+		children[i] = newChildJob(&found[i])
+	}
+	return children, err
 }
 
 func (a *engineAttempt) Now() time.Time { return admin{a.queue.engine}.WallClock() }

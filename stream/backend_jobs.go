@@ -16,9 +16,12 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
@@ -167,12 +170,12 @@ func (a admin) ChangeJobs(ctx context.Context, name string, change door.Change, 
 		return 0, err
 	}
 	var n int64
-	switch change {
-	case door.Cancel:
-		n, err = q.Operator.Cancel(ctx, filter)
-	case door.RunNow:
+	switch order, cancels := change.Order(); {
+	case cancels:
+		n, err = q.Operator.CancelBy(ctx, filter, order)
+	case change == door.RunNow:
 		n, err = q.Operator.RunNow(ctx, filter)
-	case door.Reschedule:
+	case change == door.Reschedule:
 		n, err = q.Operator.Reschedule(ctx, filter, at)
 	}
 	return a.e.confirmCount(ctx, n, err)
@@ -184,6 +187,42 @@ func (a admin) SignalJob(ctx context.Context, queueName, id, name string, value 
 		return err
 	}
 	return a.e.confirm(ctx, q.Operator.Signal(ctx, id, name, value))
+}
+
+func (a admin) SendMessage(ctx context.Context, name string, letter mail.Letter) error {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return err
+	}
+	return a.e.confirm(ctx, q.Operator.Send(ctx, &letter))
+}
+
+func (a admin) RepairJob(ctx context.Context, name string, r operator.Repair) (repeated []string, _ error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	repeated, err = q.Operator.Repair(ctx, r)
+	if r.IsDryRun {
+		return repeated, err
+	}
+	return repeated, a.e.confirm(ctx, err)
+}
+
+func (a admin) JobTimeline(ctx context.Context, name string, at ledger.Place, id string) ([]timeline.Entry, error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return q.Operator.Timeline(ctx, at, id)
+}
+
+func (a admin) JobNote(ctx context.Context, queueName, id, name string) ([]byte, bool, error) {
+	q, err := a.queue(ctx, queueName)
+	if err != nil {
+		return nil, false, err
+	}
+	return q.Reader.Note(ctx, id, name)
 }
 
 func (a admin) JobNotes(ctx context.Context, name, id string, at *ledger.Place) (map[string][]byte, error) {

@@ -17,7 +17,9 @@ import (
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -85,9 +87,28 @@ func checkDoor(t *testing.T, r *queueRig) {
 	r.ok(q.Reject(ctx, fmt.Errorf("down"), r.receive(q, 1, "a#1")...))
 	value, ok, err := attempt.Saved("a")
 	kit.Eq(t, "note", fmt.Sprintf("%s %v %v", value, ok, err), "1 true <nil>")
-	kit.Eq(t, "recalled", kit.Must(attempt.Recall([]string{"b", "c"}))(t).Notes, []client.RecalledNote{{Value: []byte("1")}, {}})
-	child, ok, err := attempt.Child("a")
-	kit.Eq(t, "child", fmt.Sprint(child.Outcome, ok, err), "died true <nil>")
+	kit.Eq(t, "recalled", kit.Must(attempt.Recall("b"))(t).Notes, []client.SavedNote{{Name: "b", Value: []byte("1")}})
+	children := kit.Must(attempt.Children([]string{"a", "c"}))(t)
+	kit.Eq(t, "children", fmt.Sprintf("%v %q", children[0].Outcome, children[1].Name), `died ""`)
+	kit.Eq(t, "signal", string(kit.Must(attempt.PeekSignal("go"))(t).Value), "2")
+	value, ok, err = backend.JobNote(ctx, "q", "p", "b")
+	kit.Eq(t, "one note", fmt.Sprintf("%s %v %v", value, ok, err), "1 true <nil>")
+
+	r.ok(backend.SendMessage(ctx, "q", mail.Letter{ID: "p", Box: "box", Value: []byte("3")}))
+	message := kit.Must(attempt.PeekMessage("box"))(t)
+	kit.Eq(t, "message", string(message.Value), "3")
+	kit.Must(backend.RepairJob(ctx, "q", operator.Repair{Kind: operator.RemoveMessage, At: parent, Name: "box", Message: message.Number}))(t)
+	kit.Is(t, attempt.Save(ctx, client.Note{Name: "c", Box: "box", Message: message.Number}, nil), client.ErrMessageGone)
+	attempt.BeginStep(client.RunningStep{Name: "slow"})
+	time.Sleep(2 * time.Second)
+	var events []string
+	for _, e := range kit.Must(backend.JobTimeline(ctx, "q", parent, "p"))(t) {
+		events = append(events, strings.Join(strings.Fields(e.Kind+" "+e.Name+" "+e.Outcome), " "))
+	}
+	kit.Eq(t, "timeline", events, []string{
+		"note a succeeded", "note b succeeded", "signal go", "message", "change message-removed", "attempt running", "step slow running",
+		"child a dead", "child b waiting",
+	})
 
 	kit.Eq(t, "notes", fmt.Sprintf("%s", kit.Must(backend.JobNotes(ctx, "q", "p", nil))(t)), "map[a:1 b:1 "+stream.SignalPrefix+"go:2]")
 	kit.Eq(t, "notes from b", only(t, backend.ListNotes(ctx, "q", parent, jobtable.HandlerNote, "b")).Name, "b")
@@ -137,6 +158,7 @@ func checkOptionalParts(r *queueRig, local door.Local, host door.Host[stream.Que
 	r.skew.Add(int64(time.Hour))
 	kit.Eq(t, "wall clock", local.WallClock().UnixMilli(), time.Now().Add(time.Hour).UnixMilli())
 	kit.Eq(t, "streamtest's virtual time", local.InVirtualTime(), false)
+	kit.Eq(t, "probe", local.StepProbe(), nil)
 	r.ok(local.ReadAhead("q"))
 	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), door.TopicUse{IsOpen: true, OpenJobs: 2})
 

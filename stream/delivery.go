@@ -147,12 +147,12 @@ func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	return d.attempt().Saved(name)
 }
 
-// Recall is that of door.Attempt, for package job.
-func (in *deliveryInside) Recall(names []string) (client.Memory, error) {
+// Door returns the attempt, for package job.
+func (in *deliveryInside) Door() (attempt, error) {
 	if in.Attempt == nil {
-		return client.Memory{}, errNoEngine
+		return nil, errNoEngine
 	}
-	return in.Attempt.Recall(names)
+	return in.Attempt, nil
 }
 
 // Child returns the child that Save has given the job under this name.
@@ -160,7 +160,11 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 	if d.attempt() == nil {
 		return ChildJob{}, false, errNoEngine
 	}
-	return d.attempt().Child(name)
+	children, err := d.attempt().Children([]string{name})
+	if err != nil || children[0].Name == "" {
+		return ChildJob{}, false, err
+	}
+	return children[0], true, nil
 }
 
 // Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster without
@@ -214,7 +218,7 @@ func Replace(limit time.Duration) Header {
 // unique among the job's children. The record's topic must be one of the queue's.
 //
 // The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless the parent dies
-// and is brought back: then it sees which of its dead children have succeeded since. Cancelling a parent leaves its children
-// running. In any other record, the header has no effect. A cluster without FullQueues refuses the record with
+// and is brought back: then it sees which of its dead children have succeeded since. Jobs.Cancel leaves the children of a
+// job running, and Jobs.CancelTree does not. In any other record, the header has no effect. A cluster without FullQueues refuses the record with
 // ErrUnsupported.
 func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

@@ -179,6 +179,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
 	e.mu.queueTxns = map[string]*queueTxns{}
 	b.Injection.Clients = harness{e}
+	b.Queues().SetUndoProducer(e.produceUndo)
 	if writer := b.Remote.Writer(); writer != nil {
 		go e.closeWhenTakenOver(writer)
 	}

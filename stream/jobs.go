@@ -26,6 +26,8 @@ const (
 	// time in seconds, microseconds or nanoseconds is not valid, nor is one that looks like a date, such as 20270301.
 	// To store such a number anyway, give it a sign, as in +1803891600.
 	HeaderDue = kafka.HeaderDue
+	// HeaderDeadline holds a time as HeaderDue does; see NotAfter.
+	HeaderDeadline = kafka.HeaderDeadline
 	// HeaderJobID holds up to 255 bytes; see JobID.
 	HeaderJobID = kafka.HeaderJobID
 	// HeaderReplace holds milliseconds as decimal text; see Replace.
@@ -45,6 +47,14 @@ func NotBefore(t time.Time) Header {
 	return Header{Key: HeaderDue, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
 
+// NotAfter returns the header with which a queue cancels a job that is still open at t, by Options.WallClock, as Jobs.CancelTree does.
+// The job does not start from then on. One that is dead by then stays dead, and is cancelled if it is brought back. A next round has
+// a deadline only if its own record says so. t is rounded up to a millisecond. A cluster without FullQueues refuses the record with
+// ErrUnsupported.
+func NotAfter(t time.Time) Header {
+	return Header{Key: HeaderDeadline, Value: kafka.FormatDue(kafka.MillisUp(t))}
+}
+
 // JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
 //
 // An id applies to all topics and partitions of a queue. It is blocked while its job is open, which means neither
@@ -59,7 +69,7 @@ func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)
 var (
 	// ErrUnknownJob: the queue has no open or dead job with this id, and remembers no finished one.
 	ErrUnknownJob error = kafka.ErrUnknownJob
-	// ErrJobCancelled is the context.Cause of a handler whose job Jobs.Cancel has finished.
+	// ErrJobCancelled is the context.Cause of a handler whose job has been cancelled.
 	ErrJobCancelled error = kafka.ErrJobCancelled
 )
 
@@ -71,7 +81,7 @@ const (
 	JobReady JobState = iota + 1
 	// JobScheduled waits for the time of its NotBefore, or is suspended.
 	JobScheduled
-	// JobHeld waits for earlier jobs of its key; see QueueConfig.PerKey.
+	// JobHeld waits for earlier jobs of its key, or for its rate; see QueueConfig.PerKey and RatePerKey.
 	JobHeld
 	// JobInWork has been delivered, and has not been acknowledged yet.
 	JobInWork
@@ -161,7 +171,7 @@ func newJob(j *query.Job) Job {
 		job.Due = time.UnixMilli(j.Due)
 	}
 	job.Suspended = status.Is(jobtable.Suspended)
-	job.HasNotes = status.Is(jobtable.HasNotes)
+	job.HasNotes = j.HasNotes
 	if job.Suspended && j.Due == kafka.NoTimestamp {
 		job.Due = time.Time{}
 	}
@@ -197,15 +207,17 @@ type JobFilter struct {
 	Offset    *int64
 	Error     string // a part of LastError
 	ErrorKind string // see DeadCount
-	// All allows Cancel, RunNow and Reschedule without any other field. So an id that happens to be "" changes no job.
+	// All allows Cancel, CancelTree, RunNow and Reschedule without any other field. So an id that happens to be "" changes no job.
 	All bool
 	// Kind is the value of HeaderKind. The queue has to read the record of each job that the other fields select.
 	Kind string
+	// IDPrefix is the beginning of ID. No index has it, so the queue looks at each job that the other fields select.
+	IDPrefix string
 }
 
 func (f *JobFilter) checkForChange() error {
 	isEmpty := len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
-		f.Error == "" && f.ErrorKind == "" && f.Kind == ""
+		f.Error == "" && f.ErrorKind == "" && f.Kind == "" && f.IDPrefix == ""
 	if isEmpty && !f.All {
 		return fmt.Errorf("%w: the JobFilter is empty; set All to change all jobs", kafka.ErrInvalidConfig)
 	}
@@ -215,7 +227,7 @@ func (f *JobFilter) checkForChange() error {
 func (f *JobFilter) toQueue() (query.Filter, error) {
 	out := query.Filter{
 		ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error,
-		ErrorKind: f.ErrorKind, Kind: f.Kind,
+		ErrorKind: f.ErrorKind, Kind: f.Kind, IDPrefix: f.IDPrefix,
 	}
 	for _, state := range f.States {
 		if !state.isValid() {
@@ -278,6 +290,9 @@ func (j *Jobs) check() error {
 	return nil
 }
 
+// Door returns the backend, for package job and the tools.
+func (*jobsInside) Door(j *Jobs) (backend, error) { return j.backend(), j.check() }
+
 // Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
 // the one that ended last among those that are dead or in the history. It never returns a replaced job.
 // Errors: ErrUnknownJob.
@@ -302,10 +317,17 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 // it is how they are dismissed. If a selected job is running, its handler's context ends with the cause
 // ErrJobCancelled, and what the handler returns is ignored. The job's id is free at once. Until the handler returns,
 // the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. A selected job cannot
-// escape by finishing with its next round during the call. Errors: ErrInvalidConfig
-// for an empty filter without All.
+// escape by finishing with its next round during the call. Its children go on, and its undos run; see job.Undo.
+// Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, door.Cancel, f, time.Time{})
+}
+
+// CancelTree is Cancel for the selected jobs and their descendants, open or dead. Those are their children, the next rounds of those,
+// and so on down; other records of Finish and Save are not. Once the call has returned, none of them starts, even after a crash. The
+// number includes the descendants, except those whose handlers were just committing records, which are cancelled a moment later.
+func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
+	return j.change(ctx, door.CancelTree, f, time.Time{})
 }
 
 // RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also

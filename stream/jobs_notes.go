@@ -17,7 +17,7 @@ type JobOutcome int8
 const (
 	// JobAccepted has succeeded.
 	JobAccepted = JobOutcome(jobtable.Succeeded)
-	// JobCancelled was finished by Jobs.Cancel.
+	// JobCancelled was finished by Jobs.Cancel, Jobs.CancelTree, job.Abort or its NotAfter.
 	JobCancelled = JobOutcome(jobtable.WasCancelled)
 	// JobReplaced has given its id to a later record; see Replace.
 	JobReplaced = JobOutcome(jobtable.WasReplaced)
@@ -64,12 +64,12 @@ type ChildJob struct {
 	Offset    int64
 	Outcome   JobOutcome // 0 while it is open
 	Result    []byte     // of its Delivery.Finish
-	Error     string     // why it has died
+	Error     string     // why it has died, or been cancelled without a call of its own
 }
 
 func newChildJob(c *notes.Child) ChildJob {
 	child := ChildJob{Name: c.Name, Topic: c.Topic, Partition: c.Partition, Offset: c.Offset, Outcome: JobOutcome(c.Outcome)}
-	if child.Outcome == JobDied {
+	if child.Outcome == JobDied || child.Outcome == JobCancelled {
 		child.Error = string(c.Value)
 	} else {
 		child.Result = c.Value

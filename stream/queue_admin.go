@@ -47,8 +47,10 @@ type QueueInfo struct {
 	// Clients are the Kafka clients that work on it through stream/wire, and the workers of FullQueues, by MemberID. A
 	// cluster without FullQueues lists none.
 	Clients []QueueClient
-	// KeepFinished is one of the settings above.
+	// These are further settings.
 	KeepFinished time.Duration
+	KeepValues   bool
+	RatePerKey   float64
 }
 
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.
@@ -75,7 +77,7 @@ type QueueStats struct {
 	// Scheduled jobs wait for their NotBefore. NextDue is the first of those times; zero if there is none.
 	Scheduled int64
 	NextDue   time.Time
-	// Held jobs wait for earlier ones of their key.
+	// Held jobs wait for earlier ones of their key, or for its rate.
 	Held int64
 	// Overrunning jobs are those in work whose handlers have taken longer than MaxRunTime.
 	Overrunning int64
@@ -289,7 +291,10 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if d.CopyErr != nil {
 		say("dead-letter copies missing: %d, retrying after: %v", d.CopiesOwed, d.CopyErr)
 	}
-	if s.Held > 0 {
+	switch {
+	case s.Held > 0 && q.Settings.RatePerKey > 0:
+		say("%d held by the limits of their keys (RatePerKey is %v, PerKey is %d)", s.Held, q.Settings.RatePerKey, q.Settings.PerKey)
+	case s.Held > 0:
 		say("%d held behind earlier jobs of their keys (PerKey is %d)", s.Held, q.Settings.PerKey)
 	}
 	if s.Scheduled > 0 {

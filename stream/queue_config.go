@@ -14,8 +14,8 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, DedupWindow, KeepDead and KeepFinished belong to the queue's name: they are
-// stored with it, and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
+// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished and KeepValues belong to the queue's name:
+// they are stored with it, and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
 // stream/wire. The other settings belong to one Queue value, but those clients also get the Backoff and the MaxRunTime of
 // the last NewQueue, even after its Close.
 type QueueConfig struct {
@@ -94,6 +94,15 @@ type QueueConfig struct {
 	// log says how many; see Options.MinFree. On Kafka they do so when the keeper's cache has a third of its room and no
 	// job is ready, or when results take it to 40 %.
 	KeepFinished time.Duration
+	// KeepValues has the history keep the values in a job's timeline: of its steps, signals, messages and children, up to 1024 bytes
+	// of each. They may be secrets, so by default they go when the job is finished. See Jobs.Timeline.
+	KeepValues bool
+
+	// RatePerKey is how many jobs of one key in a partition may start in a second, on all instances together; 0: no limit. Retries
+	// count, and so does each return of a workflow from a wait. Up to a rate of 20, starts are at least 1/RatePerKey apart. Above that
+	// they come in bursts, each with the starts of about 50 ms. The other jobs of the key are held meanwhile, in the order of the log,
+	// and delay no other key. Records with a nil key are not limited.
+	RatePerKey float64
 }
 
 const maxQueueWorkers = 100_000
@@ -137,6 +146,9 @@ func (c *QueueConfig) Validate() error {
 	}
 	if c.Rate < 0 || math.IsNaN(c.Rate) {
 		invalid("Rate is %v, and must be 0 or more", c.Rate)
+	}
+	if c.RatePerKey < 0 || math.IsNaN(c.RatePerKey) || math.IsInf(c.RatePerKey, 0) {
+		invalid("RatePerKey is %v, and must be a number from 0 on", c.RatePerKey)
 	}
 	if slices.Contains(c.Interceptors, nil) {
 		invalid("Interceptors holds nil")

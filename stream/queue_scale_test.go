@@ -82,7 +82,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		r.counts(0, 0, partitions*holes/2, partitions*holes/2)
 		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
 			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
-		kit.Eq(t, "keys", keys, partitions*(1+holes/2*3+holes/2*2)) // a job and its entries in indexes
+		kit.Eq(t, "keys", keys, partitions*(1+holes/2*3+holes/2*2+holes*2)) // a job, its entries in indexes, and its timeline
 		if grown > 8<<20 || entries > 100_000 {
 			t.Error("the heap or the store has grown with the finished records")
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
@@ -39,14 +38,23 @@ type queueTxns struct {
 	}
 }
 
-// txnCall is one call of Finish or Save.
+// txnPin is the change of a queue that goes with some records: a *lease.Pin, or an *unwind.Pin.
+type txnPin interface {
+	Link(places []ledger.Place) error
+	NeedsFlush() bool
+	Flush(ctx context.Context) error
+	AddVoucher(b *meta.Batch)
+	IsCommitted() (bool, error)
+	SetInDoubt()
+	Resolve(isCommitted bool) error
+}
+
+// txnCall is one call of Finish or Save, or an undo.
 type txnCall struct {
-	lease       *lease.Lease
-	pin         *lease.Pin
-	records     []Record
-	linked      []int // the indexes of the records that are children or next rounds
-	hasChildren bool
-	result      chan error
+	pin     txnPin
+	records []Record
+	linked  []int // the indexes of the records that are children or next rounds
+	result  chan error
 
 	observed observedCall
 	produced []Result // of the records, in the last transaction that has tried them
@@ -76,6 +84,11 @@ func (e *Engine) txnsOf(name string) *queueTxns {
 
 // call has the records committed, and resolves the pin. If ctx ends first, that goes on.
 func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
+	return t.engine.confirm(ctx, t.await(ctx, c))
+}
+
+// await is call without the wait for a remote store.
+func (t *queueTxns) await(ctx context.Context, c *txnCall) error {
 	c.result = make(chan error, 1)
 	t.mu.Lock()
 	if t.mu.closed {
@@ -92,7 +105,7 @@ func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
 
 	select {
 	case err := <-c.result:
-		return t.engine.confirm(ctx, err)
+		return err
 	case <-ctx.Done():
 		return kafka.OutcomeUnknown(kafka.ContextError(ctx))
 	}
@@ -234,8 +247,8 @@ func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 			}
 		}
 	}
-	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return c.hasChildren }); i >= 0 {
-		return queue.OfLease(calls[i].lease).Flush(t.ctx)
+	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return c.pin.NeedsFlush() }); i >= 0 {
+		return calls[i].pin.Flush(t.ctx)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -16,6 +17,7 @@ type Injection struct {
 	Faults   Faults  // nil until a fault is injected
 	Injector any     // the state of the code that injects faults; nil in an ordinary engine
 
+	Steps client.StepProbe // nil unless the steps of workflows are disturbed
 	// BeforeGroupStep is called, if set, between a poll's choice of a step in its group and that step. No lock is held.
 	BeforeGroupStep func()
 

@@ -46,6 +46,8 @@ type Ack struct {
 	Extends bool
 	// IsOrderly says that a Return is the handler's own, and has cut no step short.
 	IsOrderly bool
+	// IsAbortion says that a Reject cancels the job with its descendants, where the queue can; see kafka.Abort.
+	IsAbortion bool
 
 	// A Snooze may be a suspension; see kafka.Delayed.
 	IsSuspension bool
@@ -123,7 +125,7 @@ func ackFor(err error) Ack {
 	case err == nil:
 		return Ack{Type: Accept}
 	case kafka.IsRejection(err):
-		return Ack{Type: Reject, Reason: err.Error()}
+		return Ack{Type: Reject, Reason: err.Error(), IsAbortion: kafka.IsAbortion(err)}
 	}
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
 	if ok && delayed.IsPutDown {

@@ -1,6 +1,11 @@
 package client
 
-import "math"
+import (
+	"errors"
+	"math"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
 
 // This file has what the steps of package job need of a queue, beyond the methods of stream.Delivery.
 
@@ -13,37 +18,66 @@ type Note struct {
 	Position int64
 	// SettlesDoubt says that the notes now show all that Memory.WasInterrupted stood for.
 	SettlesDoubt bool
+
+	Began   int64 // when the function of its step was called, in ms of the queue's wall clock; 0: it is no step
+	IsInner bool  // the call is inside a step
+	IsFirst bool  // the call is known to have no note yet, which spares the queue two reads
+
+	// Message, unless 0, is the number of the message that the note takes from the box. Without it, the note is not set.
+	Box     string
+	Message int64
+	// IsUndo says that the records are the job's undos, and are not produced now.
+	IsUndo bool
 }
 
-// Memory is what a queue remembers of a job in work. A keeper of 9c9eeab6 gives only the values of the notes.
+// Memory is what a queue remembers of a job in work. A keeper of 9c9eeab6 gives only the notes.
 type Memory struct {
-	Notes []RecalledNote // those that were asked for
+	Notes []SavedNote // of its handler, by name
+	Next  string      // if not "", further ones follow from this name on
 
 	// These are as in jobtable.NoteTotals.
 	Count, Bytes                  int64
 	Reached, RevivedAt, HurriedAt int64
-
 	// WasInterrupted says that the last step that an earlier attempt has begun may have had an effect that no note shows.
 	WasInterrupted bool
 }
 
-// UnknownCount is the Count of a Memory from a keeper of 9c9eeab6.
-const UnknownCount = -1
-
-// RecalledNote is a note in a Memory.
-type RecalledNote struct {
-	Value []byte // nil if the job lacks the note
-	Time  int64  // at which a signal came, in ms of the queue's wall clock; 0: not known
+// SavedNote is a note in a Memory. Its value is not nil.
+type SavedNote struct {
+	Name  string
+	Value []byte
 }
 
-// Recalled returns the note for the results of stream.Delivery.Saved.
-func Recalled(value []byte, found bool) RecalledNote {
-	if found && value == nil {
-		value = []byte{}
+// Arrival is a signal or a message that has come for a job.
+type Arrival struct {
+	Value  []byte // nil if none has
+	Time   int64  // in ms of the queue's wall clock; 0: not known
+	Number int64  // of a message
+}
+
+// NonNil returns a value that is there, so that nil can stand for one that is not.
+func NonNil(value []byte) []byte {
+	if value == nil {
+		return []byte{}
 	}
-	return RecalledNote{Value: value}
+	return value
 }
 
 // KeepsPartition is the Offset of a record for Finish or Save whose Partition the caller has chosen. Both fields reach a keeper of
 // any release, and 9c9eeab6 ignores them.
 const KeepsPartition = math.MinInt64
+
+// ErrMessageGone refuses a note whose message an operator or another goroutine has taken. It is of a kind that a keeper passes on.
+var ErrMessageGone error = kafka.ErrOffsetOutOfRange
+
+// RunningStep is a step whose function has been called.
+type RunningStep struct {
+	Name  string
+	Began int64 // in ms of the queue's wall clock
+}
+
+// MaxChildrenPerCall is the most children that a handler reads while it holds the queue's lock.
+const MaxChildrenPerCall = 256
+
+// ErrOlderKeeper says that a call has to wait until the process that runs the queue has been upgraded.
+var ErrOlderKeeper = errors.New("the process that runs the queue has an older Runnel")

@@ -35,7 +35,11 @@ import (
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
@@ -57,10 +61,18 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
 	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
-	// ChangeJobs is Cancel, RunNow or Reschedule. Only the last has a time.
+	// ChangeJobs is Cancel, CancelTree, RunNow or Reschedule. Only the last has a time.
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
 
+	// SendMessage is job.Send.
+	SendMessage(ctx context.Context, queue string, letter mail.Letter) error
+	// RepairJob is Rewind, or another operator.Repair.
+	RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error)
+	// JobTimeline is Timeline. The id is checked unless it is "".
+	JobTimeline(ctx context.Context, queue string, at ledger.Place, id string) ([]timeline.Entry, error)
+	// JobNote is Notes for one note of the handler.
+	JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, err error)
 	// JobNotes is Notes, or with a place NotesOf.
 	JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error)
 	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
@@ -85,7 +97,18 @@ const (
 	Cancel     Change = 1
 	RunNow     Change = 2
 	Reschedule Change = 3
+	CancelTree Change = 4
+	// These two drop the undos.
+	CancelWithoutUndo     Change = 5
+	CancelTreeWithoutUndo Change = 6
 )
+
+// Order returns how a change cancels jobs, if it does.
+func (c Change) Order() (_ rules.Order, cancels bool) {
+	isTree := c == CancelTree || c == CancelTreeWithoutUndo
+	skipsUndo := c == CancelWithoutUndo || c == CancelTreeWithoutUndo
+	return rules.Order{IsTree: isTree, SkipsUndo: skipsUndo}, c == Cancel || isTree || skipsUndo
+}
 
 // Intake is what one call of stream.Jobs.Enqueue asks of its queue, before and after it produces the record.
 type Intake interface {
@@ -105,9 +128,12 @@ type Attempt[Record, ChildJob any] interface {
 	Finish(ctx context.Context, result []byte, next []Record) error
 	Save(ctx context.Context, note client.Note, next []Record) error
 	Saved(name string) (value []byte, ok bool, err error)
-	// Recall is Saved for several notes, and says what a workflow has to know of its job. It marks no signal as read.
-	Recall(names []string) (client.Memory, error)
-	Child(name string) (child ChildJob, ok bool, err error)
+	// These are the methods of lease.Lease, for package job.
+	Recall(from string) (client.Memory, error)
+	PeekSignal(name string) (client.Arrival, error)
+	PeekMessage(box string) (client.Arrival, error)
+	Children(names []string) ([]ChildJob, error)
+	BeginStep(step client.RunningStep)
 	Now() time.Time
 }
 
@@ -117,6 +143,8 @@ type Local interface {
 	WallClock() time.Time
 	// InVirtualTime reports whether package streamtest runs the engine in virtual time.
 	InVirtualTime() bool
+	// StepProbe returns that of streamtest.WithStepFaults, or nil.
+	StepProbe() client.StepProbe
 	// ReadAhead has a queue read a few thousand new records, so that the metrics do not count scheduled or held jobs as ready.
 	ReadAhead(queue string) error
 	// TopicUse also counts the jobs of partitions whose logs cannot be read, which Admin.Groups leaves out.

@@ -132,12 +132,14 @@ func (c *candidate) offer() []byte {
 	case c.term != nil && c.failedTerms == 0:
 		incumbency = 1
 	}
+	// 9c9eeab6 offers at most 1 here. It would drop the undos of a job that it cancels, so it keeps a queue only if no later one can.
+	fitness := oneIf(isOpen) + oneIf(isOpen && (incumbency > 0 || isWorker && c.failedTerms == 0))
 	reliability := uint64(math.MaxInt32 - c.failedTerms)
 	youth := uint64(c.since.UnixNano()) // in a rolling deploy, the youngest instance stays
 	c.joins++                           // the group chooses anew only if an offer has changed
 
 	var offer []byte
-	for _, field := range []uint64{oneIf(isOpen), incumbency, reliability, oneIf(isWorker), youth, uint64(c.joins)} {
+	for _, field := range []uint64{fitness, incumbency, reliability, oneIf(isWorker), youth, uint64(c.joins)} {
 		offer = binary.BigEndian.AppendUint64(offer, field)
 	}
 	return offer

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -68,10 +69,10 @@ func checkSuccession(in *instance) {
 	r := in.rig
 	kit.Must(in.jobs.RunNow(r.ctx, stream.JobFilter{ID: "round"}))(r)
 	round := in.receive("round#1")[0]
-	memory := kit.Must(internals.Recall(round, largeStep.Name, stream.SignalPrefix+"go"))(r)
+	memory := kit.Must(hidden.Of(round).Attempt.Recall(largeStep.Name))(r)
 	kit.Eq(r, "size of the step", len(memory.Notes[0].Value), len(largeStep.Value))
 	kit.Eq(r, "calls reached", memory.Reached, largeStep.Position)
-	kit.Eq(r, "the signal has a time", memory.Notes[1].Time > 0, true)
+	kit.Eq(r, "the signal has a time", kit.Must(hidden.Of(round).Attempt.PeekSignal("go"))(r).Time > 0, true)
 
 	kit.Eq(r, "superseded jobs that come back", kit.Must(in.jobs.RunNow(r.ctx, stream.JobFilter{ID: "dead"}))(r), 0)
 }

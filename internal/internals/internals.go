@@ -48,10 +48,11 @@ func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, ""))
 // HostOf returns the Host of an engine.
 func HostOf(eng *stream.Engine) Host { return BackendOf(eng).(Host) }
 
-// Recall is that of a delivery's Attempt.
-func Recall(d *stream.Delivery, names ...string) (client.Memory, error) {
-	return hidden.Of(d).Recall(names)
-}
+// AttemptOf returns the door of a delivery. Errors: kafka.ErrUnsupported.
+func AttemptOf(d *stream.Delivery) (Attempt, error) { return hidden.Of(d).Door() }
+
+// BackendOfJobs returns the door of a queue's jobs. Errors: kafka.ErrUnsupported.
+func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).Door(j) }
 
 // SaveNote is Delivery.Save for the note of a workflow's call.
 func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {

@@ -1,12 +1,13 @@
 package jobtable
 
-import (
-	"github.com/google/btree"
-)
+import "github.com/google/btree"
 
-// buffer has a table's changes of the keys that no delta describes: notes, links, vouchers and the ids of the history.
-// Each commit writes them as they are. Reads see them until a commit of them has succeeded.
+// buffer has the changes of the keys that no delta describes: a table's notes, links, vouchers and ids of the history, and a topic's
+// mail. Each commit writes them as they are. Reads see them until a commit of them has succeeded.
 type buffer struct {
+	draft *draft // the keys as they are stored
+	bytes *int   // Topic.bufferedBytes
+
 	changes *btree.BTreeG[change] // by key; nil: none
 	serial  int                   // of the last change
 	staged  int                   // the running commit has the changes up to this serial
@@ -17,55 +18,53 @@ const changeOverhead = 96
 
 func (c change) size() int { return changeOverhead + len(c.key) + len(c.value) }
 
-// setKey keeps value.
-func (t *Table) setKey(key string, value []byte) { t.buffer(change{key: key, value: value}) }
+// set keeps value.
+func (b *buffer) set(key string, value []byte) { b.add(change{key: key, value: value}) }
 
-func (t *Table) deleteKey(key string) { t.buffer(change{key: key, deleted: true}) }
+func (b *buffer) delete(key string) { b.add(change{key: key, deleted: true}) }
 
-func (t *Table) buffer(c change) {
-	b := &t.buffered
+func (b *buffer) add(c change) {
 	if b.changes == nil {
 		b.changes = btree.NewG(16, func(a, b change) bool { return a.key < b.key })
 	}
 	b.serial++
 	c.serial = b.serial
 	if old, ok := b.changes.ReplaceOrInsert(c); ok {
-		t.topic.bufferedBytes -= old.size()
+		*b.bytes -= old.size()
 	}
-	t.topic.bufferedBytes += c.size()
-	t.Touch()
+	*b.bytes += c.size()
 }
 
-// getKey is Store.Get for a key of the buffer's kinds.
-func (t *Table) getKey(key string, fn func(value []byte) error) (found bool, err error) {
-	if t.buffered.changes != nil {
-		if c, ok := t.buffered.changes.Get(change{key: key}); ok && c.deleted {
+// get is Store.Get for a key of the buffer's kinds.
+func (b *buffer) get(key string, fn func(value []byte) error) (found bool, err error) {
+	if b.changes != nil {
+		if c, ok := b.changes.Get(change{key: key}); ok && c.deleted {
 			return false, nil
 		} else if ok {
 			return true, fn(c.value)
 		}
 	}
-	return t.draft.get(key, fn)
+	return b.draft.get(key, fn)
 }
 
-// scanKeys is Store.Scan for keys of one of the buffer's kinds. fn must not change the table.
-func (t *Table) scanKeys(from, to string, fn func(key, value []byte) (more bool)) error {
+// scan is Store.Scan for keys of one of the buffer's kinds. fn must not change the buffer.
+func (b *buffer) scan(from, to string, fn func(key, value []byte) (more bool)) error {
+	if !b.hasChangeIn(from, to) {
+		return b.draft.scan(from, to, fn)
+	}
+
 	more := true
 	// takeBuffered visits the changes from the position up to a key, which it leaves out.
 	takeBuffered := func(before string) {
-		if t.buffered.changes != nil {
-			t.buffered.changes.AscendRange(change{key: from}, change{key: before}, func(c change) bool {
-				more = c.deleted || fn([]byte(c.key), c.value)
-				return more
-			})
-		}
+		b.changes.AscendRange(change{key: from}, change{key: before}, func(c change) bool {
+			more = c.deleted || fn([]byte(c.key), c.value)
+			return more
+		})
 		from = before
 	}
-
-	err := t.draft.scan(from, to, func(key, value []byte) bool {
+	err := b.draft.scan(from, to, func(key, value []byte) bool {
 		takeBuffered(string(key))
-		isChanged := t.buffered.changes != nil && t.buffered.changes.Has(change{key: from})
-		if more && !isChanged {
+		if more && !b.changes.Has(change{key: from}) {
 			more = fn(key, value)
 		}
 		return more
@@ -76,39 +75,64 @@ func (t *Table) scanKeys(from, to string, fn func(key, value []byte) (more bool)
 	return err
 }
 
-// stageBuffer adds the buffer's changes to b.
-func (t *Table) stageBuffer(b Batch) {
-	t.buffered.staged = t.buffered.serial
-	if t.buffered.changes == nil {
+func (b *buffer) hasChangeIn(from, to string) (found bool) {
+	if b.changes != nil {
+		b.changes.AscendRange(change{key: from}, change{key: to}, func(change) bool {
+			found = true
+			return false
+		})
+	}
+	return found
+}
+
+// stage adds the changes to a batch.
+func (b *buffer) stage(batch Batch) {
+	b.staged = b.serial
+	if b.changes == nil {
 		return
 	}
-	t.buffered.changes.Ascend(func(c change) bool {
+	b.changes.Ascend(func(c change) bool {
 		if c.deleted {
-			b.Delete(t.draft.storedKey(c.key))
+			batch.Delete(b.draft.storedKey(c.key))
 		} else {
-			b.Set(t.draft.storedKey(c.key), c.value)
+			batch.Set(b.draft.storedKey(c.key), c.value)
 		}
 		return true
 	})
 }
 
-// dropBuffered forgets the chosen changes.
-func (t *Table) dropBuffered(chosen func(change) bool) {
-	changes := t.buffered.changes
-	if changes == nil {
+// saved follows the commit of that batch.
+func (b *buffer) saved() {
+	b.drop(func(c change) bool { return c.serial <= b.staged })
+}
+
+// drop forgets the chosen changes.
+func (b *buffer) drop(chosen func(change) bool) {
+	if b.changes == nil {
 		return
 	}
 	var kept []change
-	changes.Ascend(func(c change) bool {
+	b.changes.Ascend(func(c change) bool {
 		if chosen(c) {
-			t.topic.bufferedBytes -= c.size()
+			*b.bytes -= c.size()
 		} else {
 			kept = append(kept, c)
 		}
 		return true
 	})
-	changes.Clear(true)
+	b.changes.Clear(true)
 	for _, c := range kept {
-		changes.ReplaceOrInsert(c)
+		b.changes.ReplaceOrInsert(c)
 	}
+}
+
+// setKey keeps value.
+func (t *Table) setKey(key string, value []byte) {
+	t.buffered.set(key, value)
+	t.Touch()
+}
+
+func (t *Table) deleteKey(key string) {
+	t.buffered.delete(key)
+	t.Touch()
 }

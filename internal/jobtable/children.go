@@ -44,10 +44,23 @@ func DecodeChild(v []byte) (Child, error) {
 	return c, nil
 }
 
+// HeirName returns the name of the HeirNote for the job at a place.
+func HeirName(at Place) string { return string(at.appendTo(nil)) }
+
+// DecodeHeir reverses HeirName.
+func DecodeHeir(name string) (Place, error) {
+	r := reader{rest: []byte(name)}
+	at := r.place()
+	if r.failed {
+		return Place{}, corrupt("descendant of a job", []byte(name))
+	}
+	return at, nil
+}
+
 // Link leads from a child to its parent. It is stored under the child's offset, before the queue reads that record.
 type Link struct {
 	Parent Place
-	Name   string // of the parent's ChildNote
+	Name   string // of the parent's ChildNote; "": the parent has a HeirNote or an UndoJobNote
 }
 
 // SetLink gives the job at an offset a parent.
@@ -60,7 +73,7 @@ func (t *Table) RemoveLink(offset int64) { t.deleteKey(offsetKey(kindLink, offse
 
 // Link returns the link of the job at an offset.
 func (t *Table) Link(offset int64) (l Link, found bool, err error) {
-	found, err = t.getKey(offsetKey(kindLink, offset), func(value []byte) (err error) {
+	found, err = t.buffered.get(offsetKey(kindLink, offset), func(value []byte) (err error) {
 		l, err = decodeLink(value)
 		return err
 	})

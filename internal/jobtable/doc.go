@@ -12,8 +12,10 @@
 //   - A checkpoint is a commit that writes a key for each young job, and deletes the deltas. Only the first entries of
 //     each index then stay in memory.
 //
-// Besides its jobs, a table has their notes (notes.go), the links of children to their parents (children.go), and the
-// history of finished jobs (history.go). A Translation carries all that over to a copy of the log with other offsets.
+// Besides its jobs, a table has their notes (notes.go) and timelines (event.go), the links of children to their parents
+// (children.go), what is left to do for cancelled jobs (ending.go), and the history of finished jobs (history.go). A Topic has the
+// mail of ids (mail.go).
+// A Translation carries all that over to a copy of the log with other offsets.
 //
 // Invariants
 //

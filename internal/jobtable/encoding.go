@@ -21,6 +21,16 @@ const (
 	kindOwner  = 'i'
 	kindDeadID = 'd'
 	kindDelta  = 'y'
+
+	// So do these, which 9c9eeab6 passes over.
+	kindMailbox       = 'b'
+	kindBox           = 'c'
+	kindClosedMailbox = 'e'
+	kindSendKey       = 'k'
+	kindMessage       = 'm'
+	kindSendKeyAge    = 't'
+	kindUndoMark      = 'u'
+	kindEndingID      = 'w'
 )
 
 // maxOffset keeps sums of stored offsets from overflowing.
@@ -39,6 +49,7 @@ func CheckKey(partition int32, key, value []byte) (err error) {
 	case partition == AllPartitions && kind == kindDelta:
 		err = decodeDelta(value, func(*op) error { return nil })
 	case partition == AllPartitions:
+		err = checkMailKey(key, value)
 	case kind == kindKeyQueue:
 		_, err = decodeKeyQueue(value)
 	case kind == kindHistoryID:
@@ -85,6 +96,14 @@ func appendText(v []byte, text string) []byte {
 	return append(appendVarints(v, int64(len(text))), text...)
 }
 
+// appendBytes is appendText that keeps nil apart from empty.
+func appendBytes(v, b []byte) []byte {
+	if b == nil {
+		return appendVarints(v, 0)
+	}
+	return appendText(appendVarints(v, 1), string(b))
+}
+
 // reader decodes signed varints. After a failure it returns zeros.
 type reader struct {
 	rest   []byte
@@ -123,6 +142,14 @@ func (r *reader) text(limit int64) string {
 	text := string(r.rest[:n])
 	r.rest = r.rest[n:]
 	return text
+}
+
+// bytes reads a result of appendBytes, and copies it.
+func (r *reader) bytes() []byte {
+	if r.upTo(1) == 0 {
+		return nil
+	}
+	return append([]byte{}, r.text(math.MaxInt32)...)
 }
 
 const entryKeyLength = 17

@@ -13,7 +13,7 @@ type SignalFacts struct {
 
 // SignalFacts returns those of a job's signal. One that 9c9eeab6 has stored has none.
 func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
-	found, err = t.getKey(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
+	found, err = t.buffered.get(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeSignalFacts(name, value)
 		return err
 	})
@@ -23,6 +23,12 @@ func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found
 // SetSignalFacts stores them.
 func (t *Table) SetSignalFacts(offset int64, f SignalFacts) {
 	t.setKey(noteKey(offset, signalFactsNote, f.Name), appendText(appendVarints(nil, f.Time, oneIf(f.WasRead)), f.JobID))
+}
+
+// RemoveSignal removes a signal with its facts. The caller corrects the totals.
+func (t *Table) RemoveSignal(offset int64, name string) {
+	t.RemoveNote(offset, SignalNote, name)
+	t.RemoveNote(offset, signalFactsNote, name)
 }
 
 func decodeSignalFacts(name string, v []byte) (SignalFacts, error) {
@@ -42,7 +48,7 @@ type ChildFacts struct {
 
 // ChildFacts returns zeros if there are none.
 func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err error) {
-	_, err = t.getKey(noteKey(offset, childFactsNote, name), func(value []byte) (err error) {
+	_, err = t.buffered.get(noteKey(offset, childFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeChildFacts(value)
 		return err
 	})

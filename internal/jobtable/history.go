@@ -303,7 +303,7 @@ func (t *Table) HistoryOfID(id string, before *Ended) (_ Ended, ok bool, err err
 		from = historyIDKey(id, before.Time, before.Offset) + "\x00"
 	}
 	offset := int64(-1)
-	err = t.scanKeys(from, to, func(key, _ []byte) (more bool) {
+	err = t.buffered.scan(from, to, func(key, _ []byte) (more bool) {
 		if len(key) == len(to) {
 			offset = maxOffset - int64(binary.BigEndian.Uint64(key[len(key)-8:]))
 		}
@@ -379,9 +379,12 @@ func (t *Table) ForgetOldest() (Forgotten, error) {
 // KeyRange is the keys of the store from From up to To.
 type KeyRange struct{ From, To []byte }
 
-// HistoryKeys returns the keys that hold the jobs which have ended up to a time, and their results.
-func (t *Table) HistoryKeys(until int64) KeyRange {
-	return KeyRange{t.draft.storedKey(Entry{At: -until}.key(History)), t.draft.storedKey(end.key(History))}
+// HistoryKeys returns the keys that hold the jobs which have ended up to a time, and their results. The last range has all timelines.
+func (t *Table) HistoryKeys(until int64) []KeyRange {
+	return []KeyRange{
+		{t.draft.storedKey(Entry{At: -until}.key(History)), t.draft.storedKey(end.key(History))},
+		{t.draft.storedKey(timelineKey(0)), t.draft.storedKey(timelineKey(maxOffset))},
+	}
 }
 
 // ForgetFrom removes the jobs from an offset up to NoRecord from the history, and those that have ended together with them.

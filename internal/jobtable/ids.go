@@ -156,8 +156,10 @@ func (t *Topic) DeadWithID(id string) (_ []Location, err error) {
 	}), nil
 }
 
-// ClearIDs forgets all ids. It follows the clearing of all tables.
+// ClearIDs forgets all ids, with their mail. It follows the clearing of all tables.
 func (t *Topic) ClearIDs() {
+	t.buffered.drop(func(change) bool { return true })
+	t.lists = [topicLists]list{}
 	t.ids.draft.clear(false)
 	t.ids.owners = nil
 	t.ids.dead = nil

@@ -22,6 +22,24 @@ const (
 	childFactsNote  NoteKind = 5
 	successorNote   NoteKind = 6
 	overdueNote     NoteKind = 7
+
+	// CallNote holds the Event of a handler's note, under the name of its call.
+	CallNote NoteKind = 8
+	// SlotNote holds any other Event.
+	SlotNote NoteKind = 9
+	// UndoNote holds an Undo, and UndoJobNote an UndoJob.
+	UndoNote    NoteKind = 10
+	UndoJobNote NoteKind = 11
+	// HeirNote is empty. Its name is the place of a descendant that is no child, such as the next round of one.
+	HeirNote NoteKind = 12
+
+	// These stand under tableNotes, as do successorNote and overdueNote.
+	endingList      NoteKind = 16
+	deadlineList    NoteKind = 17
+	windowEndList   NoteKind = 18
+	timelineAgeList NoteKind = 19
+	windowNote      NoteKind = 20
+	timelineNote    NoteKind = 21
 )
 
 // NoteKind says where a note comes from. Each kind has names of its own.
@@ -46,7 +64,7 @@ func noteKey(offset int64, kind NoteKind, name string) string {
 
 // Note returns a copy of a note's value.
 func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, found bool, err error) {
-	found, err = t.getKey(noteKey(offset, kind, name), func(stored []byte) error {
+	found, err = t.buffered.get(noteKey(offset, kind, name), func(stored []byte) error {
 		value = bytes.Clone(stored)
 		return nil
 	})
@@ -56,6 +74,19 @@ func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, fo
 // SetNote keeps the note's value.
 func (t *Table) SetNote(offset int64, n Note) { t.setKey(noteKey(offset, n.Kind, n.Name), n.Value) }
 
+// RemoveNote undoes SetNote.
+func (t *Table) RemoveNote(offset int64, kind NoteKind, name string) {
+	t.deleteKey(noteKey(offset, kind, name))
+}
+
+// ScanNotes visits the notes of a job from a kind and a name on, up to the end of the last kind, until visit returns false. Name
+// and value are valid during the visit, which must not change the table.
+func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kind NoteKind, name, value []byte) (more bool)) error {
+	return t.buffered.scan(noteKey(offset, from.Kind, from.Name), noteKey(offset, last+1, ""), func(key, value []byte) bool {
+		return visit(NoteKind(key[offsetKeyLength]), key[offsetKeyLength+1:], value)
+	})
+}
+
 // maxScanBytes ends a scan of notes, whose values may be large.
 const maxScanBytes = 1 << 20
 
@@ -63,8 +94,8 @@ const maxScanBytes = 1 << 20
 // there is none.
 func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (notes []Note, err error) {
 	size := 0
-	err = t.scanKeys(noteKey(offset, kind, from), noteKey(offset, kind+1, ""), func(key, value []byte) (more bool) {
-		notes = append(notes, Note{kind, string(key[offsetKeyLength+1:]), bytes.Clone(value)})
+	err = t.ScanNotes(offset, Note{Kind: kind, Name: from}, kind, func(_ NoteKind, name, value []byte) (more bool) {
+		notes = append(notes, Note{kind, string(name), bytes.Clone(value)})
 		size += len(value)
 		return len(notes) < limit && size < maxScanBytes
 	})
@@ -76,7 +107,7 @@ func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (note
 func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, unread []SignalFacts, err error) {
 	var keys []string
 	from = max(from, offsetKey(kindNote, offset))
-	err = t.scanKeys(from, offsetKey(kindNote, offset+1), func(key, value []byte) (more bool) {
+	err = t.buffered.scan(from, offsetKey(kindNote, offset+1), func(key, value []byte) (more bool) {
 		keys = append(keys, string(key))
 		if len(key) > offsetKeyLength && NoteKind(key[offsetKeyLength]) == signalFactsNote {
 			if facts, err := decodeSignalFacts(string(key[offsetKeyLength+1:]), value); err == nil && !facts.WasRead {
@@ -103,7 +134,7 @@ func (t *Table) FirstWithNotes(from int64) (int64, error) { return t.firstOffset
 
 func (t *Table) firstOffset(kind byte, from int64) (first int64, err error) {
 	first = math.MaxInt64
-	scanErr := t.scanKeys(offsetKey(kind, from), string([]byte{kind + 1}), func(key, _ []byte) (more bool) {
+	scanErr := t.buffered.scan(offsetKey(kind, from), string([]byte{kind + 1}), func(key, _ []byte) (more bool) {
 		first, err = decodeOffsetKey(key)
 		return false
 	})
@@ -117,9 +148,14 @@ func decodeOffsetKey(key []byte) (int64, error) {
 	return int64(binary.BigEndian.Uint64(key[1:])), nil
 }
 
-// NotesFrom returns the range of a table's keys, without the prefix, that has the notes of all offsets from this one on.
-func NotesFrom(offset int64) (from, to string) {
-	return offsetKey(kindNote, offset), string([]byte{kindNote + 1})
+// NotesFrom returns the ranges of a table's keys, without the prefix, that have to go if its log loses the offsets from this one on.
+func NotesFrom(offset int64) []KeyRange {
+	return []KeyRange{
+		{[]byte(offsetKey(kindNote, offset)), []byte(offsetKey(kindNote, NoRecord))},
+		{[]byte(offsetKey(kindNote, tableNotes)), []byte(noteKey(tableNotes, firstTableList, ""))},
+		{[]byte(noteKey(tableNotes, endingList, numberName(offset))), []byte(noteKey(tableNotes, endingList, numberName(NoRecord)))},
+		{[]byte(timelineKey(offset)), []byte(timelineKey(NoRecord))},
+	}
 }
 
 // NoteTotals counts the notes of a job, and has the few other numbers that only a job with notes needs.
@@ -131,22 +167,53 @@ type NoteTotals struct {
 	Reached   int64 // the most calls that its handler had begun when it saved one
 	RevivedAt int64 // when it was last brought back from the dead
 	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
+
+	Order       int64 // of its last Event or Undo
+	Events      int64 // that have been given a slot
+	Undos       int64
+	Heirs       int64 // that it has ever had
+	Deadline    int64 // see AddDeadline; 0: none
+	HandedOrder int64 // the Order that its next undo gets in its parent; 0: it has handed over none
 }
 
 // NoteTotals returns zeros for a job without notes.
-func (t *Table) NoteTotals(offset int64) (totals NoteTotals, err error) {
-	_, err = t.getKey(noteKey(offset, noteTotals, ""), func(value []byte) (err error) {
+func (t *Table) NoteTotals(offset int64) (NoteTotals, error) {
+	totals, _, err := t.FindNoteTotals(offset)
+	return totals, err
+}
+
+// FindNoteTotals is NoteTotals, and reports whether there are any. They are the first note that RemoveNotes removes.
+func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err error) {
+	if totals, ok := t.totalsInWork[offset]; ok {
+		return totals, true, nil
+	}
+	found, err = t.buffered.get(noteKey(offset, noteTotals, ""), func(value []byte) (err error) {
 		totals, err = decodeNoteTotals(value)
 		return err
 	})
-	return totals, err
+	return totals, found && err == nil, err
+}
+
+// CacheNoteTotals spares the reads of the totals of a job that is in work and has notes, for as long as that is so.
+func (t *Table) CacheNoteTotals(offset int64, totals NoteTotals) {
+	if t.totalsInWork == nil {
+		t.totalsInWork = map[int64]NoteTotals{}
+	}
+	t.totalsInWork[offset] = totals
 }
 
 // SetNoteTotals stores the totals.
 func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
-	v := appendVarints(nil, n.Notes, n.Bytes, n.Children, n.OpenChildren)
-	if n.Reached != 0 || n.HurriedAt != 0 {
+	if _, ok := t.totalsInWork[offset]; ok {
+		t.totalsInWork[offset] = n
+	}
+	v := appendVarints(make([]byte, 0, 32), n.Notes, n.Bytes, n.Children, n.OpenChildren)
+	hasLastPart := n.Order != 0 || n.Heirs != 0 || n.Deadline != 0
+	if hasLastPart || n.Reached != 0 || n.HurriedAt != 0 {
 		v = appendVarints(v, n.Reached, n.RevivedAt, n.HurriedAt)
+	}
+	if hasLastPart {
+		v = appendVarints(v, n.Order, n.Events, n.Undos, n.Heirs, n.Deadline, n.HandedOrder)
 	}
 	t.setKey(noteKey(offset, noteTotals, ""), v)
 }
@@ -158,6 +225,11 @@ func decodeNoteTotals(v []byte) (NoteTotals, error) {
 		totals.Reached = r.number()
 		totals.RevivedAt = r.number()
 		totals.HurriedAt = r.number()
+	}
+	if len(r.rest) > 0 {
+		for _, field := range [...]*int64{&totals.Order, &totals.Events, &totals.Undos, &totals.Heirs, &totals.Deadline, &totals.HandedOrder} {
+			*field = r.upTo(math.MaxInt64 - 1)
+		}
 	}
 	if r.failed {
 		return NoteTotals{}, corrupt("totals of notes", v)
@@ -183,6 +255,25 @@ func checkNote(key, value []byte) (err error) {
 		_, err = decodeSuccessor(name, value)
 	case overdueNote:
 		_, err = decodeOverdue(name)
+	case CallNote, SlotNote:
+		_, err = DecodeEvent(value)
+	case UndoNote:
+		_, err = DecodeUndo(Note{Name: name, Value: value})
+	case UndoJobNote:
+		_, err = DecodeUndoJob(value)
+	case HeirNote:
+		_, err = DecodeHeir(name)
+	case endingList:
+		_, err = decodeEnding(name, value)
+	case deadlineList, windowEndList, timelineAgeList:
+		_, err = decodeTimer(name)
+	case windowNote:
+		_, err = decodeWindow(value)
+	case timelineNote:
+		_, err = decodeTimeline(value)
+		if len(name) != len(numberName(0)) {
+			err = corrupt("timeline of a job", key)
+		}
 	}
 	return err
 }

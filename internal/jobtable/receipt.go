@@ -65,7 +65,7 @@ func decodeVoucher(key, v []byte) (voucher Voucher, err error) {
 
 // Vouchers returns all vouchers, by offset and serial.
 func (t *Table) Vouchers() (vouchers []Voucher, err error) {
-	scanErr := t.scanKeys(string([]byte{kindVoucher}), string([]byte{kindVoucher + 1}), func(key, value []byte) bool {
+	scanErr := t.buffered.scan(string([]byte{kindVoucher}), string([]byte{kindVoucher + 1}), func(key, value []byte) bool {
 		var voucher Voucher
 		voucher, err = decodeVoucher(key, value)
 		vouchers = append(vouchers, voucher)

@@ -5,8 +5,7 @@ import (
 	"encoding/binary"
 )
 
-// tableNotes is the offset under which a table has the notes that belong to no job. No log reaches it. Of these, a Translation
-// keeps only the overdue jobs, since it has no unread records.
+// tableNotes is the offset under which a table has the notes that belong to no job. No log reaches it.
 const tableNotes = maxOffset
 
 // Successor is a record that will take an id, and that the queue has not read yet.
@@ -25,6 +24,11 @@ func numberName(numbers ...int64) string {
 	return string(name)
 }
 
+// numberAt returns one of the numbers of a numberName.
+func numberAt(name string, i int) int64 {
+	return int64(binary.BigEndian.Uint64([]byte(name[8*i : 8*i+8])))
+}
+
 // SetSuccessor stores or changes one.
 func (t *Table) SetSuccessor(s Successor) {
 	value := appendText(appendVarints(nil, oneIf(s.IsNextRound), oneIf(s.IsSuperseded)), s.ID)
@@ -38,7 +42,7 @@ func (t *Table) RemoveSuccessor(offset int64) {
 
 // Successors returns all, by offset.
 func (t *Table) Successors() (all []Successor, err error) {
-	scanErr := t.scanKeys(noteKey(tableNotes, successorNote, ""), noteKey(tableNotes, successorNote+1, ""), func(key, value []byte) bool {
+	scanErr := t.buffered.scan(noteKey(tableNotes, successorNote, ""), noteKey(tableNotes, successorNote+1, ""), func(key, value []byte) bool {
 		var s Successor
 		s, err = decodeSuccessor(string(key[offsetKeyLength+1:]), value)
 		all = append(all, s)
@@ -102,6 +106,5 @@ func decodeOverdue(name string) (OverdueEntry, error) {
 	if len(name) != len(numberName(0, 0, 0)) {
 		return OverdueEntry{}, corrupt("overdue job", []byte(name))
 	}
-	number := func(i int) int64 { return int64(binary.BigEndian.Uint64([]byte(name[8*i:]))) }
-	return OverdueEntry{number(0), number(1), number(2)}, nil
+	return OverdueEntry{numberAt(name, 0), numberAt(name, 1), numberAt(name, 2)}, nil
 }

@@ -33,6 +33,10 @@ type Table struct {
 
 	lacksOverdue bool // it is known to have no OverdueEntry
 
+	lists        [tableLists]list
+	hasSeenLists bool                 // see firstListed
+	totalsInWork map[int64]NoteTotals // see CacheNoteTotals
+
 	stored    Summary // as of the last checkpoint
 	isChanged bool    // it is in Topic.changed
 	isYoung   bool    // it is in Topic.youngTables
@@ -205,6 +209,9 @@ func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
 	}
 
 	t.keepYoung(old, job)
+	if old.State == InWork && old.Is(HasNotes) && job.State != InWork {
+		delete(t.totalsInWork, old.Offset)
+	}
 	if old.Is(Unreadable) {
 		t.unreadable -= old.Len()
 	}
@@ -278,7 +285,7 @@ func (t *Table) Clear(next int64) { t.clear(next, false) }
 func (t *Table) ClearButNotes(next int64) { t.clear(next, true) }
 
 func (t *Table) clear(next int64, keepsNotes bool) {
-	t.dropBuffered(func(c change) bool { return !keepsNotes || !isNoteOrLink(c.key) })
+	t.buffered.drop(func(c change) bool { return !keepsNotes || !isNoteOrLink(c.key) })
 	t.topic.youngJobs -= len(t.young)
 	t.topic.mustCheckpoint = true
 	t.draft.clear(keepsNotes)

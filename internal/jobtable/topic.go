@@ -18,12 +18,15 @@ type Topic struct {
 	tables []*Table // that are open
 	ids    ids
 
+	buffered buffer // of the keys beside the ids
+	lists    [topicLists]list
+
 	changed     []*Table // since the last commit
 	youngTables []*Table // since the last checkpoint
 	youngJobs   int
 	youngKeys   int // about how many a checkpoint would write, without the ids
 
-	bufferedBytes int // in the tables' buffers
+	bufferedBytes int // in all buffers
 
 	delta          delta // the changes since the last commit
 	deltas         int64 // the number of those that the store may have
@@ -40,7 +43,9 @@ const AllPartitions = -1
 // NewTopic opens a topic without reading it. prefix returns the start of the keys of a partition, or of AllPartitions.
 // Replay must follow.
 func NewTopic(store Store, prefix func(partition int32) []byte, limits Limits) *Topic {
-	return &Topic{store: store, prefix: prefix, limits: limits, ids: ids{draft: draft{store: store, prefix: prefix(AllPartitions)}}}
+	t := &Topic{store: store, prefix: prefix, limits: limits, ids: ids{draft: draft{store: store, prefix: prefix(AllPartitions)}}}
+	t.buffered = buffer{draft: &t.ids.draft, bytes: &t.bufferedBytes}
+	return t
 }
 
 // Open opens the table of a partition without reading it. Its jobs are those of the last checkpoint, until Replay has
@@ -50,6 +55,7 @@ func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 		topic: t, partition: partition, draft: draft{store: t.store, prefix: t.prefix(partition)},
 		next: floor, floor: floor, unindexedFrom: allIndexed,
 	}
+	table.buffered = buffer{draft: &table.draft, bytes: &t.bufferedBytes}
 	t.tables = append(t.tables, table)
 	if stored == nil {
 		return table
@@ -139,8 +145,9 @@ func (t *Topic) Stage(b Batch) []*Table {
 	t.changed = nil
 	for _, table := range t.staged {
 		table.isChanged = false
-		table.stageBuffer(b) // after the checkpoint, which may clear the table
+		table.buffered.stage(b) // after the checkpoint, which may clear the table
 	}
+	t.buffered.stage(b)
 	return t.staged
 }
 
@@ -222,8 +229,9 @@ func (t *Topic) Saved() {
 		}
 	}
 	for _, table := range t.staged {
-		table.dropBuffered(func(c change) bool { return c.serial <= table.buffered.staged })
+		table.buffered.saved()
 	}
+	t.buffered.saved()
 	t.staged = nil
 }
 

@@ -32,7 +32,18 @@ func (tr *Translation) Run() error {
 	if err := tr.forEachKey(&tr.From.ids.draft, kindOwner, tr.addOwner); err != nil {
 		return err
 	}
+	for _, kind := range []byte{kindMailbox, kindBox, kindClosedMailbox, kindSendKey, kindMessage, kindSendKeyAge, kindUndoMark} {
+		if err := tr.forEachKey(&tr.From.ids.draft, kind, tr.addTopicKey); err != nil {
+			return err
+		}
+	}
 	return tr.commit()
+}
+
+// addTopicKey adds a key that has no offset.
+func (tr *Translation) addTopicKey(key, value []byte) error {
+	tr.To.buffered.set(string(key), bytes.Clone(value))
+	return checkMailKey(key, value)
 }
 
 // noBatch is a Batch that is never committed.
@@ -188,19 +199,78 @@ func (t *tableTranslation) addNote(key, value []byte) error {
 	}
 	offset, _ := decodeOffsetKey(key)
 	note := Note{NoteKind(key[offsetKeyLength]), string(key[offsetKeyLength+1:]), bytes.Clone(value)}
-	if note.Kind == overdueNote {
-		t.addOverdue(note.Name)
+	if offset == tableNotes {
+		t.addTableNote(note)
 		return nil
 	}
-	if note.Kind == ChildNote {
-		child, _ := DecodeChild(value)
+	t.translatePlace(&note)
+
+	isKept, err := t.isKept(offset)
+	if isKept {
+		t.to.SetNote(t.offsets.Of(offset), note)
+	}
+	return err
+}
+
+// isKept reports whether the notes of a job are of use in the copy. The record of a job that has an ending may be gone.
+func (t *tableTranslation) isKept(offset int64) (bool, error) {
+	if t.offsets.Of(offset) < NoRecord {
+		return true, nil
+	}
+	_, hasEnding, err := t.from.Ending(offset)
+	return hasEnding, err
+}
+
+// translatePlace changes the place that a job's note may have. checkNote has read it.
+func (t *tableTranslation) translatePlace(note *Note) {
+	switch note.Kind {
+	case ChildNote:
+		child, _ := DecodeChild(note.Value)
 		child.Place = t.Place(child.Place)
 		note.Value = child.Encode()
+	case UndoJobNote:
+		job, _ := DecodeUndoJob(note.Value)
+		job.Place = t.Place(job.Place)
+		note.Value = job.Encode()
+	case HeirNote:
+		heir, _ := DecodeHeir(note.Name)
+		note.Name = HeirName(t.Place(heir))
 	}
-	if offset = t.offsets.Of(offset); offset < NoRecord {
-		t.to.SetNote(offset, note)
+}
+
+// addTableNote leaves out the successors, since the copy has no unread records. checkNote has read the note.
+func (t *tableTranslation) addTableNote(note Note) {
+	switch note.Kind {
+	case overdueNote:
+		t.addOverdue(note.Name)
+	case endingList:
+		ending, _ := decodeEnding(note.Name, note.Value)
+		ending.Offset = t.offsets.Of(ending.Offset)
+		if ending.Stage == CancelHeirs { // their names change
+			ending.Child = ""
+		}
+		t.to.SetEnding(&ending)
+	case deadlineList, timelineAgeList:
+		timer, _ := decodeTimer(note.Name)
+		timer.Of = t.offsets.Of(timer.Of)
+		t.to.enlist(note.Kind, timer.name(), nil)
+	case timelineNote:
+		t.addTimeline(note)
+	case windowEndList, windowNote:
+		t.to.SetNote(tableNotes, note)
 	}
-	return nil
+}
+
+func (t *tableTranslation) addTimeline(note Note) {
+	events, _ := decodeTimeline(note.Value)
+	var value []byte
+	for _, e := range events {
+		if e.Place != (Place{}) {
+			e.Place = t.Place(e.Place)
+		}
+		value = e.appendTo(value)
+	}
+	t.to.setKey(timelineKey(t.offsets.Of(numberAt(note.Name, 0))), value)
 }
 
 func (t *tableTranslation) addOverdue(name string) {
@@ -216,10 +286,14 @@ func (t *tableTranslation) addLink(key, value []byte) error {
 	if err := cmp.Or(keyErr, err); err != nil {
 		return err
 	}
+	isKept, err := t.isKept(offset)
+	if err != nil {
+		return err
+	}
 	offset = t.offsets.Of(offset)
 	link.Parent = t.Place(link.Parent)
 	t.to.SetLink(offset, link)
-	if offset >= NoRecord { // if the child has ended as usual, its own report comes first
+	if !isKept { // if the child has ended as usual, its own report comes first
 		t.to.AddReport(offset, End{Outcome: WasRemoved})
 	}
 	return nil

@@ -13,6 +13,8 @@ const (
 	HeaderReplace = "runnel.replace"
 	HeaderChild   = "runnel.child"
 	HeaderKind    = "runnel.kind"
+
+	HeaderDeadline = "runnel.deadline"
 )
 
 // SignalPrefix is stream.SignalPrefix.
@@ -42,6 +44,26 @@ func (r *rejection) Error() string {
 		return "rejected"
 	}
 	return r.err.Error()
+}
+
+// Abort implements job.Abort. It is a rejection for a queue that knows nothing better.
+func Abort(err error) error { return Reject(&abortion{err}) }
+
+// IsAbortion reports whether err is or wraps an error of Abort.
+func IsAbortion(err error) bool {
+	_, ok := errors.AsType[*abortion](err)
+	return ok
+}
+
+type abortion struct{ err error }
+
+func (a *abortion) Unwrap() error { return a.err }
+
+func (a *abortion) Error() string {
+	if a.err == nil {
+		return "no reason was given"
+	}
+	return a.err.Error()
 }
 
 // Extend returns the error with which a handler fails its attempt, and leaves the job another one whatever the queue's limit. It

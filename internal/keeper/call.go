@@ -43,7 +43,10 @@ var calls = []reflect.Type{
 	// 9c9eeab6 has only those above.
 	reflect.TypeFor[detailedAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
 	reflect.TypeFor[waitForTicketCall](), reflect.TypeFor[ticketCall](), reflect.TypeFor[readReplacementsCall](),
-	reflect.TypeFor[announceCall](),
+	reflect.TypeFor[announceCall](), reflect.TypeFor[takeWithMemoryCall](), reflect.TypeFor[saveWithCall](),
+	reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](), reflect.TypeFor[sendCall](),
+	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
+	reflect.TypeFor[prefixListCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

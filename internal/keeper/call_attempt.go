@@ -142,25 +142,6 @@ func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) 
 	})
 }
 
-// saveStepCall has the rest of the client.Note of a workflow's call.
-type saveStepCall struct {
-	saveCall
-	position     int64
-	settlesDoubt bool
-}
-
-func (s *saveStepCall) older() call { return &s.saveCall }
-
-func (s *saveStepCall) arguments(c *codec) {
-	s.saveCall.arguments(c)
-	number(c, &s.position)
-	c.flag(&s.settlesDoubt)
-}
-
-func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
-	return s.serveAs(ctx, in, client.Note{Position: s.position, SettlesDoubt: s.settlesDoubt})
-}
-
 // noteArguments names a note or a child.
 type noteArguments struct {
 	lease lease.ID
@@ -188,42 +169,6 @@ func (s *savedCall) serve(_ context.Context, in *incoming) error {
 	d, err := in.delivery(s.lease)
 	if err == nil {
 		s.value, s.ok, err = d.Saved(s.name)
-	}
-	return err
-}
-
-// maxRecalled bounds the reply of a recallCall.
-const maxRecalled = 8
-
-type recallCall struct {
-	lease lease.ID
-	names []string
-
-	memory client.Memory
-}
-
-func (r *recallCall) arguments(c *codec) {
-	c.leaseID(&r.lease)
-	list(c, &r.names, (*codec).text)
-	c.require(len(r.names) <= maxRecalled)
-}
-
-func (r *recallCall) results(c *codec) {
-	m := &r.memory
-	list(c, &m.Notes, func(c *codec, n *client.RecalledNote) {
-		c.bytes(&n.Value)
-		number(c, &n.Time)
-	})
-	for _, field := range [...]*int64{&m.Count, &m.Bytes, &m.Reached, &m.RevivedAt, &m.HurriedAt} {
-		number(c, field)
-	}
-	c.flag(&m.WasInterrupted)
-}
-
-func (r *recallCall) serve(_ context.Context, in *incoming) error {
-	d, err := in.delivery(r.lease)
-	if err == nil {
-		r.memory, err = internals.Recall(d, r.names...)
 	}
 	return err
 }

@@ -121,14 +121,17 @@ func (d *countDeadCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// ChangeJobs is stream.Jobs.Cancel, RunNow or Reschedule. A second copy could select other jobs, so a call without a reply
-// is not repeated.
+// ChangeJobs implements door.Backend. A second copy could select other jobs, so a call without a reply is not repeated.
 func (c *Client) ChangeJobs(
 	ctx context.Context, queue string, change door.Change, f stream.JobFilter, at time.Time,
 ) (int, error) {
-	request := changeCall{change: change, filter: f, at: at}
-	err := c.write(ctx, queue, &request, func(s stall) bool { return request.changed == 0 && c.unlessSent(s) })
-	return request.changed, err
+	wide := wideChangeCall{changeCall{change: change, filter: f, at: at}}
+	request := call(&wide)
+	if change <= door.Reschedule && f.IDPrefix == "" {
+		request = &wide.changeCall
+	}
+	err := c.write(ctx, queue, request, func(s stall) bool { return wide.changed == 0 && c.unlessSent(s) })
+	return wide.changed, err
 }
 
 type changeCall struct {
@@ -148,11 +151,19 @@ func (h *changeCall) arguments(c *codec) {
 func (h *changeCall) results(c *codec) { number(c, &h.changed) }
 
 func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
-	if h.change < door.Cancel || h.change > door.Reschedule {
+	if h.change < door.Cancel || h.change > door.CancelTreeWithoutUndo {
 		return errMalformed
 	}
 	h.changed, err = in.backend.ChangeJobs(ctx, in.queueName, h.change, h.filter, h.at)
 	return err
+}
+
+// wideChangeCall has a change or a filter that a keeper of 9c9eeab6 lacks. It is no refinement, since that would change other jobs.
+type wideChangeCall struct{ changeCall }
+
+func (h *wideChangeCall) arguments(c *codec) {
+	h.changeCall.arguments(c)
+	c.text(&h.filter.IDPrefix)
 }
 
 // PauseJobs is stream.Jobs.Pause or Resume.

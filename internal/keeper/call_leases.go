@@ -41,7 +41,8 @@ type takenJob struct {
 	id         string
 	attempt    int
 	hasSnoozed bool
-	isTrial    bool // see lease.Lease.IsTrial
+	isTrial    bool           // see lease.Lease.IsTrial
+	memory     *client.Memory // see takeWithMemoryCall
 }
 
 func (t *takeCall) arguments(c *codec) {
@@ -69,11 +70,16 @@ func (t *takeCall) results(c *codec) {
 func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: lease.ID{Number: number}} }
 
 func (t *takeCall) serve(ctx context.Context, in *incoming) error {
+	_, err := t.take(ctx, in)
+	return err
+}
+
+// take returns the lease of each job.
+func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Lease, _ error) {
 	session, err := in.session(t.worker)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var leases []*lease.Lease
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, in.slowed(takeTime))
 		defer cancel()
@@ -82,13 +88,13 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 		return err
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if t.grant, err = t.grantFor(ctx, in, leases[0].FirstDeadline); err != nil {
-		return err // the worker gives the number back
+		return nil, err // the worker gives the number back
 	}
 
 	t.now = in.broker.NowMillis()
@@ -102,7 +108,7 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 			Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
 		}
 	}
-	return nil
+	return leases, nil
 }
 
 // grantFor returns the time that the worker may count on. A standby knows only of the attempts that the remote store has.
@@ -237,12 +243,13 @@ func (a *detailedAckCall) arguments(c *codec) {
 	for i := range a.reports {
 		c.flag(&a.reports[i].Extends)
 		c.flag(&a.reports[i].IsOrderly)
+		c.flag(&a.reports[i].IsAbortion)
 	}
 }
 
 // simplest returns the call that any keeper knows, if that can say the same.
 func (a *detailedAckCall) simplest() call {
-	if slices.ContainsFunc(a.reports, func(r lease.Report) bool { return r.Extends || r.IsOrderly }) {
+	if slices.ContainsFunc(a.reports, func(r lease.Report) bool { return r.Extends || r.IsOrderly || r.IsAbortion }) {
 		return a
 	}
 	return a.older()

@@ -15,9 +15,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -52,8 +56,9 @@ func sampleCalls() []call {
 		QueueStats: stats, Topics: []string{"t"}, Open: 1, Paused: true,
 		Clients: []stream.QueueClient{{MemberID: "w", ClientID: "c", Host: "h", InWork: 2}},
 	}
+	step := client.Note{Position: 5, SettlesDoubt: true, Began: 6, IsInner: true}
 	memory := client.Memory{
-		Notes: []client.RecalledNote{{Value: []byte("v"), Time: 1}}, Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
+		Notes: []client.SavedNote{{Name: "n", Value: []byte("v")}}, Next: "o", Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
 		WasInterrupted: true,
 	}
 	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at}
@@ -62,7 +67,7 @@ func sampleCalls() []call {
 		&watchCall{"w", true},
 		&leaveCall{worker: "w"},
 		&adoptCall{worker: "w"},
-		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5, true},
+		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true, nil}}, time.Second, 5, true},
 		&renewCall{"w", []lease.Report{{ID: id, Overran: 4, Status: lease.Cancelled}}, true, time.Second},
 		&ackCall{[]lease.Report{{ID: id, Ack: ack, Overran: 5, Status: lease.Ended}}, []int64{6}, untilDrained},
 		&finishCall{id, []byte("r"), records, true},
@@ -84,13 +89,27 @@ func sampleCalls() []call {
 		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
 		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
 		&offsetsCall{starts: []ledger.Place{place}, removed: []string{"t"}},
-		&detailedAckCall{ackCall{reports: []lease.Report{{ID: id, Ack: lease.Ack{Extends: true, IsOrderly: true}}}}},
-		&saveStepCall{saveCall{lease: id, name: "n", value: []byte("v")}, 5, true},
-		&recallCall{id, []string{"n"}, memory},
+		&detailedAckCall{ackCall{reports: []lease.Report{{ID: id, Ack: lease.Ack{Extends: true, IsOrderly: true, IsAbortion: true}}}}},
+		&saveStepCall{saveCall{lease: id, name: "n", value: []byte("v")}, step},
+		&recallCall{noteArguments{id, "n"}, memory},
 		&waitForTicketCall{waitCall{jobArguments{"id", &place}, job}, 5, math.MaxUint32, &id},
 		&ticketCall{place, wait.Ticket{Kind: "k", Timestamp: 5, Checksum: math.MaxUint32}},
 		&readReplacementsCall{},
 		&announceCall{"id", place, true},
+		&takeWithMemoryCall{takeCall{worker: "w", number: 1, maxJobs: 2, jobs: []takenJob{{id: "a", memory: &memory}, {id: "b"}}}},
+		&saveWithCall{saveCall{lease: id, name: "n", value: []byte("v")}, client.Note{Position: 1, Box: "b", Message: 7, IsUndo: true}},
+		&peekCall{noteArguments{id, "n"}, true, client.Arrival{Value: []byte("v"), Time: 1, Number: 2}},
+		&childrenCall{id, []string{"c"}, []stream.ChildJob{{Name: "c", Outcome: stream.JobCancelled, Error: "e"}}},
+		&beginStepCall{lease: id, step: client.RunningStep{Name: "s", Began: 1}},
+		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v")}},
+		&repairCall{operator.Repair{Kind: operator.RemoveMessage, At: place, ID: "id", Name: "b", Message: 7, IsDryRun: true}, []string{"s"}},
+		&timelineCall{place, "id", []timeline.Entry{{At: place, Event: jobtable.Event{
+			Kind: "k", Name: "n", Outcome: "o", Time: 1, End: 2, Until: 3, Count: 4, Worker: "w", Error: "e", Box: "b", Value: []byte("v"),
+			Message: 5, IsInner: true,
+		}}}},
+		&noteCall{"id", "n", []byte("v"), true},
+		&wideChangeCall{changeCall{change: door.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
+		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
 	}
 }
 

@@ -46,12 +46,13 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	switch r := request.(type) {
 	case *openCall:
 		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
-	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall:
+	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall, *sendCall, *repairCall, *timelineCall,
+		*noteCall:
 		err = in.feed.CatchUp(ctx)
 	case *changeCall:
-		if r.change != door.Cancel { // that one catches up by itself, once no job can escape it
-			err = in.feed.CatchUp(ctx)
-		}
+		err = in.catchUpFor(ctx, r.change)
+	case *wideChangeCall:
+		err = in.catchUpFor(ctx, r.change)
 	case *listCall:
 		if r.serial == 0 {
 			err = in.feed.CatchUp(ctx)
@@ -71,6 +72,13 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		return err
 	}
 	return request.serve(ctx, in)
+}
+
+func (in *incoming) catchUpFor(ctx context.Context, change door.Change) error {
+	if _, cancels := change.Order(); cancels { // the queue catches up by itself, once no job can escape it
+		return nil
+	}
+	return in.feed.CatchUp(ctx)
 }
 
 // awaitReplacements precedes the Finish of a job that enqueues its own id. That record would replace one that has replaced the

@@ -3,7 +3,6 @@ package keeper
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -39,6 +38,8 @@ type heldJob struct {
 	ack       *lease.Ack              // nil unless the worker's goroutine has to send it
 	isSaving  bool                    // a Save with records runs
 	ending    int                     // running calls that end it
+	memory    *client.Memory          // that has come with it; nil once it has been used or is outdated
+	steps     map[string]*time.Timer  // see BeginStep
 	ended     bool                    // the keeper no longer has it
 }
 
@@ -49,7 +50,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	for i, j := range take.jobs {
 		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
 		l := &heldJob{
-			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial,
+			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial, memory: j.memory,
 			id:   lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
 			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
 		}
@@ -128,6 +129,9 @@ func (l *heldJob) stopHandler(cause error) {
 // end notes that the keeper no longer has the lease. It needs mu.
 func (l *heldJob) end() {
 	l.ended = true
+	for _, timer := range l.steps {
+		timer.Stop()
+	}
 	delete(l.worker.mu.leases, l)
 	l.worker.mu.changed.Broadcast()
 }
@@ -184,7 +188,12 @@ func (l *heldJob) Finish(ctx context.Context, result []byte, next []stream.Recor
 }
 
 func (l *heldJob) Save(ctx context.Context, note client.Note, next []stream.Record) error {
-	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note.Position, note.SettlesDoubt}
+	l.noteSave(note.Name)
+	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note}
+	if note.IsUndo || note.Message != 0 {
+		mayHaveRun, err := l.send(ctx, new(saveWithCall(save)), l.whileInTime)
+		return withDoubt(mayHaveRun, olderKeeperError(err))
+	}
 	request := call(&save)
 	if note.Position == 0 {
 		request = save.older()
@@ -220,40 +229,8 @@ func (l *heldJob) endSave() {
 
 func (l *heldJob) Saved(name string) (value []byte, ok bool, err error) {
 	saved := savedCall{noteArguments: noteArguments{l.id, name}}
-	_, err = l.send(l.worker.ctx, &saved, l.whileInTime)
+	err = l.ask(&saved)
 	return saved.value, saved.ok, err
-}
-
-func (l *heldJob) Recall(names []string) (client.Memory, error) {
-	recall := recallCall{lease: l.id, names: names}
-	switch _, err := l.send(l.worker.ctx, &recall, l.whileInTime); {
-	case errors.Is(err, kafka.ErrUnsupported):
-		return l.recallFromOlderKeeper(names)
-	case err != nil:
-		return client.Memory{}, err
-	case len(recall.memory.Notes) != len(names):
-		return client.Memory{}, errMalformed
-	}
-	return recall.memory, nil
-}
-
-// recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
-func (l *heldJob) recallFromOlderKeeper(names []string) (client.Memory, error) {
-	memory := client.Memory{Count: client.UnknownCount, WasInterrupted: l.attempt > 1}
-	for _, name := range names {
-		value, ok, err := l.Saved(name)
-		if err != nil {
-			return client.Memory{}, err
-		}
-		memory.Notes = append(memory.Notes, client.Recalled(value, ok))
-	}
-	return memory, nil
-}
-
-func (l *heldJob) Child(name string) (child stream.ChildJob, ok bool, err error) {
-	request := childCall{noteArguments: noteArguments{l.id, name}}
-	_, err = l.send(l.worker.ctx, &request, l.whileInTime)
-	return request.child, request.ok, err
 }
 
 // Now follows the keeper's clock, which decides when a suspended job wakes.

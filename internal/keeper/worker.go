@@ -239,9 +239,13 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 	w.mu.Lock()
 	interrupts := w.mu.interrupts
 	w.mu.Unlock()
-	take := takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}
+	take := takeWithMemoryCall{takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}}
+	request := call(&take)
+	if r == nil { // package job uses only Run
+		request = take.older()
+	}
 	sent := time.Now()
-	err := w.tryInSession(ctx, &take)
+	err := w.tryInSession(ctx, request)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -256,7 +260,7 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 	if w.mu.interrupts != interrupts { // the notice may have overtaken its job
 		chans.Signal(w.renewNow)
 	}
-	return w.addLeases(&take, sent, r), nil
+	return w.addLeases(&take.takeCall, sent, r), nil
 }
 
 // Receive implements stream.Queue.

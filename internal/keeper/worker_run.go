@@ -26,6 +26,9 @@ type run struct {
 	ready chan *heldJob // has room for a job for each handler
 }
 
+// unbegun returns a job that no handler has got.
+var unbegun = lease.Ack{Type: lease.Return, IsOrderly: true}
+
 // Run implements stream.Queue.
 func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
 	ctx, cancel := context.WithCancelCause(usercode.OrBackground(ctx))
@@ -70,7 +73,7 @@ func (r *run) takeJobs() error {
 			select {
 			case r.ready <- l:
 			case <-r.taking.Done(): // there are more handlers than Workers while some stand aside
-				l.ackLater(lease.Ack{Type: lease.Return})
+				l.ackLater(unbegun)
 			}
 		}
 	}
@@ -131,7 +134,7 @@ func (r *run) Drain() {
 	for {
 		select {
 		case l := <-r.ready:
-			l.ackLater(lease.Ack{Type: lease.Return})
+			l.ackLater(unbegun)
 		default:
 			return
 		}
@@ -151,7 +154,7 @@ func (r *run) Acquire(context.Context) (*heldJob, error) {
 			if l.mayStart() {
 				return l, nil
 			}
-			l.ackLater(lease.Ack{Type: lease.Return})
+			l.ackLater(unbegun)
 		case <-r.taking.Done():
 		}
 	}

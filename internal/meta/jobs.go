@@ -58,10 +58,21 @@ func (s *Store) HasJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) 
 	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
 }
 
+// SetUndoJob adds the job that an undo of the job at an offset has become to the batch.
+func (b *Batch) SetUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo, job *jobtable.UndoJob) {
+	b.set(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), job.Encode())
+}
+
+// HasUndoJob reports whether a batch with SetUndoJob has been committed.
+func (s *Store) HasUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo) (bool, error) {
+	return s.get(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), func([]byte) error { return nil })
+}
+
 // deleteNotesFrom adds the removal of the notes of a queue's jobs in p, from an offset on, to the batch.
 func (b *Batch) deleteNotesFrom(p PartitionID, queue string, offset int64) {
-	from, to := jobtable.NotesFrom(offset)
-	b.deleteRange(append(p.jobsPrefix(queue), from...), append(p.jobsPrefix(queue), to...))
+	for _, keys := range jobtable.NotesFrom(offset) {
+		b.deleteRange(append(p.jobsPrefix(queue), keys.From...), append(p.jobsPrefix(queue), keys.To...))
+	}
 }
 
 // jobBatch implements jobtable.Batch.

@@ -35,6 +35,8 @@ type Queue struct {
 	DedupWindow  time.Duration `json:"dedupWindowNs,omitempty"`
 	KeepDead     time.Duration `json:"keepDeadNs,omitempty"`
 	KeepFinished time.Duration `json:"keepFinishedNs,omitempty"`
+	RatePerKey   float64       `json:"ratePerKey,omitempty"`
+	KeepValues   bool          `json:"keepValues,omitempty"`
 	Paused       bool          `json:"paused,omitempty"`
 	MaxRunTime   time.Duration `json:"maxRunTimeNs,omitempty"` // for Kafka clients; see queue.MaxRunTime
 
@@ -68,15 +70,17 @@ var QueueSettings = []Setting{
 		Key: "runnel.keep.dead.ms", Max: MaxMillis, NotOnCluster: "keep no dead jobs"},
 	{Name: "KeepFinished", IsDuration: true, Label: "Finished jobs are kept for", Zero: "not at all",
 		Key: "runnel.keep.finished.ms", Max: MaxMillis, NotOnCluster: "keep no history"},
+	{Name: "RatePerKey", Label: "Starts in a second for each key", Zero: "no limit", NotOnCluster: "do not look at keys"},
+	{Name: "KeepValues", Label: "Timelines keep values", Zero: "false", NotOnCluster: "keep no history"},
 }
 
 // A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,
 // such as Queue or stream.QueueConfig. The struct may hold a duration in ms instead, in a field whose name adds "Millis".
 type Setting struct {
 	Name                string
-	IsDuration, IsTopic bool   // otherwise it is a count
+	IsDuration, IsTopic bool   // otherwise it is a count, a rate or a switch
 	Label, Zero         string // its title on the page; what the command prints if it is not set
-	Key                 string // its name for Kafka clients
+	Key                 string // its name for Kafka clients; "": they do not see it
 	Default, Min, Max   int64  // for Kafka clients, with durations in ms. A Min of 0 makes the setting optional.
 	NotOnCluster        string // completes "a cluster's queues ..."; "" if they have the setting
 }
@@ -90,13 +94,18 @@ func (s Setting) field(holder any) (_ reflect.Value, unit int64) {
 	return fields.FieldByName(s.Name), 1
 }
 
-// Number returns a count, or a duration in ns. It is 0 for a topic.
+// Number returns a count, a duration in ns, the bits of a rate, or 1 for a switch that is on. It has the sign of the value, and is 0 for
+// a topic.
 func (s Setting) Number(holder any) int64 {
-	if s.IsTopic {
-		return 0
+	switch field, unit := s.field(holder); {
+	case field.CanInt():
+		return field.Int() * unit
+	case field.CanFloat():
+		return int64(math.Float64bits(field.Float()))
+	case field.Kind() == reflect.Bool && field.Bool():
+		return 1
 	}
-	field, unit := s.field(holder)
-	return field.Int() * unit
+	return 0
 }
 
 // Text returns the value as Go prints it, such as "10", "1m0s" or the name of a topic.
@@ -110,11 +119,15 @@ func (s Setting) Text(holder any) string {
 
 // Set stores text if the setting is a topic, and otherwise number, which has the unit of Number.
 func (s Setting) Set(holder any, number int64, text string) {
-	field, unit := s.field(holder)
-	if s.IsTopic {
+	switch field, unit := s.field(holder); {
+	case s.IsTopic:
 		field.SetString(text)
-	} else {
+	case field.CanInt():
 		field.SetInt(number / unit)
+	case field.CanFloat():
+		field.SetFloat(math.Float64frombits(uint64(number)))
+	default:
+		field.SetBool(number != 0)
 	}
 }
 

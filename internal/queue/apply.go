@@ -4,8 +4,10 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 )
 
 // This file joins package rules to the table: it gathers the facts of an event, stores the result, and does what follows.
@@ -16,9 +18,11 @@ func (p *partition) apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, 
 	if err != nil {
 		return job, err
 	}
+	change := timeline.Prepare(p.Partition, &old, &job, &e)
 	if err := p.Table.Put(old, job); err != nil {
 		return job, err
 	}
+	change.Store(p.Partition, job.Offset)
 	p.follow(&old, &job, &e)
 	return job.AsStored(), nil
 }
@@ -68,6 +72,8 @@ func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	}
 	p.trackCandidate(job)
 	keys.TrackOverdue(p.Partition, old, job)
+	q.unwinder.Follow(p.Partition, old, job, e)
+	mail.NoteEnd(p.Partition, q.ids, old, job, e)
 	p.followEnd(old, job, e)
 
 	switch job.State {
@@ -132,6 +138,9 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 	q.history.Add(p.Partition, &ended)
 	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them
 		q.Waits.Tell(p.Partition, &ended, job.State)
+	}
+	if cause := rules.CauseOf(job.Reason); outcome == jobtable.WasCancelled && cause != "" {
+		ended.Value = []byte(cause)
 	}
 	notes.ReportEnd(p.Partition, job, ended.End)
 }

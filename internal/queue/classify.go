@@ -9,8 +9,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // Due times, ids and keys are known only once a record has been read. Classifying reads it and gives it its first state.
@@ -179,7 +181,7 @@ func (c *classifier) add(rec *records.Record) error {
 	p := c.p
 	q := p.queue
 	q.ledger.Spend(ledger.RecordCost)
-	hasSameKey := q.ledger.Settings.PerKey == 0 || (rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey)
+	hasSameKey := q.ledger.Slots() == 0 || (rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey)
 	hasNotes, err := q.notes.HasKeptNotes(p.Partition, rec.Offset)
 	if err != nil {
 		return err
@@ -190,6 +192,8 @@ func (c *classifier) add(rec *records.Record) error {
 	}
 
 	job, invalid := q.ledger.JobOf(rec)
+	deadline, badDeadline := rules.DeadlineOf(&rec.Record)
+	invalid = cmp.Or(invalid, badDeadline)
 	if !hasSameKey {
 		c.lastKey = rec.Key
 		c.lastHash = keys.Hash(rec.Key)
@@ -220,6 +224,9 @@ func (c *classifier) add(rec *records.Record) error {
 	}
 
 	job, err = p.decide(&jobtable.Job{}, job, &e)
+	if err == nil && deadline != 0 && job.IsOpen() {
+		return c.storeWithDeadline(job, &e, deadline)
+	}
 	if err != nil || c.span.Absorb(&job) {
 		return err
 	}
@@ -232,6 +239,19 @@ func (c *classifier) add(rec *records.Record) error {
 	}
 	c.span = job
 	c.spanIsPlain = isPlain
+	return nil
+}
+
+func (c *classifier) storeWithDeadline(job jobtable.Job, e *rules.Event, deadline int64) error {
+	totals, err := notes.TotalsOf(c.p.Partition, &job)
+	job.Set(jobtable.HasNotes)
+	if err := cmp.Or(err, c.flush()); err != nil {
+		return err
+	}
+	if err := c.storeAfter(job, e); err != nil {
+		return err
+	}
+	unwind.AddDeadline(c.p.Partition, job.Offset, totals, deadline)
 	return nil
 }
 

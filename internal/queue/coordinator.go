@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -15,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -58,7 +60,8 @@ type Coordinator struct {
 	clock   *clock.Clock
 	beganAt int64 // wall clock in ms
 	cache   *records.Cache
-	admin   chans.Mutex // held to create, delete and close queues
+	undos   atomic.Pointer[func(*unwind.Pin) error] // see SetUndoProducer
+	admin   chans.Mutex                             // held to create, delete and close queues
 	mu      struct {
 		sync.Mutex
 		queues  map[string]*Queue
@@ -115,6 +118,16 @@ func (c *Coordinator) forEachWithWindow(fn func(*Queue)) {
 			q.ledger.Unlock()
 		}
 	}
+}
+
+// SetUndoProducer precedes the first member of a queue; see unwind.Parts.Produce.
+func (c *Coordinator) SetUndoProducer(produce func(*unwind.Pin) error) { c.undos.Store(&produce) }
+
+func (c *Coordinator) produceUndo(pin *unwind.Pin) error {
+	if produce := c.undos.Load(); produce != nil {
+		return (*produce)(pin)
+	}
+	return errors.Join(kafka.ErrUnsupported, pin.Resolve(false))
 }
 
 // Store is for tests that write a queue to it. Repaired then loads that queue.

@@ -23,15 +23,18 @@
 // the packages below this directory. A part imports only parts that stand lower in this list; internal/test/lint has the
 // imports of each.
 //
-//	operator    Cancel, RunNow, Reschedule, Signal and pauses
+//	operator    Cancel, RunNow, Reschedule, Signal, Send, repairs and pauses, and the timeline for a caller
 //	wait        Wait, and its tickets; package stall notices that all workers wait
 //	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
 //	query       Get and Scan; it has no state
 //	member      the callers that ask for jobs: receivers, pools, external workers and Kafka clients, with their requests and rates
 //	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions
+//	unwind      what follows a cancelling: the job's descendants and its undos; and deadlines
+//	mail        the messages of ids
 //	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
-//	keys        what a key allows: its slots, and the line for them
+//	keys        what a key allows: its slots, its rate, and the line for them
 //	notes       what an unfinished job remembers: steps, signals and children
+//	timeline    the events of a job
 //	history     what is kept of finished jobs, and its room on the disk
 //	deadletter  the copies of dead jobs, and their goroutine
 //	poison      the jobs that may have crashed the process
@@ -88,7 +91,8 @@
 //     lock does a bounded amount of work.
 //   - A numbered lease ends only by its holder or by its time, not with its member or this process.
 //   - A pinned lease does not end. So a voucher in the store belongs to a job in work, and goes with its effect.
-//   - A key has held jobs only while all its slots are taken.
+//   - A key has held jobs only while all its slots are taken, or its rate is used up.
+//   - No descendant of a job starts once that has been cancelled with its tree. An undo is enqueued once.
 //   - At most one open job has a given id, and the id leads to it.
 //   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone.
 //   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
@@ -96,7 +100,7 @@
 //     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.
 //
 // Goroutines: a queue has a dispatcher while it has members or work, a copier while dead jobs lack their copies, and one for each
-// log sync that it waits for. An idle queue without waiting jobs has no timer.
+// log sync or undo that it waits for. An idle queue without waiting jobs has no timer.
 //
 // Locks: Coordinator.admin, then the lock of the queue's ledger, then whatever Host and Log take. The queue's lock is released
 // for the syncs of rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves,

@@ -87,6 +87,7 @@ func (q *Queue) noteEntry() {
 		p.IsUsable() // a new partition gets its floor
 		if q.members.Len() == 1 {
 			q.ids.NoteUnreadAtOpen(p.Partition)
+			q.unwinder.NudgeAll(p.Partition)
 		}
 	}
 	q.wake()

@@ -201,9 +201,7 @@ func (f *fixture) spawn(parent *lease.Lease, child record) *lease.Pin {
 
 func (f *fixture) outcomeOfChild(parent *lease.Lease) jobtable.Outcome {
 	synctest.Wait()
-	child, _, err := parent.Child("child")
-	kit.Check(f, err)
-	return child.Outcome
+	return kit.Must(parent.Children([]string{"child"}))(f)[0].Outcome
 }
 
 func TestChildThatEndsBeforeItsParentKnowsIt(t *testing.T) {

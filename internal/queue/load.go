@@ -111,7 +111,7 @@ func (p *partition) openTable() error {
 		perKey = floor.Jobs.PerKey
 		p.continueFrom(floor.Jobs)
 	case len(runs) == 0:
-		perKey = int64(q.ledger.Settings.PerKey) // an empty table needs no regrouping
+		perKey = keys.LimitOf(q.ledger) // an empty table needs no regrouping
 	}
 	p.parts.grouping = keys.NewGrouping(p.Partition, perKey)
 	p.migrate(runs)

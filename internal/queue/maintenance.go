@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
@@ -21,11 +22,12 @@ func (q *Queue) listTasks() {
 		func(p *ledger.Partition) (bool, error) { return own(p).dropTrimmed() },
 		keys.PassOnSlot,
 		func(p *ledger.Partition) (bool, error) { return own(p).parts.grouping.Regroup() },
-		dismissDead,
+		dismissDead, q.unwinder.CancelExpired, q.unwinder.Advance,
 	}
-	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry})
+	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry, keys.EndWindow})
 	all := slices.Concat(ofScan, []task{
-		q.notes.PassOnReport, q.notes.CheckLink, q.notes.CheckParent, q.ids.ForgetExpired, history.ForgetExpired, indexKeys,
+		q.notes.PassOnReport, q.notes.CheckLink, q.notes.CheckParent, q.ids.ForgetExpired, history.ForgetExpired,
+		history.ForgetTimeline, mail.Tidy, indexKeys,
 		func(p *ledger.Partition) (bool, error) { return own(p).checkCompacted() },
 	})
 	q.tasks = [...][]task{query.TasksOfGet: ofGet, query.TasksOfScan: ofScan, query.AllTasks: all}
@@ -90,13 +92,15 @@ func (p *partition) arm() {
 	}
 
 	at := min(p.nextStart(), history.NextExpiry(p.Partition), q.ids.NextExpiry(p.Partition))
+	byWallClock := min(keys.NextWindowEnd(p.Partition), q.unwinder.NextTask(p.Partition))
+	at = min(at, byWallClock)
 	if q.ledger.Settings.KeepDead > 0 {
 		at = min(at, p.FirstKeptUntil(jobtable.Dead.Index(), q.ledger.Settings.KeepDead))
 	}
 	if at != ledger.Never {
 		p.WakeAt(at)
 	}
-	if p.Table.Spans(jobtable.Scheduled.Index()) > 0 {
+	if p.Table.Spans(jobtable.Scheduled.Index()) > 0 || byWallClock != ledger.Never {
 		q.wallWatch.Start(q.ledger.Now)
 	}
 }

@@ -155,6 +155,9 @@ func (p *partition) start(r *member.Request, c *candidate, alone bool) {
 		p.readyBatch = readyBatch{}
 	}
 	r.Lease(p.Partition, &c.span, &c.record, alone)
+	if err := keys.CountStart(p.Partition, c.span.Key); err != nil {
+		p.FailTable(err)
+	}
 }
 
 // prepareStart reads the record of the first job of a span that waits for a worker, unless that cannot start as it is.
@@ -174,6 +177,9 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if p.awaitsSuccession(&span) {
 		return instead(span, rules.Event{Kind: rules.Postponed, RetryAt: r.Steady + successionPause.Milliseconds()})
 	}
+	if mayStart, err := q.unwinder.Gate(p.Partition, &span); !mayStart {
+		return candidate{}, changedJob, err
+	}
 	if r.HasNoAttemptLeft(&span) && span.Crashes < rules.CandidateAfter {
 		return instead(span.First(), rules.Event{Kind: rules.AttemptsLowered})
 	}
@@ -185,6 +191,14 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	case turn == keys.MustRequeue:
 		return instead(span, rules.Event{Kind: rules.Requeued})
 	}
+	switch wait, err := keys.RateWait(p.Partition, span.Key); {
+	case err != nil:
+		return candidate{}, foundNone, err
+	case wait > 0 && span.Is(jobtable.Started) && !r.IsRateOnly: // it keeps its slot until it is finished
+		return instead(span, rules.Event{Kind: rules.Postponed, RetryAt: r.Steady + wait})
+	case wait > 0:
+		return instead(span, rules.Event{Kind: rules.Requeued})
+	}
 
 	rec, ok, gap, err := p.RecordToStart(&span)
 	switch end := records.DamageEnd(span.Offset, err); {
@@ -194,10 +208,13 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 		return candidate{}, foundNone, err
 	case !ok:
 		return candidate{}, changedJob, p.DropRecords(span, span.Offset, gap.End, !gap.WasDamaged)
-	case span.Key == 0 && rec.Key != nil && q.ledger.Settings.PerKey > 0: // it was in work or dead when PerKey was set
+	case span.Key == 0 && rec.Key != nil && q.ledger.Slots() > 0: // it was in work or dead when PerKey was set
 		job := span.First()
 		job.Key = keys.Hash(rec.Key)
 		return instead(job, rules.Event{Kind: rules.Requeued})
+	}
+	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
+		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
 	p.TableFailure = clock.Fault{}
 	return candidate{rec, span}, foundJob, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
@@ -23,8 +24,9 @@ import (
 func (q *Queue) addParts() {
 	c := q.coordinator
 	q.ids = ids.New(q.ledger, core{q}, idsOf)
-	q.notes = notes.New(&q.leases, notesOf)
 	q.history = history.New(q.ledger, c.options.HistoryGrew, historyOf)
+	q.notes = notes.New(&q.leases, &q.unwinder, q.history, notesOf)
+	q.unwinder.Init(q.ledger, unwind.Parts{Leases: &q.leases, Notes: q.notes, IDs: q.ids, Produce: c.produceUndo}, unwindOf)
 	q.copier = deadletter.New(q.ledger, c.options.Host.Copy, copierOf)
 	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Poison: &q.poison, Totals: &q.totals})
 	q.members = member.NewSet(q.ledger, core{q}, &q.leases, &q.poison)
@@ -34,7 +36,7 @@ func (q *Queue) addParts() {
 	q.Intake = intake.New(q.ledger, q.Reader, q.ids, intakeOf)
 	q.Waits = wait.New(q.ledger, q.Reader, &q.leases, q.members.OtherWorkers)
 	q.Operator = operator.New(q.ledger, operator.Parts{
-		Reader: q.Reader, Leases: &q.leases, Notes: q.notes, IDs: q.ids, Totals: &q.totals,
+		Reader: q.Reader, Leases: &q.leases, Notes: q.notes, IDs: q.ids, Unwinder: &q.unwinder, Totals: &q.totals,
 	})
 }
 
@@ -42,6 +44,7 @@ func (q *Queue) addParts() {
 type partitionParts struct {
 	ids      ids.Partition
 	notes    notes.Partition
+	unwind   unwind.Partition
 	history  history.Partition
 	copier   deadletter.Partition
 	intake   intake.Partition
@@ -51,6 +54,7 @@ type partitionParts struct {
 
 func idsOf(p *ledger.Partition) *ids.Partition           { return &own(p).parts.ids }
 func notesOf(p *ledger.Partition) *notes.Partition       { return &own(p).parts.notes }
+func unwindOf(p *ledger.Partition) *unwind.Partition     { return &own(p).parts.unwind }
 func historyOf(p *ledger.Partition) *history.Partition   { return &own(p).parts.history }
 func copierOf(p *ledger.Partition) *deadletter.Partition { return &own(p).parts.copier }
 func intakeOf(p *ledger.Partition) *intake.Partition     { return &own(p).parts.intake }
@@ -118,6 +122,8 @@ func (c core) NoteLeaseEnd(mayUnblock bool) {
 		c.q.members.WakeForRequests()
 	}
 }
+
+func (c core) NoteUnpinned(job ledger.Key) { c.q.unwinder.Nudge(job) }
 
 func (c core) AnnounceEnd(p *ledger.Partition, ended jobtable.Ended) {
 	c.q.Waits.Tell(p, &ended, jobtable.Finished)

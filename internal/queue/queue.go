@@ -19,6 +19,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/poison"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
@@ -40,6 +41,7 @@ type Queue struct {
 	leases   lease.Set
 	ids      *ids.Registry
 	notes    *notes.Book
+	unwinder unwind.Unwinder
 	history  *history.History
 	copier   *deadletter.Copier
 	poison   poison.Candidates

@@ -107,6 +107,9 @@ func (q *Queue) replaceTopic(name string, t *ledger.Topic) {
 func (q *Queue) noteLostChildren() {
 	q.notes.NoteLostChildren(q.ledger)
 	q.leases.NoteLostChildren()
+	for _, p := range q.ledger.Partitions() {
+		q.unwinder.NudgeAll(p)
+	}
 }
 
 // updateWatch has the logs wake the partitions while the queue is open, or has to date the records that arrive.

@@ -181,7 +181,7 @@ func checkNoJobHeaders(headers []stream.Header) error {
 		case kafka.HeaderJobID:
 			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids"+withoutFullQueues,
 				kafka.ErrUnsupported, h.Key)
-		case kafka.HeaderReplace, kafka.HeaderChild:
+		case kafka.HeaderReplace, kafka.HeaderChild, kafka.HeaderDeadline:
 			return fmt.Errorf("%w: the record has the header %s, which a cluster's queues do not know"+withoutFullQueues,
 				kafka.ErrUnsupported, h.Key)
 		}

@@ -20,13 +20,16 @@ type attempt struct {
 	kind     string
 	retry    Retry // the kind's
 	delivery *stream.Delivery
+	watcher  watcher // nil outside rehearsals and tests
+	past     past
 
 	mu struct {
 		sync.Mutex
-		notes      map[string]bool // those that a call has reserved
-		calls      int64           // that have begun
-		isLive     bool            // a call has lacked its note or saved one, so the replay is over
-		memory     *client.Memory  // of the first call; nil before that
+		notes      map[string]bool              // those that a call has reserved
+		calls      int64                        // that have begun
+		isLive     bool                         // a call has lacked its note or saved one, so the replay is over
+		saved      struct{ notes, bytes int64 } // that it has added
+		tokens     []string                     // the steps whose tokens have been asked for since the last Undo
 		failure    error
 		pause      pause
 		failures   []*StepError // that Try has returned
@@ -39,6 +42,16 @@ type attempt struct {
 
 		hasWarnedOfLimits bool
 	}
+}
+
+// watcher stands between a handler and its calls.
+type watcher interface {
+	// enter precedes a call, which returns the error, if there is one, without doing anything.
+	enter(c *call) error
+	// runStep takes the place of a step's function.
+	runStep(c *call, fn func() error) error
+	// leave follows the call, and returns its error.
+	leave(c *call, err error) error
 }
 
 // pause is the waits that an attempt has come to. If several goroutines wait, the earliest time counts.
@@ -92,12 +105,18 @@ func (a *attempt) decisionInStep() error {
 	return a.decision()
 }
 
+// upgradeDelay is how long a job waits before it tries a call again that the keeper of its queue lacks.
+const upgradeDelay = 30 * time.Second
+
 // fail decides the attempt. Otherwise a handler could take a step that was not saved for one that has not happened.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
 		return a.wait(pause{until: a.delivery.Now().Add(noRoomDelay), keepsSlot: true, cause: err})
 	}
 
+	if errors.Is(err, client.ErrOlderKeeper) {
+		return a.wait(pause{until: a.delivery.Now().Add(upgradeDelay), keepsSlot: true, cause: err})
+	}
 	err = rejectIfFinal(err)
 	a.mu.Lock()
 	defer a.mu.Unlock()

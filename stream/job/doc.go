@@ -2,13 +2,13 @@
 // docs/guides/queue.md and docs/guides/workflows.md show it in use.
 //
 // A [Kind] names a type of work. [Kind.Enqueue] stores a job, [Kind.Handle] says how to do it, and [Queue.Run] does it, at
-// least once. The options of a job are the headers stream.NotBefore, stream.JobID and stream.Replace.
+// least once. The options of a job are the headers stream.NotBefore, stream.NotAfter, stream.JobID and stream.Replace.
 //
 // # Workflows
 //
-// A handler that calls [Try], [Sleep], [Await] or [All] is a workflow. Each attempt calls the handler from its start.
-// Those four save what they have done under a name, and a later attempt finds it there and goes on. The code between
-// them runs at every attempt. A name has 1 to 1000 bytes, and each of the four takes a name once in an attempt.
+// A handler that calls [Try], [Sleep], [Await], [Receive], [All] or [Undo] is a workflow. Each attempt calls the handler from
+// its start. Those calls save what they have done under a name, and a later attempt finds it there and goes on. The code between
+// them runs at every attempt. A name has 1 to 1000 bytes, and each of the six takes a name once in an attempt.
 //
 // Return the errors of these functions, and of [Job.Finish]. Only two are the handler's to decide on: a [*StepError] and
 // ErrNoSignal. Any other has decided the attempt, whatever the handler returns, and all later calls return it without doing
@@ -20,7 +20,8 @@
 //     has no JSON form, for a bad name, and on a cluster without FullQueues, which keeps no notes.
 //   - Otherwise the attempt has failed, as after ErrWrongType or a storage error.
 //
-// A dead job keeps its notes, so stream.Jobs.RunNow goes on where it stopped.
+// A dead job keeps its notes, so stream.Jobs.RunNow goes on where it stopped. [Abort] ends a job for good instead, with its
+// children and its undos. [Queue.Rehearse] tries a new release on the jobs of the old one.
 //
 // Steps may run on several goroutines, which the handler has to wait for. A wait stops all of them at their next call,
 // so use children for branches that wait independently.
@@ -34,6 +35,9 @@
 //	try:NAME     its failures: {"attempts": count, "error": text, "in_doubt", "until": time, "failed", "passed", "last_call", "run_now": ms}
 //	sleep:NAME   {"until": time, "outcome": "timeout"}; the outcome is left out until it is over
 //	await:NAME   {"until": time, "outcome": "signal" or "timeout"}; each is left out until there is one
+//	receive:NAME {"until": time, "outcome": "message" or "timeout", "box": name, "message": value}
+//	undo:NAME    {"jobs": count, "steps": names}; the queue keeps the records
+//	rewound:NAME how often stream.Jobs.Rewind has dropped the step
 //	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on
 //	progress     the last value of Progress
 package job
@@ -43,12 +47,12 @@ import "errors"
 var (
 	// ErrDead: the job or child has been given up. The message has its last error.
 	ErrDead = errors.New("the job is dead")
-	// ErrNoSignal: the timeout of Await has passed.
+	// ErrNoSignal: the timeout of Await or Receive has passed.
 	ErrNoSignal = errors.New("no signal has come")
 	// ErrUnknownKind fails the attempt of a job that has no handler. The job is tried again like any other, so it
 	// outlasts the rollback of a program.
 	ErrUnknownKind = errors.New("unknown kind of job")
-	// ErrWrongType: a stored step, result, signal or progress does not fit the type that was asked for. That includes a
+	// ErrWrongType: a stored step, result, signal, message or progress does not fit the type that was asked for. That includes a
 	// field that the type lacks, unless it is zero; see also Try. json.RawMessage fits every value, and struct{} every result.
 	ErrWrongType = errors.New("wrong type")
 )

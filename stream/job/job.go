@@ -2,9 +2,11 @@ package job
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 
+	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -55,11 +57,19 @@ func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) 
 
 // Token returns an idempotency key for one step of the handler's job: 32 letters and digits. Like stream.Delivery.Token, it is the
 // same in each attempt, after a restore and after a move. Give it to the service that the step calls, so that a step that runs
-// again has no second effect. It returns "" if ctx is not that of a handler.
+// again has no second effect. Only stream.Jobs.Rewind gives a step a new one. It returns "" if ctx is not that of a handler.
 func Token(ctx context.Context, step string) string {
 	a, err := attemptOf(ctx)
 	if err != nil {
 		return ""
+	}
+	a.noteToken(step)
+	past, err := a.recall()
+	if err != nil && !errors.Is(err, stream.ErrUnsupported) {
+		_ = a.fail(fmt.Errorf("the token of step %.100q: %w", step, err))
+	}
+	if rewinds := past.note(callnote.Name(callnote.Rewound, step)); rewinds != nil {
+		return identity.Digest(a.delivery.Token() + "+" + string(rewinds) + " " + step)
 	}
 	return identity.Digest(a.delivery.Token() + " " + step)
 }

@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -100,8 +101,8 @@ func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
 	return decodeArguments(value, args)
 }
 
-// Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.JobID,
-// stream.Replace, and any of your own. A duplicate is no error; see Ticket.
+// Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.NotAfter,
+// stream.JobID, stream.Replace, and any of your own. A duplicate is no error; see Ticket.
 //
 // Errors: those of Record and of stream.Jobs.Enqueue. After stream.ErrOutcomeUnknown the job may run, so give it an id if
 // you repeat the call.
@@ -137,7 +138,9 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
 	err := k.checkHandler(q, fn)
 	if err == nil {
-		var run handler = func(ctx context.Context, d *stream.Delivery) error { return k.run(ctx, q, d, fn) }
+		var run handler = func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) error {
+			return k.run(ctx, q, d, w, fn)
+		}
 		if _, isTaken := q.handlers.LoadOrStore(k.Name, run); !isTaken {
 			return
 		}
@@ -165,19 +168,25 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 	return cmp.Or(k.checkName(), q.checkTopic(k.Name, cmp.Or(k.Topic, q.topic)))
 }
 
+var errUndecodable = errors.New("do not decode")
+
 // run makes one attempt.
-func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, fn func(context.Context, *Job[A]) error) error {
+func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watcher, fn func(context.Context, *Job[A]) error) error {
 	j := &Job[A]{Delivery: d}
 	a := &j.attempt
 	a.queue = q
 	a.kind = k.Name
 	a.retry = Retry{k.MaxAttempts, k.Timeout, k.Backoff}
 	a.delivery = d
+	a.watcher = w
 
 	return a.run(ctx, func(ctx context.Context) error {
 		lost, err := k.decode(d.Value, &j.Args)
 		if err != nil {
-			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
+			return stream.Reject(fmt.Errorf("the arguments of kind %q %w: %w", k.Name, errUndecodable, err))
+		}
+		if r, ok := w.(*rehearsal); ok && !r.hasCalls() {
+			return nil
 		}
 		if lost != nil && q.isFirstWarning(k.Name, lost.Error()) {
 			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", a.logAttrs("error", lost)...)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
-
-const progressNote = "progress"
 
 // Progress durably replaces the job's progress with a value, as JSON. ProgressOf reads it. Each call waits for a sync, so
 // report about once a second rather than for each item. A call that an earlier attempt had gone past does nothing, so a replay does
@@ -24,7 +24,7 @@ func Progress[T any](ctx context.Context, value T) error {
 
 	data, err := encode(&value)
 	if err == nil && !a.isReplaying() {
-		err = a.delivery.Save(ctx, progressNote, data)
+		err = a.delivery.Save(ctx, callnote.Progress, data)
 	}
 	if err != nil {
 		return rejectIfFinal(fmt.Errorf("progress: %w", err))
@@ -34,21 +34,13 @@ func Progress[T any](ctx context.Context, value T) error {
 
 // isReplaying reports whether an earlier attempt has saved a call that the handler has yet to come to.
 func (a *attempt) isReplaying() bool {
-	a.mu.Lock()
-	memory := a.mu.memory
-	a.mu.Unlock()
-	if memory == nil {
-		recalled, err := internals.Recall(a.delivery)
-		if err != nil {
-			return false // the saving reports it
-		}
-		memory = &recalled
+	past, err := a.recall()
+	if err != nil {
+		return false // the saving reports it
 	}
-
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.memory = memory
-	return !a.mu.isLive && a.mu.calls < memory.Reached
+	return !a.mu.isLive && a.mu.calls < past.memory.Reached
 }
 
 // ProgressOf returns the last Progress of the open or dead job with this id. ok is false if it has reported none.
@@ -58,8 +50,11 @@ func ProgressOf[T any](ctx context.Context, q *Queue, id string) (value T, ok bo
 	if err := checkID(q, id); err != nil {
 		return value, false, err
 	}
-	notes, err := q.jobs.Notes(ctx, id)
-	data, ok := notes[progressNote]
+	backend, err := internals.BackendOfJobs(q.jobs)
+	if err != nil {
+		return value, false, err
+	}
+	data, ok, err := backend.JobNote(usercode.OrBackground(ctx), q.config.Group, id, callnote.Progress)
 	if !ok {
 		return value, false, err
 	}

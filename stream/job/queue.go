@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -81,6 +82,7 @@ type Queue struct {
 	queue    stream.Queue
 	jobs     *stream.Jobs
 	admin    stream.Admin
+	probe    client.StepProbe // nil outside tests
 
 	partitioner stream.Partitioner // of the producer; nil: the default
 	partitions  sync.Map           // from a topic to its partitionCount
@@ -94,7 +96,8 @@ type Queue struct {
 	}
 }
 
-type handler = func(context.Context, *stream.Delivery) error
+// handler makes one attempt at a job of its kind. The queue is the one that it is registered with, except in a rehearsal.
+type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) error
 
 // Open creates the queue and its topics if they are missing. No job runs before Run.
 //
@@ -134,6 +137,9 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 		return nil, errors.Join(err, q.queue.Close(ctx))
 	}
 	q.jobs = cmp.Or(stream.JobsOf(c, config.Name), new(stream.Jobs)) // a user's fake of a client may have none
+	if local, ok := hidden.Of(q.jobs).Backend.(door.Local); ok {
+		q.probe = local.StepProbe()
+	}
 	client.QueueFields{
 		Workers: &q.config.Workers, MaxAttempts: &q.config.MaxAttempts,
 		Lease: &q.config.Lease, MaxRunTime: &q.config.MaxRunTime, DrainTimeout: &q.config.DrainTimeout,
@@ -198,16 +204,26 @@ func (q *Queue) Run(ctx context.Context) error {
 
 func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {
 	name := lastHeader(d.Headers, stream.HeaderKind)
-	if found, ok := q.handlers.Load(string(name)); ok {
-		return found.(handler)(ctx, d)
+	run, err := q.handlerOf(name)
+	switch {
+	case err != nil:
+		q.logOutcome(ctx, string(name[:min(len(name), maxKindName)]), d, d.Attempt, err)
+		return err
+	case q.probe != nil:
+		return run(ctx, q, d, q.newProbe(string(name), d))
 	}
+	return run(ctx, q, d, nil)
+}
 
-	err := fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
-	if len(name) == 0 {
-		err = fmt.Errorf("%w: the record has no header %s", ErrUnknownKind, stream.HeaderKind)
+// handlerOf returns that of a kind. Errors: ErrUnknownKind.
+func (q *Queue) handlerOf(name []byte) (handler, error) {
+	if found, ok := q.handlers.Load(string(name)); ok {
+		return found.(handler), nil
 	}
-	q.logOutcome(ctx, string(name[:min(len(name), maxKindName)]), d, d.Attempt, err)
-	return err
+	if len(name) == 0 {
+		return nil, fmt.Errorf("%w: the record has no header %s", ErrUnknownKind, stream.HeaderKind)
+	}
+	return nil, fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
 }
 
 // lastHeader returns the value that counts for a queue, or nil.

@@ -31,6 +31,9 @@ func (a *attempt) run(ctx context.Context, handler func(context.Context) error) 
 			err = a.reportCrash("the handler", panicked)
 		}
 		err = a.outcome(err, number)
+		if p, ok := a.watcher.(probe); ok {
+			p.End(err)
+		}
 		a.queue.logOutcome(whole, a.kind, a.delivery, number, err)
 		if !hasReturned && panicked == nil {
 			client.SetExitError(whole, err)
@@ -102,6 +105,8 @@ func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery,
 	}
 	isLast := q.exceedsMaxAttempts(number+1) && !kafka.IsExtended(err)
 	switch {
+	case kafka.IsAbortion(err):
+		q.logger.Info("job is aborted", append(q.logAttrs(kind, d), "reason", err)...)
 	case isLast || stream.IsRejection(err):
 		q.logger.Error("job is dead", append(q.logAttrs(kind, d), "error", err)...)
 	case q.isFirstWarning(kind, "failure") || number == 1: // the first failure may have been in another process

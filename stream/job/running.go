@@ -42,7 +42,13 @@ func (c *call) enterStep() error {
 
 // callStep calls the function of a step.
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
-	return fn(context.WithValue(ctx, stepKey{}, c.attempt))
+	ctx = context.WithValue(ctx, stepKey{}, c.attempt)
+	c.began = c.delivery.Now().UnixMilli()
+	c.past.door.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
+	if c.watcher != nil {
+		return c.watcher.runStep(c, func() error { return fn(ctx) })
+	}
+	return fn(ctx)
 }
 
 // leaveStep is idempotent.

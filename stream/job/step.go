@@ -3,6 +3,8 @@ package job
 import (
 	"context"
 	"strings"
+
+	"github.com/runnelmq/runnel/internal/callnote"
 )
 
 // Step is Try without a memory of failures: if fn fails, Step returns that error and saves nothing, and the name may be used again.
@@ -10,12 +12,12 @@ import (
 //
 // Deprecated: Use Try, which finds the values that Step has saved. If a handler acts on the failure of a Step, a replay can find
 // that it succeeds, and so do both: pay from the wallet, and then by card.
-func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) (T, error)) (T, error) {
-	var value T
-	c, err := begin(ctx, stepVerb, name, "")
+func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) (T, error)) (value T, err error) {
+	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {
 		return value, err
 	}
+	defer c.end(&err)
 	if c.saved != nil {
 		return valueOf[T](c)
 	}
@@ -44,8 +46,8 @@ func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) 
 func (c *call) noteFailedStep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.notes[c.note()] = false
-	c.mu.failedStep = c.note()
+	c.mu.notes[c.note] = false
+	c.mu.failedStep = c.note
 }
 
 // warnIfStepFailed is called when the handler goes on: to the call with that note, or for "" to its success.
@@ -56,6 +58,6 @@ func (a *attempt) warnIfStepFailed(next string) {
 	a.mu.Unlock()
 	if failed != "" && failed != next && a.queue.isFirstWarning(a.kind, "step") {
 		a.queue.logger.Warn("handler goes on after a failed job.Step, which runs again in a replay and may then succeed; use job.Try",
-			a.logAttrs("step", strings.TrimPrefix(failed, stepVerb+":"))...)
+			a.logAttrs("step", strings.TrimPrefix(failed, callnote.Name(callnote.Step, "")))...)
 	}
 }

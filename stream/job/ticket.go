@@ -72,6 +72,9 @@ func errorOf(outcome stream.JobOutcome, lastError string) error {
 	case stream.JobDied:
 		return fmt.Errorf("%w: %s", ErrDead, lastError)
 	case stream.JobCancelled, stream.JobReplaced:
+		if lastError != "" {
+			return fmt.Errorf("%w: %s", stream.ErrJobCancelled, lastError)
+		}
 		return fmt.Errorf("%w: its outcome is %q", stream.ErrJobCancelled, outcome)
 	}
 	return fmt.Errorf("%w: its outcome is %q", stream.ErrUnknownJob, outcome)

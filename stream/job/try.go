@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -44,34 +46,31 @@ func (e *StepError) Error() string {
 	return text
 }
 
-// A step's value has the same note under Try and Step. Its failures have another.
-const stepVerb, tryPrefix = "step", "try:"
-
 // Try calls fn until it succeeds or has no attempt left, and durably saves the outcome under the name. In later attempts of the job
 // it returns that outcome without calling fn: the value, or a *StepError. So a handler may act on either. ctx is the handler's
 // context, or derived from it.
 //
 // Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
 // keeps the slot of its key. It first lets the steps on other goroutines end. fn can end its attempts with stream.Reject, choose
-// the delay with stream.RetryAfter, and wait without using one with stream.Snooze. Only the text of its error is saved, so return
-// an answer that the handler needs, such as a decline, as a value.
+// the delay with stream.RetryAfter, and wait without using one with stream.Snooze. With Abort it ends the whole job. Only
+// the text of its error is saved, so return an answer that the handler needs, such as a decline, as a value.
 //
 // A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
-// gone on, on any goroutine, to another Try, Sleep, Await, All or Finish.
+// gone on, on any goroutine, to another call or to Finish.
 //
 // fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
 // ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
-// ctx, as an errgroup does, the step has failed for good. fn may call Try, but not Sleep, Await or All.
+// ctx, as an errgroup does, the step has failed for good. fn may call Try, but none of the other calls.
 //
 // The value has been through JSON, where it has at most 1 MiB. T may gain fields, which are zero in old jobs. If it lacks a field
 // that is stored and not zero, the attempt fails with ErrWrongType. For such a change, give T an UnmarshalJSON method, which then
 // decides alone.
-func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (T, error) {
-	var value T
-	c, err := begin(ctx, stepVerb, name, tryPrefix)
+func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
+	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {
 		return value, err
 	}
+	defer c.end(&err)
 	if c.saved != nil {
 		return valueOf[T](c)
 	}
@@ -96,53 +95,39 @@ func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.C
 type try struct {
 	*call
 	retry Retry
-	note  tryNote
-}
-
-// tryNote is what a job remembers of the failures of a step.
-type tryNote struct {
-	Attempts int       `json:"attempts"`
-	Error    string    `json:"error,omitzero"`
-	InDoubt  bool      `json:"in_doubt,omitzero"`
-	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
-	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
-	IsPassed bool      `json:"passed,omitzero"` // the handler has gone on to another call
-	// IsLastCall is saved before the last attempt. If the step has no value in a replay, that call has never returned.
-	IsLastCall bool `json:"last_call,omitzero"`
-	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
-	RunNow int64 `json:"run_now,omitzero"`
+	state callnote.Failures
 }
 
 // run makes the step's next attempt, if one is due. It returns nil if fn has succeeded.
 func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
-	if err := t.loadNote(); err != nil {
+	if err := t.loadFailures(); err != nil {
 		return t.fail(err)
 	}
 	switch {
-	case t.note.IsFailed:
-		if !t.note.IsPassed {
+	case t.state.IsFailed:
+		if !t.state.IsPassed {
 			t.mayHaveBeenCut() // no earlier attempt has got beyond this step
 		}
 		return t.failure()
-	case t.memory.HurriedAt <= t.note.RunNow && t.delivery.Now().Before(t.note.Until):
-		return t.pauseAfterSteps(pause{until: t.note.Until, keepsSlot: true})
+	case t.past.memory.HurriedAt <= t.state.RunNow && t.delivery.Now().Before(t.state.Until):
+		return t.pauseAfterSteps(pause{until: t.state.Until, keepsSlot: true})
 	}
 	if err := t.enterStep(); err != nil {
 		return err
 	}
 
-	t.note.Until = time.Time{}
-	t.note.InDoubt = t.mayHaveBeenCut() || t.note.InDoubt
+	t.state.Until = time.Time{}
+	t.state.InDoubt = t.mayHaveBeenCut() || t.state.InDoubt
 	switch {
 	case t.isCancelledByHandler(ctx):
-		t.note.Error = cmp.Or(t.note.Error, ctx.Err().Error())
+		t.state.Error = cmp.Or(t.state.Error, ctx.Err().Error())
 		return t.giveUp(ctx)
 	case ctx.Err() != nil:
 		return t.cutOff(ctx.Err())
 	}
 
-	if t.isLast(t.note.Attempts + 1) {
-		if err := t.saveTry(ctx, tryNote{Attempts: t.note.Attempts + 1, IsLastCall: true}); err != nil {
+	if t.isLast(t.state.Attempts + 1) {
+		if err := t.saveTry(ctx, callnote.Failures{Attempts: t.state.Attempts + 1, IsLastCall: true}); err != nil {
 			return err
 		}
 	}
@@ -152,23 +137,23 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 	return nil
 }
 
-// loadNote gives new attempts to a failed step that its job has died of, once that has been brought back.
-func (t *try) loadNote() error {
-	if t.related.Value == nil {
+// loadFailures gives new attempts to a failed step that its job has died of, once that has been brought back.
+func (t *try) loadFailures() error {
+	if t.failures == nil {
 		return nil
 	}
-	if err := json.Unmarshal(t.related.Value, &t.note); err != nil {
+	if err := json.Unmarshal(t.failures, &t.state); err != nil {
 		return fmt.Errorf("%w: the note of its failures: %w", ErrWrongType, err)
 	}
-	if t.note.IsLastCall {
-		t.note = tryNote{Attempts: t.note.Attempts, Error: "the call was cut short", InDoubt: true, IsFailed: true, RunNow: t.note.RunNow}
+	if t.state.IsLastCall {
+		t.state = callnote.Failures{Attempts: t.state.Attempts, Error: "the call was cut short", InDoubt: true, IsFailed: true, RunNow: t.state.RunNow}
 	}
-	isRenewed := t.note.IsFailed && !t.note.IsPassed && t.memory.RevivedAt > t.note.RunNow
+	isRenewed := t.state.IsFailed && !t.state.IsPassed && t.past.memory.RevivedAt > t.state.RunNow
 	if sabotage.On(sabotage.FailureForgotten) {
-		isRenewed = t.note.IsFailed
+		isRenewed = t.state.IsFailed
 	}
 	if isRenewed {
-		t.note = tryNote{InDoubt: t.note.InDoubt}
+		t.state = callnote.Failures{InDoubt: t.state.InDoubt}
 	}
 	return nil
 }
@@ -178,8 +163,8 @@ func (t *try) loadNote() error {
 func (t *try) mayHaveBeenCut() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.mu.memory.WasInterrupted || t.isInStep || !usercode.CalledBy(handlerFunction) {
-		return t.mu.memory.WasInterrupted
+	if !t.past.memory.WasInterrupted || t.isInStep || !usercode.CalledBy(handlerFunction) {
+		return t.past.memory.WasInterrupted
 	}
 	isFirst := !t.mu.hasRun
 	t.mu.hasRun = true
@@ -207,10 +192,10 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 	hasReturned := false
 	defer func() {
 		if hasReturned {
-			t.note.InDoubt = t.note.InDoubt || err != nil && (scope.Err() != nil || isTimeout(err))
+			t.state.InDoubt = t.state.InDoubt || err != nil && (scope.Err() != nil || isTimeout(err))
 			return
 		}
-		t.note.InDoubt = true
+		t.state.InDoubt = true
 		panicked := recover()
 		err = t.reportCrash("the step", panicked)
 		if panicked == nil { // the goroutine ends, so run does not get the error
@@ -230,36 +215,38 @@ func isTimeout(err error) bool {
 
 // afterFailure saves a failed call, and returns the error for the handler.
 func (t *try) afterFailure(ctx context.Context, err error) error {
-	isLast := t.isLast(t.note.Attempts + 1)
+	isLast := t.isLast(t.state.Attempts + 1)
 	hasInnerCallEnded := t.decisionInStep() != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
 	isCutOff := t.ctx.Err() == context.Canceled || ctx.Err() != nil && t.decision() != nil || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
-		if err := t.saveTry(ctx, t.note); err != nil {
+		if err := t.saveTry(ctx, t.state); err != nil {
 			return err
 		}
 		return t.cutOff(err)
+	case !isCutOff && kafka.IsAbortion(err):
+		return t.fail(err)
 	case !isCutOff && stream.IsSnooze(err):
 		return t.retryAfter(ctx, delay, nil)
 	}
 
-	t.note.Attempts++
-	t.note.Error = kafka.Shorten(err.Error(), kafka.MaxReason)
+	t.state.Attempts++
+	t.state.Error = kafka.Shorten(err.Error(), kafka.MaxReason)
 	_, isInnerFailure := errors.AsType[*StepError](err)
 	if isLast || isInnerFailure || stream.IsRejection(err) || t.isCancelledByHandler(ctx) {
-		attrs := t.logAttrs("step", t.name, "step_attempts", t.note.Attempts, "in_doubt", t.note.InDoubt, "error", err)
+		attrs := t.logAttrs("step", t.name, "step_attempts", t.state.Attempts, "in_doubt", t.state.InDoubt, "error", err)
 		t.queue.logger.Warn("step has failed for good", attrs...)
 		return t.giveUp(ctx)
 	}
 
-	if t.note.Attempts == 1 {
+	if t.state.Attempts == 1 {
 		t.queue.logger.Warn("step has failed, and is tried again", t.logAttrs("step", t.name, "error", err)...)
 	}
 	if !hasDelay {
-		delay = t.backoff(t.retry.Backoff, t.note.Attempts)
+		delay = t.backoff(t.retry.Backoff, t.state.Attempts)
 	}
-	return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.note.Attempts, t.note.Error))
+	return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.state.Attempts, t.state.Error))
 }
 
 // cutOff returns the error for a step whose context has ended, unless another call has decided the attempt.
@@ -271,26 +258,26 @@ func (t *try) cutOff(err error) error {
 }
 
 func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) error {
-	t.note.Until = t.after(max(delay, 0))
-	if err := t.saveTry(ctx, t.note); err != nil {
+	t.state.Until = t.after(max(delay, 0))
+	if err := t.saveTry(ctx, t.state); err != nil {
 		return err
 	}
-	return t.pauseAfterSteps(pause{until: t.note.Until, keepsSlot: true, cause: cause})
+	return t.pauseAfterSteps(pause{until: t.state.Until, keepsSlot: true, cause: cause})
 }
 
 func (t *try) giveUp(ctx context.Context) error {
-	t.note.IsFailed = true
-	if err := t.saveTry(ctx, t.note); err != nil {
+	t.state.IsFailed = true
+	if err := t.saveTry(ctx, t.state); err != nil {
 		return err
 	}
 	return t.failure()
 }
 
-func (t *try) saveTry(ctx context.Context, note tryNote) error {
-	note.RunNow = t.memory.HurriedAt
+func (t *try) saveTry(ctx context.Context, note callnote.Failures) error {
+	note.RunNow = t.past.memory.HurriedAt
 	data, err := encodeCompactly(note)
 	if err == nil {
-		err = t.saveNote(ctx, tryPrefix+t.name, data)
+		err = t.saveNote(ctx, client.Note{Name: callnote.Name(callnote.Try, t.name), Value: data}, &t.failures)
 	}
 	if err != nil {
 		return t.fail(err)
@@ -300,11 +287,11 @@ func (t *try) saveTry(ctx context.Context, note tryNote) error {
 
 // failure returns the saved failure to the handler.
 func (t *try) failure() error {
-	failure := &StepError{Step: t.name, Message: t.note.Error, Attempts: t.note.Attempts, InDoubt: t.note.InDoubt}
+	failure := &StepError{Step: t.name, Message: t.state.Error, Attempts: t.state.Attempts, InDoubt: t.state.InDoubt}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.failures = append(t.mu.failures, failure)
-	if !t.note.IsPassed {
+	if !t.state.IsPassed {
 		t.mu.unpassed = append(t.mu.unpassed, t)
 	}
 	return failure
@@ -317,8 +304,8 @@ func (a *attempt) goPastFailures(ctx context.Context) error {
 	a.mu.unpassed = nil
 	a.mu.Unlock()
 	for _, t := range unpassed {
-		t.note.IsPassed = true
-		if err := t.saveTry(ctx, t.note); err != nil {
+		t.state.IsPassed = true
+		if err := t.saveTry(ctx, t.state); err != nil {
 			return err
 		}
 	}

@@ -103,7 +103,13 @@ func FuzzDecode(f *testing.F) {
 
 // A child that cannot be read is not one that is unknown, which would count as removed.
 func TestErrorInReadingAChildIsNoOutcome(t *testing.T) {
-	c := call{attempt: &attempt{delivery: &stream.Delivery{}}}
+	c := call{attempt: &attempt{past: past{door: new(unreadableChildren)}}}
 	_, _, err := c.readChildren(1)
-	kit.Eq(t, fmt.Sprint(err), errors.Is(err, stream.ErrUnsupported), true)
+	kit.Is(t, err, stream.ErrStorage)
+}
+
+type unreadableChildren struct{ jobCopy }
+
+func (*unreadableChildren) Children([]string) ([]stream.ChildJob, error) {
+	return nil, stream.ErrStorage
 }

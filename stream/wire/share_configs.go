@@ -67,6 +67,9 @@ var groupSettings = withQueueSettings(map[string]groupSetting{
 // withQueueSettings adds those of meta.QueueSettings.
 func withQueueSettings(all map[string]groupSetting) map[string]groupSetting {
 	for _, s := range meta.QueueSettings {
+		if s.Key == "" {
+			continue
+		}
 		unit := int64(1)
 		if s.IsDuration {
 			unit = int64(time.Millisecond)

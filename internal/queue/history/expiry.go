@@ -19,6 +19,21 @@ func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
+// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored.
+func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
+	stored, ok, err := p.Table.OldestTimeline()
+	if !ok || p.Queue.IsReadOnly {
+		return false, err
+	}
+	if oldest, hasAny, err := p.Table.OldestInHistory(); hasAny && oldest <= stored.Time || err != nil {
+		return false, err
+	}
+	p.Table.ForgetTimeline(stored)
+	p.Queue.Spend(ledger.JobCost)
+	p.MarkUnsaved()
+	return true, nil
+}
+
 func forgetOldest(p *ledger.Partition) (jobtable.Forgotten, error) {
 	gone, err := p.Table.ForgetOldest()
 	p.Queue.Spend(gone.Keys * ledger.JobCost)

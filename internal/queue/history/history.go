@@ -29,6 +29,8 @@ const (
 	GrantTimeout = time.Second
 	// bytesPerEnd is about what the keys of a finished job take, besides its id, its reason and its result.
 	bytesPerEnd = 64
+	// bytesPerTimeline is about the size of a short one.
+	bytesPerTimeline = 512
 
 	shedWarningInterval = time.Minute
 )
@@ -77,7 +79,26 @@ func (h *History) Add(p *ledger.Partition, ended *jobtable.Ended) {
 	}
 	p.Table.AddToHistory(*ended)
 
-	h.sinceLook += bytesPerEnd + 2*len(ended.ID) + len(ended.Reason) + len(ended.Value)
+	h.grow(bytesPerEnd + 2*len(ended.ID) + len(ended.Reason) + len(ended.Value))
+}
+
+// KeepsTimelines reports whether the timeline of a job with that outcome is worth a call of AddTimeline now.
+func (h *History) KeepsTimelines(outcome jobtable.Outcome) bool {
+	q := h.queue
+	return q.Settings.KeepFinished > 0 && rules.IsKeptInHistory(outcome) && q.Space() == ledger.SpaceAmple
+}
+
+// AddTimeline keeps that of a finished job for as long as the job.
+func (h *History) AddTimeline(p *ledger.Partition, offset int64, events []jobtable.Event) {
+	size := p.Table.KeepTimeline(jobtable.Timer{Time: max(p.Queue.Now.Wall, 0), Of: offset}, events)
+	p.MarkUnsaved()
+	h.grow(bytesPerEnd + size)
+}
+
+// grow follows the adding of so many bytes.
+func (h *History) grow(bytes int) {
+	q := h.queue
+	h.sinceLook += bytes
 	isLookDue := h.sinceLook >= growthPerLook || q.Now.Elapsed >= h.lookedAt+ledger.SpaceCheckInterval.Milliseconds()
 	if !isLookDue || h.NeedsGrant() {
 		return

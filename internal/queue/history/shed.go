@@ -40,7 +40,10 @@ func Survey(store *meta.Store, histories []*History) *All {
 		for _, p := range h.partitions() {
 			chunks := p.Table.Spans(jobtable.History)
 			all.chunks += chunks + 1 // one may still be open
-			all.StoreBytes += chunks*bytesPerEnd + store.DiskUsage(p.Table.HistoryKeys(ledger.Never))
+			all.StoreBytes += chunks * bytesPerEnd
+			for _, keys := range p.Table.HistoryKeys(ledger.Never) {
+				all.StoreBytes += store.DiskUsage(keys)
+			}
 			all.add(h, p)
 		}
 		h.queue.UnlockAndSave()
@@ -139,6 +142,11 @@ func (all *All) dropFrom(h *History, p *ledger.Partition, limit int64) (dropped 
 			break
 		}
 		gone, err := forgetOldest(p)
+		for hasTimeline := err == nil; hasTimeline; {
+			if hasTimeline, err = ForgetTimeline(p); hasTimeline {
+				gone.Bytes += bytesPerTimeline
+			}
+		}
 		if err != nil {
 			p.FailTable(err)
 			return dropped
@@ -159,7 +167,7 @@ func (all *All) Compact(least int64) error {
 	var ranges []jobtable.KeyRange
 	var bytes int64
 	all.forEachShed(func(p *ledger.Partition, shed *Partition) {
-		ranges = append(ranges, p.Table.HistoryKeys(shed.shedUntil))
+		ranges = append(ranges, p.Table.HistoryKeys(shed.shedUntil)...)
 		bytes += shed.shedBytes
 	})
 	if bytes < least {

@@ -27,11 +27,14 @@ func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Rec
 	if expected.IsSuperseded {
 		return true, nil
 	}
-	if !expected.IsNextRound {
+	if expected.IsNextRound {
+		err = markIfLinked(p, job)
+	} else {
 		r.lines.SupersedeNextRounds(job.ID)
-		if err := supersedeDead(p, job); err != nil {
-			return false, err
-		}
+		err = supersedeDead(p, job)
+	}
+	if err != nil {
+		return false, err
 	}
 
 	for owner, err := range r.ownersOf(job.ID) {
@@ -43,6 +46,15 @@ func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Rec
 		}
 	}
 	return isSuperseded, nil
+}
+
+// markIfLinked has the next round of a child report its end, as the child does.
+func markIfLinked(p *ledger.Partition, round *jobtable.Job) error {
+	_, hasParent, err := p.Table.Link(round.Offset)
+	if hasParent {
+		round.Set(jobtable.IsChild)
+	}
+	return err
 }
 
 // takeFrom is the part of Take for the owner in one topic.
@@ -72,7 +84,7 @@ func (r *Registry) takeFrom(
 		return true, nil
 	}
 
-	e := rules.Event{Kind: rules.Replaced}
+	e := rules.Event{Kind: rules.Replaced, IsNextRound: isNextRound}
 	heir := *job
 	if !isNextRound {
 		limit, _, _ := rules.ReplaceLimitOf(&rec.Record) // rules.JobOf has checked it

@@ -79,9 +79,25 @@ func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
 	versions, err := versionsOf(p.Queue, replacement.ID)
 	for _, v := range versions {
 		if err == nil && (v.partition != p || v.job.Offset < replacement.Offset) {
-			err = v.supersede()
+			err = v.giveWay()
 		}
 	}
+	return err
+}
+
+// giveWay is supersede, except that it finishes a job that has undos. Those have to run before its replacement, or never.
+func (v *version) giveWay() error {
+	if !v.job.Is(jobtable.HasNotes) {
+		return v.supersede()
+	}
+	totals, err := v.partition.Table.NoteTotals(v.job.Offset)
+	switch {
+	case err != nil:
+		return err
+	case totals.Undos == 0:
+		return v.supersede()
+	}
+	_, err = v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Replaced})
 	return err
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
-// Grouping knows which value of PerKey the slots of a partition follow. When the setting changes, all jobs ask for their slots
+// Grouping knows which settings the slots of a partition follow. When those change, all jobs ask for their slots
 // again.
 type Grouping struct {
 	partition *ledger.Partition
@@ -26,11 +26,20 @@ func NewGrouping(p *ledger.Partition, perKey int64) Grouping {
 	return Grouping{partition: p, perKey: perKey, to: regrouping}
 }
 
+// LimitOf returns the number that stands for a queue's settings in a grouping.
+func LimitOf(q *ledger.Queue) int64 {
+	const hasRate = 1 << 32
+	if q.Settings.RatePerKey > 0 {
+		return int64(q.Slots()) | hasRate
+	}
+	return int64(q.Slots())
+}
+
 // PerKey returns the value for the table's summary.
 func (g *Grouping) PerKey() int64 { return g.perKey }
 
 // IsCurrent reports whether the slots are known to follow the queue's setting.
-func (g *Grouping) IsCurrent() bool { return g.perKey == int64(g.partition.Queue.Settings.PerKey) }
+func (g *Grouping) IsCurrent() bool { return g.perKey == LimitOf(g.partition.Queue) }
 
 // isUnderWay reports whether PerKey has changed, and not all jobs have asked for their slots again.
 func (g *Grouping) isUnderWay() bool {
@@ -38,7 +47,7 @@ func (g *Grouping) isUnderWay() bool {
 		return false
 	}
 	p := g.partition
-	limit := int64(p.Queue.Settings.PerKey)
+	limit := LimitOf(p.Queue)
 	if p.DueSpans()+p.Table.Spans(jobtable.Scheduled.Index()) == 0 {
 		g.perKey = limit // no job waits
 		g.to = regrouping
@@ -85,7 +94,7 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	p := g.partition
 	q := p.Queue
 	g.at = max(g.at, span.Offset)
-	if rules.IsUnread(&span) || span.State == jobtable.InWork || span.Key == 0 && q.Settings.PerKey == 0 {
+	if rules.IsUnread(&span) || span.State == jobtable.InWork || span.Key == 0 && q.Slots() == 0 {
 		q.Spend(ledger.RecordCost)
 		g.at = span.End()
 		return nil
@@ -117,10 +126,10 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 
 // CheckHeld returns an error if a held job could have a slot.
 func (g *Grouping) CheckHeld(job *jobtable.Job) error {
-	if !g.IsCurrent() {
+	q := g.partition.Queue
+	if !g.IsCurrent() || q.Settings.RatePerKey > 0 {
 		return nil
 	}
-	q := g.partition.Queue
 	queue, err := g.partition.Table.KeyQueue(job.Key)
 	if err != nil {
 		return err

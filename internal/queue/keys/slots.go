@@ -1,8 +1,8 @@
-// Package keys applies PerKey. Each key has that many slots in a partition. A job that is due takes one or is held. It keeps
+// Package keys applies PerKey and RatePerKey. Each key has PerKey slots in a partition. A job that is due takes one or is held. It keeps
 // its slot until it is finished or dead, and the first held job gets it then. So a key has held jobs only while all its slots
-// are taken.
+// are taken, or while it waits for its rate (rate.go).
 //
-// The package owns the slots and the lines of held jobs in the tables. Everything in it needs the queue's lock.
+// The package owns the slots, the windows and the lines of held jobs in the tables. Everything in it needs the queue's lock.
 package keys
 
 import (
@@ -29,7 +29,7 @@ func hasFreeSlot(q *ledger.Queue, taken int64) bool {
 	if sabotage.On(sabotage.KeyOverLimit) {
 		taken--
 	}
-	return taken < int64(q.Settings.PerKey)
+	return taken < int64(q.Slots())
 }
 
 // HasSlotFor reports whether the first job of a span may take a slot. old is its status in the table.
@@ -40,6 +40,9 @@ func HasSlotFor(p *ledger.Partition, old, job *jobtable.Job) (bool, error) {
 		taken--
 	}
 	if err != nil || !hasFreeSlot(p.Queue, taken) {
+		return false, err
+	}
+	if wait, err := RateWait(p, job.Key); wait > 0 || err != nil {
 		return false, err
 	}
 	isOvertaking, err := hasHeldBefore(p, job)
@@ -58,23 +61,28 @@ func PassOnSlot(p *ledger.Partition) (worked bool, err error) {
 	if !ok {
 		return false, err
 	}
-	queue, err := p.Table.KeyQueue(freed.At)
-	if err != nil {
+	if _, err := giveSlot(p, freed.At, 1); err != nil {
 		return false, err
-	}
-
-	if queue.Held > 0 && hasFreeSlot(p.Queue, queue.Slots-1) {
-		held, err := nextInLine(p, freed.At)
-		if err == nil {
-			_, err = p.Apply(held, held.First(), rules.Event{Kind: rules.GotSlot, WasHeld: true})
-		}
-		if err != nil {
-			return false, err
-		}
 	}
 	p.MarkUnsaved()
 	p.Queue.Spend(ledger.JobCost)
 	return true, p.Table.FreeSlot(freed) // its key queue is loaded, so this cannot fail
+}
+
+// giveSlot gives a slot to the next held job of a key, if it may have one. So many of the slots that count as taken are free.
+func giveSlot(p *ledger.Partition, key, freed int64) (isGiven bool, _ error) {
+	queue, err := p.Table.KeyQueue(key)
+	if err != nil || queue.Held == 0 || !hasFreeSlot(p.Queue, queue.Slots-freed) {
+		return false, err
+	}
+	if wait, err := RateWait(p, key); wait > 0 || err != nil {
+		return false, err
+	}
+	held, err := nextInLine(p, key)
+	if err == nil {
+		_, err = p.Apply(held, held.First(), rules.Event{Kind: rules.GotSlot, WasHeld: true})
+	}
+	return err == nil, err
 }
 
 // Turn says whether a job that has a slot may use it.

@@ -42,6 +42,8 @@ type Ack struct {
 	Extends bool
 	// IsOrderly says that a Return has cut no step short.
 	IsOrderly bool
+	// IsAbortion says that a Reject cancels the job with its descendants.
+	IsAbortion bool
 
 	isSilent    bool          // it is the queue's own, for a holder that has said nothing
 	given       time.Duration // since Clock.Began, if it is applied later; else 0
@@ -57,7 +59,9 @@ var ackTypes = [...]AckType{
 // AckOf returns the acknowledgement for a handler's result, without its lease.
 func AckOf(result client.Ack) Ack {
 	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until}
-	a.Extends, a.IsOrderly = result.Extends, result.IsOrderly
+	a.Extends = result.Extends
+	a.IsOrderly = result.IsOrderly
+	a.IsAbortion = result.IsAbortion
 	if result.IsSuspension {
 		a.Type = Suspend
 	}
@@ -158,7 +162,7 @@ func (l *Lease) End(a Ack) {
 
 	// An accepted job gives waiting requests nothing to do, unless they wait for its slot, for its parent, for
 	// a poison candidate's turn or for the end of a trial.
-	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot|jobtable.IsChild) || l.job.Crashes >= rules.CandidateAfter ||
+	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot|jobtable.IsChild|jobtable.Cancelled) || l.job.Crashes >= rules.CandidateAfter ||
 		l.set.poison.IsBlocked || l.isTrial
 	l.set.core.NoteLeaseEnd(mayUnblock)
 	l.set.poison.IsAlone = false
@@ -166,6 +170,7 @@ func (l *Lease) End(a Ack) {
 	a.isCommitted = a.isCommitted || a.Type == Accept && l.job.MayStillSucceed()
 	e := l.eventOf(l.withOverrun(a))
 	e.Doubt = l.doubtAfter(&a)
+	l.running.Store(nil)
 	counts := l.kind != nil && l.handedOut && (!l.job.Is(jobtable.Cancelled) || a.isCommitted)
 	job := l.apply(e)
 	if counts && !l.revoked {
@@ -182,10 +187,13 @@ func (l *Lease) eventOf(a Ack) rules.Event {
 	}
 	e := rules.Event{
 		Kind: kinds[a.Type], Reason: a.Reason, IsSpared: a.spared, IsExtended: a.Extends, Before: l.before, StartedAt: l.startedAt,
-		RecordTime: l.recordTime, Result: a.result, IsCommitted: a.isCommitted,
+		RecordTime: l.recordTime, Result: a.result, IsCommitted: a.isCommitted, Worker: l.holder.Name,
 		RetryAt: q.Clock.ElapsedAfter(q.Now, a.Delay) + l.partition.SteadyShift,
 	}
 	switch {
+	case a.Type == Reject && a.IsAbortion:
+		e.Kind = rules.Aborted
+		e.Reason = rules.AbortPrefix + a.Reason
 	case a.Type != Suspend || l.isWoken:
 	case a.Until.IsZero():
 		e.Until = rules.NoDeadline

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 type Sweep struct {
 	set       *Set
 	filter    func(*ledger.Partition, jobtable.Job) bool
+	order     rules.Order
 	cancelled int64
 	// pinned has the selected jobs whose handlers are committing a transaction, and whether no other call has selected them first.
 	pinned map[*Lease]bool
@@ -23,12 +25,12 @@ type Sweep struct {
 
 // BeginSweep precedes the scan for the jobs that a filter selects. It takes the lock, with which it calls the filter. End must
 // follow.
-func (s *Set) BeginSweep(ctx context.Context, filter func(*ledger.Partition, jobtable.Job) bool) (*Sweep, error) {
+func (s *Set) BeginSweep(ctx context.Context, order rules.Order, filter func(*ledger.Partition, jobtable.Job) bool) (*Sweep, error) {
 	if err := s.queue.LockWithin(ctx); err != nil {
 		return nil, err
 	}
 	defer s.queue.UnlockAndSave()
-	sweep := &Sweep{set: s, filter: filter, pinned: map[*Lease]bool{}}
+	sweep := &Sweep{set: s, order: order, filter: filter, pinned: map[*Lease]bool{}}
 	s.sweeps = append(s.sweeps, sweep)
 	for _, l := range s.byKey {
 		switch {
@@ -36,7 +38,7 @@ func (s *Set) BeginSweep(ctx context.Context, filter func(*ledger.Partition, job
 		case l.isPinned():
 			sweep.addPinned(l)
 		default: // no scan finds a job that has been replaced
-			l.withdraw()
+			l.withdraw(order)
 		}
 	}
 	return sweep, nil
@@ -57,7 +59,7 @@ func (s *Sweep) Cancel(p *ledger.Partition, span, part jobtable.Job) (int64, err
 		s.addPinned(l)
 		return 0, nil
 	}
-	return s.set.cancel(p, span, part)
+	return s.set.cancel(p, span, part, rules.Event{Kind: rules.Cancelled, Order: s.order})
 }
 
 // AwaitPinned follows a scan. It waits for the transactions of the selected jobs, and returns how many jobs have been cancelled
@@ -77,8 +79,8 @@ func (s *Sweep) AwaitPinned(ctx context.Context) (n int64, hasEscaped bool, _ er
 }
 
 func (s *Sweep) addPinned(l *Lease) {
-	s.pinned[l] = s.pinned[l] || !l.isCancelPending
-	l.isCancelPending = true
+	s.pinned[l] = s.pinned[l] || l.pendingCancel == nil
+	l.pendingCancel = new(s.order.Merge(*cmp.Or(l.pendingCancel, &s.order)))
 }
 
 // selects applies the filter to a job in work, even if that has been replaced.
@@ -92,7 +94,7 @@ func (s *Sweep) selects(l *Lease) bool {
 func (l *Lease) cancelIfSwept() bool {
 	for _, s := range l.set.sweeps {
 		if s.selects(l) {
-			l.withdraw()
+			l.withdraw(s.order)
 			if l.Cancelled() {
 				s.cancelled++
 			}
@@ -103,23 +105,33 @@ func (l *Lease) cancelIfSwept() bool {
 }
 
 // withdraw cancels the job of a lease without pins. One that has been replaced only loses its right to finish.
-func (l *Lease) withdraw() {
+func (l *Lease) withdraw(order rules.Order) {
 	switch {
 	case l.ended || l.partition.IsDeleted:
 	case l.job.MayStillSucceed():
-		l.apply(rules.Event{Kind: rules.Replaced})
+		l.apply(rules.Event{Kind: rules.Replaced, Order: order})
 	case !l.job.Is(jobtable.Cancelled):
-		_, _ = l.set.cancel(l.partition, l.job, l.job) // a job in work needs no read
+		_, _ = l.set.cancel(l.partition, l.job, l.job, rules.Event{Kind: rules.Cancelled, Order: order}) // a job in work needs no read
 	}
 }
 
-func (s *Set) cancel(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+// Cancel implements unwind.Leases.
+func (s *Set) Cancel(p *ledger.Partition, job jobtable.Job, e rules.Event) (err error) {
+	if job.MayStillSucceed() {
+		_, err = p.Apply(job, job, rules.Event{Kind: rules.Replaced, Order: e.Order})
+	} else {
+		_, err = s.cancel(p, job, job, e)
+	}
+	return err
+}
+
+func (s *Set) cancel(p *ledger.Partition, span, part jobtable.Job, e rules.Event) (int64, error) {
 	if sabotage.On(sabotage.CancelIgnored) {
 		if part.State == jobtable.Scheduled {
 			return part.Len(), nil
 		}
 	}
-	if _, err := p.Apply(span, part, rules.Event{Kind: rules.Cancelled}); err != nil {
+	if _, err := p.Apply(span, part, e); err != nil {
 		return 0, err
 	}
 	if l := s.byKey[p.Key(part.Offset)]; l != nil {

@@ -15,7 +15,8 @@ import (
 
 // Holder is what the leases of one member have in common. The queue's lock guards it.
 type Holder struct {
-	MayFallSilent bool // it holds the jobs of another process
+	Name          string // for timelines; "": it is in this process
+	MayFallSilent bool   // it holds the jobs of another process
 	HasLeft       bool
 
 	inWork   int    // its leases

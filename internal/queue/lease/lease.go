@@ -58,13 +58,14 @@ type Lease struct {
 
 	// Steps; see doubtAfter.
 	hasReadNotes, hasSettledDoubt, hasLostStep bool
+	running                                    atomic.Pointer[[]client.RunningStep] // see BeginStep
 
 	// Transactions; see pin.go.
-	pins            int
-	isFinishing     bool // one of them finishes the job
-	isInDoubt       bool
-	isCancelPending bool // Cancel waits for them
-	pendingAck      *Ack // it waits for them
+	pins          int
+	isFinishing   bool // one of them finishes the job
+	isInDoubt     bool
+	pendingCancel *rules.Order // Cancel waits for them
+	pendingAck    *Ack         // it waits for them
 
 	cancelled atomic.Bool
 	interrupt atomic.Pointer[context.CancelCauseFunc]
@@ -89,6 +90,7 @@ func (s *Set) Grant(p *ledger.Partition, span *jobtable.Job, rec *records.Record
 		set: s, record: new(*rec), recordTime: rec.Timestamp, holder: terms.Holder, limit: terms.Limit, partition: p, number: terms.Number,
 		before: rules.WaitingStatus{State: job.State, Flags: job.Flags, Attempts: job.Attempts, ReadyBatch: job.ReadyBatch},
 		id:     job.ID, hasSnoozed: job.Is(jobtable.Snoozed), kind: s.totals.OfKind(rec),
+		hasReadNotes: terms.Number != 0, // its holder may get them with the job
 	}
 	start := rules.Event{Kind: rules.Started, IsAlone: isAlone, LeaseNumber: terms.Number}
 	l.job, _ = p.Apply(*span, job, start) // the job has its slot, so this needs no read

@@ -1,13 +1,18 @@
 package lease
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
@@ -39,13 +44,13 @@ func (l *Lease) lockForChange() error {
 	switch {
 	case l.isFinishing:
 		why = errors.New("another call is finishing the job")
-	case l.job.MayStillSucceed() && !l.isCancelPending:
+	case l.job.MayStillSucceed() && l.pendingCancel == nil:
 		return nil
 	case l.job.Is(jobtable.Replaced):
 		why = errors.New("a later record has replaced the job")
 	case l.job.Is(jobtable.Removed):
 		why = errors.New("the record has left the log")
-	case l.job.Is(jobtable.Cancelled) || l.isCancelPending:
+	case l.job.Is(jobtable.Cancelled) || l.pendingCancel != nil:
 		why = kafka.ErrJobCancelled
 	default:
 		return nil
@@ -58,9 +63,9 @@ func (l *Lease) lostTo(why error) error {
 	return fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, why)
 }
 
-// Save sets a note of the job, and returns the commit that stores it, which starts at once. It copies the value.
-// Errors: kafka.ErrLeaseLost, ErrClosed; ErrInvalidRecord and ErrRecordTooLarge for the limits.
-func (l *Lease) Save(n client.Note) (*ledger.Commit, error) {
+// Save sets a note of the job, and returns the commit that stores it, which starts at once. It copies the value, and keeps
+// the undos. Errors: kafka.ErrLeaseLost, ErrClosed; ErrInvalidRecord and ErrRecordTooLarge for the limits; client.ErrMessageGone.
+func (l *Lease) Save(n client.Note, undos ...jobtable.Undo) (*ledger.Commit, error) {
 	if err := notes.Check("note", &n); err != nil {
 		return nil, err
 	}
@@ -69,11 +74,11 @@ func (l *Lease) Save(n client.Note) (*ledger.Commit, error) {
 		return nil, err
 	}
 	defer q.Unlock()
-	job := l.job
-	err := notes.Add(l.partition, &job, jobtable.HandlerNote, &n)
+	err := l.save(&n, undos)
+	l.endStep(n.Name)
 	if n.Position > 0 {
 		l.hasSettledDoubt = l.hasSettledDoubt || n.SettlesDoubt && err == nil
-		l.hasLostStep = err != nil
+		l.hasLostStep = err != nil && n.Message == 0
 	}
 	if err != nil {
 		return nil, err
@@ -82,6 +87,31 @@ func (l *Lease) Save(n client.Note) (*ledger.Commit, error) {
 		return ledger.DoneCommit(), nil
 	}
 	return q.CommitWithin(0), nil
+}
+
+func (l *Lease) save(n *client.Note, undos []jobtable.Undo) error {
+	p := l.partition
+	job := l.job
+	if n.Message == 0 && len(undos) == 0 {
+		return notes.Save(p, &job, n, l.holder.Name, nil)
+	}
+
+	// A worker in another process repeats a call that has no reply.
+	if value, found, err := notes.Get(p, &job, jobtable.HandlerNote, n.Name); err != nil || found && bytes.Equal(value, n.Value) {
+		return err
+	}
+	if n.Message == 0 {
+		return notes.Save(p, &job, n, l.holder.Name, undos)
+	}
+	message, err := mail.Peek(p.Queue, l.id, n.Box, n.Message)
+	if message == nil {
+		return cmp.Or(err, client.ErrMessageGone)
+	}
+	if err := notes.Save(p, &job, n, l.holder.Name, nil); err != nil {
+		return err
+	}
+	message.Remove(p.Queue)
+	return nil
 }
 
 // Note returns a copy of one of the job's notes. A signal counts as read from now on. Errors: kafka.ErrLeaseLost, ErrClosed.
@@ -98,41 +128,123 @@ func (l *Lease) Note(name string) (value []byte, found bool, err error) {
 	return value, found, err
 }
 
-// Recall returns copies of some notes, and what a workflow has to know of its job. Errors: kafka.ErrLeaseLost, ErrClosed.
-func (l *Lease) Recall(names []string) (client.Memory, error) {
+// maxRecalled is about how many bytes of notes or results one call returns.
+const maxRecalled = 1 << 20
+
+// Recall returns what a workflow has to know of its job, with copies of its handler's notes from a name on.
+// Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) Recall(from string) (client.Memory, error) {
 	if err := l.lock(); err != nil {
 		return client.Memory{}, err
 	}
 	defer l.queue().Unlock()
-	totals, err := notes.TotalsOf(l.partition, &l.job)
-	if err != nil {
-		return client.Memory{}, err
-	}
-
-	m := client.Memory{
-		Notes: make([]client.RecalledNote, len(names)), Count: totals.Notes, Bytes: totals.Bytes,
-		Reached: totals.Reached, RevivedAt: totals.RevivedAt, HurriedAt: totals.HurriedAt,
-		WasInterrupted: l.job.Is(jobtable.Interrupted),
-	}
-	for i, name := range names {
-		l.hasReadNotes = true
-		value, found, facts, err := notes.Recall(l.partition, &l.job, name)
-		if err != nil {
-			return client.Memory{}, err
-		}
-		m.Notes[i] = client.Recalled(value, found)
-		if facts != nil {
-			m.Notes[i].Time = facts.Time
-		}
-	}
-	return m, nil
+	l.hasReadNotes = true
+	return notes.ReadMemory(l.partition, &l.job, from, maxRecalled)
 }
 
-// Child returns one of the job's children; see notes.Book.Child. Errors: kafka.ErrLeaseLost, ErrClosed.
-func (l *Lease) Child(name string) (_ notes.Child, found bool, err error) {
-	if err := l.lock(); err != nil {
-		return notes.Child{}, false, err
+// RecallAtStart is Recall for a lease whose handler has not begun. It needs no lock for a job without notes.
+func (l *Lease) RecallAtStart() (client.Memory, error) {
+	if l.before.Flags&jobtable.HasNotes == 0 {
+		return client.Memory{WasInterrupted: l.before.Flags&jobtable.Interrupted != 0}, nil
 	}
-	defer l.queue().UnlockAndSave()
-	return l.set.notes.Child(l.partition, l.job, name)
+	return l.Recall("")
+}
+
+// PeekSignal returns a copy of one of the job's signals, and leaves it unread. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) PeekSignal(name string) (signal client.Arrival, _ error) {
+	if err := l.lock(); err != nil {
+		return signal, err
+	}
+	defer l.queue().Unlock()
+	value, found, facts, err := notes.Recall(l.partition, &l.job, kafka.SignalPrefix+name)
+	if found {
+		signal.Value = client.NonNil(value)
+	}
+	if facts != nil {
+		signal.Time = facts.Time
+	}
+	return signal, err
+}
+
+// PeekMessage returns a copy of the oldest message in a box of the job's id. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) PeekMessage(box string) (client.Arrival, error) {
+	if err := l.lock(); err != nil {
+		return client.Arrival{}, err
+	}
+	defer l.queue().Unlock()
+	message, err := mail.Peek(l.queue(), l.id, box, 0)
+	if message == nil {
+		return client.Arrival{}, err
+	}
+	return client.Arrival{Value: message.Value, Time: message.Time, Number: message.Number}, nil
+}
+
+// Children returns the job's children with the first of these names, and at least one; see notes.Book.Child. One that it lacks has no
+// Name. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) Children(names []string) (children []notes.Child, _ error) {
+	if err := l.lock(); err != nil {
+		return nil, err
+	}
+	q := l.queue()
+	defer q.UnlockAndSave()
+	size := 0
+	for _, name := range names[:min(len(names), client.MaxChildrenPerCall)] {
+		child, _, err := l.set.notes.Child(l.partition, l.job, name)
+		if err != nil {
+			return nil, err
+		}
+		children = append(children, child)
+		if size += len(child.Value); size >= maxRecalled {
+			break
+		}
+	}
+	return children, nil
+}
+
+// maxRunningSteps bounds what a timeline shows of a handler with many goroutines.
+const maxRunningSteps = 32
+
+// BeginStep has the job's timeline show a step until one of its notes is saved. It needs no lock.
+func (l *Lease) BeginStep(step client.RunningStep) {
+	l.changeSteps(step.Name, &step)
+}
+
+func (l *Lease) endStep(note string) {
+	if verb, name := callnote.Split(callnote.CallOf(note)); verb == callnote.Step {
+		l.changeSteps(name, nil)
+	}
+}
+
+// changeSteps removes the step with a name, and adds another unless that is nil.
+func (l *Lease) changeSteps(name string, added *client.RunningStep) {
+	for {
+		old := l.running.Load()
+		var steps []client.RunningStep
+		if old != nil {
+			steps = slices.DeleteFunc(slices.Clone(*old), func(s client.RunningStep) bool { return s.Name == name })
+		}
+		if added != nil && len(steps) < maxRunningSteps {
+			steps = append(steps, *added)
+		}
+		changed := &steps
+		if len(steps) == 0 {
+			changed = nil
+		}
+		if l.running.CompareAndSwap(old, changed) {
+			return
+		}
+	}
+}
+
+// Events returns those of the attempt and of its running steps. It needs the lock.
+func (l *Lease) Events() []jobtable.Event {
+	events := []jobtable.Event{{
+		Kind: jobtable.EventAttempt, Outcome: jobtable.OutcomeRunning, Time: l.startedAt, Count: int64(l.Attempt), Worker: l.holder.Name,
+	}}
+	for _, step := range *cmp.Or(l.running.Load(), new([]client.RunningStep)) {
+		events = append(events, jobtable.Event{
+			Kind: callnote.Step, Name: step.Name, Outcome: jobtable.OutcomeRunning, Time: step.Began, Worker: l.holder.Name,
+		})
+	}
+	return events
 }

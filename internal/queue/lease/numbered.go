@@ -292,7 +292,11 @@ func (s *Set) ReturnNumbered(numbers map[int64]bool) error {
 	for _, t := range q.Topics {
 		s.resumeLeasesOf(t)
 	}
-	s.giveBack(func(l *Lease) bool { return l.number != 0 && numbers[l.number] })
+	isUnanswered := func(l *Lease) bool { return l.number != 0 && numbers[l.number] }
+	for _, l := range s.handedOut(isUnanswered) {
+		l.hasReadNotes = false
+	}
+	s.giveBack(isUnanswered)
 	return nil
 }
 

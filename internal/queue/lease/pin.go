@@ -36,6 +36,7 @@ type Pin struct {
 	voucher  jobtable.Voucher
 	children []notes.NewChild
 	position int64 // see client.Note
+	hasLinks bool
 }
 
 // Finish accepts the job with a result, and returns the commit that stores that, which starts at once. It copies the
@@ -107,8 +108,7 @@ func (l *Lease) pin(r jobtable.Voucher) *Pin {
 	return &Pin{lease: l, voucher: r}
 }
 
-// Link says where the children of PinSave are, or the next rounds of PinFinish. After children, queue.Queue.Flush must follow
-// before the transaction is committed, so that no child ends without its link.
+// Link says where the children of PinSave are, or the next rounds of PinFinish. See also NeedsFlush.
 func (pin *Pin) Link(places []ledger.Place) error {
 	l := pin.lease
 	q := l.queue()
@@ -131,15 +131,36 @@ func (pin *Pin) Link(places []ledger.Place) error {
 				return err
 			}
 			pin.voucher.Children = append(pin.voucher.Children, jobtable.NamedChild{Place: p.StoredPlace(at.Offset)})
+			if err := pin.linkNextRound(p.Key(at.Offset)); err != nil {
+				return err
+			}
 			continue
 		}
 
+		pin.hasLinks = true
 		name := pin.children[i].Name
 		l.set.notes.Link(p, at.Offset, jobtable.Link{Parent: l.partition.StoredPlace(l.Offset), Name: name})
 		pin.voucher.Children = append(pin.voucher.Children, jobtable.NamedChild{Name: name, Place: p.StoredPlace(at.Offset)})
 	}
 	return nil
 }
+
+// linkNextRound keeps the next round of a child in its tree.
+func (pin *Pin) linkNextRound(round ledger.Key) error {
+	l := pin.lease
+	if !l.job.Is(jobtable.IsChild) || l.revoked || l.partition.IsDeleted {
+		return nil
+	}
+	pin.hasLinks = true
+	return l.set.notes.LinkNextRound(l.partition, new(l.job), round)
+}
+
+// NeedsFlush reports whether Flush must follow Link before the transaction is committed, so that no child ends without its link. It
+// needs no lock.
+func (pin *Pin) NeedsFlush() bool { return pin.hasLinks }
+
+// Flush makes the queue's changes durable.
+func (pin *Pin) Flush(ctx context.Context) error { return pin.lease.queue().Flush(ctx) }
 
 // unlink follows the abort of a transaction. The links of children go when the queue passes their offsets.
 func (pin *Pin) unlink() {
@@ -186,7 +207,7 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 
 	isKnown := !p.IsDeleted && !l.revoked
 	if isCommitted && isKnown && !pin.voucher.Finishes {
-		if err := notes.ApplySave(p, l.job, &pin.voucher, pin.position); err != nil {
+		if err := notes.ApplySave(p, l.job, &pin.voucher, pin.position, l.holder.Name); err != nil {
 			return err
 		}
 	}
@@ -214,9 +235,10 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 // unpin does what has waited for the last pin.
 func (l *Lease) unpin() {
 	l.isInDoubt = false
-	if l.isCancelPending {
-		l.withdraw()
+	if l.pendingCancel != nil {
+		l.withdraw(*l.pendingCancel)
 	}
+	l.set.core.NoteUnpinned(l.Key())
 	l.announceEnd()
 	if l.pendingAck != nil {
 		l.End(*l.pendingAck)
@@ -300,7 +322,7 @@ func (s *Set) ApplyVouchers(p *ledger.Partition) error {
 		case r.Finishes:
 			err = s.applyFinish(p, job, &r)
 		default:
-			err = notes.ApplySave(p, job, &r, 0)
+			err = notes.ApplySave(p, job, &r, 0, "")
 		}
 		if err != nil {
 			return err

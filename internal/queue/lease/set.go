@@ -31,6 +31,8 @@ import (
 type Core interface {
 	// NoteLeaseEnd follows the end of a lease. mayUnblock says that a waiting request may get a job because of it.
 	NoteLeaseEnd(mayUnblock bool)
+	// NoteUnpinned follows the last transaction of a job's handler.
+	NoteUnpinned(job ledger.Key)
 	// AnnounceEnd tells the callers of Wait of a job that has ended while it is still in work.
 	AnnounceEnd(p *ledger.Partition, ended jobtable.Ended)
 }

@@ -98,7 +98,8 @@ func (p *Partition) Steady() int64 { return p.Queue.Now.Elapsed + p.SteadyShift 
 func (p *Partition) Rules() rules.Rules {
 	s := &p.Queue.Settings
 	return rules.Rules{
-		MaxAttempts: s.MaxAttempts, PerKey: s.PerKey, HasDeadLetter: s.DeadLetter != "", Wall: p.Queue.Now.Wall, Steady: p.Steady(),
+		MaxAttempts: s.MaxAttempts, PerKey: p.Queue.Slots(), IsRateOnly: s.PerKey == 0 && s.RatePerKey > 0,
+		HasDeadLetter: s.DeadLetter != "", Wall: p.Queue.Now.Wall, Steady: p.Steady(),
 	}
 }
 

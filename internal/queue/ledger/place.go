@@ -33,6 +33,16 @@ func (p *Partition) StoredPlace(offset int64) jobtable.Place {
 	return jobtable.Place{Topic: p.ID.Topic, Location: jobtable.Location{Partition: p.TP.Partition, Offset: offset}}
 }
 
+// NamedPlace returns a stored place by the name of its topic. That is "" if the queue does not have the topic any more.
+func (q *Queue) NamedPlace(stored *jobtable.Place) (at Place) {
+	at.Partition = stored.Partition
+	at.Offset = stored.Offset
+	if p := q.PartitionAt(stored); p != nil {
+		at.Topic = p.TP.Topic
+	}
+	return at
+}
+
 // UnknownPlace returns kafka.ErrUnknownJob for a place. It needs no lock.
 func (q *Queue) UnknownPlace(at Place) error {
 	return fmt.Errorf("%w: %s offset %d in queue %q", kafka.ErrUnknownJob, at.TopicPartition, at.Offset, q.Name)

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -185,6 +186,11 @@ func (q *Queue) ReadSettings() meta.Queue {
 	return q.Settings
 }
 
+// Slots is rules.Slots for the queue's settings.
+func (q *Queue) Slots() int32 {
+	return rules.Slots(q.Settings.PerKey, rules.Rate(q.Settings.RatePerKey))
+}
+
 // CheckSettingsKnown returns an error if damage has taken the settings. Only the program can store them again.
 func (q *Queue) CheckSettingsKnown() error {
 	if q.Settings.MaxAttempts == 0 {
@@ -221,6 +227,26 @@ func (q *Queue) UsedPartitions(t *Topic) (used []*Partition) {
 	return used
 }
 
+// FindTopic returns the first topic whose jobs match, or nil. It loads them, and passes over topics that do not exist.
+func (q *Queue) FindTopic(matches func(*jobtable.Topic) (bool, error)) (*Topic, error) {
+	for _, name := range q.Settings.Topics {
+		t := q.Topics[name]
+		if t == nil || len(t.Partitions) == 0 {
+			continue
+		}
+		if err := q.LoadTopic(t); err != nil {
+			return nil, err
+		}
+		switch isMatch, err := matches(t.Jobs); {
+		case err != nil:
+			return nil, err
+		case isMatch:
+			return t, nil
+		}
+	}
+	return nil, nil
+}
+
 // Partition returns nil if the queue has no such partition.
 func (q *Queue) Partition(tp kafka.TopicPartition) *Partition {
 	t := q.Topics[tp.Topic]
@@ -239,6 +265,9 @@ func (q *Queue) PartitionAt(at *jobtable.Place) *Partition {
 	}
 	return nil
 }
+
+// ElapsedAt is ElapsedIn for a wait until a time of the wall clock, in ms.
+func (q *Queue) ElapsedAt(wall int64) int64 { return q.ElapsedIn(kafka.Elapsed(q.Now.Wall, wall)) }
 
 // ElapsedIn returns when a wait ends that begins now, by Clock.Elapsed. That is in the future.
 func (q *Queue) ElapsedIn(wait time.Duration) int64 {

@@ -3,8 +3,10 @@ package member
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -52,7 +54,10 @@ type Member struct {
 // New returns a member that has yet to Enter.
 func (s *Set) New(topics []string, options Options) *Member {
 	m := &Member{set: s, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate), external: options.External}
-	m.holder.MayFallSilent = options.External != nil
+	if options.External != nil {
+		m.holder.MayFallSilent = true
+		m.holder.Name = options.External.name()
+	}
 	m.paceTimer.Init(s.queue.Wake)
 	m.topicNames = ledger.SortedSet(topics)
 	if m.prioritize {
@@ -158,4 +163,13 @@ func (m *Member) leave() {
 	}
 	s.queue.IsOpen = len(s.members) > 0
 	s.core.NoteExit()
+}
+
+// name tells the instances of a program apart, which share their ClientID.
+func (e *External) name() string {
+	name := fmt.Sprintf("%.100s %.6s", e.ClientID, e.ID)
+	if host := strings.TrimPrefix(e.Host, "/"); host != "" {
+		name += " at " + host
+	}
+	return strings.TrimSpace(name)
 }

@@ -2,9 +2,7 @@ package notes
 
 import (
 	"github.com/runnelmq/runnel/internal/jobtable"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // A parent has a note for each child, and each child has a link to its parent. The end of a child leaves a report in its
@@ -13,6 +11,9 @@ import (
 //
 // A link is stored before its transaction is decided, so it may lead to a parent that has no such child. A report
 // counts only if the parent's note has the child's place.
+//
+// The other descendants of a job are its heirs: the next rounds of its children, and what its children have left running. They have a
+// link and a note too, so that the job can cancel them.
 
 // childOf returns what a job knows of a child.
 func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable.Child, found bool, err error) {
@@ -22,91 +23,6 @@ func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable
 	}
 	child, err := jobtable.DecodeChild(value)
 	return child, err == nil, err
-}
-
-// ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads
-// nothing.
-func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
-	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died
-	if sabotage.On(sabotage.ChildUnreported) {
-		isReported = isReported && end.Outcome != jobtable.Died
-	}
-	if isReported {
-		p.Table.AddReport(job.Offset, end)
-		p.NeedsMaintenance()
-	}
-}
-
-// PassOnReport does one step for the oldest report: it tells the parent, or removes notes.
-func (b *Book) PassOnReport(p *ledger.Partition) (worked bool, err error) {
-	q := p.Queue
-	report, ok, err := p.Table.FirstReport()
-	if !ok {
-		return false, err
-	}
-	offset := report.Entry.Offset
-	isFinal := report.Outcome != jobtable.Died
-
-	link, hasParent, err := p.Table.Link(offset)
-	if err != nil {
-		return false, err
-	}
-	if hasParent {
-		if isTold, err := b.tellParent(p, &link, &report); !isTold {
-			return false, err
-		}
-	}
-	q.Spend(2 * ledger.JobCost)
-	p.MarkUnsaved()
-	if hasParent && isFinal {
-		p.Table.RemoveLink(offset)
-	}
-	if isFinal {
-		if isDone, err := b.remove(p, offset); !isDone {
-			return err == nil, err
-		}
-	}
-	p.Table.RemoveReport(&report)
-	return true, nil
-}
-
-// tellParent gives a report to the parent, if that wants it. Without isTold the partition is woken for another try.
-func (b *Book) tellParent(p *ledger.Partition, link *jobtable.Link, report *jobtable.Report) (isTold bool, err error) {
-	q := p.Queue
-	other := q.PartitionAt(&link.Parent)
-	if other == nil {
-		return true, nil
-	}
-	// After a repair, the parent has its notes again only once its record has been read.
-	offset := link.Parent.Offset
-	if !other.IsUsable() || offset < other.Bounds.End && !other.HasRead(offset) { // the jobs of p must not wait for that
-		p.WakeAt(q.Now.Elapsed + kafka.StorageBackoff.Longest.Milliseconds())
-		return false, nil
-	}
-	parent, err := other.Table.GetSingle(offset)
-	if err != nil {
-		return false, err
-	}
-	child, found, err := childOf(other, &parent, link.Name)
-	if err != nil {
-		return false, err
-	}
-
-	if !found || child.Place != p.StoredPlace(report.Entry.Offset) {
-		if !found && b.leases.IsPinned(other.Key(offset)) {
-			ledger.Enlist(&b.awaitingPins, p, &b.of(p).awaitsPin) // the note may be about to come
-			return false, nil
-		}
-		return true, nil
-	}
-	isRevived := child.Outcome == jobtable.Died && report.Outcome == jobtable.Succeeded
-	switch {
-	case child.Outcome == jobtable.NoOutcome || isRevived && parent.State.IsDead():
-		err = b.endChild(other, parent, link.Name, child, report.End)
-	case isRevived:
-		err = keepSuccess(other, &parent, link.Name, report.End)
-	}
-	return err == nil, err
 }
 
 // NotePinChange has the reports tried again that wait for a transaction of their parent.
@@ -128,12 +44,12 @@ func (b *Book) endChild(p *ledger.Partition, parent jobtable.Job, name string, c
 		totals.OpenChildren--
 	}
 	if totals.OpenChildren <= 0 {
-		if parent, err = b.wake(p, parent); err != nil {
+		if parent, err = b.Wake(p, parent); err != nil {
 			return err
 		}
 	}
 	child.End = end
-	return set(p, &parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
+	return Set(p, &parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
 }
 
 // linkCursor goes through the links of a partition behind the classifying.
@@ -172,7 +88,11 @@ func (b *Book) CheckLink(p *ledger.Partition) (worked bool, err error) {
 	if err != nil || job.Is(jobtable.NeverRead) {
 		return false, err
 	}
-	if !job.Is(jobtable.IsChild) { // if it has ended as usual, its own report comes first
+	_, hasEnding, err := p.Table.Ending(c.offset)
+	if err != nil {
+		return false, err
+	}
+	if !job.Is(jobtable.IsChild) && !hasEnding { // if it has ended as usual, its own report comes first
 		p.Table.AddReport(c.offset, jobtable.End{Outcome: jobtable.WasRemoved})
 		p.MarkUnsaved()
 	}
@@ -190,13 +110,7 @@ type Child struct {
 
 // DescribeChild returns a child as its parent's note has it.
 func DescribeChild(q *ledger.Queue, name string, c *jobtable.Child) Child {
-	child := Child{Name: name, End: c.End}
-	child.Partition = c.Place.Partition
-	child.Offset = c.Place.Offset
-	if p := q.PartitionAt(&c.Place); p != nil {
-		child.Topic = p.TP.Topic
-	}
-	return child
+	return Child{Name: name, Place: q.NamedPlace(&c.Place), End: c.End}
 }
 
 // Child returns one of a job's children for its handler. An open one that the queue has forgotten, with its topic or after

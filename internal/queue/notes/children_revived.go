@@ -47,7 +47,7 @@ func refreshChild(p *ledger.Partition, parent *jobtable.Job, name string, child 
 		totals.OpenChildren++
 	}
 	p.Table.SetChildFacts(parent.Offset, name, jobtable.ChildFacts{CheckedAt: totals.RevivedAt})
-	return child, set(p, parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
+	return child, Set(p, parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
 }
 
 // isRevivedChild reports whether a child that had died is no longer dead, and has yet to report its end.

@@ -1,5 +1,6 @@
 // Package notes keeps a job's memory. A note is a named value that stays with a job until that is finished. Handlers set notes
-// for their steps. A signal is a note from outside, and a parent has a note for each child (children.go).
+// for their steps. A signal is a note from outside, and a parent has a note for each child (children.go). A finished job
+// leaves its parent what that still needs, and its timeline to the history, before its notes go (report.go).
 //
 // The package owns the notes, links and reports in the tables. Of a job it changes only that it has notes, and that it is woken.
 // Everything in it needs the queue's lock.
@@ -10,14 +11,15 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
@@ -44,9 +46,21 @@ type Leases interface {
 	IsPinned(job ledger.Key) bool
 }
 
+// Endings is what the package needs of the jobs that are being cancelled; see jobtable.Ending.
+type Endings interface {
+	// TakeReport keeps the last report of a job that has an ending, and adds it again when that is over.
+	TakeReport(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
+	// NoteUndoJobEnd follows the end of the job at a place, which may be an undo of the other. Without isKnown, that is not known yet.
+	NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, err error)
+	// Nudge follows the end of one of a job's descendants.
+	Nudge(job ledger.Key)
+}
+
 // Book keeps the notes of one queue.
 type Book struct {
 	leases       Leases
+	endings      Endings
+	history      *history.History
 	of           func(*ledger.Partition) *Partition
 	awaitingPins []*ledger.Partition // their reports wait for a pin
 }
@@ -54,22 +68,22 @@ type Book struct {
 // Partition is what a book knows of one partition. The zero value is that of a table that has just been opened.
 type Partition struct {
 	withoutNotes meta.Range // see HasKeptNotes
-	nextNote     string     // where the removal of the notes of the oldest report goes on
+	departure    departure  // of the job of the oldest report
 	links        linkCursor
 	parents      parentCursor
 	awaitsPin    bool // it is in Book.awaitingPins
 }
 
 // New returns a book. of returns the same value for each call with one partition.
-func New(leases Leases, of func(*ledger.Partition) *Partition) *Book {
-	return &Book{leases: leases, of: of}
+func New(leases Leases, endings Endings, h *history.History, of func(*ledger.Partition) *Partition) *Book {
+	return &Book{leases: leases, endings: endings, history: h, of: of}
 }
 
 // Restart follows the clearing of a partition's table.
 func (b *Book) Restart(p *ledger.Partition) {
 	own := b.of(p)
 	own.withoutNotes = meta.Range{}
-	own.nextNote = ""
+	own.departure = departure{}
 	own.links = linkCursor{}
 }
 
@@ -114,19 +128,27 @@ func TotalsOf(p *ledger.Partition, job *jobtable.Job) (jobtable.NoteTotals, erro
 	if !job.Is(jobtable.HasNotes) {
 		return jobtable.NoteTotals{}, nil
 	}
-	return p.Table.NoteTotals(job.Offset)
+	totals, err := p.Table.NoteTotals(job.Offset)
+	if err == nil && job.State == jobtable.InWork {
+		p.Table.CacheNoteTotals(job.Offset, totals)
+	}
+	return totals, err
 }
 
 // totalsWith returns the totals that a job would have with a note.
-func totalsWith(p *ledger.Partition, job *jobtable.Job, n *jobtable.Note) (totals jobtable.NoteTotals, _ error) {
-	totals, totalsErr := TotalsOf(p, job)
-	old, found, err := Get(p, job, n.Kind, n.Name)
+func totalsWith(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) (jobtable.NoteTotals, error) {
+	totals, err := TotalsOf(p, job)
+	var old []byte
+	found := false
+	if err == nil && !n.IsFirst {
+		old, found, err = Get(p, job, kind, n.Name)
+	}
 	if !found {
 		totals.Notes++
 		totals.Bytes += int64(len(n.Name))
 	}
 	totals.Bytes += int64(len(n.Value) - len(old))
-	return totals, cmp.Or(totalsErr, err)
+	return totals, err
 }
 
 func checkTotals(totals *jobtable.NoteTotals, n *client.Note) error {
@@ -146,36 +168,62 @@ func checkTotals(totals *jobtable.NoteTotals, n *client.Note) error {
 	return nil
 }
 
-// Add sets a note within the limits. It copies the value. After an error nothing has changed.
-func Add(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) error {
-	if p.Queue.Space() == ledger.SpaceExhausted { // the rest is for the store itself
-		return fmt.Errorf("%w: there is no room for the note %.100q", kafka.ErrDiskFull, n.Name)
+// CheckRoom returns kafka.ErrDiskFull if the disk has no room for something small, since the rest is for the store itself.
+func CheckRoom(q *ledger.Queue, what, name string) error {
+	if q.Space() == ledger.SpaceExhausted {
+		return fmt.Errorf("%w: there is no room for the %s %.100q", kafka.ErrDiskFull, what, name)
 	}
-	note := jobtable.Note{Kind: kind, Name: n.Name, Value: bytes.Clone(n.Value)}
-	totals, err := totalsWith(p, job, &note)
-	if err := cmp.Or(err, checkTotals(&totals, n)); err != nil {
-		return err
-	}
-	totals.Reached = max(totals.Reached, n.Position)
-	p.Queue.Edits++
-	return set(p, job, totals, note)
+	return nil
 }
 
-// set stores notes with the totals that include them. After an error nothing has changed.
-func set(p *ledger.Partition, job *jobtable.Job, totals jobtable.NoteTotals, notes ...jobtable.Note) error {
-	if !job.Is(jobtable.HasNotes) {
-		changed, err := p.Apply(*job, *job, rules.Event{Kind: rules.Noted})
-		if err != nil {
-			return err
-		}
+// totalsWithin is totalsWith for a note that has to be within the limits.
+func totalsWithin(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) (jobtable.NoteTotals, error) {
+	if err := CheckRoom(p.Queue, "note", n.Name); err != nil {
+		return jobtable.NoteTotals{}, err
+	}
+	totals, err := totalsWith(p, job, kind, n)
+	return totals, cmp.Or(err, checkTotals(&totals, n))
+}
+
+// mark says that a job has notes. That of a finished one is only known to the caller.
+func mark(p *ledger.Partition, job *jobtable.Job) error {
+	if job.Is(jobtable.HasNotes) || job.State == jobtable.Finished {
+		return nil
+	}
+	changed, err := p.Apply(*job, *job, rules.Event{Kind: rules.Noted})
+	if err == nil {
 		*job = changed
+	}
+	return err
+}
+
+// Set stores notes with the totals that include them. After an error nothing has changed.
+func Set(p *ledger.Partition, job *jobtable.Job, totals jobtable.NoteTotals, notes ...jobtable.Note) error {
+	if err := mark(p, job); err != nil {
+		return err
 	}
 	for _, n := range notes {
 		p.Table.SetNote(job.Offset, n)
 	}
 	p.Table.SetNoteTotals(job.Offset, totals)
+	if job.State == jobtable.InWork {
+		p.Table.CacheNoteTotals(job.Offset, totals)
+	}
 	p.MarkUnsaved()
 	return nil
+}
+
+// AddEvent adds an event to a job's timeline. After an error nothing has changed.
+func AddEvent(p *ledger.Partition, job *jobtable.Job, e jobtable.Event) error {
+	totals, err := TotalsOf(p, job)
+	if err == nil {
+		err = mark(p, job)
+	}
+	if err != nil {
+		return err
+	}
+	timeline.Add(p, job.Offset, &totals, e)
+	return Set(p, job, totals)
 }
 
 // Recall reads a note by the name that a handler has for it. The facts are nil unless it is a signal that has some.
@@ -185,7 +233,6 @@ func Recall(p *ledger.Partition, job *jobtable.Job, name string) (value []byte, 
 		value, found, err = Get(p, job, jobtable.HandlerNote, name)
 		return value, found, nil, err
 	}
-
 	if value, found, err = Get(p, job, jobtable.SignalNote, signal); !found {
 		return nil, false, nil, err
 	}
@@ -216,18 +263,26 @@ func (b *Book) Signal(p *ledger.Partition, job jobtable.Job, signal *client.Note
 		return err
 	}
 	// Waking comes first: it does no harm if the note fails, and no commit falls between the two.
-	job, err := b.wake(p, job)
-	if err == nil {
-		err = Add(p, &job, jobtable.SignalNote, signal)
+	job, err := b.Wake(p, job)
+	if err != nil {
+		return err
 	}
+	totals, err := totalsWithin(p, &job, jobtable.SignalNote, signal)
 	if err == nil {
-		p.Table.SetSignalFacts(job.Offset, jobtable.SignalFacts{Name: signal.Name, Time: q.Now.Wall, JobID: job.ID})
+		err = mark(p, &job)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	q.Edits++
+	p.Table.SetSignalFacts(job.Offset, jobtable.SignalFacts{Name: signal.Name, Time: q.Now.Wall, JobID: job.ID})
+	timeline.Add(p, job.Offset, &totals, jobtable.Event{Kind: jobtable.EventSignal, Name: signal.Name})
+	return Set(p, &job, totals, jobtable.Note{Kind: jobtable.SignalNote, Name: signal.Name, Value: bytes.Clone(signal.Value)})
 }
 
-// wake ends the suspension of a job, or voids the one with which its handler is about to return.
-func (b *Book) wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error) {
+// Wake ends the suspension of a job, or voids the one with which its handler is about to return.
+func (b *Book) Wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error) {
 	if !sabotage.On(sabotage.SignalMissed) {
 		b.leases.VoidSuspension(p.Key(job.Offset))
 	}
@@ -241,17 +296,21 @@ func (b *Book) wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error)
 	return p.Apply(job, job, rules.Event{Kind: rules.Woken})
 }
 
-// NoteHurry follows an operator's call that has ended the retry delay or the death of a job. The steps of a workflow have
-// attempts and delays of their own, which its handler renews by these times.
-func NoteHurry(p *ledger.Partition, old *jobtable.Job, totals jobtable.NoteTotals) {
-	if !old.Is(jobtable.HasNotes) || old.State != jobtable.Retrying && !old.State.IsDead() {
-		return
+// Hurry precedes an operator's call that ends the retry delay or the death of a job. The steps of a workflow have attempts and delays
+// of their own, which its handler renews by these times.
+func Hurry(p *ledger.Partition, job *jobtable.Job) error {
+	if !job.Is(jobtable.HasNotes) || job.State != jobtable.Retrying && !job.State.IsDead() {
+		return nil
+	}
+	totals, err := TotalsOf(p, job)
+	if err != nil {
+		return err
 	}
 	totals.HurriedAt = max(p.Queue.Now.Wall, totals.HurriedAt+1)
-	if old.State.IsDead() {
+	if job.State.IsDead() {
 		totals.RevivedAt = totals.HurriedAt
 	}
-	p.Table.SetNoteTotals(old.Offset, totals)
+	return Set(p, job, totals)
 }
 
 // HasKeptNotes reports whether a record that is being classified has notes already. It does after a repair has dropped
@@ -267,27 +326,4 @@ func (b *Book) HasKeptNotes(p *ledger.Partition, offset int64) (bool, error) {
 	}
 	own.withoutNotes = meta.Range{From: offset, To: first}
 	return first == offset, nil
-}
-
-// remove removes some notes of a job that is finished, and reports whether none is left.
-func (b *Book) remove(p *ledger.Partition, offset int64) (isDone bool, err error) {
-	if job, err := p.Table.GetSingle(offset); err != nil || job.State != jobtable.Finished {
-		return err == nil, err // the log has lost its end, and this is another job
-	}
-	q := p.Queue
-	own := b.of(p)
-	next, unread, err := p.Table.RemoveNotes(offset, own.nextNote, q.Limits.Chunk)
-	logUnreadSignals(q, unread)
-	own.nextNote = next
-	if own.nextNote != "" {
-		q.Spend(q.Limits.Chunk * ledger.JobCost)
-	}
-	return own.nextNote == "" && err == nil, err
-}
-
-func logUnreadSignals(q *ledger.Queue, unread []jobtable.SignalFacts) {
-	for _, s := range unread {
-		q.Drops.Warn("job has ended without reading a signal", "queue", q.Name, "id", s.JobID, "signal", s.Name,
-			"came", time.UnixMilli(s.Time))
-	}
 }

@@ -1,6 +1,7 @@
 package notes
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 
@@ -8,14 +9,61 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 )
 
 // NewChild is a record that is about to become a child.
 type NewChild struct{ Name, Topic string }
 
+// Save sets a handler's note within the limits, and gives the job further undos. It copies the value. After an error nothing has
+// changed.
+func Save(p *ledger.Partition, job *jobtable.Job, n *client.Note, worker string, undos []jobtable.Undo) error {
+	totals, err := totalsWithin(p, job, jobtable.HandlerNote, n)
+	if err == nil && len(undos) > 0 {
+		err = checkUndos(p.Queue, n, undos, &totals)
+	}
+	if err != nil {
+		return err
+	}
+	call, err := timeline.PrepareCall(p, job, n)
+	if err := cmp.Or(err, mark(p, job)); err != nil {
+		return err
+	}
+
+	p.Queue.Edits++
+	totals.Reached = max(totals.Reached, n.Position)
+	call.Store(p, job.Offset, &totals, n, timeline.Saver{Worker: worker})
+	for _, undo := range undos {
+		undo.Order = timeline.NextOrder(p.Queue, &totals)
+		p.Table.SetUndo(job.Offset, &undo)
+		totals.Undos++
+	}
+	return Set(p, job, totals, jobtable.Note{Kind: jobtable.HandlerNote, Name: n.Name, Value: bytes.Clone(n.Value)})
+}
+
+// checkUndos counts the undos of a note towards the limits. Together they may be as large as the value of a step.
+func checkUndos(q *ledger.Queue, n *client.Note, undos []jobtable.Undo, totals *jobtable.NoteTotals) error {
+	const overhead = 100 // of a record in a batch of its own
+	size := 0
+	for _, undo := range undos {
+		if err := q.CheckTopic(undo.Topic); err != nil {
+			return err
+		}
+		size += overhead + len(undo.Key) + len(undo.Value)
+		for _, h := range undo.Headers {
+			size += len(h.Key) + len(h.Value)
+		}
+	}
+	if size > MaxStepValue {
+		return fmt.Errorf("%w: the records have %d bytes, the limit is %d", kafka.ErrRecordTooLarge, size, MaxStepValue)
+	}
+	totals.Bytes += int64(size)
+	return checkTotals(totals, n)
+}
+
 // CheckSave returns an error unless a job can get a note together with further children.
 func CheckSave(p *ledger.Partition, job *jobtable.Job, n *client.Note, children []NewChild) error {
-	totals, err := totalsWith(p, job, &jobtable.Note{Kind: jobtable.HandlerNote, Name: n.Name, Value: n.Value})
+	totals, err := totalsWith(p, job, jobtable.HandlerNote, n)
 	if err == nil {
 		err = checkChildren(p, job, children, &totals)
 	}
@@ -57,13 +105,30 @@ func (b *Book) Link(p *ledger.Partition, offset int64, link jobtable.Link) {
 	}
 }
 
-// ApplySave gives a job the note and the children of a voucher. After an error nothing has changed.
-func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, position int64) error {
-	notes := []jobtable.Note{{Kind: jobtable.HandlerNote, Name: r.Name, Value: r.Value}}
-	totals, err := totalsWith(p, &job, &notes[0])
+// LinkNextRound makes the record at an offset of a partition an heir of the job that has produced it. That leaves it to its own parent.
+func (b *Book) LinkNextRound(p *ledger.Partition, job *jobtable.Job, round ledger.Key) error {
+	totals, err := TotalsOf(p, job)
 	if err != nil {
 		return err
 	}
+	totals.Heirs++
+	heir := jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(round.Partition.StoredPlace(round.Offset))}
+	if err := Set(p, job, totals, heir); err != nil {
+		return err
+	}
+	b.Link(round.Partition, round.Offset, jobtable.Link{Parent: p.StoredPlace(job.Offset)})
+	return nil
+}
+
+// ApplySave gives a job the note and the children of a voucher. After an error nothing has changed.
+func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, position int64, worker string) error {
+	n := client.Note{Name: r.Name, Value: r.Value, Position: position}
+	totals, totalsErr := totalsWith(p, &job, jobtable.HandlerNote, &n)
+	call, err := timeline.PrepareCall(p, &job, &n)
+	if err := cmp.Or(totalsErr, err); err != nil {
+		return err
+	}
+	notes := []jobtable.Note{{Kind: jobtable.HandlerNote, Name: r.Name, Value: r.Value}}
 	totals.Reached = max(totals.Reached, position)
 	hasChildren := totals.Children > 0
 	for _, c := range r.Children {
@@ -79,5 +144,9 @@ func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, posit
 		totals.Children++
 		totals.OpenChildren++
 	}
-	return set(p, &job, totals, notes...)
+	if err := mark(p, &job); err != nil {
+		return err
+	}
+	call.Store(p, job.Offset, &totals, &n, timeline.Saver{Worker: worker, HasChildren: len(r.Children) > 0})
+	return Set(p, &job, totals, notes...)
 }

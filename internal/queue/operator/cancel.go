@@ -8,15 +8,62 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // Cancel finishes the selected jobs, and interrupts those that are in work. It waits for a job whose handler is committing
 // a transaction. If that finishes the job, it does not count, and the call covers the records of the transaction instead.
 func (o *Operator) Cancel(ctx context.Context, f query.Filter) (int64, error) {
+	return o.CancelBy(ctx, f, rules.Order{})
+}
+
+// CancelBy is Cancel with an order. For a tree, it also counts the descendants, as far as the queue can read them.
+func (o *Operator) CancelBy(ctx context.Context, f query.Filter, order rules.Order) (int64, error) {
+	if !order.IsTree {
+		return o.sweep(ctx, f, order)
+	}
+	q := o.queue
+	if err := q.LockWithin(ctx); err != nil {
+		return 0, err
+	}
+	tally := o.unwinder.BeginTally()
+	q.Unlock()
+
+	order.Call = tally.Call
+	o.spread(ctx, tally) // this reads the children that have just been produced
+	n, err := o.sweep(ctx, f, order)
+	if n > 0 {
+		o.spread(ctx, tally)
+		err = cmp.Or(err, q.Flush(ctx))
+	}
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	o.unwinder.EndTally(tally)
+	return n + tally.Cancelled, err
+}
+
+// spread has the queue pass an order on until it reaches no further job. The order is durable, so what fails here happens later.
+func (o *Operator) spread(ctx context.Context, tally *unwind.Tally) {
+	changes := func() int64 {
+		o.queue.Mu.Lock()
+		defer o.queue.Mu.Unlock()
+		return tally.Changes
+	}
+	partitions, _ := o.reader.PartitionsOf(ctx, &query.Filter{})
+	for before := int64(-1); before != changes(); {
+		before = changes()
+		for _, p := range partitions {
+			_ = o.reader.BeginCatchUp(ctx, p, query.TasksOfGet).Finish(ctx)
+		}
+	}
+}
+
+func (o *Operator) sweep(ctx context.Context, f query.Filter, order rules.Order) (int64, error) {
 	if o.queue.IsReadOnly {
 		return 0, kafka.ErrReadOnly
 	}
-	s, err := o.leases.BeginSweep(ctx, selector(f))
+	s, err := o.leases.BeginSweep(ctx, order, selector(f))
 	if err != nil {
 		return 0, err
 	}

@@ -1,7 +1,7 @@
-// Package operator has the calls that change jobs from outside: Cancel, RunNow, Redrive, Reschedule, Signal and SetPaused. Each
-// selects its jobs through package query, and returns once the changes are durable.
+// Package operator has the calls that change jobs from outside: Cancel, RunNow, Redrive, Reschedule, Signal, Send, Repair and
+// SetPaused. Each selects its jobs through package query, and returns once the changes are durable. Timeline shows what those need.
 //
-// It has no state. The methods of Operator take the queue's lock.
+// It has no state that outlasts the process. The methods of Operator take the queue's lock.
 package operator
 
 import (
@@ -16,34 +16,42 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // Parts are the other parts of the queue that an operator uses.
 type Parts struct {
-	Reader *query.Reader
-	Leases *lease.Set
-	Notes  *notes.Book
-	IDs    *ids.Registry
-	Totals *stats.Totals
+	Reader   *query.Reader
+	Leases   *lease.Set
+	Notes    *notes.Book
+	IDs      *ids.Registry
+	Unwinder *unwind.Unwinder
+	Totals   *stats.Totals
 }
 
 // Operator changes the jobs of one queue. Its methods are safe for concurrent use.
 type Operator struct {
-	queue  *ledger.Queue
-	reader *query.Reader
-	leases *lease.Set
-	notes  *notes.Book
-	ids    *ids.Registry
-	totals *stats.Totals
+	queue    *ledger.Queue
+	reader   *query.Reader
+	leases   *lease.Set
+	notes    *notes.Book
+	ids      *ids.Registry
+	unwinder *unwind.Unwinder
+	totals   *stats.Totals
+	post     mail.Post
 }
 
 // New returns an operator.
 func New(q *ledger.Queue, parts Parts) *Operator {
-	return &Operator{queue: q, reader: parts.Reader, leases: parts.Leases, notes: parts.Notes, ids: parts.IDs, totals: parts.Totals}
+	return &Operator{
+		queue: q, reader: parts.Reader, leases: parts.Leases, notes: parts.Notes, ids: parts.IDs, unwinder: parts.Unwinder,
+		totals: parts.Totals,
+	}
 }
 
 // changeFunc changes part, which lies in a span of the table, and returns how many jobs count as changed.
@@ -97,14 +105,13 @@ func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time)
 		if part.Is(jobtable.NeverRead) {
 			return 0, nil
 		}
-		totals, err := notes.TotalsOf(p, &part)
+		err := notes.Hurry(p, &part)
 		if err == nil {
 			err = p.ApplyToAll(span, part, e)
 		}
 		if err != nil {
 			return 0, err
 		}
-		notes.NoteHurry(p, &part, totals)
 		o.totals.Counts.Rescheduled += part.Len()
 		return part.Len(), nil
 	})

@@ -140,11 +140,16 @@ func (o *Operator) changeIfStillDead(ctx context.Context, job *query.Job, fn cha
 
 // runNow is a changeFunc.
 func (o *Operator) runNow(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+	return o.endWait(p, span, part, rules.Event{Kind: rules.RanNow})
+}
+
+// endWait is runNow with an event of that kind.
+func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules.Event) (int64, error) {
 	if part.Is(jobtable.NeverRead) {
 		return 0, nil
 	}
-	e := rules.Event{Kind: rules.RanNow, IsSuperseded: part.State.IsDead() && part.Is(jobtable.Superseded)}
-	totals, err := notes.TotalsOf(p, &part)
+	e.IsSuperseded = part.State.IsDead() && part.Is(jobtable.Superseded)
+	err := notes.Hurry(p, &part)
 	if err == nil && part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
 		e.IsDuplicate, err = o.ids.IsDuplicate(p, part.ID, nil, true)
 	}
@@ -159,7 +164,6 @@ func (o *Operator) runNow(p *ledger.Partition, span, part jobtable.Job) (int64, 
 		return 0, nil
 	}
 
-	notes.NoteHurry(p, &part, totals)
 	return part.Len(), nil
 }
 

@@ -16,6 +16,7 @@ import (
 type Filter struct {
 	States    []jobtable.State // without it, accepted jobs are selected only by their ID
 	ID        string
+	IDPrefix  string
 	Key       []byte
 	Topic     string
 	Partition *int32
@@ -57,7 +58,8 @@ func (f *Filter) wantsStatus(job *jobtable.Job) bool {
 		return false
 	}
 	hasOffset := f.Offset == nil || job.Offset <= *f.Offset && *f.Offset < job.End()
-	return f.Wants(job.State) && (f.ID == "" || f.ID == job.ID) && hasOffset && strings.Contains(job.Reason, f.Error)
+	hasID := (f.ID == "" || f.ID == job.ID) && strings.HasPrefix(job.ID, f.IDPrefix)
+	return f.Wants(job.State) && hasID && hasOffset && strings.Contains(job.Reason, f.Error)
 }
 
 func (f *Filter) wantsRecord(rec *records.Record) bool {

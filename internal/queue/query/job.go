@@ -14,6 +14,8 @@ type Job struct {
 	Status jobtable.Job
 	Record records.Record // only its place, if it is accepted and has left the log
 	Due    int64          // wall clock in ms of its next start, or else of when it became due; set with Record
+	// HasNotes says that it has notes, signals or children, and not only events. It is set with Record.
+	HasNotes bool
 	// Position is set in the order ByState.
 	Position Position
 	// These are set for a job from the history or from Wait. Started is its last attempt, by the wall clock in ms, or 0.

@@ -70,3 +70,12 @@ func (r *Reader) Children(ctx context.Context, parent ledger.Place, first string
 		}
 	}
 }
+
+// Note returns one of the handler's notes of the open or dead job with an id. Errors: kafka.ErrUnknownJob.
+func (r *Reader) Note(ctx context.Context, id, name string) (value []byte, found bool, err error) {
+	err = r.WithJob(ctx, id, func(p *ledger.Partition, job jobtable.Job) (err error) {
+		value, found, err = notes.Get(p, &job, jobtable.HandlerNote, name)
+		return err
+	})
+	return value, found, err
+}

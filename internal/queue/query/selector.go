@@ -5,6 +5,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
@@ -85,6 +86,8 @@ func (s *selector) readRecord(job *Job) bool {
 	}
 
 	job.Record = rec
+	totals, err := notes.TotalsOf(p, status)
+	job.HasNotes = totals.Notes+totals.Children > 0 || err != nil
 	switch {
 	case status.State == jobtable.Retrying:
 		job.Due = p.Queue.Now.Wall + status.RetryAt - p.Steady()

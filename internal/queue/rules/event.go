@@ -1,6 +1,10 @@
 package rules
 
-import "github.com/runnelmq/runnel/internal/jobtable"
+import (
+	"cmp"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+)
 
 // EventKind is what can happen to a job. The comments name the states in which it happens.
 type EventKind int8
@@ -21,7 +25,8 @@ const (
 	Started
 	ClockWentBack
 	AttemptsLowered
-	Postponed    // its id is not its own yet, or not any more
+	Postponed    // its id is not its own yet or not any more, or its key has used up its rate
+	Detained     // the last job of its id is being undone
 	FoundDamaged // also in Unclassified
 
 	// In a Scheduled job that is suspended: a signal has come, or its last child has ended.
@@ -33,6 +38,7 @@ const (
 	Accepted
 	Released
 	Rejected
+	Aborted
 	Snoozed
 	Suspended
 	Returned
@@ -69,10 +75,13 @@ func (k EventKind) keepsLease() bool {
 	return k == DrainBegan || k == Overran || k == WokenInWork || k == RecordRemoved || k == Noted || k == Replaced
 }
 
+// EndsAttempt reports whether the event is the end of a lease.
+func (k EventKind) EndsAttempt() bool { return Accepted <= k && k <= Crashed }
+
 // IsEdit reports whether the event counts for ledger.Queue.Edits. A release does not, since a lease that runs out ends with one.
 func (k EventKind) IsEdit() bool {
 	switch k {
-	case Started, Accepted, Rejected, Snoozed, Suspended, Rescheduled, RanNow, Cancelled:
+	case Started, Accepted, Rejected, Aborted, Snoozed, Suspended, Rescheduled, RanNow, Cancelled:
 		return true
 	}
 	return false
@@ -91,19 +100,24 @@ type Event struct {
 	IsExtended   bool // Released: the job gets another attempt, whatever the queue's limit
 	IsCommitted  bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
 	IsOverdue    bool // Replaced: the limit of its debounce has run out
+	IsNextRound  bool // Replaced: by its own next round, so it is about to succeed
+	IsRepair     bool // RanNow: it follows a repair, which has an event of its own in the timeline
 
 	Doubt Doubt // where an attempt ends
+	Order Order // Cancelled, Replaced
 
-	Until      int64             // Suspended, Rescheduled; by the wall clock
+	Until      int64             // Suspended, Detained, Rescheduled; by the wall clock
 	StartedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
 	RecordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
+	Worker     string            // where an attempt ends; "" for a handler in this process
 	Result     []byte            // Accepted
 	Voucher    *jobtable.Voucher // Accepted: it has happened in the last process
 
 	LeaseNumber int64 // Started; 0: the lease ends with this process
 
 	RetryAt int64 // Released, Snoozed, Postponed, FoundDamaged, CopyFailed; by the steady clock
-	// Reason is the error of Classified, Released, Rejected, Snoozed and Crashed, and a note to the reason for Copied.
+	// Reason is the error of Classified, Released, Rejected, Snoozed and Crashed, a note to the reason for Copied, and the
+	// cause of Aborted and Cancelled; see CauseOf.
 	Reason string
 	Before WaitingStatus // Returned
 }
@@ -111,6 +125,18 @@ type Event struct {
 // IsFailure reports whether an attempt has failed. A snooze with a reason is the failure of a step, which has attempts of its
 // own.
 func (e *Event) IsFailure() bool { return e.Kind == Released || e.Kind == Snoozed && e.Reason != "" }
+
+// Order says how far the cancelling of a job goes. The zero value leaves its descendants running, and runs its undos.
+type Order struct {
+	IsTree    bool // its descendants are cancelled too
+	SkipsUndo bool
+	Call      int64 // see jobtable.Ending
+}
+
+// Merge returns the order that does what both do. Undos run unless both skip them.
+func (o Order) Merge(other Order) Order {
+	return Order{IsTree: o.IsTree || other.IsTree, SkipsUndo: o.SkipsUndo && other.SkipsUndo, Call: cmp.Or(other.Call, o.Call)}
+}
 
 // Doubt is what the end of an attempt says of the flag jobtable.Interrupted.
 type Doubt int8

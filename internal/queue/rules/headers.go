@@ -49,15 +49,36 @@ func JobOf(rec *batch.Record, isOld bool) (jobtable.Job, error) {
 
 	if text, ok := rec.Header(kafka.HeaderDue); ok {
 		due, err := parseDue(string(text), rec.Timestamp, isOld)
-		if errors.Is(err, kafka.ErrNotANumber) {
-			return job, fmt.Errorf("the header %s is %.40q, and not milliseconds since 1970", kafka.HeaderDue, text)
-		} else if err != nil {
-			return job, fmt.Errorf("the header %s is %.40q: %w", kafka.HeaderDue, text, err)
+		if err != nil {
+			return job, notATime(kafka.HeaderDue, text, err)
 		}
 		job.NotBefore = min(max(due, 0), MaxDueMillis)
 		job.Since = max(job.Since, job.NotBefore)
 	}
 	return job, nil
+}
+
+func notATime(header string, text []byte, err error) error {
+	if errors.Is(err, kafka.ErrNotANumber) {
+		return fmt.Errorf("the header %s is %.40q, and not milliseconds since 1970", header, text)
+	}
+	return fmt.Errorf("the header %s is %.40q: %w", header, text, err)
+}
+
+// DeadlineOf returns the time at which a record's job is cancelled, or 0 if it has none.
+func DeadlineOf(rec *batch.Record) (int64, error) {
+	if rec.HeaderCount() == 0 {
+		return 0, nil
+	}
+	text, ok := rec.Header(kafka.HeaderDeadline)
+	if !ok {
+		return 0, nil
+	}
+	deadline, err := kafka.ParseDue(string(text), rec.Timestamp)
+	if err != nil {
+		return 0, notATime(kafka.HeaderDeadline, text, err)
+	}
+	return min(max(deadline, 1), MaxDueMillis), nil
 }
 
 func parseDue(text string, timestamp int64, isOld bool) (int64, error) {

@@ -15,7 +15,7 @@ func OutcomeOf(old, job *jobtable.Job, e *Event) jobtable.Outcome {
 		return outcomeInWork(old)
 	case e.Kind == Accepted:
 		return jobtable.Succeeded
-	case e.Kind == Cancelled:
+	case e.Kind == Cancelled || e.Kind == Aborted:
 		return jobtable.WasCancelled
 	case e.Kind == Replaced || e.IsSuperseded:
 		return jobtable.WasReplaced

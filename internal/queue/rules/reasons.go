@@ -18,6 +18,21 @@ const (
 	ReasonGone    = "the worker has left without an answer"
 )
 
+// These are the reasons of jobs that have been cancelled without a call of their own.
+const (
+	AbortPrefix    = "aborted: "
+	ReasonDeadline = "its deadline has passed"
+	ReasonAncestor = "a job above it was cancelled"
+)
+
+// CauseOf returns the reason of a cancelled job if that says why it was cancelled, and "" if it is only its last error.
+func CauseOf(reason string) string {
+	if strings.HasPrefix(reason, AbortPrefix) || reason == ReasonDeadline || reason == ReasonAncestor {
+		return reason
+	}
+	return ""
+}
+
 // WasSilent reports whether a job has last failed by silence.
 func WasSilent(job *jobtable.Job) bool {
 	return job.Reason == ReasonExpired || job.Reason == ReasonGone

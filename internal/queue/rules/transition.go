@@ -14,7 +14,8 @@ import (
 // Rules is the settings and the time by which a transition is decided. Times are in ms.
 type Rules struct {
 	MaxAttempts   int32
-	PerKey        int32
+	PerKey        int32 // see Slots
+	IsRateOnly    bool  // a key has slots only for its rate, so a job gives its slot up when it starts
 	HasDeadLetter bool
 	Wall          int64
 	Steady        int64 // see jobtable.Summary
@@ -70,6 +71,9 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
 		job.Set(jobtable.Started)
 		job.Clear(jobtable.Overdue)
+		if r.IsRateOnly {
+			job.Clear(jobtable.HasSlot)
+		}
 		if e.IsAlone {
 			job.Set(jobtable.Alone)
 		}
@@ -84,6 +88,8 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.State = jobtable.Retrying
 		job.RetryAt = e.RetryAt
 		job.Set(jobtable.Waited)
+	case Detained:
+		r.detain(&job, e.Until)
 	case FoundDamaged:
 		if job.State == jobtable.Unclassified || job.State == jobtable.Uncommitted {
 			job.Key = 0
@@ -97,11 +103,15 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.State = jobtable.Finished
 	case Released, Rejected, Snoozed:
 		r.endAttempt(&job, e)
+	case Aborted:
+		job.State = jobtable.Finished
+		job.Reason = kafka.Shorten(e.Reason, MaxReason)
 	case Suspended:
 		r.suspend(&job, e)
 	case Returned:
 		job.State = e.Before.State
-		job.Flags = e.Before.Flags | job.Flags&jobtable.HasNotes
+		const current = jobtable.HasNotes | jobtable.HasSlot // taking a slot back would need a read
+		job.Flags = e.Before.Flags&^current | job.Flags&current
 		job.Attempts = e.Before.Attempts
 		job.ReadyBatch = e.Before.ReadyBatch
 	case Crashed:
@@ -125,6 +135,7 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 	case Superseded:
 		job.Set(jobtable.Superseded)
 	case Cancelled:
+		job.Reason = cmp.Or(e.Reason, job.Reason)
 		r.withdraw(&job, jobtable.Cancelled)
 	case Replaced:
 		job.Clear(jobtable.Overdue)
@@ -168,10 +179,16 @@ func (r Rules) suspend(job *jobtable.Job, e *Event) {
 	if r.HasNoAttemptLeft(job) { // see endAttempt
 		job.Attempts = r.MaxAttempts - 1
 	}
-	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.HasSlot)
+	job.Clear(jobtable.Alone | jobtable.Draining)
+	r.detain(job, e.Until)
+}
+
+// detain has a job wait without its slot, until a time or until it is woken.
+func (r Rules) detain(job *jobtable.Job, until int64) {
+	job.Clear(jobtable.HasSlot | jobtable.Overdue)
 	job.Set(jobtable.Suspended | jobtable.Waited)
-	job.NotBefore = e.Until
-	job.Since = max(e.Until, r.Wall)
+	job.NotBefore = until
+	job.Since = max(until, r.Wall)
 	job.RetryAt = 0
 	job.State = jobtable.Scheduled
 }

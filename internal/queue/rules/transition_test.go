@@ -24,7 +24,10 @@ type transitionCase struct {
 
 func TestTransitions(t *testing.T) {
 	hasCase := map[EventKind]bool{}
-	for _, cases := range [][]transitionCase{admissionCases(), startCases(), attemptCases(), endCases(), successionCases(), handlerCases()} {
+	for _, cases := range [][]transitionCase{
+		admissionCases(), startCases(), attemptCases(), endCases(), successionCases(), handlerCases(),
+		endingCases(),
+	} {
 		for _, c := range cases {
 			hasCase[c.event.Kind] = true
 			r := Rules{MaxAttempts: 3, PerKey: 1, HasDeadLetter: c.deadLetter != "", Wall: 1000, Steady: 500}
@@ -288,5 +291,16 @@ func handlerCases() []transitionCase {
 			want: status{State: jobtable.Ready, Flags: jobtable.Interrupted}},
 		{name: "a step settles it", in: inWork, job: status{Attempts: 1, Flags: jobtable.Interrupted},
 			event: Event{Kind: Snoozed, Doubt: DoubtSettled}, want: status{State: jobtable.Ready, Flags: waited | jobtable.Snoozed}},
+	}
+}
+
+func endingCases() []transitionCase {
+	return []transitionCase{
+		{name: "an abort finishes it", in: []jobtable.State{jobtable.InWork}, event: Event{Kind: Aborted, Reason: "no"}},
+		{
+			name: "it gives up its slot while its id is undone", in: []jobtable.State{jobtable.Fresh, jobtable.Ready},
+			job: jobtable.Job{Key: 1, Flags: jobtable.HasSlot}, event: Event{Kind: Detained, Until: 2000},
+			want: jobtable.Job{Key: 1, State: jobtable.Scheduled, Flags: sleeps, NotBefore: 2000, Since: 2000},
+		},
 	}
 }

@@ -55,7 +55,7 @@ func (t *Totals) Count(old, job *jobtable.Job, e *rules.Event) (hasDied bool) {
 		c.Redriven += n
 	case e.Kind == rules.Dismissed:
 		c.Dismissed += n
-	case e.Kind == rules.Cancelled:
+	case e.Kind == rules.Cancelled || e.Kind == rules.Aborted:
 		c.Cancelled += n
 	}
 

@@ -112,6 +112,11 @@ func (l *Lines) IsAnnounced(id string) bool {
 	return slices.ContainsFunc(l.byID[id], func(s *successor) bool { return !s.IsNextRound && !s.IsSuperseded })
 }
 
+// Has reports whether a record that has not been read will take the id.
+func (l *Lines) Has(id string) bool {
+	return slices.ContainsFunc(l.byID[id], func(s *successor) bool { return !s.IsSuperseded })
+}
+
 // SupersedeNextRounds follows the reading of a replacement.
 func (l *Lines) SupersedeNextRounds(id string) {
 	l.supersede(id, func(s *successor) bool { return s.IsNextRound })

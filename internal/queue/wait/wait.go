@@ -259,8 +259,11 @@ func (ws *Waits) completeWait(ctx context.Context, job query.Job) (query.Job, er
 	defer q.Unlock()
 	job.AddRecord()
 	if job.End.Outcome == jobtable.WasCancelled || job.End.Outcome == jobtable.WasReplaced {
-		return job, fmt.Errorf("%w: %s offset %d in queue %q", kafka.ErrJobCancelled, job.TopicPartition, job.Status.Offset,
-			q.Name)
+		err := fmt.Errorf("%w: %s offset %d in queue %q", kafka.ErrJobCancelled, job.TopicPartition, job.Status.Offset, q.Name)
+		if cause := rules.CauseOf(job.Status.Reason); cause != "" {
+			err = fmt.Errorf("%w: %s", err, cause)
+		}
+		return job, err
 	}
 	return job, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -127,7 +128,7 @@ func (s *successionDir) addOverdueJob() {
 func (s *successionDir) addInterruptedJob() {
 	produceOldJobs(s.T, s.eng, oldJob(0, "", "interrupted"))
 	q := kit.Must(s.eng.NewQueue(s.ctx, oldSuccessionConfig))(s)
-	kit.Must(internals.Recall(kit.Must(q.Receive(s.ctx, 1))(s)[0], "step"))(s)
+	kit.Must(hidden.Of(kit.Must(q.Receive(s.ctx, 1))(s)[0]).Attempt.Recall(""))(s)
 	kit.Check(s, q.Close(s.ctx))
 	kit.Must(s.jobs.Reschedule(s.ctx, stream.JobFilter{ID: "interrupted"}, time.Now().Add(oldDelay)))(s)
 }
@@ -174,16 +175,18 @@ func (s *successionDir) checkRevivedParent() {
 	s.retry("parent")
 	var memory client.Memory
 	var child stream.ChildJob
-	var recallErr, childErr error
+	var signal client.Arrival
+	var recallErr, signalErr, childErr error
 	s.runNext("parent", func(d *stream.Delivery) error {
-		memory, recallErr = internals.Recall(d, oldLargeStep.Name, stream.SignalPrefix+"go")
+		memory, recallErr = hidden.Of(d).Attempt.Recall(oldLargeStep.Name)
+		signal, signalErr = hidden.Of(d).Attempt.PeekSignal("go")
 		child, _, childErr = d.Child("c")
 		return nil
 	})
-	kit.Check(s, errors.Join(recallErr, childErr))
+	kit.Check(s, errors.Join(recallErr, signalErr, childErr))
 	kit.Eq(s, "F15: size of the step", len(memory.Notes[0].Value), len(oldLargeStep.Value))
 	kit.Eq(s, "F15: calls reached", memory.Reached, oldLargeStep.Position)
-	signalledAt := memory.Notes[1].Time
+	signalledAt := signal.Time
 	kit.Eq(s, "F15: the signal has come before the revival", 0 < signalledAt && signalledAt <= memory.RevivedAt, true)
 	kit.Eq(s, "F15: outcome of the child", child.Outcome, stream.JobAccepted)
 }

@@ -13,6 +13,7 @@ import (
 var ledgerFields = map[string][]string{
 	"lease":    {"Settings", "AreSettingsUnsaved"},
 	"member":   {"Settings", "AreSettingsUnsaved", "IsOpen"},
+	"mail":     {"Edits"},
 	"notes":    {"Edits"},
 	"operator": {"Settings", "AreSettingsUnsaved"},
 }

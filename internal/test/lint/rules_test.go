@@ -30,6 +30,7 @@ const (
 var layers = map[string]int{
 	"internal/kafka":    base,
 	"internal/chans":    base,
+	"internal/callnote": base,
 	"internal/sabotage": base,
 	"internal/test/kit": base,
 
@@ -112,15 +113,18 @@ var layers = map[string]int{
 
 // queueParts has the packages below internal/queue, each with the other parts that it may import. internal/queue imports all.
 var queueParts = map[string][]string{
-	"operator":   {"query", "lease", "ids", "notes", "stats", "ledger", "rules", "records"},
+	"operator":   {"query", "lease", "unwind", "mail", "ids", "notes", "timeline", "stats", "ledger", "rules", "records"},
 	"wait":       {"query", "lease", "stall", "ledger", "rules", "records"},
 	"intake":     {"query", "ids", "ledger"},
 	"query":      {"ids", "keys", "notes", "deadletter", "ledger", "rules", "records"},
 	"member":     {"lease", "poison", "ledger", "rules", "records", "clock"},
-	"lease":      {"ids", "notes", "poison", "stats", "ledger", "rules", "records", "clock"},
+	"lease":      {"mail", "ids", "notes", "poison", "stats", "ledger", "rules", "records", "clock"},
+	"unwind":     {"ids", "notes", "timeline", "ledger", "rules"},
+	"mail":       {"ids", "notes", "timeline", "ledger", "rules"},
 	"ids":        {"succession", "ledger", "rules", "records"},
 	"keys":       {"ledger", "rules", "records"},
-	"notes":      {"ledger", "rules"},
+	"notes":      {"timeline", "history", "ledger", "rules"},
+	"timeline":   {"ledger", "rules"},
 	"history":    {"ledger", "rules"},
 	"deadletter": {"ledger", "rules", "records", "clock"},
 	"poison":     {"ledger", "rules"},

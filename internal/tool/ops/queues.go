@@ -54,6 +54,9 @@ type QueueSettings struct {
 	DedupWindowMillis  int64  `json:"dedup_window_ms"`
 	KeepDeadMillis     int64  `json:"keep_dead_ms"`
 	KeepFinishedMillis int64  `json:"keep_finished_ms"`
+
+	RatePerKey float64 `json:"rate_per_key,omitzero"`
+	KeepValues bool    `json:"keep_values,omitzero"`
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {

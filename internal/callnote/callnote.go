@@ -1,0 +1,86 @@
+// Package callnote has the names and the JSON of the notes that the calls of package job leave. That package writes them, and the queue
+// and the tools read them, to say what a job has done and to repair it. docs/dev/format.md has the stored form.
+package callnote
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+)
+
+// The verbs, with which the names of notes begin.
+const (
+	Step    = "step" // the value of Try or Step
+	Try     = "try"  // the Failures of a Try
+	Sleep   = "sleep"
+	Await   = "await"
+	Receive = "receive"
+	All     = "all"
+	Undo    = "undo"
+	// Rewound is no call. Its note counts how often a Rewind has dropped the step of that name.
+	Rewound = "rewound"
+)
+
+// Progress is the whole name of the note of job.Progress.
+const Progress = "progress"
+
+// Name returns the name of a note.
+func Name(verb, name string) string { return verb + ":" + name }
+
+// Split reverses Name. For any other note, such as one of Delivery.Save, it returns "" and the note's name.
+func Split(note string) (verb, name string) {
+	switch verb, name, _ := strings.Cut(note, ":"); verb {
+	case Step, Try, Sleep, Await, Receive, All, Undo, Rewound:
+		if name != "" {
+			return verb, name
+		}
+	}
+	return "", note
+}
+
+// CallOf returns the name that all notes of one call share.
+func CallOf(note string) string {
+	if verb, name := Split(note); verb == Try {
+		return Name(Step, name)
+	}
+	return note
+}
+
+// Wait is the note of Sleep, Await, Receive and All.
+type Wait struct {
+	Until    time.Time `json:"until,omitzero"`
+	Outcome  string    `json:"outcome,omitzero"` // "" while it goes on
+	Children int       `json:"children,omitzero"`
+
+	// These are for Receive.
+	Box     string          `json:"box,omitzero"`
+	Message json.RawMessage `json:"message,omitzero"`
+}
+
+// The outcomes of a Wait. A Sleep that is over has timed out.
+const (
+	Signalled = "signal"
+	Received  = "message"
+	TimedOut  = "timeout"
+)
+
+// Failures is what a job remembers of the failures of a step.
+type Failures struct {
+	Attempts int       `json:"attempts"`
+	Error    string    `json:"error,omitzero"`
+	InDoubt  bool      `json:"in_doubt,omitzero"`
+	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
+	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
+	IsPassed bool      `json:"passed,omitzero"` // the handler has gone on to another call
+	// IsLastCall is saved before the last attempt. If the step has no value in a replay, that call has never returned.
+	IsLastCall bool `json:"last_call,omitzero"`
+	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
+	RunNow int64 `json:"run_now,omitzero"`
+}
+
+// Undos is the note of Undo. The queue keeps the records elsewhere.
+type Undos struct {
+	Jobs int `json:"jobs"`
+	// Steps are those whose tokens the handler has asked for since its last Undo.
+	Steps []string `json:"steps,omitzero"`
+}

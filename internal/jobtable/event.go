@@ -1,0 +1,172 @@
+package jobtable
+
+import "math"
+
+// Event is an entry of a job's timeline. Times are in ms of the wall clock, and 0 if there is none. stream.JobEvent says what
+// the fields mean for each kind.
+type Event struct {
+	Order int64 // rises within a job
+
+	Kind, Name, Outcome string
+	Time, End, Until    int64
+	Count               int64
+	Worker, Error, Box  string
+	Value               []byte
+	Message             int64 // the Number of a message
+	Place               Place // of another job; zero if there is none
+
+	// These are for the call of a workflow; see client.Note.
+	Position    int64
+	IsInner     bool
+	HasChildren bool
+}
+
+// The kinds of events, beside the verbs of package callnote. They are stored, and so are the outcomes.
+const (
+	EventAttempt = "attempt"
+	EventNote    = "note"
+	EventSignal  = "signal"
+	EventMessage = "message"
+	EventChange  = "change"
+	EventParent  = "parent"
+	EventChild   = "child"
+	EventUndoJob = "undo-job"
+	EventGap     = "gap"
+)
+
+// The outcomes of events.
+const (
+	OutcomeRunning     = "running"
+	OutcomeWaiting     = "waiting"
+	OutcomeSucceeded   = "succeeded"
+	OutcomeFailed      = "failed"
+	OutcomeDead        = "dead"
+	OutcomeTimedOut    = "timed-out"
+	OutcomeInterrupted = "interrupted"
+	OutcomeSnoozed     = "snoozed"
+	OutcomeCancelled   = "cancelled"
+	OutcomeReplaced    = "replaced"
+	OutcomeDropped     = "dropped"
+	OutcomeUnread      = "unread"
+
+	// These are only for EventChange.
+	OutcomeRunNow         = "run-now"
+	OutcomeRescheduled    = "rescheduled"
+	OutcomeRewound        = "rewound"
+	OutcomeSleepEnded     = "sleep-ended"
+	OutcomeSignalRemoved  = "signal-removed"
+	OutcomeMessageRemoved = "message-removed"
+)
+
+// The flags of a stored event.
+const (
+	eventIsInner = 1 << iota
+	eventHasChildren
+	eventHasPlace
+	eventHasValue
+)
+
+func (e *Event) appendTo(v []byte) []byte {
+	hasPlace := e.Place != Place{}
+	flags := eventIsInner*oneIf(e.IsInner) | eventHasChildren*oneIf(e.HasChildren) | eventHasPlace*oneIf(hasPlace) |
+		eventHasValue*oneIf(e.Value != nil)
+	v = appendVarints(v, flags, e.Order, e.Time, e.End, e.Until, e.Count, e.Message, e.Position)
+	for _, text := range [...]string{e.Kind, e.Name, e.Outcome, e.Worker, e.Error, e.Box} {
+		v = appendText(v, text)
+	}
+	if hasPlace {
+		v = e.Place.appendTo(v)
+	}
+	if e.Value != nil {
+		v = appendText(v, string(e.Value))
+	}
+	return v
+}
+
+func (r *reader) event() (e Event) {
+	flags := r.upTo(2*eventHasValue - 1)
+	e.IsInner = flags&eventIsInner != 0
+	e.HasChildren = flags&eventHasChildren != 0
+	for _, field := range [...]*int64{&e.Order, &e.Time, &e.End, &e.Until, &e.Count, &e.Message, &e.Position} {
+		*field = r.number()
+	}
+	for _, field := range [...]*string{&e.Kind, &e.Name, &e.Outcome, &e.Worker, &e.Error, &e.Box} {
+		*field = r.text(math.MaxInt32)
+	}
+	if flags&eventHasPlace != 0 {
+		e.Place = r.place()
+	}
+	if flags&eventHasValue != 0 {
+		e.Value = append([]byte{}, r.text(math.MaxInt32)...)
+	}
+	return e
+}
+
+// Encode returns the value of a CallNote or a SlotNote.
+func (e *Event) Encode() []byte { return e.appendTo(make([]byte, 0, 64+len(e.Name)+len(e.Error))) }
+
+// DecodeEvent reads such a value.
+func DecodeEvent(v []byte) (Event, error) {
+	r := reader{rest: v}
+	e := r.event()
+	if r.failed {
+		return Event{}, corrupt("event of a job", v)
+	}
+	return e, nil
+}
+
+// CallEvent returns the event of one of a job's calls.
+func (t *Table) CallEvent(offset int64, call string) (e Event, found bool, err error) {
+	found, err = t.buffered.get(noteKey(offset, CallNote, call), func(value []byte) (err error) {
+		e, err = DecodeEvent(value)
+		return err
+	})
+	return e, found && err == nil, err
+}
+
+// SetEvent stores an event in one of a job's slots.
+func (t *Table) SetEvent(offset, slot int64, e *Event) {
+	t.setKey(noteKey(offset, SlotNote, numberName(slot)), e.Encode())
+}
+
+// KeepTimeline stores the events of a job that is finished, whose notes are about to be removed. stored.Of is its offset.
+func (t *Table) KeepTimeline(stored Timer, events []Event) (size int) {
+	var v []byte
+	for i := range events {
+		v = events[i].appendTo(v)
+	}
+	t.setKey(timelineKey(stored.Of), v)
+	t.enlist(timelineAgeList, stored.name(), nil)
+	return len(v)
+}
+
+func timelineKey(offset int64) string { return noteKey(tableNotes, timelineNote, numberName(offset)) }
+
+// KeptTimeline returns the events of KeepTimeline.
+func (t *Table) KeptTimeline(offset int64) (events []Event, found bool, err error) {
+	found, err = t.buffered.get(timelineKey(offset), func(value []byte) (err error) {
+		events, err = decodeTimeline(value)
+		return err
+	})
+	return events, found && err == nil, err
+}
+
+func decodeTimeline(v []byte) (events []Event, _ error) {
+	r := reader{rest: v}
+	for len(r.rest) > 0 && !r.failed {
+		events = append(events, r.event())
+	}
+	if r.failed {
+		return nil, corrupt("timeline of a job", v)
+	}
+	return events, nil
+}
+
+// OldestTimeline returns the first that KeepTimeline has stored.
+func (t *Table) OldestTimeline() (_ Timer, ok bool, _ error) { return t.firstTimer(timelineAgeList) }
+
+// ForgetTimeline removes a result of OldestTimeline.
+func (t *Table) ForgetTimeline(stored Timer) {
+	t.deleteKey(timelineKey(stored.Of))
+	t.unlist(timelineAgeList, stored.name())
+}

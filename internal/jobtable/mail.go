@@ -1,0 +1,245 @@
+package jobtable
+
+import (
+	"cmp"
+	"math"
+)
+
+// Mail belongs to an id, and not to a job, so a topic has it. Names of boxes have at most MaxID bytes.
+
+// Mailbox is the unread messages of an id. It exists only while there are some.
+type Mailbox struct {
+	// Number is random, and part of the keys of the boxes and messages. So closing a mailbox changes two keys, however much it holds.
+	Number      int64
+	Messages    int64
+	LastMessage int64 // the highest Message.Number so far
+}
+
+// HasMail reports whether an id may have a mailbox. Once that is so, it stays so in this process, since finding out that none is left
+// would pass all their tombstones.
+func (t *Topic) HasMail() (bool, error) { return t.hasListed(mailboxList) }
+
+// Mailbox returns that of an id.
+func (t *Topic) Mailbox(id string) (m Mailbox, found bool, err error) {
+	if hasAny, err := t.HasMail(); !hasAny {
+		return Mailbox{}, false, err
+	}
+	found, err = t.buffered.get(string(kindMailbox)+id, func(value []byte) (err error) {
+		m, err = decodeMailbox(value)
+		return err
+	})
+	return m, found && err == nil, err
+}
+
+func decodeMailbox(v []byte) (Mailbox, error) {
+	r := reader{rest: v}
+	m := Mailbox{Number: r.upTo(math.MaxInt64), Messages: r.number(), LastMessage: r.upTo(maxOffset)}
+	if r.failed {
+		return Mailbox{}, corrupt("mailbox of a job", v)
+	}
+	return m, nil
+}
+
+// SetMailbox stores that of an id, or removes it if it has no message.
+func (t *Topic) SetMailbox(id string, m Mailbox) {
+	if m.Messages <= 0 {
+		t.buffered.delete(string(kindMailbox) + id)
+	} else {
+		t.enlist(mailboxList, id, appendVarints(nil, m.Number, m.Messages, m.LastMessage))
+	}
+}
+
+// CloseMailbox takes a mailbox from its id. RemoveClosedMail removes its contents.
+func (t *Topic) CloseMailbox(id string, m Mailbox) {
+	t.SetMailbox(id, Mailbox{})
+	t.enlist(closedMailboxList, numberName(m.Number), nil)
+}
+
+// RemoveClosedMail removes up to limit keys of closed mailboxes, and returns their number.
+func (t *Topic) RemoveClosedMail(limit int) (removed int, _ error) {
+	name, ok, err := t.firstListed(closedMailboxList)
+	if !ok {
+		return 0, err
+	}
+	var keys []string
+	for _, prefix := range [...]string{string(kindBox) + name, string(kindMessage) + name} {
+		err := t.buffered.scan(prefix, prefixEnd(prefix), func(key, _ []byte) (more bool) {
+			keys = append(keys, string(key))
+			return len(keys) < limit
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	for _, key := range keys {
+		t.buffered.delete(key)
+	}
+	if len(keys) < limit {
+		t.unlist(closedMailboxList, name)
+	}
+	return len(keys) + 1, nil
+}
+
+// Box counts the messages of a mailbox that have one name.
+type Box struct {
+	Messages, Bytes int64
+	From            int64 // none has a lower number; a scan from there skips the tombstones
+}
+
+func boxKey(m *Mailbox, name string) string { return string(kindBox) + numberName(m.Number) + name }
+
+// Box returns the zero value for one without messages.
+func (t *Topic) Box(m *Mailbox, name string) (b Box, err error) {
+	_, err = t.buffered.get(boxKey(m, name), func(value []byte) (err error) {
+		b, err = decodeBox(value)
+		return err
+	})
+	return b, err
+}
+
+func decodeBox(v []byte) (Box, error) {
+	r := reader{rest: v}
+	b := Box{Messages: r.number(), Bytes: r.number(), From: r.upTo(maxOffset)}
+	if r.failed {
+		return Box{}, corrupt("mailbox of a job", v)
+	}
+	return b, nil
+}
+
+// SetBox stores one, or removes it if it has no message.
+func (t *Topic) SetBox(m *Mailbox, name string, b Box) {
+	if b.Messages <= 0 {
+		t.buffered.delete(boxKey(m, name))
+	} else {
+		t.buffered.set(boxKey(m, name), appendVarints(nil, b.Messages, b.Bytes, b.From))
+	}
+}
+
+// Message is a value that has been sent to an id.
+type Message struct {
+	Box    string
+	Number int64 // rises within a mailbox
+	Time   int64 // at which it came, in ms of the wall clock
+	Value  []byte
+}
+
+func messagePrefix(m *Mailbox, box string) string {
+	return string(kindMessage) + numberName(m.Number) + string([]byte{byte(len(box))}) + box
+}
+
+// AddMessage stores one. The caller counts it.
+func (t *Topic) AddMessage(m *Mailbox, message *Message) {
+	t.buffered.set(messagePrefix(m, message.Box)+numberName(message.Number), append(appendVarints(nil, message.Time), message.Value...))
+}
+
+// RemoveMessage undoes AddMessage.
+func (t *Topic) RemoveMessage(m *Mailbox, message *Message) {
+	t.buffered.delete(messagePrefix(m, message.Box) + numberName(message.Number))
+}
+
+// MessageFrom returns the first message of a box from a number on.
+func (t *Topic) MessageFrom(m *Mailbox, box string, number int64) (_ Message, ok bool, _ error) {
+	prefix := messagePrefix(m, box)
+	messages, err := t.messagesIn(prefix+numberName(number), prefixEnd(prefix), 1)
+	if len(messages) == 0 {
+		return Message{}, false, err
+	}
+	return messages[0], true, nil
+}
+
+// Messages returns up to limit messages, box by box.
+func (t *Topic) Messages(m *Mailbox, limit int) ([]Message, error) {
+	prefix := string(kindMessage) + numberName(m.Number)
+	return t.messagesIn(prefix, prefixEnd(prefix), limit)
+}
+
+func (t *Topic) messagesIn(from, to string, limit int) (messages []Message, err error) {
+	scanErr := t.buffered.scan(from, to, func(key, value []byte) (more bool) {
+		var message Message
+		message, err = decodeMessage(string(key), value)
+		messages = append(messages, message)
+		return err == nil && len(messages) < limit
+	})
+	if err := cmp.Or(scanErr, err); err != nil {
+		return nil, err
+	}
+	return messages, nil
+}
+
+func decodeMessage(key string, v []byte) (Message, error) {
+	const boxAt = 1 + 8 + 1
+	r := reader{rest: v}
+	message := Message{Time: r.number(), Value: append([]byte{}, r.rest...)}
+	if r.failed || len(key) < boxAt || len(key) != boxAt+int(key[boxAt-1])+8 {
+		return Message{}, corrupt("message of a job", v)
+	}
+	message.Box = key[boxAt : len(key)-8]
+	message.Number = numberAt(key[len(key)-8:], 0)
+	return message, nil
+}
+
+// SendKey is the hash of the key by which a repeated message is known.
+type SendKey [16]byte
+
+func (k SendKey) key() string { return string(kindSendKey) + string(k[:]) }
+
+// SentAt returns when the message with a key came.
+func (t *Topic) SentAt(k SendKey) (time int64, found bool, err error) {
+	if hasAny, err := t.hasListed(sendKeyAgeList); !hasAny {
+		return 0, false, err
+	}
+	found, err = t.buffered.get(k.key(), func(value []byte) (err error) {
+		time, err = decodeSentAt(value)
+		return err
+	})
+	return time, found && err == nil, err
+}
+
+func decodeSentAt(v []byte) (int64, error) {
+	r := reader{rest: v}
+	time := r.upTo(math.MaxInt64)
+	if r.failed {
+		return 0, corrupt("key of a message", v)
+	}
+	return time, nil
+}
+
+// AddSendKey remembers one that the topic does not have. The time is not negative.
+func (t *Topic) AddSendKey(k SendKey, time int64) {
+	t.buffered.set(k.key(), appendVarints(nil, time))
+	t.enlist(sendKeyAgeList, numberName(time)+string(k[:]), nil)
+}
+
+// RemoveSendKey undoes AddSendKey.
+func (t *Topic) RemoveSendKey(k SendKey, time int64) {
+	t.buffered.delete(k.key())
+	t.unlist(sendKeyAgeList, numberName(time)+string(k[:]))
+}
+
+// OldestSendKey returns the one with the lowest time.
+func (t *Topic) OldestSendKey() (k SendKey, time int64, ok bool, _ error) {
+	name, ok, err := t.firstListed(sendKeyAgeList)
+	if !ok {
+		return k, 0, false, err
+	}
+	if len(name) != 8+len(k) {
+		return k, 0, false, corrupt("key of a message", []byte(name))
+	}
+	copy(k[:], name[8:])
+	return k, numberAt(name, 0), true, nil
+}
+
+// checkMailKey is CheckKey for the kinds of this file. It passes all others.
+func checkMailKey(key, value []byte) (err error) {
+	switch key[0] {
+	case kindMailbox:
+		_, err = decodeMailbox(value)
+	case kindBox:
+		_, err = decodeBox(value)
+	case kindMessage:
+		_, err = decodeMessage(string(key), value)
+	case kindSendKey:
+		_, err = decodeSentAt(value)
+	}
+	return err
+}

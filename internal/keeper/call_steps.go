@@ -1,0 +1,202 @@
+package keeper
+
+import (
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The calls in this file are what package job needs of an attempt, beyond the methods of stream.Delivery.
+
+// attempt returns the door of the keeper's own delivery for a lease.
+func (in *incoming) attempt(id lease.ID) (internals.Attempt, error) {
+	d, err := in.delivery(id)
+	if err != nil {
+		return nil, err
+	}
+	return internals.AttemptOf(d)
+}
+
+// stepNote is the rest of the client.Note of a workflow's call. A call may come twice, so it lacks IsFirst.
+func (c *codec) stepNote(n *client.Note) {
+	number(c, &n.Position)
+	c.flag(&n.SettlesDoubt)
+	number(c, &n.Began)
+	c.flag(&n.IsInner)
+}
+
+// saveStepCall saves the note of a workflow's call.
+type saveStepCall struct {
+	saveCall
+	note client.Note
+}
+
+func (s *saveStepCall) older() call { return &s.saveCall }
+
+func (s *saveStepCall) arguments(c *codec) {
+	s.saveCall.arguments(c)
+	c.stepNote(&s.note)
+}
+
+func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
+	return s.serveAs(ctx, in, s.note)
+}
+
+// saveWithCall saves a note that takes a message, or whose records are undos. It is no refinement, since an older keeper would leave
+// the message, and produce the records at once. The queue knows a second copy by the note.
+type saveWithCall struct {
+	saveCall
+	note client.Note
+}
+
+func (s *saveWithCall) arguments(c *codec) {
+	s.saveCall.arguments(c)
+	c.stepNote(&s.note)
+	c.text(&s.note.Box)
+	number(c, &s.note.Message)
+	c.flag(&s.note.IsUndo)
+}
+
+func (s *saveWithCall) serve(ctx context.Context, in *incoming) error {
+	return s.serveAs(ctx, in, s.note)
+}
+
+func (c *codec) memory(m *client.Memory) {
+	list(c, &m.Notes, func(c *codec, n *client.SavedNote) {
+		c.text(&n.Name)
+		c.bytes(&n.Value)
+		c.require(n.Value != nil)
+	})
+	c.text(&m.Next)
+	for _, field := range [...]*int64{&m.Count, &m.Bytes, &m.Reached, &m.RevivedAt, &m.HurriedAt} {
+		number(c, field)
+	}
+	c.flag(&m.WasInterrupted)
+}
+
+// takeWithMemoryCall also brings what the handlers of package job would ask for first.
+type takeWithMemoryCall struct{ takeCall }
+
+func (t *takeWithMemoryCall) older() call { return &t.takeCall }
+
+func (t *takeWithMemoryCall) results(c *codec) {
+	t.takeCall.results(c)
+	for i := range t.jobs {
+		optional(c, &t.jobs[i].memory, (*codec).memory)
+	}
+}
+
+func (t *takeWithMemoryCall) serve(ctx context.Context, in *incoming) error {
+	leases, err := t.take(ctx, in)
+	size := int64(0)
+	for i, l := range leases {
+		job := &t.jobs[i]
+		hasKind := slices.ContainsFunc(job.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
+		if !hasKind || size >= maxReplyBytes {
+			continue
+		}
+		if memory, err := l.RecallAtStart(); err == nil { // or else the handler asks, and gets the error
+			job.memory = &memory
+			size += memory.Bytes
+		}
+	}
+	return err
+}
+
+type recallCall struct {
+	noteArguments // the name from which it reads
+	memory        client.Memory
+}
+
+func (r *recallCall) results(c *codec) { c.memory(&r.memory) }
+
+func (r *recallCall) serve(_ context.Context, in *incoming) error {
+	a, err := in.attempt(r.lease)
+	if err == nil {
+		r.memory, err = a.Recall(r.name)
+	}
+	return err
+}
+
+// peekCall looks for a signal, or for a message in a box.
+type peekCall struct {
+	noteArguments
+	isBox bool
+
+	arrival client.Arrival
+}
+
+func (p *peekCall) arguments(c *codec) {
+	p.noteArguments.arguments(c)
+	c.flag(&p.isBox)
+}
+
+func (p *peekCall) results(c *codec) {
+	c.bytes(&p.arrival.Value)
+	number(c, &p.arrival.Time)
+	number(c, &p.arrival.Number)
+}
+
+func (p *peekCall) serve(_ context.Context, in *incoming) error {
+	a, err := in.attempt(p.lease)
+	switch {
+	case err != nil:
+	case p.isBox:
+		p.arrival, err = a.PeekMessage(p.name)
+	default:
+		p.arrival, err = a.PeekSignal(p.name)
+	}
+	return err
+}
+
+type childrenCall struct {
+	lease lease.ID
+	names []string
+
+	children []stream.ChildJob
+}
+
+func (h *childrenCall) arguments(c *codec) {
+	c.leaseID(&h.lease)
+	list(c, &h.names, (*codec).text)
+}
+
+func (h *childrenCall) results(c *codec) {
+	list(c, &h.children, (*codec).child)
+	c.require(len(h.children) <= len(h.names))
+}
+
+func (h *childrenCall) serve(_ context.Context, in *incoming) error {
+	a, err := in.attempt(h.lease)
+	if err == nil {
+		h.children, err = a.Children(h.names)
+	}
+	return err
+}
+
+type beginStepCall struct {
+	lease lease.ID
+	step  client.RunningStep
+	noResults
+}
+
+func (b *beginStepCall) arguments(c *codec) {
+	c.leaseID(&b.lease)
+	c.text(&b.step.Name)
+	c.require(len(b.step.Name) <= notes.MaxNoteName)
+	number(c, &b.step.Began)
+}
+
+func (b *beginStepCall) serve(_ context.Context, in *incoming) error {
+	a, err := in.attempt(b.lease)
+	if err == nil {
+		a.BeginStep(b.step)
+	}
+	return err
+}

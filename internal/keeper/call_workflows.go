@@ -1,0 +1,143 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
+)
+
+// The calls in this file are the methods of door.Backend that read and repair workflows.
+
+// SendMessage implements door.Backend. A letter without a key is not sent again after a lost reply.
+func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Letter) error {
+	goesOn := c.isBrief
+	if letter.Key == "" {
+		goesOn = c.unlessSent
+	}
+	return c.write(ctx, queue, &sendCall{letter: letter}, goesOn)
+}
+
+type sendCall struct {
+	letter mail.Letter
+	noResults
+}
+
+func (s *sendCall) arguments(c *codec) {
+	c.text(&s.letter.ID)
+	c.text(&s.letter.Box)
+	c.text(&s.letter.Key)
+	c.bytes(&s.letter.Value)
+}
+
+func (s *sendCall) serve(ctx context.Context, in *incoming) error {
+	return in.backend.SendMessage(ctx, in.queueName, s.letter)
+}
+
+// RepairJob implements door.Backend. A second copy could drop the steps that the first has repeated.
+func (c *Client) RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error) {
+	request := repairCall{repair: r}
+	if r.IsDryRun {
+		err = c.read(ctx, queue, &request)
+	} else {
+		err = c.write(ctx, queue, &request, c.unlessSent)
+	}
+	return request.repeated, err
+}
+
+type repairCall struct {
+	repair operator.Repair
+
+	repeated []string
+}
+
+func (r *repairCall) arguments(c *codec) {
+	number(c, &r.repair.Kind)
+	c.place(&r.repair.At)
+	c.text(&r.repair.ID)
+	c.text(&r.repair.Name)
+	number(c, &r.repair.Message)
+	c.flag(&r.repair.IsDryRun)
+}
+
+func (r *repairCall) results(c *codec) { list(c, &r.repeated, (*codec).text) }
+
+func (r *repairCall) serve(ctx context.Context, in *incoming) (err error) {
+	r.repeated, err = in.backend.RepairJob(ctx, in.queueName, r.repair)
+	return err
+}
+
+// JobTimeline implements door.Backend.
+func (c *Client) JobTimeline(ctx context.Context, queue string, at ledger.Place, id string) ([]timeline.Entry, error) {
+	request := timelineCall{at: at, id: id}
+	err := c.read(ctx, queue, &request)
+	return request.entries, err
+}
+
+type timelineCall struct {
+	at ledger.Place
+	id string
+
+	entries []timeline.Entry
+}
+
+func (t *timelineCall) arguments(c *codec) {
+	c.place(&t.at)
+	c.text(&t.id)
+}
+
+func (t *timelineCall) results(c *codec) {
+	list(c, &t.entries, func(c *codec, e *timeline.Entry) {
+		for _, field := range [...]*string{&e.Kind, &e.Name, &e.Outcome, &e.Worker, &e.Error, &e.Box} {
+			c.text(field)
+		}
+		for _, field := range [...]*int64{&e.Time, &e.End, &e.Until, &e.Count, &e.Message} {
+			number(c, field)
+		}
+		c.flag(&e.IsInner)
+		c.bytes(&e.Value)
+		c.place(&e.At)
+	})
+}
+
+func (t *timelineCall) serve(ctx context.Context, in *incoming) (err error) {
+	t.entries, err = in.backend.JobTimeline(ctx, in.queueName, t.at, t.id)
+	return err
+}
+
+// JobNote implements door.Backend.
+func (c *Client) JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, _ error) {
+	request := noteCall{id: id, name: name}
+	if err := c.read(ctx, queue, &request); !errors.Is(err, kafka.ErrUnsupported) {
+		return request.value, request.ok, err
+	}
+	notes, err := c.JobNotes(ctx, queue, id, nil)
+	value, ok = notes[name]
+	return value, ok, err
+}
+
+type noteCall struct {
+	id, name string
+
+	value []byte
+	ok    bool
+}
+
+func (n *noteCall) arguments(c *codec) {
+	c.text(&n.id)
+	c.text(&n.name)
+}
+
+func (n *noteCall) results(c *codec) {
+	c.bytes(&n.value)
+	c.flag(&n.ok)
+}
+
+func (n *noteCall) serve(ctx context.Context, in *incoming) (err error) {
+	n.value, n.ok, err = in.backend.JobNote(ctx, in.queueName, n.id, n.name)
+	return err
+}

@@ -1,0 +1,134 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file has the methods of a heldJob for package job.
+
+// olderKeeperError marks the refusal of a call for which a workflow can wait.
+func olderKeeperError(err error) error {
+	if errors.Is(err, kafka.ErrUnsupported) {
+		return fmt.Errorf("%w: %v", client.ErrOlderKeeper, err)
+	}
+	return err
+}
+
+// ask is send for a call that changes nothing.
+func (l *heldJob) ask(request call) error {
+	_, err := l.send(l.worker.ctx, request, l.whileInTime)
+	return err
+}
+
+func (l *heldJob) Recall(from string) (client.Memory, error) {
+	l.worker.mu.Lock()
+	memory := l.memory
+	l.memory = nil
+	l.worker.mu.Unlock()
+	if memory != nil && from == "" && !l.isOver() {
+		return *memory, nil
+	}
+
+	recall := recallCall{noteArguments: noteArguments{l.id, from}}
+	err := l.ask(&recall)
+	if errors.Is(err, kafka.ErrUnsupported) {
+		return l.recallFromOlderKeeper(from)
+	}
+	return recall.memory, err
+}
+
+// recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
+func (l *heldJob) recallFromOlderKeeper(from string) (client.Memory, error) {
+	all := notesCall{jobArguments: jobArguments{at: &l.id.Place}}
+	if err := l.ask(&all); err != nil {
+		return client.Memory{}, err
+	}
+	// That call knows no lease, and a job that has been finished meanwhile has no notes.
+	if _, _, err := l.Saved(callnote.Progress); err != nil {
+		return client.Memory{}, err
+	}
+	memory := client.Memory{Count: int64(len(all.notes)), WasInterrupted: l.attempt > 1}
+	for _, n := range all.notes {
+		memory.Bytes += int64(len(n.Key) + len(n.Value))
+		if n.Key >= from && !strings.HasPrefix(n.Key, kafka.SignalPrefix) {
+			memory.Notes = append(memory.Notes, client.SavedNote{Name: n.Key, Value: client.NonNil(n.Value)})
+		}
+	}
+	slices.SortFunc(memory.Notes, func(a, b client.SavedNote) int { return strings.Compare(a.Name, b.Name) })
+	return memory, nil
+}
+
+func (l *heldJob) PeekSignal(name string) (client.Arrival, error) {
+	peek := peekCall{noteArguments: noteArguments{l.id, name}}
+	if err := l.ask(&peek); !errors.Is(err, kafka.ErrUnsupported) {
+		return peek.arrival, err
+	}
+	value, ok, err := l.Saved(kafka.SignalPrefix + name)
+	if !ok {
+		return client.Arrival{}, err
+	}
+	return client.Arrival{Value: client.NonNil(value)}, nil
+}
+
+func (l *heldJob) PeekMessage(box string) (client.Arrival, error) {
+	peek := peekCall{noteArguments: noteArguments{l.id, box}, isBox: true}
+	err := l.ask(&peek)
+	return peek.arrival, olderKeeperError(err)
+}
+
+func (l *heldJob) Children(names []string) ([]stream.ChildJob, error) {
+	if len(names) > 1 {
+		several := childrenCall{lease: l.id, names: names[:min(len(names), client.MaxChildrenPerCall)]}
+		switch err := l.ask(&several); {
+		case err == nil && len(several.children) == 0:
+			return nil, errMalformed
+		case !errors.Is(err, kafka.ErrUnsupported):
+			return several.children, err
+		}
+	}
+	one := childCall{noteArguments: noteArguments{l.id, names[0]}}
+	if err := l.ask(&one); err != nil || !one.ok {
+		return make([]stream.ChildJob, 1), err
+	}
+	return []stream.ChildJob{one.child}, nil
+}
+
+// longStep is the time after which a step is worth a call. A shorter one is over before a page has shown it.
+const longStep = time.Second
+
+func (l *heldJob) BeginStep(step client.RunningStep) {
+	w := l.worker
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	note := callnote.Name(callnote.Step, step.Name)
+	if l.ended || l.steps[note] != nil {
+		return
+	}
+	if l.steps == nil {
+		l.steps = map[string]*time.Timer{}
+	}
+	l.steps[note] = time.AfterFunc(longStep, func() {
+		_ = w.client.try(w.ctx, w.config.Group, &beginStepCall{lease: l.id, step: step}) // only a timeline needs it
+	})
+}
+
+// noteSave precedes the saving of a note. It takes mu.
+func (l *heldJob) noteSave(name string) {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.memory = nil
+	call := callnote.CallOf(name)
+	if timer := l.steps[call]; timer != nil {
+		timer.Stop()
+		delete(l.steps, call)
+	}
+}

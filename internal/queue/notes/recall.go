@@ -1,0 +1,51 @@
+package notes
+
+import (
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// ReadMemory returns a job's totals, and the notes of its handler from a name on. It stops once those have maxBytes, or when the
+// lock has been held long enough.
+func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes int) (client.Memory, error) {
+	totals, err := TotalsOf(p, job)
+	m := client.Memory{
+		Count: totals.Notes, Bytes: totals.Bytes, Reached: totals.Reached, RevivedAt: totals.RevivedAt, HurriedAt: totals.HurriedAt,
+		WasInterrupted: job.Is(jobtable.Interrupted),
+	}
+	if err != nil || totals.Notes == 0 {
+		return m, err
+	}
+
+	// A long workflow reads all its notes after each wait, so they share two allocations.
+	const usualName = 16
+	maxNotes := int(min(totals.Notes, int64(16*p.Queue.Limits.Chunk)))
+	names := make([]byte, 0, usualName*maxNotes)
+	values := make([]byte, 0, min(max(totals.Bytes, 0), int64(maxBytes)))
+	type ends struct{ name, value int }
+	all := make([]ends, 0, maxNotes)
+	first := jobtable.Note{Kind: jobtable.HandlerNote, Name: from}
+	err = p.Table.ScanNotes(job.Offset, first, jobtable.HandlerNote, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
+		if len(all) >= maxNotes || len(all) > 0 && len(names)+len(values) >= maxBytes {
+			m.Next = string(name)
+			return false
+		}
+		names = append(names, name...)
+		values = append(values, value...)
+		all = append(all, ends{len(names), len(values)})
+		return true
+	})
+	if err != nil {
+		return client.Memory{}, err
+	}
+
+	text := string(names)
+	m.Notes = make([]client.SavedNote, len(all))
+	var last ends
+	for i, end := range all {
+		m.Notes[i] = client.SavedNote{Name: text[last.name:end.name], Value: values[last.value:end.value:end.value]}
+		last = end
+	}
+	return m, nil
+}

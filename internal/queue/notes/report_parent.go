@@ -1,0 +1,214 @@
+package notes
+
+import (
+	"cmp"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
+)
+
+// parent is the job that a report goes to. It may be finished, and still have its notes.
+type parent struct {
+	partition *ledger.Partition
+	job       jobtable.Job
+	note      jobtable.Note // the one that it has for the job of the report
+}
+
+// tellParent does one step to give a report to the parent, if that wants it; see depart.
+func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked bool, err error) {
+	q := p.Queue
+	other := q.PartitionAt(&d.link.Parent)
+	if other == nil {
+		return true, true, nil
+	}
+	// After a repair, the parent has its notes again only once its record has been read.
+	offset := d.link.Parent.Offset
+	if !other.IsUsable() || offset < other.Bounds.End && !other.HasRead(offset) { // the jobs of p must not wait for that
+		p.WakeAt(q.Now.Elapsed + kafka.StorageBackoff.Longest.Milliseconds())
+		return false, false, nil
+	}
+
+	at := p.StoredPlace(d.report.Entry.Offset)
+	to, found, err := findParent(other, d.link, at)
+	switch {
+	case err != nil:
+		return false, false, err
+	case !found:
+		isTold, err = b.tellOfUnknown(p, other.Key(offset), d)
+		return isTold, false, err
+	}
+	if isDone, err := bequeath(p, d, &to); !isDone {
+		return false, true, err
+	}
+	err = b.noteEnd(&to, d.report.End)
+	return err == nil, true, err
+}
+
+// findParent returns the parent if it has a note for the job at a place.
+func findParent(p *ledger.Partition, link *jobtable.Link, at jobtable.Place) (to parent, found bool, err error) {
+	to = parent{partition: p, note: jobtable.Note{Kind: jobtable.ChildNote, Name: link.Name}}
+	if link.Name == "" {
+		to.note = jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(at)}
+	}
+	if to.job, err = p.Table.GetSingle(link.Parent.Offset); err != nil {
+		return to, false, err
+	}
+	if to.job.State == jobtable.Finished {
+		to.job = jobtable.Job{Offset: link.Parent.Offset, Flags: jobtable.HasNotes}
+	}
+
+	to.note.Value, found, err = Get(p, &to.job, to.note.Kind, to.note.Name)
+	if !found || link.Name == "" {
+		return to, found, err
+	}
+	child, err := jobtable.DecodeChild(to.note.Value)
+	return to, child.Place == at, err
+}
+
+// tellOfUnknown is for a job of which the parent has no note. It may be an undo, or the note may be about to come.
+func (b *Book) tellOfUnknown(p *ledger.Partition, parent ledger.Key, d *departure) (isTold bool, err error) {
+	isTold = !b.leases.IsPinned(parent)
+	if d.link.Name == "" {
+		isTold, err = b.endings.NoteUndoJobEnd(parent, p.StoredPlace(d.report.Entry.Offset), d.report.End)
+	}
+	if !isTold && err == nil {
+		ledger.Enlist(&b.awaitingPins, p, &b.of(p).awaitsPin)
+	}
+	return isTold, err
+}
+
+// noteEnd changes the parent's note.
+func (b *Book) noteEnd(to *parent, end jobtable.End) error {
+	p := to.partition
+	if to.note.Kind == jobtable.HeirNote {
+		if end.Outcome != jobtable.Died {
+			p.Table.RemoveNote(to.job.Offset, to.note.Kind, to.note.Name)
+			p.MarkUnsaved()
+		}
+		return nil
+	}
+
+	child, _ := jobtable.DecodeChild(to.note.Value) // findParent has read it
+	isRevived := child.Outcome == jobtable.Died && end.Outcome == jobtable.Succeeded
+	switch {
+	case to.job.State == jobtable.Finished: // only its timeline needs it
+		child.End = end
+		to.note.Value = child.Encode()
+		p.Table.SetNote(to.job.Offset, to.note)
+		p.MarkUnsaved()
+	case child.Outcome == jobtable.NoOutcome || isRevived && to.job.State.IsDead():
+		return b.endChild(p, to.job, to.note.Name, child, end)
+	case isRevived:
+		return keepSuccess(p, &to.job, to.note.Name, end)
+	}
+	return nil
+}
+
+// bequeath does one step to give the parent what a finished job leaves: the descendants that have not ended, and the undos of a child
+// that has succeeded. It reports whether that was the last.
+func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ error) {
+	if !d.hasNotes || d.totals.Children+d.totals.Heirs+d.totals.Undos == 0 {
+		return true, nil
+	}
+	totals, hasNotes, err := to.partition.Table.FindNoteTotals(to.job.Offset)
+	if !hasNotes {
+		return err == nil, err
+	}
+
+	for _, kind := range [...]jobtable.NoteKind{jobtable.ChildNote, jobtable.UndoNote, jobtable.HeirNote} {
+		if kind < d.bequest.Kind {
+			continue
+		}
+		if kind > d.bequest.Kind {
+			d.bequest = jobtable.Note{Kind: kind}
+		}
+		notes, err := notesToBequeath(p, d, to)
+		if err != nil {
+			return false, err
+		}
+		if len(notes) == 0 {
+			continue
+		}
+		for _, n := range notes {
+			p.Queue.Spend(ledger.JobCost)
+			if kind == jobtable.UndoNote {
+				err = handOverUndo(p, d, n, to, &totals)
+			} else {
+				err = handOverDescendant(p, d, n, to, &totals)
+			}
+			if err != nil {
+				break
+			}
+			d.bequest.Name = n.Name + "\x00"
+		}
+		return false, cmp.Or(Set(to.partition, &to.job, totals), err)
+	}
+	return true, nil
+}
+
+// notesToBequeath returns the next notes of the kind that bequeath has come to.
+func notesToBequeath(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
+	if d.bequest.Kind == jobtable.UndoNote {
+		if d.totals.Undos == 0 || d.report.Outcome != jobtable.Succeeded || to.note.Kind != jobtable.ChildNote {
+			return nil, nil
+		}
+		if ending, _, err := to.partition.Table.Ending(to.job.Offset); ending.Stage == jobtable.RunUndos || err != nil {
+			return nil, err
+		}
+	}
+	return p.Table.Notes(d.report.Entry.Offset, d.bequest.Kind, d.bequest.Name, p.Queue.Limits.Chunk)
+}
+
+// handOverUndo moves the job's newest undo. They all get their places in the parent with the first, so that they keep their order.
+func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
+	undo, err := jobtable.DecodeUndo(n)
+	if err != nil {
+		return err
+	}
+	if d.totals.HandedOrder == 0 {
+		totals.Order = timeline.NextOrder(p.Queue, totals) + d.totals.Undos
+		d.totals.HandedOrder = totals.Order
+	}
+	undo.Order = d.totals.HandedOrder
+	to.partition.Table.SetUndo(to.job.Offset, &undo)
+	totals.Undos++
+
+	d.totals.HandedOrder--
+	d.totals.Undos = max(d.totals.Undos-1, 0)
+	p.Table.RemoveNote(d.report.Entry.Offset, n.Kind, n.Name)
+	p.Table.SetNoteTotals(d.report.Entry.Offset, d.totals)
+	return nil
+}
+
+// handOverDescendant makes the job of a note an heir of the parent, unless it has ended.
+func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
+	at, mayBeOpen, err := DescendantOf(n)
+	other := p.Queue.PartitionAt(&at)
+	if !mayBeOpen || other == nil {
+		return err
+	}
+	if err := other.Attach(); err != nil {
+		return err
+	}
+	link, found, err := other.Table.Link(at.Offset)
+	if !found || link.Parent != p.StoredPlace(d.report.Entry.Offset) {
+		return err
+	}
+	other.Table.SetLink(at.Offset, jobtable.Link{Parent: d.link.Parent})
+	other.MarkUnsaved()
+	to.partition.Table.SetNote(to.job.Offset, jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(at)})
+	totals.Heirs++
+	return nil
+}
+
+// DescendantOf returns the place in the note of a child or an heir. Without mayBeOpen, that job is known to be finished.
+func DescendantOf(n jobtable.Note) (at jobtable.Place, mayBeOpen bool, err error) {
+	if n.Kind == jobtable.HeirNote {
+		at, err = jobtable.DecodeHeir(n.Name)
+		return at, err == nil, err
+	}
+	child, err := jobtable.DecodeChild(n.Value)
+	return child.Place, err == nil && (child.Outcome == jobtable.NoOutcome || child.Outcome == jobtable.Died), err
+}

@@ -1,0 +1,45 @@
+package unwind
+
+import (
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// AddDeadline follows the classifying of a job that has one, and the flag jobtable.HasNotes.
+func AddDeadline(p *ledger.Partition, offset int64, totals jobtable.NoteTotals, deadline int64) {
+	totals.Deadline = deadline
+	p.Table.SetNoteTotals(offset, totals)
+	p.Table.AddDeadline(jobtable.Timer{Time: deadline, Of: offset})
+	p.MarkUnsaved()
+	p.NeedsMaintenance() // for its timer
+}
+
+// CancelExpired cancels the job with the first deadline, if that has passed. A dead one stays, for an operator to look at.
+func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
+	first, ok, err := p.Table.FirstDeadline()
+	if !ok || first.Time > u.queue.Now.Wall {
+		return false, err
+	}
+	job, err := p.Table.GetSingle(first.Of)
+	if err != nil {
+		return false, err
+	}
+	totals, err := notes.TotalsOf(p, &job)
+	if err == nil && job.IsOpen() && totals.Deadline == first.Time {
+		err = u.Expire(p, job)
+	}
+	if err != nil {
+		return false, err
+	}
+	p.Table.RemoveDeadline(first)
+	p.MarkUnsaved()
+	u.queue.Spend(ledger.JobCost)
+	return true, nil
+}
+
+// Expire cancels a single job whose deadline has passed.
+func (u *Unwinder) Expire(p *ledger.Partition, job jobtable.Job) error {
+	return u.cancel(p, job, rules.Order{IsTree: true}, rules.ReasonDeadline)
+}

@@ -1,0 +1,124 @@
+package unwind
+
+import (
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// detention is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
+const detention = time.Hour
+
+// Gate precedes the start of a job. It cancels one that an order has yet to reach, and has one wait whose id is still being undone.
+func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, _ error) {
+	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) || !u.hasEndings() {
+		return true, nil
+	}
+	key := p.Key(job.Offset)
+	own, found, err := p.Table.Ending(job.Offset)
+	switch {
+	case err != nil:
+		return false, err
+	case found && job.Followers == 0:
+		return false, u.cancel(p, *job, orderOf(&own), own.Reason)
+	}
+	above, err := u.lookUp(key, job)
+	switch {
+	case err != nil:
+		return false, err
+	case above.order.IsTree:
+		return false, u.cancel(p, *job, above.order, rules.ReasonAncestor)
+	}
+
+	if isBusy, err := u.isBeingUndone(job.ID, above.ancestors); !isBusy || err != nil {
+		return err == nil, err
+	}
+	_, err = p.Apply(*job, *job, rules.Event{Kind: rules.Detained, Until: u.queue.Now.Wall + detention.Milliseconds()})
+	return false, err
+}
+
+// hasEndings passes over a topic that cannot be read, so that it holds up no other.
+func (u *Unwinder) hasEndings() bool {
+	for _, t := range u.queue.Topics {
+		if len(t.Partitions) == 0 || t.Jobs == nil && u.queue.LoadTopic(t) != nil {
+			continue
+		}
+		if hasAny, _ := t.Jobs.HasEndings(); hasAny {
+			return true
+		}
+	}
+	return false
+}
+
+// lineage is what is above a job.
+type lineage struct {
+	ancestors []ledger.Key // up to the one that has the order
+	order     rules.Order  // of the nearest that is being cancelled with its tree
+}
+
+// maxDepth ends the way up if a repair has left links that lead in a circle.
+const maxDepth = 10_000
+
+// lookUp follows the links of a job. An undo and its descendants are no part of the tree that they undo.
+func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error) {
+	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < maxDepth; {
+		link, found, err := at.Partition.Table.Link(at.Offset)
+		p := u.queue.PartitionAt(&link.Parent)
+		if !found || p == nil || p.Load() != nil {
+			return l, err
+		}
+		if link.Name == "" && !isUndo {
+			heir := jobtable.HeirName(at.Partition.StoredPlace(at.Offset))
+			_, isHeir, err := p.Table.Note(link.Parent.Offset, jobtable.HeirNote, heir)
+			if err != nil {
+				return l, err
+			}
+			isUndo = !isHeir
+		}
+		at = p.Key(link.Parent.Offset)
+		l.ancestors = append(l.ancestors, at)
+		switch e, _, err := p.Table.Ending(at.Offset); {
+		case err != nil:
+			return l, err
+		case e.IsTree && !isUndo:
+			l.order = orderOf(&e)
+			return l, nil
+		}
+	}
+	return l, nil
+}
+
+// isBeingUndone reports whether a job of an id has an ending, other than those that wait for the job with these ancestors.
+func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error) {
+	for _, t := range u.queue.Topics {
+		if id == "" || t.Jobs == nil {
+			continue
+		}
+		locations, err := t.Jobs.EndingsOfID(id)
+		if err != nil {
+			return false, err
+		}
+		for _, at := range locations {
+			if int(at.Partition) >= len(t.Partitions) {
+				continue
+			}
+			p := t.Partitions[at.Partition]
+			if err := p.Load(); err != nil {
+				return false, err
+			}
+			switch e, found, err := p.Table.Ending(at.Offset); {
+			case err != nil:
+				return false, err
+			case !found || e.ID != id: // its table has been cleared
+				t.Jobs.RemoveEndingID(id, at)
+				p.MarkUnsaved()
+			case !slices.Contains(ancestors, p.Key(at.Offset)):
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,192 @@
+package unwind
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
+)
+
+// maxEnqueuing bounds the undos of a queue that wait for a transaction, each of which has a goroutine.
+const maxEnqueuing = 256
+
+// runUndo does one step for the newest undo that is left, or else completes the ending.
+func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, error) {
+	q := u.queue
+	key := p.Key(e.Offset)
+	if u.enqueuing[key] != nil {
+		return waits, nil
+	}
+	undo, ok, err := p.Table.NewestUndo(e.Offset, e.Child)
+	switch isUndone := e.Outcome == jobtable.WasCancelled || e.Outcome == jobtable.WasReplaced; {
+	case err != nil:
+		return waits, err
+	case !ok || !isUndone || e.SkipsUndo:
+		return waits, u.complete(p, e)
+	}
+
+	job, isEnqueued, err := p.Table.UndoJob(e.Offset, undo.NoteName())
+	switch {
+	case err != nil:
+		return waits, err
+	case !isEnqueued && !q.IsOpen: // NudgeAll follows its opening
+		return waits, nil
+	case !isEnqueued && q.CheckTopic(undo.Topic) == nil:
+		u.enqueue(key, e.ID, undo)
+		return waits, nil
+	case !isEnqueued:
+		job.Outcome = jobtable.WasRemoved
+	case job.Outcome == jobtable.NoOutcome || job.Outcome == jobtable.Died:
+		if _, isLinked, err := u.findLinked(job.Place, key); err != nil {
+			return retries, nil
+		} else if isLinked {
+			return waits, nil
+		}
+		job.Outcome = jobtable.WasRemoved
+	}
+	return goesOn, u.passUndo(p, e, &undo, job)
+}
+
+// passUndo follows the end of the job that an undo has become.
+func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobtable.Undo, job jobtable.UndoJob) error {
+	totals, err := p.Table.NoteTotals(e.Offset)
+	if err != nil {
+		return err
+	}
+	if job.Outcome != jobtable.Succeeded {
+		u.queue.Drops.Warn("undo has not succeeded, and the next one goes on", "queue", u.queue.Name, "id", e.ID, "undo", undo.Name,
+			"outcome", timeline.OutcomeOf(job.Outcome))
+	}
+	totals.Undos = max(totals.Undos-1, 0)
+	job.Name = undo.Name
+	e.Child = undo.NoteName()
+	p.Table.SetNoteTotals(e.Offset, totals)
+	p.Table.SetNote(e.Offset, jobtable.Note{Kind: jobtable.UndoJobNote, Name: undo.NoteName(), Value: job.Encode()})
+	p.Table.RemoveNote(e.Offset, jobtable.UndoNote, undo.NoteName())
+	u.store(p, e)
+	u.of(p).pause = 0
+	return nil
+}
+
+// NoteUndoJobEnd implements notes.Endings.
+func (u *Unwinder) NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, _ error) {
+	if u.enqueuing[of] != nil {
+		return false, nil
+	}
+	t := of.Partition.Table
+	e, ok, err := t.Ending(of.Offset)
+	var undo jobtable.Undo
+	if ok {
+		undo, ok, err = t.NewestUndo(of.Offset, e.Child)
+	}
+	var job jobtable.UndoJob
+	if ok && e.Stage == jobtable.RunUndos {
+		job, _, err = t.UndoJob(of.Offset, undo.NoteName())
+	}
+	if err != nil || job.Place != at {
+		return err == nil, err
+	}
+
+	job.End = end
+	if end.Outcome == jobtable.Succeeded {
+		job.Value = nil // nothing reads the result
+	}
+	if end.Outcome == jobtable.Died {
+		u.queue.Drops.Error("undo is dead, and holds back the others until it is run again or cancelled", "queue", u.queue.Name,
+			"id", e.ID, "undo", undo.Name)
+	}
+	t.SetNote(of.Offset, jobtable.Note{Kind: jobtable.UndoJobNote, Name: undo.NoteName(), Value: job.Encode()})
+	of.Partition.MarkUnsaved()
+	return true, nil
+}
+
+// Pin is an undo whose record waits for the outcome of a transaction. Its methods are called like those of a lease.Pin with children,
+// and take the lock if they need it.
+type Pin struct {
+	Queue string
+	Undo  jobtable.Undo
+
+	unwinder *Unwinder
+	of       ledger.Key
+	job      jobtable.UndoJob
+}
+
+func (u *Unwinder) enqueue(of ledger.Key, id string, undo jobtable.Undo) {
+	q := u.queue
+	pin := &Pin{Queue: q.Name, Undo: undo, unwinder: u, of: of, job: jobtable.UndoJob{Name: undo.Name}}
+	u.enqueuing[of] = pin
+	drops := q.Drops
+	q.Goroutines.Go(func() {
+		if err := u.Produce(pin); err != nil && !errors.Is(err, kafka.ErrClosed) {
+			drops.Error("cannot enqueue an undo; will retry", "queue", q.Name, "id", id, "undo", undo.Name, "error", err)
+		}
+	})
+}
+
+// Link says where the record is.
+func (pin *Pin) Link(places []ledger.Place) error {
+	q := pin.unwinder.queue
+	if err := q.Lock(); err != nil {
+		return err
+	}
+	defer q.Unlock()
+	at := places[0]
+	p := q.Partition(at.TopicPartition)
+	switch {
+	case p == nil || pin.of.Partition.IsDeleted:
+		return fmt.Errorf("%w: a topic has left queue %q", kafka.ErrUnknownTopic, q.Name)
+	case !p.IsUsable():
+		return cmp.Or[error](p.Failed(), kafka.ErrStorage)
+	}
+	pin.job.Place = p.StoredPlace(at.Offset)
+	pin.unwinder.Notes.Link(p, at.Offset, jobtable.Link{Parent: pin.of.Partition.StoredPlace(pin.of.Offset)})
+	return nil
+}
+
+// NeedsFlush is true, since the link and the ending have to be durable before the record is.
+func (pin *Pin) NeedsFlush() bool { return true }
+
+// Flush makes the queue's changes durable.
+func (pin *Pin) Flush(ctx context.Context) error { return pin.unwinder.queue.Flush(ctx) }
+
+// AddVoucher adds the proof that the undo has been enqueued to the batch that commits the transaction.
+func (pin *Pin) AddVoucher(b *meta.Batch) {
+	b.SetUndoJob(pin.of.Partition.ID, pin.Queue, pin.of.Offset, &pin.Undo, &pin.job)
+}
+
+// IsCommitted reads whether a transaction that has ended was committed.
+func (pin *Pin) IsCommitted() (bool, error) {
+	return pin.unwinder.queue.Store.HasUndoJob(pin.of.Partition.ID, pin.Queue, pin.of.Offset, &pin.Undo)
+}
+
+// SetInDoubt does nothing, since no drain waits for an undo.
+func (pin *Pin) SetInDoubt() {}
+
+// Resolve ends the pin.
+func (pin *Pin) Resolve(isCommitted bool) error {
+	u := pin.unwinder
+	q := u.queue
+	q.Mu.Lock()
+	defer q.Unlock()
+	q.Begin()
+	if len(u.enqueuing) >= maxEnqueuing {
+		for _, p := range q.Partitions() {
+			p.Wake()
+		}
+	}
+	delete(u.enqueuing, pin.of)
+	u.Notes.NotePinChange()
+	if isCommitted {
+		u.Nudge(pin.of)
+	} else {
+		u.retryLater(pin.of.Partition, pin.of.Offset)
+	}
+	pin.of.Partition.Wake()
+	return nil
+}

@@ -1,0 +1,307 @@
+// Package unwind does what has to follow when a job is cancelled or replaced. That is the job's ending (jobtable.Ending), which outlasts
+// the job and the process:
+//
+//  1. If the order is for the tree, its descendants are cancelled, each with an ending of its own (tree.go).
+//  2. It waits for its handler, and for the descendants that are ending.
+//  3. Its undos are enqueued, each after the success of the last (undo.go).
+//  4. Its report goes on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
+//
+// A job without descendants and undos has no ending. Deadlines are here too, since they cancel a tree (deadline.go).
+//
+// The package owns the endings, the deadlines and the undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
+// lock, unless it says otherwise.
+package unwind
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// Leases is what the package needs of the jobs that are in work.
+type Leases interface {
+	// IsPinned reports whether the handler of a job is committing a transaction.
+	IsPinned(job ledger.Key) bool
+	// Cancel has a rules.Cancelled happen to a single job that is not pinned, and interrupts its handler.
+	Cancel(p *ledger.Partition, job jobtable.Job, e rules.Event) error
+}
+
+// Parts are the other parts of the queue that an unwinder uses.
+type Parts struct {
+	Leases Leases
+	Notes  *notes.Book
+	IDs    *ids.Registry
+	// Produce commits the record of an undo as Pin says. It runs without the lock, and may wait.
+	Produce func(*Pin) error
+}
+
+// Unwinder has the endings of one queue.
+type Unwinder struct {
+	Parts
+	queue *ledger.Queue
+	of    func(*ledger.Partition) *Partition
+
+	enqueuing map[ledger.Key]*Pin // by the job whose undo it is
+	calls     map[int64]*Tally
+}
+
+// Partition says which endings of one table may have something to do. The zero value is that of a table that has just been opened.
+type Partition struct {
+	due   offsetList
+	later offsetList // they are due at retryAt
+	// retryAt is by Clock.Elapsed, and pause is the time by which that was last put off.
+	retryAt int64
+	pause   time.Duration
+	// current is the ending that the last step has left unfinished. Nothing has nudged it since.
+	current    int64
+	hasCurrent bool
+}
+
+// Init precedes all other calls. of returns the same value for each call with one partition.
+func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition) *Partition) {
+	*u = Unwinder{Parts: parts, queue: q, of: of, enqueuing: map[ledger.Key]*Pin{}, calls: map[int64]*Tally{}}
+}
+
+// Follow follows any change of a job, and gives it an ending if it needs one. The change cannot fail any more, so in doubt it does.
+func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
+	if !old.Is(jobtable.HasNotes) {
+		return
+	}
+	order := e.Order
+	switch {
+	case e.Kind == rules.Aborted && !old.Is(jobtable.Cancelled):
+		order.IsTree = true
+	case e.Kind == rules.Cancelled || e.Kind == rules.Replaced && !e.IsNextRound:
+	case old.MayStillSucceed() && job.State == jobtable.Finished && !e.IsCommitted: // it may have got undos since it was replaced
+		if _, hasEnding, _ := p.Table.Ending(job.Offset); hasEnding {
+			return
+		}
+	default:
+		return
+	}
+	if isNeeded, err := u.needsEnding(p, job.Offset, order); isNeeded || err != nil {
+		u.order(p, job, order, "")
+	}
+}
+
+func (u *Unwinder) needsEnding(p *ledger.Partition, offset int64, order rules.Order) (bool, error) {
+	totals, err := p.Table.NoteTotals(offset)
+	switch {
+	case err != nil:
+		return false, err
+	case order.IsTree && totals.Children+totals.Heirs > 0:
+		return true, nil
+	case order.SkipsUndo:
+		return false, nil
+	case totals.Undos > 0 || totals.Children == 0:
+		return totals.Undos > 0, nil
+	}
+	// A child that has just succeeded may be about to hand over its undos.
+	t, err := u.queue.FindTopic((*jobtable.Topic).HasHadUndos)
+	return t != nil, err
+}
+
+// order gives a job an ending, or widens the one that it has. It reports whether that has changed anything.
+func (u *Unwinder) order(p *ledger.Partition, job *jobtable.Job, order rules.Order, reason string) (hasChanged bool) {
+	e, found, _ := p.Table.Ending(job.Offset) // each stage can be repeated
+	switch {
+	case !found:
+		e = jobtable.Ending{Offset: job.Offset, ID: job.ID, Reason: reason, Stage: jobtable.AwaitChildren}
+	case e.IsTree || !order.IsTree || e.Stage == jobtable.RunUndos:
+		return false
+	default:
+		order = order.Merge(orderOf(&e))
+	}
+	if order.IsTree {
+		e.Stage = jobtable.CancelChildren
+		e.Child = ""
+	}
+	e.IsTree = order.IsTree
+	e.SkipsUndo = order.SkipsUndo
+	e.Call = order.Call
+	u.store(p, &e)
+	u.Nudge(p.Key(job.Offset))
+	return true
+}
+
+func orderOf(e *jobtable.Ending) rules.Order {
+	return rules.Order{IsTree: e.IsTree, SkipsUndo: e.SkipsUndo, Call: e.Call}
+}
+
+func (u *Unwinder) store(p *ledger.Partition, e *jobtable.Ending) {
+	p.Table.SetEnding(e)
+	p.MarkUnsaved()
+}
+
+// TakeReport implements notes.Endings.
+func (u *Unwinder) TakeReport(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error) {
+	e, found, err := p.Table.Ending(report.Entry.Offset)
+	if found {
+		e.End = report.End
+		u.store(p, &e)
+		u.Nudge(p.Key(e.Offset))
+	}
+	return found, err
+}
+
+// Nudge has the ending of a job, if there is one, look at what it waits for.
+func (u *Unwinder) Nudge(job ledger.Key) {
+	p := job.Partition
+	if p.Table == nil || p.IsDeleted {
+		return
+	}
+	if hasAny, err := p.Topic.Jobs.HasEndings(); hasAny || err != nil {
+		own := u.of(p)
+		own.hasCurrent = own.hasCurrent && own.current != job.Offset
+		own.due.add(job.Offset)
+		p.NeedsMaintenance()
+	}
+}
+
+// NudgeAll is Nudge for all jobs of a partition. It follows the opening of the queue, and the loss of links.
+func (u *Unwinder) NudgeAll(p *ledger.Partition) { *u.of(p) = Partition{} }
+
+// retryBackoff is for an ending that nothing will nudge.
+var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Minute}
+
+// retryLater has an ending look again after a pause, which grows while none of the partition gets any further.
+func (u *Unwinder) retryLater(p *ledger.Partition, offset int64) {
+	own := u.of(p)
+	if own.retryAt == 0 {
+		own.later = offsetList{allFrom: ledger.Never}
+		own.pause = retryBackoff.Next(own.pause)
+		own.retryAt = u.queue.ElapsedIn(own.pause)
+	}
+	own.later.add(offset)
+}
+
+// NextTask returns when Advance or CancelExpired has something to do, by Clock.Elapsed.
+func (u *Unwinder) NextTask(p *ledger.Partition) int64 {
+	at := cmp.Or(u.of(p).retryAt, ledger.Never)
+	if first, ok, _ := p.Table.FirstDeadline(); ok {
+		at = min(at, u.queue.ElapsedAt(first.Time))
+	}
+	return at
+}
+
+// progress is the result of a step of an ending.
+type progress int8
+
+const (
+	goesOn  progress = iota // it has another step to do
+	waits                   // for a nudge, or it is over
+	retries                 // see retryLater
+)
+
+// Advance does one step of an ending that may have one to do.
+func (u *Unwinder) Advance(p *ledger.Partition) (worked bool, err error) {
+	own := u.of(p)
+	if own.retryAt != 0 && own.retryAt <= u.queue.Now.Elapsed {
+		own.retryAt = 0
+		own.due.addAll(&own.later)
+		own.later = offsetList{}
+	}
+	if len(u.enqueuing) >= maxEnqueuing {
+		return false, nil // Pin.Resolve wakes all partitions
+	}
+	e, ok, isNudged, err := u.nextEnding(p)
+	if !ok {
+		return false, err
+	}
+
+	u.queue.Spend(ledger.JobCost)
+	if isNudged && e.Stage == jobtable.AwaitHeirs {
+		e.Child = "" // one that has ended may have left others
+	}
+	result, err := u.step(p, &e)
+	own.current = e.Offset
+	own.hasCurrent = result == goesOn && err == nil && !own.due.has(e.Offset)
+	switch {
+	case err != nil:
+		own.due.add(e.Offset)
+	case result == retries:
+		u.retryLater(p, e.Offset)
+	}
+	return err == nil, err
+}
+
+// nextEnding returns the one for the next step.
+func (u *Unwinder) nextEnding(p *ledger.Partition) (e jobtable.Ending, ok, isNudged bool, err error) {
+	own := u.of(p)
+	if own.hasCurrent {
+		if e, ok, err = p.Table.Ending(own.current); ok || err != nil {
+			return e, ok, false, err
+		}
+		own.hasCurrent = false
+	}
+	e, ok, err = own.due.next(p.Table)
+	return e, ok, true, err
+}
+
+func (u *Unwinder) step(p *ledger.Partition, e *jobtable.Ending) (progress, error) {
+	job, isRead, err := jobAt(p, e.Offset)
+	switch {
+	case err != nil || !isRead: // a repair has dropped the table
+		return retries, err
+	case u.Leases.IsPinned(p.Key(e.Offset)): // the lease nudges it
+		return waits, nil
+	case isCancellable(&job):
+		return goesOn, u.cancel(p, job, orderOf(e), e.Reason)
+	case e.Stage <= jobtable.CancelHeirs:
+		return u.visitDescendants(p, e)
+	case job.State != jobtable.Finished:
+		return waits, nil
+	case e.Outcome == jobtable.NoOutcome && p.Table.Spans(jobtable.Reports) > 0:
+		return retries, nil
+	case e.Outcome == jobtable.NoOutcome: // a repair has lost the report
+		e.Outcome = jobtable.WasCancelled
+		u.store(p, e)
+		return goesOn, nil
+	case e.Stage < jobtable.RunUndos:
+		return u.visitDescendants(p, e)
+	}
+	return u.runUndo(p, e)
+}
+
+// jobAt returns a job that is not part of a span. Without isRead, the queue has yet to classify its record.
+func jobAt(p *ledger.Partition, offset int64) (job jobtable.Job, isRead bool, err error) {
+	if offset >= jobtable.NoRecord {
+		return jobtable.Job{Offset: offset}, true, nil
+	}
+	if offset >= p.Table.Next() {
+		return job, false, nil
+	}
+	if job, err = p.Table.Get(offset); job.State == jobtable.Finished {
+		job.Offset = offset
+	}
+	return job, err == nil && !rules.IsUnread(&job), err
+}
+
+func isCancellable(job *jobtable.Job) bool {
+	return job.IsOpen() || job.State.IsDead() || job.State == jobtable.InWork && job.MayStillSucceed()
+}
+
+// complete removes an ending, and lets go on what has waited for that.
+func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending) error {
+	if e.ID != "" {
+		next, err := u.IDs.OpenHolder(e.ID)
+		if next.Partition != nil && next.Job.Is(jobtable.Suspended) {
+			_, err = u.Notes.Wake(next.Partition, next.Job)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	p.Table.RemoveEnding(e)
+	p.Table.AddReport(e.Offset, e.End)
+	p.MarkUnsaved()
+	p.NeedsMaintenance()
+	u.of(p).pause = 0
+	return nil
+}

@@ -1,0 +1,96 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// Send durably puts a value into a mailbox of the job with this id, as JSON, and wakes the job. Receive takes it from there. The job has
+// to be open or dead. Its mail belongs to the id, so unread messages pass to its next round or its replacement. If there is none, they are
+// logged, and shown in its timeline.
+//
+// A message whose key the box has had within a day is dropped, which is no error, also if the job has ended since. So with a key, Send
+// can be repeated after any error. "" is no key.
+//
+// Errors: stream.ErrUnknownJob; stream.ErrBufferFull if the box has 10 000 unread messages or 16 MiB; stream.ErrRecordTooLarge, see
+// stream.MaxJobValue; stream.ErrInvalidRecord unless the box has 1 to 255 bytes and the key at most 1024; those of stream.Jobs.
+func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) error {
+	if err := checkID(q, id); err != nil {
+		return err
+	}
+	backend, err := internals.BackendOfJobs(q.jobs)
+	if err != nil {
+		return err
+	}
+	letter := mail.Letter{ID: id, Box: box, Key: key}
+	if letter.Value, err = encode(&value); err == nil {
+		err = letter.Check()
+	}
+	if err != nil {
+		return fmt.Errorf("message to box %.100q: %w", box, err)
+	}
+	return backend.SendMessage(usercode.OrBackground(ctx), q.config.Group, letter)
+}
+
+// Receive takes the oldest message out of a mailbox of the job's id, and saves it under the name, all or nothing. Later attempts return
+// that message, so each call in a loop needs a name of its own. Until there is one, it suspends the job as Sleep does. The timeout is as
+// for Await, and ends with ErrNoSignal. A message that comes after it stays for the next call.
+//
+// The job needs an id, and is dead without one. A message that does not fit T stays in the box, and fails the attempt with ErrWrongType.
+func Receive[T any](ctx context.Context, name, box string, timeout time.Duration) (value T, err error) {
+	c, note, err := beginWait(ctx, callnote.Receive, name)
+	if err != nil {
+		return value, err
+	}
+	defer c.end(&err)
+	if note.Outcome == "" {
+		if note, err = takeMessage[T](ctx, c, note, box, timeout); err != nil {
+			return value, err
+		}
+	}
+	if note.Outcome != callnote.Received {
+		return value, c.withoutArrival(note)
+	}
+	if value, err = decodeOrNone[T](note.Message); err != nil {
+		return value, c.fail(err)
+	}
+	return value, nil
+}
+
+// takeMessage returns the saved note of Receive, with its outcome if it has one by now.
+func takeMessage[T any](ctx context.Context, c *call, before callnote.Wait, box string, timeout time.Duration) (callnote.Wait, error) {
+	if err := (&mail.Letter{Box: box}).Check(); err != nil {
+		return before, c.fail(err)
+	}
+	for {
+		note := before
+		note.Box = box
+		message, err := c.look(&note, timeout, c.past.door.PeekMessage, box)
+		if err != nil {
+			return before, c.fail(err)
+		}
+		if message.Value == nil {
+			return note, c.saveIfNews(ctx, note)
+		}
+
+		if _, err := decodeOrNone[T](message.Value); err != nil {
+			return before, c.fail(fmt.Errorf("message %d in box %.100q: %w", message.Number, box, err))
+		}
+		note.Outcome = callnote.Received
+		note.Message = message.Value
+		switch err := c.saveWith(ctx, client.Note{Box: box, Message: message.Number}, note); {
+		case err == nil:
+			return note, nil
+		case !errors.Is(err, client.ErrMessageGone):
+			return before, c.fail(err)
+		}
+	}
+}

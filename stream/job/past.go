@@ -1,0 +1,50 @@
+package job
+
+import (
+	"sort"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// past is what the earlier attempts of a job have left. An attempt reads it once: each call has a name of its own, so none needs a
+// note that this attempt has saved.
+type past struct {
+	once   sync.Once
+	door   internals.Attempt
+	memory client.Memory // with all notes
+	err    error
+}
+
+// recall returns the past, which does not change.
+func (a *attempt) recall() (*past, error) {
+	p := &a.past
+	p.once.Do(func() { p.err = p.read(a.delivery) })
+	return p, p.err
+}
+
+func (p *past) read(d *stream.Delivery) (err error) {
+	if p.door, err = internals.AttemptOf(d); err != nil {
+		return err
+	}
+	p.memory, err = p.door.Recall("")
+	for next := p.memory.Next; next != "" && err == nil; {
+		var more client.Memory
+		more, err = p.door.Recall(next)
+		p.memory.Notes = append(p.memory.Notes, more.Notes...)
+		next = more.Next
+	}
+	return err
+}
+
+// note returns the value of one, or nil.
+func (p *past) note(name string) []byte {
+	notes := p.memory.Notes
+	i := sort.Search(len(notes), func(i int) bool { return notes[i].Name >= name })
+	if i == len(notes) || notes[i].Name != name {
+		return nil
+	}
+	return notes[i].Value
+}

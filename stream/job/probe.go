@@ -1,0 +1,58 @@
+package job
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// probe is the watcher of streamtest.WithStepFaults.
+type probe struct {
+	client.AttemptProbe
+	job stream.Job // as it was delivered
+}
+
+func (q *Queue) newProbe(kind string, d *stream.Delivery) probe {
+	job := client.ProbedJob{
+		Queue: q.config.Group, Kind: kind, ID: d.ID, Token: d.Token(),
+		TopicPartition: stream.TopicPartition{Topic: d.Topic, Partition: d.Partition}, Offset: d.Offset,
+	}
+	return probe{q.probe.Watch(job), stream.Job{Record: d.Record, ID: d.ID, Attempts: d.Attempt, State: stream.JobInWork, HasNotes: true}}
+}
+
+func (p probe) enter(c *call) error {
+	repairs := c.past.memory.RevivedAt
+	for _, n := range c.past.memory.Notes {
+		if verb, _ := callnote.Split(n.Name); verb == callnote.Rewound {
+			rewinds, _ := strconv.ParseInt(string(n.Value), 10, 64)
+			repairs += rewinds
+		}
+	}
+	p.Enter(c.note, c.isInOrder(), repairs)
+	return nil
+}
+
+func (p probe) runStep(c *call, fn func() error) error { return p.RunStep(c.note, fn) }
+
+func (p probe) leave(c *call, err error) error {
+	if !c.hasSaved || c.isInStep {
+		return err
+	}
+	record := func() client.Replay {
+		r, err := c.queue.prepareRehearsal(context.WithoutCancel(c.ctx), p.job)
+		if err != nil {
+			return nil
+		}
+		return func() ([]string, bool) {
+			c.queue.rehearse(r)
+			return r.mu.inOrder, r.hasSucceeded
+		}
+	}
+	if p.Leave(c.note, record) && c.decision() == nil {
+		return c.pauseAfterSteps(pause{until: c.delivery.Now(), keepsSlot: true})
+	}
+	return err
+}

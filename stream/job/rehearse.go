@@ -1,0 +1,261 @@
+package job
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Finding is an open job that the handlers of a Queue cannot take over as it is.
+type Finding struct {
+	Job stream.Job
+	// Call is the call that shows it, as the name of its note, such as "step:reserve". It is "" if none does.
+	Call string
+	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
+	// that do not fit. Any other says that the handler would not come to the calls that the job has saved in their order.
+	Err error
+}
+
+// String names the job and what is wrong with it.
+func (f Finding) String() string {
+	return fmt.Sprintf("job %q of kind %.255q at %s-%d offset %d: %v", f.Job.ID, lastHeader(f.Job.Headers, stream.HeaderKind), f.Job.Topic,
+		f.Job.Partition, f.Job.Offset, f.Err)
+}
+
+// Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle and
+// before Run, or in a test on a restored backup. It changes no job, and works while other instances run them.
+//
+// Of each job it checks the kind and the arguments. A workflow that has saved calls is replayed, with a context that has ended, as far
+// as its last one, which returns an error. No step's function is called, but the code between the calls runs, as in any replay. That
+// finds saved values that do not fit, and a new or renamed call that comes before saved ones. It passes over a new call on another
+// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter.
+//
+// It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
+func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
+	ctx = usercode.OrBackground(ctx)
+	open := stream.JobFilter{
+		States: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying},
+	}
+	return func(yield func(Finding, error) bool) {
+		for job, err := range q.jobs.List(ctx, open) {
+			var r *rehearsal
+			if err == nil {
+				r, err = q.prepareRehearsal(ctx, job)
+			}
+			var finding Finding
+			if err == nil {
+				finding = q.rehearse(r)
+			}
+			isGone := errors.Is(err, stream.ErrUnknownJob)
+			if (finding.Err != nil || err != nil && !isGone) && !yield(finding, err) || ctx.Err() != nil && err != nil {
+				return
+			}
+		}
+	}
+}
+
+// rehearsal is the watcher of a handler that runs on a copy of its job.
+type rehearsal struct {
+	job  stream.Job
+	copy jobCopy
+	// calls are those that the handler has to come to, as far as that is known. last is the newest, unless an earlier release has saved all.
+	calls []string
+	last  string
+
+	hasSucceeded bool // before its last call
+	mu           struct {
+		sync.Mutex
+		reached   map[string]bool
+		inOrder   []string
+		isOver    bool
+		hasWaited bool // another goroutine has come to a call that is not over
+		finding   Finding
+	}
+}
+
+func (r *rehearsal) hasCalls() bool { return len(r.calls) > 0 }
+
+// prepareRehearsal reads what a job remembers. The timeline comes first, so that the notes have all its calls even if the job runs.
+func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsal, error) {
+	r := &rehearsal{job: job, copy: jobCopy{now: time.Now}}
+	if !job.HasNotes {
+		return r, nil
+	}
+	backend, err := internals.BackendOfJobs(q.jobs)
+	if err != nil {
+		return nil, err
+	}
+	if local, ok := backend.(door.Local); ok {
+		r.copy.now = local.WallClock
+	}
+	at := ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
+	events, err := backend.JobTimeline(ctx, q.config.Group, at, job.ID)
+	if err != nil && !errors.Is(err, stream.ErrUnsupported) {
+		return nil, err
+	}
+	if err := r.copy.read(ctx, q.jobs, job); err != nil {
+		return nil, err
+	}
+	r.listCalls(events)
+	return r, nil
+}
+
+// listCalls leaves out the steps inside steps, to which a replay does not come.
+func (r *rehearsal) listCalls(events []timeline.Entry) {
+	isSaved := map[string]bool{}
+	for name := range r.copy.notes {
+		if verb, _ := callnote.Split(name); verb != "" && verb != callnote.Rewound {
+			isSaved[callnote.CallOf(name)] = true
+		}
+	}
+	hasGap := false
+	for _, e := range events {
+		call := timeline.NoteOf(&e.Event)
+		hasGap = hasGap || e.Kind == jobtable.EventGap && e.Name == ""
+		if !isSaved[call] || e.Outcome == jobtable.OutcomeDropped {
+			continue
+		}
+		delete(isSaved, call)
+		if !e.IsInner {
+			r.calls = append(r.calls, call)
+			r.last = call
+		}
+	}
+	if !hasGap {
+		r.calls = append(slices.Sorted(maps.Keys(isSaved)), r.calls...)
+	}
+}
+
+// rehearse returns a finding without an Err if all is well.
+func (q *Queue) rehearse(r *rehearsal) Finding {
+	kind := lastHeader(r.job.Headers, stream.HeaderKind)
+	run, err := q.handlerOf(kind)
+	if err != nil {
+		return Finding{Job: r.job, Err: err}
+	}
+	r.mu.reached = map[string]bool{}
+	r.mu.inOrder = nil
+	r.mu.isOver = false
+	err = r.runHandler(q, run)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	finding := r.mu.finding
+	finding.Job = r.job
+	missed := r.firstMissed()
+	r.hasSucceeded = !r.mu.isOver && (err == nil || r.copy.isFinished.Load())
+	switch {
+	case errors.Is(err, errUndecodable):
+		finding.Err = fmt.Errorf("%w: %v", ErrWrongType, err)
+	case finding.Err != nil || r.mu.isOver || r.mu.hasWaited || missed == "":
+	case r.hasSucceeded:
+		finding = Finding{r.job, missed, fmt.Errorf("the handler succeeds without coming to %q, which the job has saved", missed)}
+	case !errors.Is(err, context.Canceled) && !kafka.UsesNoAttempt(err):
+		finding = Finding{r.job, missed, fmt.Errorf("the handler fails before %q, which the job has saved: %v", missed, err)}
+	case q.isFirstWarning(string(kind), "rehearsal"):
+		q.logger.Warn("handler gives up in a rehearsal before its last saved call, so the rest is not checked; use its context only in steps",
+			"queue", q.config.Group, "kind", string(kind), "id", r.job.ID, "error", err)
+	}
+	return finding
+}
+
+// runHandler gives the handler a goroutine, which it may end.
+func (r *rehearsal) runHandler(q *Queue, run handler) error {
+	d := &stream.Delivery{Record: r.job.Record, ID: r.job.ID, Attempt: max(r.job.Attempts, 1)}
+	d.Value = bytes.Clone(d.Value)
+	hidden.Of(d).Bind(d, q.config.Group, &r.copy)
+	silent := &Queue{config: q.config, logger: slog.New(slog.DiscardHandler)}
+	silent.mu.warnings = map[[2]string]bool{}
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+
+	err := errors.New("the handler called runtime.Goexit")
+	var running sync.WaitGroup
+	running.Go(func() { err = run(ended, silent, d, r) })
+	running.Wait()
+	return err
+}
+
+// firstMissed returns the next saved call that the handler has not come to, or "". It needs mu.
+func (r *rehearsal) firstMissed() (missed string) {
+	for _, call := range slices.Backward(r.calls) {
+		switch {
+		case !r.mu.reached[call]:
+			missed = call
+		case r.last != "": // the handler may have dropped earlier ones
+			return missed
+		}
+	}
+	return missed
+}
+
+// errRehearsed looks like the error of a wait, which every handler passes on.
+var errRehearsed = fmt.Errorf("the rehearsal ends here: %w", stream.Suspend(time.Time{}))
+
+func (r *rehearsal) enter(c *call) error {
+	isInOrder := c.isInOrder()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if isInOrder && !r.mu.isOver {
+		r.mu.inOrder = append(r.mu.inOrder, c.note)
+	}
+	switch {
+	case !c.isNew():
+		r.mu.reached[c.note] = true
+		return nil
+	case !isInOrder:
+		r.mu.hasWaited = true
+	case !r.mu.isOver && !r.mu.hasWaited:
+		r.find(c, fmt.Errorf("%q is new, and would run although the job has got as far as %q", c.note, cmp.Or(r.last, r.firstMissed())))
+	}
+	return errRehearsed
+}
+
+// find ends the rehearsal with its first finding. It needs mu.
+func (r *rehearsal) find(c *call, err error) {
+	r.mu.isOver = true
+	if r.mu.finding.Err == nil {
+		r.mu.finding = Finding{Call: c.note, Err: err}
+	}
+}
+
+func (r *rehearsal) runStep(*call, func() error) error { return errRehearsed }
+
+func (r *rehearsal) leave(c *call, err error) error {
+	_, hasFailed := errors.AsType[*StepError](err)
+	isAnswer := err == nil || hasFailed || errors.Is(err, ErrNoSignal)
+	isInOrder := c.isInOrder()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case errors.Is(err, ErrWrongType):
+		r.find(c, err)
+	case c.note == r.last || r.last == "" && r.firstMissed() == "" || !isAnswer && isInOrder:
+		r.mu.isOver = true
+	case !isAnswer:
+		r.mu.hasWaited = true
+	}
+	if r.mu.isOver || !isAnswer {
+		return errRehearsed
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+package job
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Await returns the value of the job's Signal with this name, also of one that came earlier. Until there is one, it suspends
+// the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. The timeout counts from the first
+// call. A signal that comes after it does not count, even if no worker has got to the job since.
+//
+// The job needs an id, and is dead without one. A signal that does not fit T fails the attempt with ErrWrongType.
+func Await[T any](ctx context.Context, name string, timeout time.Duration) (value T, err error) {
+	c, note, err := beginWait(ctx, callnote.Await, name)
+	if err != nil {
+		return value, err
+	}
+	defer c.end(&err)
+	if note.Outcome == "" {
+		signal, err := c.look(&note, timeout, c.past.door.PeekSignal, name)
+		if err != nil {
+			return value, c.fail(err)
+		}
+		if signal.Value != nil {
+			note.Outcome = callnote.Signalled
+		}
+		if err := c.saveIfNews(ctx, note); err != nil {
+			return value, err
+		}
+	}
+	if note.Outcome != callnote.Signalled {
+		return value, c.withoutArrival(note)
+	}
+
+	signal, _, err := c.delivery.Saved(stream.SignalPrefix + name) // this marks it as read
+	if err == nil {
+		value, err = decodeOrNone[T](signal)
+	}
+	if err != nil {
+		return value, c.fail(err)
+	}
+	return value, nil
+}
+
+// look returns the signal or the message for a call that waits, if one has come in time. Otherwise it brings the note up to date.
+func (c *call) look(
+	note *callnote.Wait, timeout time.Duration, peek func(string) (client.Arrival, error), name string,
+) (client.Arrival, error) {
+	if c.delivery.ID == "" {
+		return client.Arrival{}, fmt.Errorf("%w: no signal or message can reach a job without a stream.JobID", stream.ErrInvalidRecord)
+	}
+	now := c.delivery.Now() // what the lookup misses has come after this
+	arrival, err := peek(name)
+	if err != nil {
+		return client.Arrival{}, err
+	}
+
+	isFirst := c.saved == nil
+	if isFirst && timeout != 0 {
+		note.Until = c.after(max(timeout, 0))
+	}
+	hasDeadline := !note.Until.IsZero()
+	switch {
+	case arrival.Value != nil && (isFirst || !hasDeadline || arrival.Time <= note.Until.UnixMilli()):
+		return arrival, nil
+	case arrival.Value != nil || isFirst && timeout < 0 || hasDeadline && !now.Before(note.Until):
+		note.Outcome = callnote.TimedOut
+	}
+	return client.Arrival{}, nil
+}
+
+// saveIfNews saves the note of a wait that has just begun or ended.
+func (c *call) saveIfNews(ctx context.Context, note callnote.Wait) error {
+	if c.saved != nil && note.Outcome == "" {
+		return nil
+	}
+	return c.save(ctx, note)
+}
+
+// withoutArrival returns the error of a wait for which nothing has come.
+func (c *call) withoutArrival(note callnote.Wait) error {
+	if note.Outcome == "" {
+		return c.suspend(note.Until)
+	}
+	return c.describe(ErrNoSignal)
+}
+
+// Signal durably gives a value to Await in the open or dead job with this id, as JSON. The first signal of a name counts; a
+// later one changes nothing, and is no error. The queue logs one that has another value, and a signal that the job never reads.
+//
+// Errors: stream.ErrUnknownJob; stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
+func Signal[T any](ctx context.Context, q *Queue, id, name string, value T) error {
+	if err := checkID(q, id); err != nil {
+		return err
+	}
+	data, err := encode(&value)
+	if err != nil {
+		return fmt.Errorf("signal %.100q: %w", name, err)
+	}
+	return q.jobs.Signal(ctx, id, name, data)
+}

@@ -1,0 +1,71 @@
+package job
+
+import (
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Undo durably says which jobs reverse the step that follows. If the handler's job is cancelled or replaced, the queue enqueues the
+// records of all its calls of Undo exactly once: those of the last call first, and each after the success of the one before. That
+// begins when the handler and the cancelled children have ended, and needs no code of the handler.
+//
+// Call it before the step, since a crash may come between the step's effect and its note. So its jobs also run if the step has failed
+// or never run. Give them the step's Token, by which they find the effect if there is one.
+//
+//   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent.
+//   - A dead undo holds back the others, until it is run again or cancelled.
+//   - The next job of the id starts, and a parent learns of the end, only after the last undo.
+//
+// The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only those of the first attempt
+// count. Return the error.
+func Undo(ctx context.Context, name string, records ...stream.Record) (err error) {
+	c, err := begin(ctx, callnote.Undo, name)
+	if err != nil {
+		return err
+	}
+	defer c.end(&err)
+	steps := c.takeTokens()
+	switch {
+	case c.isInStep:
+		return c.fail(invalid("it has to come before the step, and not inside it"))
+	case c.saved != nil:
+		return nil
+	}
+	if err := c.checkLimits(); err != nil {
+		return err
+	}
+	if err := c.saveWith(ctx, client.Note{IsUndo: true}, callnote.Undos{Jobs: len(records), Steps: steps}, records...); err != nil {
+		return c.fail(err)
+	}
+	return nil
+}
+
+// maxTokens bounds what a handler that never calls Undo keeps.
+const maxTokens = 16
+
+// noteToken follows a call of Token. An Undo that comes next may be for that step, which a rewind must then not give another token.
+func (a *attempt) noteToken(step string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(step) <= maxName && !slices.Contains(a.mu.tokens, step) {
+		a.mu.tokens = append(a.mu.tokens[max(len(a.mu.tokens)+1-maxTokens, 0):], step)
+	}
+}
+
+func (a *attempt) takeTokens() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	steps := a.mu.tokens
+	a.mu.tokens = nil
+	return steps
+}
+
+// Abort returns the error with which a handler, or the function of a step, cancels its own job as stream.Jobs.CancelTree does: the
+// descendants are cancelled, and the undos run. The parent and the callers of Wait get stream.ErrJobCancelled with the text of the
+// reason. The error may be wrapped further. On a cluster without FullQueues it is stream.Reject.
+func Abort(reason error) error { return kafka.Abort(reason) }
