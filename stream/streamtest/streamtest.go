@@ -40,9 +40,10 @@ import (
 type Option func(*config)
 
 type config struct {
-	o      stream.Options
-	remote *stream.Remote // see WithRemote
-	faults bool           // see WithFaults
+	o          stream.Options
+	remote     *stream.Remote // see WithRemote
+	faults     bool           // see WithFaults
+	stepFaults bool           // see WithStepFaults
 }
 
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
@@ -54,6 +55,9 @@ func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 func New(t testing.TB, opts ...Option) *stream.Engine {
 	t.Helper()
 	c := newConfig(opts)
+	if c.stepFaults {
+		t.Fatalf("streamtest: WithStepFaults is an option of Torture")
+	}
 	if c.faults {
 		t.Fatalf("streamtest: WithFaults is an option of Torture; set single faults with FailNextCommit and its kin")
 	}

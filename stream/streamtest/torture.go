@@ -24,7 +24,8 @@ import (
 //  3. The engine is opened again, and History.Check judges all that the workload did.
 //  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows.
 //
-// A crash wipes the program's memory. To test what it keeps there through aborts and errors, pass WithFaults.
+// A crash wipes the program's memory. To test what it keeps there through aborts and errors, pass WithFaults. For workflows,
+// pass WithStepFaults.
 //
 // The first run counts the steps, and crashes only after the workload has ended. No run has more than 5000 steps.
 //
@@ -50,6 +51,12 @@ func Torture[S any](
 		var err error
 		if c.replay, err = strconv.ParseUint(text, 10, 64); err != nil || c.replay == 0 {
 			t.Fatalf("streamtest: %s is %q; it must be the number that a failure has printed", seedVariable, text)
+		}
+	}
+	if text := os.Getenv(faultVariable); text != "" && c.config.stepFaults {
+		var ok bool
+		if c.replayFault, ok = parseStepFault(text); !ok {
+			t.Fatalf("streamtest: %s is %q; it must be the text that a failure has printed", faultVariable, text)
 		}
 	}
 	if failure := c.run(t, runs); failure != "" {
@@ -141,9 +148,10 @@ const (
 
 // campaign is one call of Torture.
 type campaign struct {
-	config config
-	bind   func() (workload, check func(*program) error) // to a new state
-	replay uint64                                        // the seed of all runs; 0: random ones
+	config      config
+	bind        func() (workload, check func(*program) error) // to a new state
+	replay      uint64                                        // the seed of all runs; 0: random ones
+	replayFault stepFault                                     // that all runs have
 
 	steps, busySteps int // the most of any run: all, and those up to its last progress
 }
@@ -185,15 +193,15 @@ func (c *campaign) run(t *testing.T, runs int) string {
 	t.Helper()
 	leaks := 0
 	skips := 0
-	failedBefore := t.Failed()
 	for i := range runs {
-		r := newTortureRun(c, c.nextSeed(i == 0))
-		r.inBubble(t)
-		if t.Failed() && !failedBefore {
-			r.fail("the run has failed the test instead of its Trial, so even an error after the crash counts")
+		r := newTortureRun(c, c.nextSeed(i == 0 || c.replayFault.name != ""), c.replayFault)
+		if !r.passes(t) {
+			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), r.replayLine(t))
 		}
-		if r.failed() {
-			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), replayLine(t, r.seed))
+		if i == 0 && r.steps != nil && c.replay == 0 && c.replayFault.name == "" && !r.skipped.Load() {
+			if failure := c.runStepFaults(t, r.steps.calls); failure != "" {
+				return failure
+			}
 		}
 		c.steps, c.busySteps = max(c.steps, r.first.steps), max(c.busySteps, r.first.busySteps)
 		if r.leaked {
@@ -216,7 +224,22 @@ func (c *campaign) run(t *testing.T, runs int) string {
 	return ""
 }
 
-func replayLine(t *testing.T, seed uint64) string {
+// passes performs a run, and reports whether all has gone well.
+func (r *tortureRun) passes(t *testing.T) bool {
+	t.Helper()
+	failedBefore := t.Failed()
+	r.inBubble(t)
+	if t.Failed() && !failedBefore {
+		r.fail("the run has failed the test instead of its Trial, so even an error after the crash counts")
+	}
+	return !r.failed()
+}
+
+func (r *tortureRun) replayLine(t *testing.T) string {
 	pattern := strings.NewReplacer("/", "$/^", "'", ".").Replace(regexp.QuoteMeta(t.Name()))
-	return fmt.Sprintf("replay: %s=%d go test -run '^%s$'", seedVariable, seed, pattern)
+	variables := fmt.Sprintf("%s=%d", seedVariable, r.seed)
+	if r.steps != nil && r.steps.fault.name != "" {
+		variables += fmt.Sprintf(" %s=%s", faultVariable, r.steps.fault.encode())
+	}
+	return fmt.Sprintf("replay: %s go test -run '^%s$'", variables, pattern)
 }

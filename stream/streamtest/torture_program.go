@@ -237,6 +237,14 @@ func (p *program) step(place func() string) {
 	time.AfterFunc(failingDiskTime, p.stop)
 }
 
+// crashNow is the crash of a run whose seed names no step.
+func (p *program) crashNow(place string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.place = place
+	p.stopLocked()
+}
+
 // useState implements Do and View. A change counts as made once it has found the program alive.
 func (p *program) useState(changes bool, fn func()) error {
 	p.onCall()

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -43,6 +44,7 @@ type tortureRun struct {
 	options         stream.Options
 	workload, check func(*program) error
 	faults          *randomFaults // nil: the run has none
+	steps           *stepProbe    // nil without WithStepFaults
 
 	t         *testing.T // of the bubble
 	history   History
@@ -64,10 +66,16 @@ func crashKindOf(seed uint64) crashKind {
 	return kinds[rand.New(rand.NewPCG(seed, 0)).IntN(len(kinds))]
 }
 
-func newTortureRun(c *campaign, seed uint64) *tortureRun {
+func newTortureRun(c *campaign, seed uint64, fault stepFault) *tortureRun {
 	r := &tortureRun{seed: seed, crash: crashKindOf(seed), options: c.config.o}
 	if c.config.faults && seed%stepModulus != 0 {
 		r.faults = newRandomFaults(seed)
+	}
+	if c.config.stepFaults {
+		r.steps = newStepProbe(r, fault)
+	}
+	if fault.name == faultPowerCut {
+		r.crash = powerCut
 	}
 	r.workload, r.check = c.bind()
 	r.history.h.KeepsOffsets = r.options.OffsetRetention == 0
@@ -89,7 +97,7 @@ func newTortureRun(c *campaign, seed uint64) *tortureRun {
 func (r *tortureRun) inBubble(t *testing.T) {
 	watchdog := time.AfterFunc(stuckAfter, func() {
 		fmt.Fprintf(os.Stderr, "Torture: a run has taken %v. Virtual time stands still while a goroutine spins.\n%s\n",
-			stuckAfter, replayLine(t, r.seed))
+			stuckAfter, r.replayLine(t))
 	})
 	defer watchdog.Stop()
 	returned := false
@@ -101,7 +109,7 @@ func (r *tortureRun) inBubble(t *testing.T) {
 		if strings.Contains(fmt.Sprint(v), "within a synctest bubble") {
 			t.Fatal("streamtest: Torture makes its own bubbles; call it outside of Run and synctest.Test")
 		}
-		t.Log(replayLine(t, r.seed))
+		t.Log(r.replayLine(t))
 		if v != nil { // otherwise the race detector has failed the test
 			panic(v)
 		}
@@ -110,10 +118,13 @@ func (r *tortureRun) inBubble(t *testing.T) {
 		r.t, r.stateLock = t, make(chan struct{}, 1)
 		r.perform()
 		time.Sleep(exitGrace)
+		if r.steps != nil && r.steps.isLearning && !r.failed() {
+			r.steps.replayLater()
+		}
 	})
 	returned = true
 	if stall != "" {
-		t.Fatalf("Torture: %s\n%s", stall, replayLine(t, r.seed))
+		t.Fatalf("Torture: %s\n%s", stall, r.replayLine(t))
 	}
 }
 
@@ -129,6 +140,9 @@ func (r *tortureRun) perform() {
 	recovered := r.checkHistory()
 	if r.failed() {
 		return
+	}
+	if r.steps != nil {
+		r.steps.reviveWorkflow()
 	}
 	check := r.newProgram(roleCheck)
 	check.supervise(r.check)
@@ -147,6 +161,9 @@ func (r *tortureRun) open(disk *vfs.Sim, what string) bool {
 	if err != nil {
 		r.fail(fmt.Sprintf("cannot %s: %v", what, err))
 		return false
+	}
+	if r.steps != nil {
+		internals.Broker(in.eng).Injection.Steps = r.steps
 	}
 	r.current.Store(in)
 	return true
@@ -265,6 +282,9 @@ func (r *tortureRun) report() string {
 	}
 	if r.faults != nil {
 		list("fault", r.faults.descriptions()...)
+	}
+	if r.steps != nil && r.steps.hasStruck() {
+		list("fault", fmt.Sprintf(faultTexts[r.steps.fault.name]+", in job %q", r.steps.fault.at, r.steps.victim.ID))
 	}
 	list("failure", r.failures...)
 	list("likely cause", r.causes...)
