@@ -1,0 +1,129 @@
+package job_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// release is a handler that makes the calls of a script, such as "step:a sleep:b". "int:" is a step with another type, "both:" has
+// two steps on goroutines, and "outer:" a step inside another.
+func (r *rig) release(script string) func(ctxType, *textJob) error {
+	return func(ctx ctxType, j *textJob) error {
+		for call := range strings.FieldsSeq(script) {
+			var err error
+			switch verb, name, _ := strings.Cut(call, ":"); verb {
+			case "step":
+				_, err = r.try(context.WithoutCancel(ctx), name, job.Retry{}, failFirst(0))
+			case "fails":
+				_, err = r.try(context.WithoutCancel(ctx), name, job.Retry{}, failFirst(1000))
+			case "int":
+				_, err = job.Try(ctx, name, job.Retry{}, func(ctxType) (int, error) { return 0, nil })
+			case "outer":
+				_, err = r.try(ctx, name, job.Retry{}, func(ctx ctxType, _ int) error { return errOf(r.step(ctx, "inner")) })
+			case "both":
+				var other error
+				var running sync.WaitGroup
+				running.Go(func() { _, other = r.step(ctx, name+"1") })
+				running.Go(func() { _, err = r.step(ctx, name+"2") })
+				running.Wait()
+				err = cmp.Or(err, other)
+			case "sleep":
+				err = job.Sleep(ctx, name, day)
+			case "all":
+				_, err = job.All[int](ctx, name, r.squareOf(2))
+			case "texts":
+				_, err = job.All[string](ctx, name)
+			case "effect":
+				r.record(name)
+			case "context":
+				err = ctx.Err()
+			case "panic":
+				panic(name)
+			case "die":
+				err = errBroken
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// rehearse returns the findings of a new instance, which has the handlers that register gives it.
+func (r *rig) rehearse(register func(q *job.Queue)) (findings []job.Finding) {
+	q := kit.Must(job.Open(r.Context(), r.client, r.config))(r)
+	register(q)
+	for finding, err := range q.Rehearse(r.Context()) {
+		kit.Check(r, err)
+		findings = append(findings, finding)
+	}
+	kit.Check(r, q.Close(r.Context()))
+	return findings
+}
+
+func TestRehearsalFindsWhatAReleaseBreaks(t *testing.T) {
+	type release struct{ script, call, text string }
+	for old, releases := range map[string][]release{
+		"step:pay outer:pack both:b all:c step:ship sleep:rest": {
+			{script: "step:pay outer:pack both:b all:c step:ship sleep:rest effect:late step:new"},
+			{script: "step:pay both:b all:c sleep:rest effect:late"},
+			{"step:pay outer:pack both:b all:c step:reserve step:ship sleep:rest", "step:reserve", `as far as "sleep:rest"`},
+			{"step:pay outer:pack both:b all:c step:ship sleep:renamed", "sleep:renamed", "is new"},
+			{"int:pay outer:pack both:b all:c step:ship sleep:rest", "step:pay", "wrong type"},
+			{"step:pay outer:pack both:b texts:c step:ship sleep:rest", "all:c", "wrong type"},
+			{"step:pay", "step:pack", "succeeds without"},
+			{"step:pay panic:oops", "step:pack", "oops"},
+			{script: "step:pay context:"},
+		},
+		"step:pay fails:ship": {
+			{script: "step:pay step:ship effect:late"},
+			{"step:pay step:reserve step:ship", "step:reserve", "is new"},
+		},
+		"step:pay die:": {{script: "step:pay effect:late step:new"}},
+		"die:":          {{script: "effect:early step:new"}},
+	} {
+		t.Run(old, func(t *testing.T) {
+			withRig(t, job.Config{}, func(r *rig) {
+				r.enqueue("a")
+				r.run(r.release(old))
+				before := r.timeline("a")
+				r.deploy()
+				r.events = nil
+				for _, c := range releases {
+					findings := r.rehearse(func(q *job.Queue) { flow.Handle(q, r.release(c.script)) })
+					if c.call == "" {
+						kit.Eq(r, "findings for "+c.script, fmt.Sprint(findings), "[]")
+					} else if len(findings) != 1 || findings[0].Call != c.call || !strings.Contains(findings[0].String(), c.text) {
+						r.Errorf("%s has the findings %+v, want one at %s with %q", c.script, findings, c.call, c.text)
+					}
+				}
+				r.wantEvents("")
+				kit.Eq(r, "timeline", r.timeline("a"), before)
+			})
+		})
+	}
+}
+
+func TestRehearsalChecksKindsAndArguments(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("text")
+		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("number"), stream.NotBefore(time.Now().Add(day))))(r)
+		findings := r.rehearse(func(q *job.Queue) {
+			job.Kind[int]{Name: flow.Name}.Handle(q, func(ctxType, *job.Job[int]) error { panic("it has no saved call") })
+		})
+		kit.Eq(r, "findings", len(findings), 2)
+		kit.Eq(r, "jobs", findings[0].Job.ID+" "+findings[1].Job.ID, "text number")
+		kit.Is(r, findings[0].Err, job.ErrWrongType)
+		kit.Is(r, findings[1].Err, job.ErrUnknownKind)
+	})
+}
