@@ -1,0 +1,171 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// countingKeeper is a transport that counts the calls of workflows, and can be a keeper of 9c9eeab6.
+type countingKeeper struct {
+	server  *Server
+	isOlder atomic.Bool
+	calls   atomic.Int64
+}
+
+func (k *countingKeeper) Call(ctx context.Context, request []byte) ([]byte, error) {
+	kind, _ := binary.Varint(request)
+	if int(kind) != kindOf((*watchCall)(nil)) {
+		k.calls.Add(1)
+	}
+	if k.isOlder.Load() && int(kind) > kindOf((*offsetsCall)(nil)) {
+		return encodeRefusal(kafka.ErrUnsupported), nil
+	}
+	return k.server.Serve(ctx, Peer{}, request)
+}
+
+// remoteQueues is an engine whose queues are workers of a countingKeeper.
+type remoteQueues struct {
+	stream.Client
+	keeper *Client
+}
+
+func (c remoteQueues) NewQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
+	return c.keeper.NewWorker(ctx, config, door.OpeningOf(ctx))
+}
+
+var (
+	flow = job.Kind[int]{Name: "flow"}
+	leaf = job.Kind[int]{Name: "leaf"}
+)
+
+// withWorkflow runs a handler for one job "a" on a worker. The other calls of the queue go to the engine.
+func withWorkflow(t *testing.T, handler func(context.Context, *job.Queue) error, fn func(*testing.T, *countingKeeper, *job.Queue)) {
+	synctest.Test(t, func(t *testing.T) {
+		eng := kit.Must(stream.OpenMemory(nil))(t)
+		t.Cleanup(func() { kit.Check(t, eng.Close()) })
+		k := &countingKeeper{server: NewServer(eng)}
+		t.Cleanup(k.server.Close)
+		client := remoteQueues{eng, NewClient(k, slog.New(slog.DiscardHandler), time.Minute)}
+		q := kit.Must(job.Open(t.Context(), client, job.Config{Name: "q"}))(t)
+		t.Cleanup(func() { kit.Check(t, q.Close(context.Background())) })
+		flow.Handle(q, func(ctx context.Context, _ *job.Job[int]) error { return handler(ctx, q) })
+		kit.Must(flow.Enqueue(t.Context(), q, 0, stream.JobID("a")))(t)
+		fn(t, k, q)
+	})
+}
+
+func runToEnd(t *testing.T, q *job.Queue) {
+	go q.Run(t.Context())
+	kit.Must(job.ResultOf[struct{}](t.Context(), q, "a"))(t)
+}
+
+func loop(ctx context.Context, _ *job.Queue) error {
+	for i := range 100 {
+		_, err := job.Try(ctx, fmt.Sprint(i), job.Retry{}, func(context.Context) (int, error) { return i, nil })
+		if err := cmp.Or(err, job.Sleep(ctx, fmt.Sprint(i), time.Second)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestCallsOfALoopFollowItsRounds(t *testing.T) {
+	withWorkflow(t, loop, func(t *testing.T, k *countingKeeper, q *job.Queue) {
+		runToEnd(t, q)
+		t.Logf("%d calls", k.calls.Load())
+		kit.Eq(t, "at most 600 calls", k.calls.Load() <= 600, true)
+	})
+}
+
+func TestChildrenAreReadInBatches(t *testing.T) {
+	var keeper *countingKeeper
+	var calls int64
+	parent := func(ctx context.Context, q *job.Queue) error {
+		before := keeper.calls.Load()
+		_, err := job.All[struct{}](ctx, "all", slices.Repeat([]stream.Record{kit.Must(leaf.Record(q, 0))(t)}, 1000)...)
+		calls += keeper.calls.Load() - before
+		return err
+	}
+	withWorkflow(t, parent, func(t *testing.T, k *countingKeeper, q *job.Queue) {
+		keeper = k
+		leaf.Handle(q, func(context.Context, *job.Job[int]) error { return nil })
+		runToEnd(t, q)
+		t.Logf("%d calls", calls)
+		kit.Eq(t, "at most 20 calls", calls <= 20, true)
+	})
+}
+
+func TestNotesThatExceedOneReply(t *testing.T) {
+	var runs atomic.Int64
+	handler := func(ctx context.Context, _ *job.Queue) error {
+		for i := range 5 {
+			if _, err := job.Try(ctx, fmt.Sprint(i), job.Retry{}, func(context.Context) (string, error) {
+				runs.Add(1)
+				return strings.Repeat("x", 600<<10), nil
+			}); err != nil {
+				return err
+			}
+		}
+		return job.Sleep(ctx, "rest", time.Second)
+	}
+	withWorkflow(t, handler, func(t *testing.T, _ *countingKeeper, q *job.Queue) {
+		runToEnd(t, q)
+		kit.Eq(t, "calls of steps", runs.Load(), 5)
+	})
+}
+
+// All that 9c9eeab6 has works on its keeper. Undo and Receive wait for a newer one, and use no attempt meanwhile.
+func TestWorkflowOnAnOlderKeeper(t *testing.T) {
+	var steps atomic.Int64
+	handler := func(ctx context.Context, q *job.Queue) error {
+		_, stepErr := job.Try(ctx, "step", job.Retry{}, func(context.Context) (int64, error) {
+			if steps.Add(1) == 1 {
+				return 0, kafka.ErrStorage
+			}
+			return 0, nil
+		})
+		child := kit.Must(leaf.Record(q, 0))(t)
+		_, allErr := job.All[struct{}](ctx, "all", child, child)
+		_, signalErr := job.Await[int](ctx, "go", 0)
+		undoErr := job.Undo(ctx, "undo", child)
+		_, messageErr := job.Receive[int](ctx, "message", "box", 0)
+		return cmp.Or(stepErr, allErr, signalErr, undoErr, messageErr)
+	}
+	withWorkflow(t, handler, func(t *testing.T, k *countingKeeper, q *job.Queue) {
+		var leaves atomic.Int64
+		leaf.Handle(q, func(context.Context, *job.Job[int]) error {
+			leaves.Add(1)
+			return nil
+		})
+		k.isOlder.Store(true)
+		kit.Check(t, cmp.Or(job.Signal(t.Context(), q, "a", "go", 1), job.Send(t.Context(), q, "a", "box", "", 1)))
+		go q.Run(t.Context())
+		kit.Advance(time.Hour + 15*time.Second)
+		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, `undo "undo"`, "older Runnel")
+
+		older := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
+		_, err := older.ChangeJobs(t.Context(), "q", door.Cancel, stream.JobFilter{IDPrefix: "other"}, time.Time{})
+		kit.Is(t, err, kafka.ErrUnsupported)
+		value, _, err := older.JobNote(t.Context(), "q", "a", "step:step")
+		kit.Eq(t, "one note", fmt.Sprint(string(value), err), "0<nil>")
+
+		k.isOlder.Store(false)
+		kit.Must(job.ResultOf[struct{}](t.Context(), q, "a"))(t)
+		kit.Eq(t, "calls of the step, and children", []int64{steps.Load(), leaves.Load()}, []int64{2, 2})
+	})
+}
