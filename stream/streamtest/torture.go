@@ -47,18 +47,7 @@ func Torture[S any](
 	if c.config.o.Remote != nil {
 		t.Fatalf("streamtest: the runs of Torture cannot share a remote copy; use Run and LoseDisk")
 	}
-	if text := os.Getenv(seedVariable); text != "" {
-		var err error
-		if c.replay, err = strconv.ParseUint(text, 10, 64); err != nil || c.replay == 0 {
-			t.Fatalf("streamtest: %s is %q; it must be the number that a failure has printed", seedVariable, text)
-		}
-	}
-	if text := os.Getenv(faultVariable); text != "" && c.config.stepFaults {
-		var ok bool
-		if c.replayFault, ok = parseStepFault(text); !ok {
-			t.Fatalf("streamtest: %s is %q; it must be the text that a failure has printed", faultVariable, text)
-		}
-	}
+	c.readVariables(t)
 	if failure := c.run(t, runs); failure != "" {
 		t.Fatal(failure)
 	}
@@ -171,6 +160,23 @@ func newCampaign[S any](
 			return nil
 		}
 	}}
+}
+
+// readVariables has all runs repeat the one that the environment names, if any.
+func (c *campaign) readVariables(t *testing.T) {
+	t.Helper()
+	if text := os.Getenv(seedVariable); text != "" {
+		var err error
+		if c.replay, err = strconv.ParseUint(text, 10, 64); err != nil || c.replay == 0 {
+			t.Fatalf("streamtest: %s is %q; it must be the number that a failure has printed", seedVariable, text)
+		}
+	}
+	if text := os.Getenv(faultVariable); text != "" && c.config.stepFaults {
+		var ok bool
+		if c.replayFault, ok = parseStepFault(text); !ok {
+			t.Fatalf("streamtest: %s is %q; it must be the text that a failure has printed", faultVariable, text)
+		}
+	}
 }
 
 // nextSeed prefers the busy steps, because a workload may commit for a long time while it is idle. It goes a little

@@ -14,6 +14,7 @@ func TortureReport[S any](
 ) string {
 	c := newCampaign(workload, check, opts)
 	c.replay = replay
+	c.readVariables(t)
 	return c.run(t, runs)
 }
 

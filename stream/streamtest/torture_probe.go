@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -27,6 +28,8 @@ type stepProbe struct {
 	asked   map[string]askedCalls // by the token of a job
 	victim  *client.ProbedJob     // that has the fault; nil: none has come to it yet
 	isOver  bool                  // the fault has no further part
+
+	deathsAfterRevival int // of the victim
 }
 
 // askedCalls is the calls in order of the attempt that has got furthest.
@@ -172,7 +175,10 @@ func (a *attemptProbe) End(err error) {
 	if before := a.asked[a.job.Token].calls; err == nil && len(a.inOrder) < len(before) {
 		a.failReplay("a replay", a.job, before, a.inOrder)
 	}
-	if stream.IsRejection(err) && a.fault.name == faultLastingFailure && a.victim != nil && !a.isOver {
+	if stream.IsRejection(err) && a.fault.name == faultLastingFailure && a.victim != nil {
+		if a.isOver && a.victim.Token == a.job.Token {
+			a.deathsAfterRevival++
+		}
 		time.AfterFunc(time.Second, a.reviveWorkflow)
 	}
 }
@@ -219,24 +225,31 @@ func (s *stepProbe) replayLater() {
 	}
 }
 
-// lineage returns a job and those above it, as far as the queue knows them.
-func lineage(jobs *stream.Jobs, job *client.ProbedJob) (line []stream.Job) {
-	at := stream.JobEvent{Topic: job.Topic, Partition: job.Partition, Offset: job.Offset}
-	for isKnown := true; isKnown; {
-		filter := filterOf(stream.Job{Record: stream.Record{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}})
-		isKnown = false
-		for found, err := range jobs.List(context.Background(), filter) {
-			if err != nil {
-				break
-			}
-			line = append(line, found)
-			for at = range jobs.Timeline(context.Background(), found) {
-				isKnown = at.Kind == jobtable.EventParent && at.Topic != ""
-				break
-			}
+// lineage returns a job and those above it, as far as they are open or dead. above leads on from the last, and is zero if that has no
+// parent.
+func lineage(jobs *stream.Jobs, job *client.ProbedJob) (line []stream.Job, above stream.JobEvent) {
+	at := stream.Record{Topic: job.Topic, Partition: job.Partition, Offset: job.Offset}
+	for at.Topic != "" {
+		found, ok := first(jobs.List(context.Background(), filterOf(stream.Job{Record: at})))
+		if !ok {
+			break
 		}
+		line = append(line, found)
+		above, _ = first(jobs.Timeline(context.Background(), found))
+		if above.Kind != jobtable.EventParent {
+			above = stream.JobEvent{}
+		}
+		at = stream.Record{Topic: above.Topic, Partition: above.Partition, Offset: above.Offset}
 	}
-	return line
+	return line, above
+}
+
+// first returns the first item of a list. Errors come only at the crash.
+func first[T any](list iter.Seq2[T, error]) (item T, ok bool) {
+	for item, err := range list {
+		return item, err == nil
+	}
+	return item, false
 }
 
 func filterOf(job stream.Job) stream.JobFilter {
@@ -246,22 +259,14 @@ func filterOf(job stream.Job) stream.JobFilter {
 // cancelWorkflow cancels the topmost job above the attempt's, unless that is an undo, or is left over from a workflow that has ended.
 func (a *attemptProbe) cancelWorkflow() {
 	jobs := a.instance.eng.Jobs(a.job.Queue)
-	line := lineage(jobs, &a.job)
-	if len(line) == 0 {
-		return
+	if line, above := lineage(jobs, &a.job); len(line) > 0 && above.Kind == "" {
+		a.run.first.faulted.Store(true)
+		_, _ = jobs.CancelTree(context.Background(), filterOf(line[len(line)-1])) // it fails only at the crash
 	}
-	top := line[len(line)-1]
-	for first := range jobs.Timeline(context.Background(), top) {
-		if first.Kind == jobtable.EventParent {
-			return
-		}
-		break
-	}
-	a.run.first.faulted.Store(true)
-	_, _ = jobs.CancelTree(context.Background(), filterOf(top)) // it fails only after the crash
 }
 
 // reviveWorkflow removes the cause of a lasting failure and brings the workflow back, once all of that has died of it.
+// If it dies again, as after a failure that a step on another goroutine has gone past, the operator cancels it.
 func (s *stepProbe) reviveWorkflow() {
 	s.mu.Lock()
 	victim := s.victim
@@ -270,14 +275,20 @@ func (s *stepProbe) reviveWorkflow() {
 		return
 	}
 	jobs := s.run.current.Load().eng.Jobs(victim.Queue)
-	line := lineage(jobs, victim)
-	if len(line) == 0 || line[len(line)-1].State != stream.JobDead {
+	line, above := lineage(jobs, victim)
+	isHandled := above.Name != "" // a parent has gone on without its dead child
+	if len(line) == 0 || line[len(line)-1].State != stream.JobDead || isHandled {
 		return
 	}
 
 	s.mu.Lock()
 	s.isOver = true
+	hasDiedAgain := s.deathsAfterRevival > 0
 	s.mu.Unlock()
+	if hasDiedAgain {
+		_, _ = jobs.CancelTree(context.Background(), filterOf(line[len(line)-1])) // it fails only at the crash
+		return
+	}
 	for _, job := range line {
 		dead := filterOf(job)
 		dead.States = []stream.JobState{stream.JobDead}

@@ -287,7 +287,9 @@ func (r *tortureRun) report() string {
 		list("fault", fmt.Sprintf(faultTexts[r.steps.fault.name]+", in job %q", r.steps.fault.at, r.steps.victim.ID))
 	}
 	list("failure", r.failures...)
-	list("likely cause", r.causes...)
+	if r.steps == nil { // the guesses take the replay of a workflow for a mistake
+		list("likely cause", r.causes...)
+	}
 	list("log", r.log...)
 	return b.String()
 }

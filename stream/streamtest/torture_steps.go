@@ -15,6 +15,7 @@ import (
 //   - replay: the attempt ends once the step is saved, and the job runs again.
 //   - failure: the step fails once without being called, and the job runs again after its next call.
 //   - lasting failure: it fails for good. If the workflow dies of that, the cause is removed and the workflow is brought back.
+//     If it dies again, it is cancelled.
 //   - cancel: the workflow is cancelled with its tree, between the step's effect and its note. A call that waits gets only this fault.
 //   - power cut: the power is cut at that moment.
 //
