@@ -1,0 +1,86 @@
+//go:build unix
+
+package job_test
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// measure runs jobs of the kind square on a real disk, and reports the CPU time of the process for each unit of their work.
+func measure(b *testing.B, jobs, unitsOfEach int, unit string, handler func(ctxType, *job.Job[int]) error) {
+	eng := kit.Must(stream.Open(b.TempDir(), nil))(b)
+	defer eng.Close()
+	q := kit.Must(job.Open(b.Context(), eng, job.Config{Name: "jobs", Workers: 64}))(b)
+	var running sync.WaitGroup
+	square.Handle(q, func(ctx ctxType, j *job.Job[int]) error {
+		err := handler(ctx, j)
+		if err == nil {
+			running.Done()
+		}
+		return err
+	})
+	defer streamtest.Go(b, q.Run)()
+	records := slices.Repeat([]stream.Record{kit.Must(square.Record(q, 1))(b)}, jobs)
+
+	before := cpuTime()
+	for b.Loop() {
+		running.Add(jobs)
+		kit.Must(q.Producer().ProduceAll(b.Context(), records, nil))(b)
+		running.Wait()
+	}
+	b.ReportMetric(float64((cpuTime()-before).Microseconds())/float64(b.N*jobs*unitsOfEach), "µs-CPU/"+unit)
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for a bad argument
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+func countingStep(ctx ctxType, i int) error {
+	got, err := job.Try(ctx, strconv.Itoa(i), job.Retry{}, func(ctxType) (int, error) { return i, nil })
+	if err == nil && got != i {
+		panic("a step has another value")
+	}
+	return err
+}
+
+func BenchmarkTypedJob(b *testing.B) {
+	measure(b, 10_000, 1, "job", func(ctxType, *job.Job[int]) error { return nil })
+}
+
+func BenchmarkStep(b *testing.B) {
+	const steps = 10
+	measure(b, 1000, steps, "step", func(ctx ctxType, _ *job.Job[int]) (err error) {
+		for i := 0; i < steps && err == nil; i++ {
+			err = countingStep(ctx, i)
+		}
+		return err
+	})
+}
+
+// Each round of a step and a sleep replays all earlier ones.
+func BenchmarkLoop(b *testing.B) {
+	for _, rounds := range []int{100, 1000} {
+		b.Run(fmt.Sprint(rounds), func(b *testing.B) {
+			measure(b, 1, 1, "loop", func(ctx ctxType, _ *job.Job[int]) (err error) {
+				for i := 0; i < rounds && err == nil; i++ {
+					err = cmp.Or(countingStep(ctx, i), job.Sleep(ctx, strconv.Itoa(i), 5*time.Millisecond))
+				}
+				return err
+			})
+		})
+	}
+}
