@@ -86,9 +86,6 @@ func (m *machine) boot(disk *vfs.Sim, o stream.Options) (*stream.Engine, error) 
 		return nil, err
 	}
 	in.machine, m.current = m, in
-	b := internals.Broker(in.eng)
-	disk.OnOp(func(vfs.Op) { b.Injection.NoteChange() })
-	b.Injection.NoteChange()
 	m.faults.attach(in)
 	return in.eng, nil
 }

@@ -29,8 +29,7 @@ type instance struct {
 	syncFailed atomic.Bool // a fault has failed the sync of a partition
 }
 
-// openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is the
-// caller's.
+// openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject.
 func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	internals.SetFS(&o, disk)
@@ -47,8 +46,20 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	}
 	internals.Broker(in.eng).Injection.Injector = in
 	internals.Broker(in.eng).Injection.VirtualTime.Store(inVirtualTime())
+	in.onOp(func(vfs.Op) {})
 	new(faults).attach(in)
 	return in, nil
+}
+
+// onOp has fn called after each operation on the disk, in place of an earlier function. The engine learns of them too, so that it can
+// skip the ticks of idle days.
+func (in *instance) onOp(fn func(vfs.Op)) {
+	injection := &internals.Broker(in.eng).Injection
+	in.disk.OnOp(func(op vfs.Op) {
+		injection.NoteChange()
+		fn(op)
+	})
+	injection.NoteChange()
 }
 
 // halt is the moment of a crash: nothing more reaches the disk, the logger or the events. It does not block, and may

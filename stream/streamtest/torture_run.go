@@ -186,7 +186,7 @@ func (r *tortureRun) runAndCrash() *vfs.Sim {
 	in, p := r.current.Load(), r.newProgram(roleWorkload)
 	r.first = p
 	synctest.Wait() // for the operations that follow Open, which would shift the steps
-	in.disk.OnOp(func(op vfs.Op) { p.step(func() string { return "after " + op.String() }) })
+	in.onOp(func(op vfs.Op) { p.step(func() string { return "after " + op.String() }) })
 	p.supervise(r.workload)
 	p.stop()
 	in.kill()
