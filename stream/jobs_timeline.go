@@ -35,7 +35,8 @@ import (
 //	gap       a Kind                                                Count is the events that are left out
 //
 // An attempt that ends in a wait has no event, since the call that waits has one. A step is dropped by Jobs.Rewind. A child without a
-// name is a further descendant, such as the next round of a child.
+// name is a further descendant, such as the next round of a child. An undo-job without a place has not been enqueued, and never is
+// unless the job is cancelled or replaced. The times of a child are in its own timeline.
 type JobEvent struct {
 	Kind, Name, Outcome string
 	// Time is when it began, End when it ended, and Until when its wait ends, all by Options.WallClock. Each may be zero.

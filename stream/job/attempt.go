@@ -25,7 +25,8 @@ type attempt struct {
 
 	mu struct {
 		sync.Mutex
-		notes      map[string]bool              // those that a call has reserved
+		notes      map[string]bool              // the new ones that a call has reserved
+		isReplayed []bool                       // for each note of the past
 		calls      int64                        // that have begun
 		isLive     bool                         // a call has lacked its note or saved one, so the replay is over
 		saved      struct{ notes, bytes int64 } // that it has added

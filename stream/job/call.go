@@ -45,7 +45,7 @@ func begin(ctx context.Context, verb, name string) (*call, error) {
 	if name == "" || len(name) > maxName {
 		return nil, c.fail(fmt.Errorf("%w: the name has %d bytes, and needs 1 to %d", stream.ErrInvalidRecord, len(name), maxName))
 	}
-	if err := c.readNotes(); err != nil {
+	if _, err := c.recall(); err != nil {
 		return nil, c.fail(err)
 	}
 	if !c.reserve() {
@@ -73,20 +73,21 @@ func (c *call) end(err *error) {
 	}
 }
 
-// reserve reports whether the note was free. A replay leaves out the calls inside a step, and the repeats of a Step that
-// has failed, so those get no position of their own.
+// reserve reads the notes of the call, and reports whether its name was free. A replay leaves out the calls inside a step, and the
+// repeats of a Step that has failed, so those get no position of their own.
 func (c *call) reserve() bool {
 	c.warnIfStepFailed(c.note)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isTaken, hasFailed := c.mu.notes[c.note]
+	var isTaken, hasFailed bool
+	if i := c.past.find(c.note); i >= 0 {
+		isTaken = c.reserveSaved(i)
+	} else {
+		isTaken, hasFailed = c.reserveUnsaved()
+	}
 	if isTaken {
 		return false
 	}
-	if c.mu.notes == nil {
-		c.mu.notes = make(map[string]bool, len(c.past.memory.Notes)+1)
-	}
-	c.mu.notes[c.note] = true
 	if !c.isInStep && !hasFailed {
 		c.mu.calls++
 	}
@@ -95,16 +96,28 @@ func (c *call) reserve() bool {
 	return true
 }
 
-func (c *call) readNotes() error {
-	past, err := c.recall()
-	if err != nil {
-		return err
+// reserveSaved needs mu. It does without a map, since a long workflow replays thousands of calls after each wait.
+func (c *call) reserveSaved(note int) (isTaken bool) {
+	if c.mu.isReplayed == nil {
+		c.mu.isReplayed = make([]bool, len(c.past.memory.Notes))
 	}
-	c.saved = past.note(c.note)
-	if c.saved == nil && c.verb == callnote.Step && len(past.memory.Notes) > 0 {
-		c.failures = past.note(callnote.Name(callnote.Try, c.name))
+	isTaken = c.mu.isReplayed[note]
+	c.mu.isReplayed[note] = true
+	c.saved = c.past.memory.Notes[note].Value
+	return isTaken
+}
+
+// reserveUnsaved needs mu.
+func (c *call) reserveUnsaved() (isTaken, hasFailed bool) {
+	if c.mu.notes == nil {
+		c.mu.notes = map[string]bool{}
 	}
-	return nil
+	isTaken, hasFailed = c.mu.notes[c.note]
+	c.mu.notes[c.note] = true
+	if c.verb == callnote.Step && len(c.past.memory.Notes) > 0 {
+		c.failures = c.past.note(callnote.Name(callnote.Try, c.name))
+	}
+	return isTaken, hasFailed
 }
 
 // isNew reports whether the call has no note.

@@ -39,12 +39,20 @@ func (p *past) read(d *stream.Delivery) (err error) {
 	return err
 }
 
-// note returns the value of one, or nil.
-func (p *past) note(name string) []byte {
+// find returns the index of a note, or -1.
+func (p *past) find(name string) int {
 	notes := p.memory.Notes
 	i := sort.Search(len(notes), func(i int) bool { return notes[i].Name >= name })
 	if i == len(notes) || notes[i].Name != name {
-		return nil
+		return -1
 	}
-	return notes[i].Value
+	return i
+}
+
+// note returns the value of one, or nil.
+func (p *past) note(name string) []byte {
+	if i := p.find(name); i >= 0 {
+		return p.memory.Notes[i].Value
+	}
+	return nil
 }

@@ -164,7 +164,7 @@ func dropZeros(value any) (isZero bool) {
 }
 
 func checkShape[T any](data []byte, value *T, by writer) error {
-	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself {
+	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself || isScalar[T]() && !bytes.Contains(data, []byte("null")) {
 		return nil
 	}
 	again, err := json.Marshal(value)
@@ -179,6 +179,12 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 		return errors.New("it is null")
 	}
 	return compareShapes("", stored, decoded, by)
+}
+
+// isScalar reports whether json.Unmarshal refuses all that does not fit T, except null.
+func isScalar[T any]() bool {
+	kind := reflect.TypeFor[T]().Kind()
+	return reflect.Bool <= kind && kind <= reflect.Float64 || kind == reflect.String
 }
 
 // decodeStrictly refuses unknown fields. It keeps numbers as text, since they need not fit a float64.
