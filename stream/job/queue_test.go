@@ -149,6 +149,12 @@ func TestOnACluster(t *testing.T) {
 				_, _ = job.Await[int](ctx, "a", 0)
 			case "all":
 				_, _ = job.All[int](ctx, "a")
+			case "receive":
+				_, _ = job.Receive[int](ctx, "a", "box", 0)
+			case "undo":
+				_ = job.Undo(ctx, "a")
+			case "abort":
+				return job.Abort(errBroken)
 			case "finish":
 				_ = j.Finish(ctx, 1)
 			case "progress":
@@ -159,11 +165,15 @@ func TestOnACluster(t *testing.T) {
 			return nil
 		})
 		streamtest.Go(t, q.Run)
-		for _, args := range []string{"plain", "step", "sleep", "await", "all", "finish", "progress"} {
+		for _, args := range []string{"plain", "step", "sleep", "await", "all", "receive", "undo", "abort", "finish", "progress"} {
 			ticket := kit.Must(flow.Enqueue(ctx, q, args))(t)
 			kit.Says(t, ticket.Wait(ctx), stream.ErrUnsupported, "")
 		}
 		kit.Says(t, errOf(flow.Enqueue(ctx, q, "", stream.JobID("a"))), stream.ErrUnsupported, "")
+		kit.Says(t, errOf(flow.Enqueue(ctx, q, "", stream.NotAfter(time.Now()))), stream.ErrUnsupported, "")
+		kit.Says(t, job.Send(ctx, q, "a", "box", "", 1), stream.ErrUnsupported, "FullQueues")
+		withRate := job.Config{Name: "jobs", Queue: stream.QueueConfig{RatePerKey: 0.5}}
+		kit.Says(t, errOf(job.Open(ctx, client, withRate)), stream.ErrUnsupported, "RatePerKey")
 		streamtest.WaitCaughtUp(t, broker.Engine, "jobs")
 
 		var dead []string
@@ -172,7 +182,7 @@ func TestOnACluster(t *testing.T) {
 			kit.Eq(t, "attempts", j.Attempts, 1)
 			dead = append(dead, string(j.Value))
 		}
-		kit.Eq(t, "dead", strings.Join(dead, " "), `"step" "sleep" "await" "all" "finish" "progress"`)
+		kit.Eq(t, "dead", strings.Join(dead, " "), `"step" "sleep" "await" "all" "receive" "undo" "abort" "finish" "progress"`)
 	})
 }
 
