@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// This file runs the code of the README, docs/guides/queue.md and docs/guides/workflows.md.
+// This file runs the code of docs/guides/queue.md.
 
 type Letter struct{ To, Text string }
 
@@ -64,21 +62,6 @@ func TestGuideFirstJob(t *testing.T) {
 		ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"})
 		check(err) // the job now survives a power cut
 		check(ticket.Wait(ctx))
-		r.wantEvents("00:00:00 ann")
-	})
-}
-
-func TestReadmeFirstJob(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		send, tomorrow := r.send, time.Now().Add(day)
-		var Mail = job.Kind[Letter]{Name: "mail", MaxAttempts: 5}
-
-		Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error { return send(ctx, j.Args) })
-		ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"}, stream.NotBefore(tomorrow))
-		check(err)
-		r.start()
-		check(ticket.Wait(ctx))
-		kit.Eq(r, "early", time.Now().Before(tomorrow), false)
 		r.wantEvents("00:00:00 ann")
 	})
 }
@@ -195,19 +178,13 @@ func TestGuideFairness(t *testing.T) {
 
 func TestGuideRateForEachTenant(t *testing.T) {
 	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
-		q := kit.Must(job.Open(ctx, eng, job.Config{Name: "webhooks", Queue: stream.QueueConfig{PerKey: 1}}))(r)
+		q, err := job.Open(ctx, eng, job.Config{Name: "webhooks", Workers: 16, Queue: stream.QueueConfig{RatePerKey: 5}})
+		check(err)
 		start := time.Now()
-		deliver := func(_ context.Context, c Call) error {
-			r.record(fmt.Sprint(c.Tenant, time.Since(start).Round(100*time.Millisecond)))
+		Webhook.Handle(q, func(_ context.Context, j *job.Job[Call]) error {
+			r.record(fmt.Sprint(j.Args.Tenant, time.Since(start).Round(100*time.Millisecond)))
+			time.Sleep(2 * time.Second) // a slow call does not lower the rate
 			return nil
-		}
-		var nextStart sync.Map // by tenant; with a PerKey of 1, only one job of a tenant gets here at a time
-		Webhook.Handle(q, func(ctx context.Context, j *job.Job[Call]) error {
-			if next, ok := nextStart.Load(j.Args.Tenant); ok && time.Now().Before(next.(time.Time)) {
-				return stream.Snooze(time.Until(next.(time.Time)))
-			}
-			nextStart.Store(j.Args.Tenant, time.Now().Add(time.Second/5)) // 5 a second
-			return deliver(ctx, j.Args)
 		})
 		r.startQueue(q)
 		last := enqueueCalls(r, q, "a:", 4)
@@ -282,178 +259,17 @@ func TestGuideManyJobs(t *testing.T) {
 	})
 }
 
-type Order struct{ ID string }
-
-type Payment struct {
-	Receipt    string
-	IsDeclined bool
-}
-
-// guideShop stands for the services of the guide's checkout. An order's id says what goes wrong with it.
-type guideShop struct {
-	*rig
-	tokens sync.Map // from a token to its call
-}
-
-func (s *guideShop) call(what, token string) {
-	s.record(time.Now().UTC().Format("15:04 ") + what)
-	if earlier, _ := s.tokens.LoadOrStore(token, what); earlier != what {
-		s.Errorf("%q has the token of %q", what, earlier)
-	}
-}
-
-func (s *guideShop) charge(_ context.Context, o Order, token string) (Payment, error) {
-	s.call("charge "+o.ID, token)
-	return Payment{Receipt: "r-" + o.ID, IsDeclined: o.ID == "poor"}, nil
-}
-
-func (s *guideShop) ship(_ context.Context, o Order, token string) (string, error) {
-	s.call("ship "+o.ID, token)
-	switch o.ID {
-	case "heavy":
-		return "", errBroken
-	case "slow":
-		return "", context.DeadlineExceeded
-	}
-	return "parcel-" + o.ID, nil
-}
-
-func (s *guideShop) refund(_ context.Context, p Payment, token string) (string, error) {
-	s.call("refund "+p.Receipt, token)
-	return "refunded", nil
-}
-
-var Checkout = job.Kind[Order]{Name: "checkout"}
-
-func (s *guideShop) handleCheckout(q *job.Queue) {
-	charge, shipOrRefund := s.charge, s.shipOrRefund
-	Checkout.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {
-		payment, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (Payment, error) {
-			return charge(ctx, j.Args, job.Token(ctx, "charge"))
-		})
-		if err != nil {
-			return err
-		}
-		if payment.IsDeclined { // a value, since an error would be retried
-			return j.Finish(ctx, "declined")
-		}
-		if err := job.Sleep(ctx, "grace", 2*time.Hour); err != nil {
-			return err
-		}
-		return shipOrRefund(ctx, j, payment)
-	})
-}
-
-func (s *guideShop) shipOrRefund(ctx context.Context, j *job.Job[Order], payment Payment) error {
-	ship, refund := s.ship, s.refund
-	result, err := job.Try(ctx, "ship", job.Retry{MaxAttempts: 3}, func(ctx context.Context) (string, error) {
-		return ship(ctx, j.Args, job.Token(ctx, "ship"))
-	})
-	if failure, ok := errors.AsType[*job.StepError](err); ok && !failure.InDoubt {
-		result, err = job.Try(ctx, "refund", job.Retry{}, func(ctx context.Context) (string, error) {
-			return refund(ctx, payment, job.Token(ctx, "refund"))
-		})
-	}
-	if err != nil {
-		return err
-	}
-	return j.Finish(ctx, result)
-}
-
-func TestGuideSteps(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
-		(&guideShop{rig: r}).handleCheckout(r.q)
-		r.start()
-		for _, id := range []string{"poor", "fine", "heavy", "slow"} {
-			kit.Must(Checkout.Enqueue(r.Context(), r.q, Order{ID: id}, stream.JobID(id)))(r)
-			kit.Advance(10 * time.Minute)
-		}
-		r.wantResult("poor", "declined")
-		r.wantResult("fine", "parcel-fine")
-		r.wantResult("heavy", "refunded")
-		_, err := job.ResultOf[string](r.Context(), r.q, "slow")
-		kit.Says(r, err, job.ErrDead, "it may have had its effect")
-		r.wantEvents("00:00 charge poor 00:10 charge fine 00:20 charge heavy 00:30 charge slow 02:10 ship fine " +
-			"02:20 ship heavy 02:21 ship heavy 02:22 ship heavy 02:22 refund r-heavy 02:30 ship slow 02:31 ship slow 02:32 ship slow")
-	})
-}
-
-func TestGuideApproval(t *testing.T) {
-	withDaysRig(t, job.Config{}, func(r *rig) {
-		ctx, q := r.Context(), r.q
-		type Answer struct{ By string }
-		Refund := job.Kind[Order]{Name: "refund"}
-		Refund.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {
-			answer, err := job.Await[Answer](ctx, "approval", 72*time.Hour)
-			if errors.Is(err, job.ErrNoSignal) {
-				return j.Finish(ctx, "not approved")
-			} else if err != nil {
-				return err
-			}
-			return j.Finish(ctx, "approved by "+answer.By)
-		})
-		r.start()
-		kit.Must(Refund.Enqueue(ctx, q, Order{}, stream.JobID("refund-8")))(r)
-		kit.Must(Refund.Enqueue(ctx, q, Order{ID: "7"}, stream.JobID("refund-7")))(r)
-
-		check(job.Signal(ctx, q, "refund-7", "approval", Answer{By: "ann"})) // at any time, from any goroutine
-		r.wantResult("refund-7", "approved by ann")
-		r.wantResult("refund-8", "not approved")
-	})
-}
-
-func TestGuideChildren(t *testing.T) {
+func TestReadmeFirstJob(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		Album, Resize := job.Kind[[]string]{Name: "album"}, job.Kind[string]{Name: "resize"}
-		var canReadPNG atomic.Bool
-		Resize.Handle(q, func(ctx context.Context, j *textJob) error {
-			if strings.HasSuffix(j.Args, ".png") && !canReadPNG.Load() {
-				return stream.Reject(errBroken)
-			}
-			return j.Finish(ctx, "small-"+j.Args)
-		})
-		Album.Handle(q, func(ctx context.Context, j *job.Job[[]string]) error {
-			var children []stream.Record
-			for _, photo := range j.Args {
-				child, err := Resize.Record(q, photo)
-				if err != nil {
-					return err
-				}
-				children = append(children, child)
-			}
-			outcomes, err := job.All[string](ctx, "resize", children...)
-			if err != nil {
-				return err
-			}
-			var thumbnails []string
-			for i, outcome := range outcomes { // in the order of the records
-				if outcome.Err != nil {
-					return stream.Reject(fmt.Errorf("photo %s: %w", j.Args[i], outcome.Err))
-				}
-				thumbnails = append(thumbnails, outcome.Result)
-			}
-			return j.Finish(ctx, thumbnails)
-		})
-		r.start()
-		ticket := kit.Must(Album.Enqueue(ctx, q, []string{"a.jpg", "b.png"}))(r)
-		kit.Says(r, ticket.Wait(ctx), job.ErrDead, "photo b.png")
+		send, tomorrow := r.send, time.Now().Add(day)
+		var Mail = job.Kind[Letter]{Name: "mail", MaxAttempts: 5}
 
-		canReadPNG.Store(true)
-		kit.Eq(r, "revived", kit.Must(q.Jobs().RunNow(ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(r), 2)
-		kit.Eq(r, "result", kit.Must(job.Result[[]string](ctx, ticket))(r), []string{"small-a.jpg", "small-b.png"})
-	})
-}
-
-func TestGuideProgress(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		r.run(func(ctx context.Context, _ *textJob) error {
-			_ = job.Progress(ctx, 40) // in the handler; any JSON value. An error does not fail the job
-			return stream.Snooze(time.Hour)
-		})
-		r.enqueue("export-7")
-		kit.Advance(time.Second)
-		percent, ok, err := job.ProgressOf[int](ctx, q, "export-7")
+		Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error { return send(ctx, j.Args) })
+		ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"}, stream.NotBefore(tomorrow))
 		check(err)
-		kit.Eq(r, "progress", []any{percent, ok}, []any{40, true})
+		r.start()
+		check(ticket.Wait(ctx))
+		kit.Eq(r, "early", time.Now().Before(tomorrow), false)
+		r.wantEvents("00:00:00 ann")
 	})
 }
