@@ -258,18 +258,3 @@ func TestGuideManyJobs(t *testing.T) {
 		kit.Eq(r, "sent", sent.Load(), 2)
 	})
 }
-
-func TestReadmeFirstJob(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		send, tomorrow := r.send, time.Now().Add(day)
-		var Mail = job.Kind[Letter]{Name: "mail", MaxAttempts: 5}
-
-		Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error { return send(ctx, j.Args) })
-		ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"}, stream.NotBefore(tomorrow))
-		check(err)
-		r.start()
-		check(ticket.Wait(ctx))
-		kit.Eq(r, "early", time.Now().Before(tomorrow), false)
-		r.wantEvents("00:00:00 ann")
-	})
-}

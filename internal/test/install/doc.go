@@ -1,6 +1,6 @@
 // Package install tests that the README's instructions work for a new user. Nothing imports it.
 //
-// The tests read the commands, the program and its output from the README's section "Use it in your program". The
+// The tests read the commands, the program and its output from docs/install.md, to which the README leads. The
 // short form runs the program against the working tree. With -long, Runnel is also installed from a git repository and
 // from a module zip, both made from the working tree. That needs git, and no network: dependencies come from the
 // module cache, which "go mod download" fills.

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	root    = "../../.."
-	heading = "## Use it in your program"
+	root        = "../../.."
+	installPage = "docs/install.md" // the README leads there
 )
 
-// The README's program compiles as it stands, ends by itself, and prints what the README says in each run.
+// The first program compiles as it stands, ends by itself, and prints what its page says in each run.
 func TestReadmeProgram(t *testing.T) {
 	kit.LongOnly(t, "links a program")
 	r, dir := readReadme(t), t.TempDir()
@@ -29,7 +29,15 @@ func TestReadmeProgram(t *testing.T) {
 	}
 }
 
-// readme holds the instructions of the README. A command is a list of words.
+// The README installs Runnel with the command that TestInstall runs.
+func TestReadmeHasTheInstallCommand(t *testing.T) {
+	install := readReadme(t).install
+	if command := strings.Join(install[len(install)-1], " "); !strings.Contains(readFile(t, "README.md"), command) {
+		t.Errorf("README.md lacks %q", command)
+	}
+}
+
+// readme holds the instructions of installPage. A command is a list of words.
 type readme struct {
 	install    [][]string // commands that create a module and add Runnel to it
 	local      [][]string // commands that take the place of the last of those, for a copy in ../runnel
@@ -41,14 +49,13 @@ type readme struct {
 
 func readReadme(t *testing.T) readme {
 	t.Helper()
-	_, section, _ := strings.Cut(readFile(t, "README.md"), heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	page := readFile(t, installPage)
 	find := func(what, pattern string, n int) (found []string) {
-		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(section, -1) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1) {
 			found = append(found, m[1])
 		}
 		if len(found) != n {
-			t.Fatalf("README.md has %d %s under %q, want %d", len(found), what, heading, n)
+			t.Fatalf("%s has %d %s, want %d", installPage, len(found), what, n)
 		}
 		return found
 	}
