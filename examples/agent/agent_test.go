@@ -67,7 +67,6 @@ func liveThreeDays(t *streamtest.Trial[world], c stream.Client) error {
 
 // Whatever fails, the tenant pays for the answers that are published, and for nothing else.
 func TestThreeDaysWithEveryFault(t *testing.T) {
-	options := stream.Options{CleanInterval: time.Hour} // so that the idle days pass quickly
 	first := true
 	streamtest.Torture(t, 10, liveThreeDays, func(t *streamtest.Trial[world], _ stream.Client, w *world) {
 		t.Resume()
@@ -79,7 +78,7 @@ func TestThreeDaysWithEveryFault(t *testing.T) {
 			t.Errorf("without a fault, %d credits charged for %d posts", charged, posts)
 		}
 		first = false
-	}, streamtest.WithStepFaults(), streamtest.WithOptions(options))
+	}, streamtest.WithStepFaults())
 }
 
 func start(t *testing.T, eng *stream.Engine, s Services) *Agent {

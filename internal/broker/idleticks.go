@@ -55,7 +55,7 @@ func (c *cleaner) setTimer() {
 
 // timeWithoutWork returns for how long time alone brings no work, up to longestSkip; 0 if that is not known.
 func (c *cleaner) timeWithoutWork() time.Duration {
-	if !c.b.Injection.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
+	if !c.b.Injection.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 {
 		return 0
 	}
 	topics := c.b.Catalog.sortedTopics()

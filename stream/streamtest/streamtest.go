@@ -94,7 +94,7 @@ func newConfig(opts []Option) (c config) {
 //
 // A test may sleep for a year, because an idle engine of this package checks its clock less often in virtual time. So
 // TopicConfig.DeleteFinished may remove a record up to an hour late, such as that of a job that outlives KeepDead while
-// its queue is not open. In a bubble of your own, get the engine from New. One from stream.Open gives the same results,
+// its queue is not open. An unused transactional id may expire as late. In a bubble of your own, get the engine from New. One from stream.Open gives the same results,
 // but while a job is scheduled, its virtual year takes minutes.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
