@@ -131,3 +131,25 @@ func TestLargeTenantHoldsUpNoOtherAndCostsNoMemory(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryHoldsUpNoOtherJobWhenARateIsSet(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{PerKey: 1}}, func(r *rig) {
+		run := func() {
+			tenant.Handle(r.q, func(_ ctxType, j *textJob) error {
+				if j.Offset == 0 {
+					return stream.RetryAfter(day, errBroken)
+				}
+				r.record("other")
+				return nil
+			})
+			r.start()
+			kit.Advance(10 * time.Second)
+		}
+		r.enqueueFor("a", 3)
+		run()
+		r.config.Queue = stream.QueueConfig{RatePerKey: 1}
+		r.deploy()
+		run()
+		r.wantEvents("other other")
+	})
+}

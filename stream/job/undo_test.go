@@ -376,3 +376,31 @@ func TestMistakesInUndoAreNamed(t *testing.T) {
 		r.wantJob("inside", stream.JobRetrying, 1, "before the step")
 	})
 }
+
+// Once the limit of a debounce has run out, the running job may finish, and then there is nothing to undo.
+func TestOverdueJobIsUndoneOnlyIfItFails(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				r.handleRefunds()
+				r.enqueue("a", stream.Replace(time.Second))
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.Args == "new" {
+						r.record("new")
+						return nil
+					}
+					early := r.undo(ctx, "early", "a")
+					time.Sleep(10 * time.Second)
+					if err := cmp.Or(early, r.undo(ctx, "late", "b")); err != nil || fails {
+						return errBroken
+					}
+					return nil
+				})
+				kit.Advance(5 * time.Second)
+				kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID("a"), stream.Replace(time.Second)))(r)
+				kit.Advance(time.Minute)
+				r.wantEvents(map[bool]string{false: "new", true: "<b b> <a a> new"}[fails])
+			})
+		})
+	}
+}

@@ -148,6 +148,10 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 	case Noted:
 		job.Set(jobtable.HasNotes)
 	}
+	// A slot that is only for the rate must not rest with a job that waits for a time.
+	if r.IsRateOnly && e.Kind != GotSlot && (job.State == jobtable.Scheduled || job.State == jobtable.Retrying) {
+		job.Clear(jobtable.HasSlot)
+	}
 	switch e.Doubt {
 	case DoubtRaised:
 		job.Set(jobtable.Interrupted)
@@ -226,7 +230,7 @@ func (r Rules) admit(job *jobtable.Job, e *Event) {
 	case e.IsBehindTxn && !job.Is(jobtable.Started):
 		job.State = jobtable.Deferred
 		job.Clear(jobtable.HasSlot)
-	case r.IsLimited(job) && !job.Is(jobtable.HasSlot):
+	case r.IsLimited(job) && !job.Is(jobtable.HasSlot) && !(r.IsRateOnly && job.RetryAt > r.Steady):
 		job.State = jobtable.Held
 	default:
 		r.makeReady(job)

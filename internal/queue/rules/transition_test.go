@@ -304,3 +304,9 @@ func endingCases() []transitionCase {
 		},
 	}
 }
+
+func TestSlotOfARateRestsWithNoScheduledJob(t *testing.T) {
+	job := jobtable.Job{State: jobtable.Ready, Key: 1, Flags: slot | hasRun}
+	job = Transition(job, &Event{Kind: Rescheduled, Until: 2000}, Rules{PerKey: 1, IsRateOnly: true, Wall: 1000})
+	kit.Eq(t, "scheduled, with a slot", []bool{job.State == jobtable.Scheduled, job.Is(slot)}, []bool{true, false})
+}

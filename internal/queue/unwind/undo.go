@@ -119,6 +119,9 @@ type Pin struct {
 
 func (u *Unwinder) enqueue(of ledger.Key, id string, undo jobtable.Undo) {
 	q := u.queue
+	if int(undo.Partition) >= len(q.Topics[undo.Topic].Partitions) { // the topic has been made again
+		undo.Partition = -1
+	}
 	pin := &Pin{Queue: q.Name, Undo: undo, unwinder: u, of: of, job: jobtable.UndoJob{Name: undo.Name}}
 	u.enqueuing[of] = pin
 	drops := q.Drops

@@ -251,7 +251,7 @@ func (u *Unwinder) step(p *ledger.Partition, e *jobtable.Ending) (progress, erro
 		return retries, err
 	case u.Leases.IsPinned(p.Key(e.Offset)): // the lease nudges it
 		return waits, nil
-	case isCancellable(&job):
+	case isCancellable(&job) && (e.IsTree || !job.MayStillSucceed()):
 		return goesOn, u.cancel(p, job, orderOf(e), e.Reason)
 	case e.Stage <= jobtable.CancelHeirs:
 		return u.visitDescendants(p, e)
