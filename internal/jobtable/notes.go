@@ -168,6 +168,7 @@ type NoteTotals struct {
 	RevivedAt int64 // when it was last brought back from the dead
 	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
 
+	// It drops these; see recount.
 	Order       int64 // of its last Event or Undo
 	Events      int64 // that have been given a slot
 	Undos       int64
@@ -191,7 +192,21 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 		totals, err = decodeNoteTotals(value)
 		return err
 	})
+	if found && err == nil && totals.Order == 0 && totals.Heirs == 0 && totals.Deadline == 0 {
+		err = t.recount(offset, &totals)
+	}
 	return totals, found && err == nil, err
+}
+
+// recount finds the numbers again that a keeper of 9c9eeab6 may have dropped from the totals. Without them, a cancel would lose undos.
+func (t *Table) recount(offset int64, totals *NoteTotals) error {
+	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, HeirNote: &totals.Heirs}
+	return t.ScanNotes(offset, Note{Kind: SlotNote}, HeirNote, func(kind NoteKind, _, _ []byte) (more bool) {
+		if count := counts[kind]; count != nil {
+			*count++
+		}
+		return true
+	})
 }
 
 // CacheNoteTotals spares the reads of the totals of a job that is in work and has notes, for as long as that is so.

@@ -27,7 +27,12 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 		return false, err
 	}
 	totals, err := notes.TotalsOf(p, &job)
-	if err == nil && job.IsOpen() && totals.Deadline == first.Time {
+	if totals.Deadline == 0 && job.IsOpen() { // a keeper of 9c9eeab6 has dropped it, or this is another job
+		if rec, ok := p.KnownRecordAt(job.Offset); ok {
+			totals.Deadline, _ = rules.DeadlineOf(&rec.Record)
+		}
+	}
+	if err == nil && job.IsOpen() && job.Followers == 0 && totals.Deadline == first.Time {
 		err = u.Expire(p, job)
 	}
 	if err != nil {
