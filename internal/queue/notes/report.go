@@ -32,6 +32,7 @@ type departure struct {
 	totals   jobtable.NoteTotals
 
 	bequest  jobtable.Note // where bequeath goes on
+	heirs    int64         // of the totals, when it began with those
 	isTold   bool
 	timeline timeline.Reader
 	isKept   bool

@@ -124,6 +124,10 @@ func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ err
 		if kind > d.bequest.Kind {
 			d.bequest = jobtable.Note{Kind: kind}
 		}
+		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // one that has ended has left others, perhaps behind the cursor
+			d.heirs = d.totals.Heirs
+			d.bequest.Name = ""
+		}
 		notes, err := notesToBequeath(p, d, to)
 		if err != nil {
 			return false, err

@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The guide's picture has an arrow for each change of state that everyday events cause, and no other.
+// The manual's picture has an arrow for each change of state that everyday events cause, and no other.
 func TestPictureOfStates(t *testing.T) {
-	guide := kit.Must(os.ReadFile("../../../docs/guides/queue.md"))(t)
+	guide := kit.Must(os.ReadFile("../../../docs/reference/glossary.md"))(t)
 	drawn := map[string]bool{}
 	for _, arrow := range regexp.MustCompile(`(?m)^ +(\S+ --> \w+)`).FindAllSubmatch(guide, -1) {
 		drawn[string(arrow[1])] = true

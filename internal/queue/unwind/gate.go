@@ -12,9 +12,12 @@ import (
 // detention is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
 const detention = time.Hour
 
+// unreadablePause is how long a job waits if those above it cannot be read.
+const unreadablePause = 5 * time.Second
+
 // Gate precedes the start of a job. It cancels one that an order has yet to reach, and has one wait whose id is still being undone.
 func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, _ error) {
-	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) || !u.hasEndings() {
+	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) || !u.mayHaveEndings() {
 		return true, nil
 	}
 	key := p.Key(job.Offset)
@@ -27,7 +30,8 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	}
 	above, err := u.lookUp(key, job)
 	switch {
-	case err != nil:
+	case err != nil: // it must not hold up the other jobs of p
+		_, err = p.Apply(*job, *job, rules.Event{Kind: rules.Postponed, RetryAt: p.Steady() + unreadablePause.Milliseconds()})
 		return false, err
 	case above.order.IsTree:
 		return false, u.cancel(p, *job, above.order, rules.ReasonAncestor)
@@ -40,17 +44,10 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	return false, err
 }
 
-// hasEndings passes over a topic that cannot be read, so that it holds up no other.
-func (u *Unwinder) hasEndings() bool {
-	for _, t := range u.queue.Topics {
-		if len(t.Partitions) == 0 || t.Jobs == nil && u.queue.LoadTopic(t) != nil {
-			continue
-		}
-		if hasAny, _ := t.Jobs.HasEndings(); hasAny {
-			return true
-		}
-	}
-	return false
+// mayHaveEndings is true for a topic that cannot be read.
+func (u *Unwinder) mayHaveEndings() bool {
+	t, err := u.queue.FindTopic((*jobtable.Topic).HasEndings)
+	return t != nil || err != nil
 }
 
 // lineage is what is above a job.
@@ -67,7 +64,10 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < maxDepth; {
 		link, found, err := at.Partition.Table.Link(at.Offset)
 		p := u.queue.PartitionAt(&link.Parent)
-		if !found || p == nil || p.Load() != nil {
+		if !found || p == nil {
+			return l, err
+		}
+		if err := p.Load(); err != nil {
 			return l, err
 		}
 		if link.Name == "" && !isUndo {
