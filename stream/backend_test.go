@@ -141,6 +141,7 @@ func checkDoor(t *testing.T, r *queueRig) {
 func enqueueThroughDoor(r *queueRig, intake door.Intake) ledger.Place {
 	t, ctx := r.t, r.ctx
 	at := func(offset int64) ledger.Place { return ledger.Place{TopicPartition: jobs0, Offset: offset} }
+	r.ok(intake.CheckDeadlines(ctx))
 	jobOf, stop := intake.Watch("p")
 	defer stop()
 	r.enqueue("", "old", stream.JobID("p"), stream.Header{Key: stream.HeaderKind, Value: []byte("mail")})

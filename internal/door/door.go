@@ -112,6 +112,8 @@ func (c Change) Order() (_ rules.Order, cancels bool) {
 
 // Intake is what one call of stream.Jobs.Enqueue asks of its queue, before and after it produces the record.
 type Intake interface {
+	// CheckDeadlines precedes a record with the header NotAfter. Errors: kafka.ErrUnsupported if the queue would ignore that.
+	CheckDeadlines(ctx context.Context) error
 	// Watch precedes the producing of a record with an id, and stop follows. jobOf returns the place of the job that blocks the
 	// record's id, or else that of the record.
 	Watch(id string) (jobOf func(ctx context.Context, record ledger.Place) (ledger.Place, error), stop func())

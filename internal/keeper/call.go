@@ -46,7 +46,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[announceCall](), reflect.TypeFor[takeWithMemoryCall](), reflect.TypeFor[saveWithCall](),
 	reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](), reflect.TypeFor[sendCall](),
 	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
-	reflect.TypeFor[prefixListCall](),
+	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -20,36 +21,51 @@ type intake struct {
 
 // OpenIntake implements door.Backend.
 func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (door.Intake, error) {
-	return intake{c, queue}, c.checkTopic(ctx, queue, topic)
+	return intake{c, queue}, c.checkLately(ctx, queue, topic, &checkTopicCall{topic: topic})
 }
 
-// topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's. It goes on doing so if the keeper
-// takes longer than topicRecheckTime to repeat it.
+// checkAge is how long a client relies on the keeper's word that a record may be produced. It goes on doing so if the keeper
+// takes longer than recheckTime to repeat it.
 const (
-	topicCheckAge    = 5 * time.Second
-	topicRecheckTime = 250 * time.Millisecond
+	checkAge    = 5 * time.Second
+	recheckTime = 250 * time.Millisecond
 )
 
-// checkTopic returns an error unless the queue works on the topic.
-func (c *Client) checkTopic(ctx context.Context, queue, topic string) error {
-	key := [2]string{queue, topic}
-	at, wasChecked := c.checkedTopics.Load(key)
-	if wasChecked && time.Since(at.(time.Time)) < topicCheckAge {
+// checkLately returns the error of a call, unless that has just succeeded for the same subject.
+func (c *Client) checkLately(ctx context.Context, queue, subject string, check call) error {
+	key := [2]string{queue, subject}
+	at, wasChecked := c.checked.Load(key)
+	if wasChecked && time.Since(at.(time.Time)) < checkAge {
 		return nil
 	}
 	if wasChecked { // Kafka takes records while the queue has no keeper
-		c.checkedTopics.Store(key, time.Now())
+		c.checked.Store(key, time.Now())
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, topicRecheckTime)
+		ctx, cancel = context.WithTimeout(ctx, recheckTime)
 		defer cancel()
 	}
-	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil && (!wasChecked || ctx.Err() == nil) {
-		c.checkedTopics.Delete(key)
+	if err := c.read(ctx, queue, check); err != nil && (!wasChecked || ctx.Err() == nil) {
+		c.checked.Delete(key)
 		return err
 	}
-	c.checkedTopics.Store(key, time.Now())
+	c.checked.Store(key, time.Now())
 	return nil
 }
+
+func (in intake) CheckDeadlines(ctx context.Context) error {
+	const noTopic = "the deadlines"
+	if err := in.client.checkLately(ctx, in.queue, noTopic, &checkDeadlinesCall{}); err != nil {
+		return fmt.Errorf("cannot give a job a deadline: %w", err)
+	}
+	return nil
+}
+
+// checkDeadlinesCall does nothing. A keeper of 9c9eeab6 refuses it.
+type checkDeadlinesCall struct{ noResults }
+
+func (*checkDeadlinesCall) arguments(*codec) {}
+
+func (*checkDeadlinesCall) serve(context.Context, *incoming) error { return nil }
 
 type checkTopicCall struct {
 	topic string

@@ -161,6 +161,7 @@ func TestWorkflowOnAnOlderKeeper(t *testing.T) {
 		older := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
 		_, err := older.ChangeJobs(t.Context(), "q", door.Cancel, stream.JobFilter{IDPrefix: "other"}, time.Time{})
 		kit.Is(t, err, kafka.ErrUnsupported)
+		kit.Is(t, kit.Must(older.OpenIntake(t.Context(), "q", "q"))(t).CheckDeadlines(t.Context()), kafka.ErrUnsupported)
 		value, _, err := older.JobNote(t.Context(), "q", "a", "step:step")
 		kit.Eq(t, "one note", fmt.Sprint(string(value), err), "0<nil>")
 

@@ -110,6 +110,7 @@ func sampleCalls() []call {
 		&noteCall{"id", "n", []byte("v"), true},
 		&wideChangeCall{changeCall{change: door.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
 		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
+		&checkDeadlinesCall{},
 	}
 }
 

@@ -20,8 +20,8 @@ type Client struct {
 	logger    *slog.Logger
 	timeout   time.Duration
 
-	checkedTopics sync.Map // from a queue and a topic to the time.Time of checkTopic
-	onePartition  sync.Map // from a queue to the bool of its last announceCall
+	checked      sync.Map // from a queue and a subject to the time.Time of checkLately
+	onePartition sync.Map // from a queue to the bool of its last announceCall
 }
 
 // NewClient returns a client whose calls give up with kafka.ErrTimeout once the keeper has been away for timeout. A call
