@@ -47,12 +47,16 @@ type attempt struct {
 
 // watcher stands between a handler and its calls.
 type watcher interface {
+	// begin precedes the handler, and reports whether that is called. misfit says what is wrong with the arguments, if anything.
+	begin(misfit error) bool
 	// enter precedes a call, which returns the error, if there is one, without doing anything.
 	enter(c *call) error
 	// runStep takes the place of a step's function.
 	runStep(c *call, fn func() error) error
 	// leave follows the call, and returns its error.
 	leave(c *call, err error) error
+	// end gets what becomes of the job.
+	end(err error)
 }
 
 // pause is the waits that an attempt has come to. If several goroutines wait, the earliest time counts.

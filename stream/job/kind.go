@@ -3,7 +3,6 @@ package job
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -117,7 +116,7 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 	if err := q.checkTopic(k.Name, r.Topic); err != nil {
 		return Ticket{}, err
 	}
-	if len(lastHeader(headers, stream.HeaderJobID)) > 0 {
+	if len(lastHeader(headers, stream.HeaderJobID)) > 0 || lastHeader(headers, stream.HeaderDeadline) != nil {
 		ticket, err := q.jobs.Enqueue(ctx, q.producer, &r)
 		return Ticket{ticket, q}, err
 	}
@@ -168,8 +167,6 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 	return cmp.Or(k.checkName(), q.checkTopic(k.Name, cmp.Or(k.Topic, q.topic)))
 }
 
-var errUndecodable = errors.New("do not decode")
-
 // run makes one attempt.
 func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watcher, fn func(context.Context, *Job[A]) error) error {
 	j := &Job[A]{Delivery: d}
@@ -182,11 +179,11 @@ func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watch
 
 	return a.run(ctx, func(ctx context.Context) error {
 		lost, err := k.decode(d.Value, &j.Args)
-		if err != nil {
-			return stream.Reject(fmt.Errorf("the arguments of kind %q %w: %w", k.Name, errUndecodable, err))
-		}
-		if r, ok := w.(*rehearsal); ok && !r.hasCalls() {
+		if w != nil && !w.begin(cmp.Or(err, lost)) {
 			return nil
+		}
+		if err != nil {
+			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
 		}
 		if lost != nil && q.isFirstWarning(k.Name, lost.Error()) {
 			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", a.logAttrs("error", lost)...)

@@ -23,6 +23,10 @@ func (q *Queue) newProbe(kind string, d *stream.Delivery) probe {
 	return probe{q.probe.Watch(job), stream.Job{Record: d.Record, ID: d.ID, Attempts: d.Attempt, State: stream.JobInWork, HasNotes: true}}
 }
 
+func (p probe) begin(error) bool { return true }
+
+func (p probe) end(err error) { p.End(err) }
+
 func (p probe) enter(c *call) error {
 	repairs := c.past.memory.RevivedAt
 	for _, n := range c.past.memory.Notes {

@@ -31,7 +31,7 @@ type Finding struct {
 	// Call is the call that shows it, as the name of its note, such as "step:reserve". It is "" if none does.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
-	// that do not fit. Any other says that the handler would not come to the calls that the job has saved in their order.
+	// that do not fit, which includes a stored field that the type lacks. Any other says that the handler would not come to the calls that the job has saved in their order.
 	Err error
 }
 
@@ -47,7 +47,8 @@ func (f Finding) String() string {
 // Of each job it checks the kind and the arguments. A workflow that has saved calls is replayed, with a context that has ended, as far
 // as its last one, which returns an error. No step's function is called, but the code between the calls runs, as in any replay. That
 // finds saved values that do not fit, and a new or renamed call that comes before saved ones. It passes over a new call on another
-// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter.
+// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job that
+// 9c9eeab6 has saved, it takes a step inside another for one that the handler has yet to come to.
 //
 // It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
@@ -84,15 +85,18 @@ type rehearsal struct {
 	hasSucceeded bool // before its last call
 	mu           struct {
 		sync.Mutex
-		reached   map[string]bool
-		inOrder   []string
-		isOver    bool
-		hasWaited bool // another goroutine has come to a call that is not over
-		finding   Finding
+		rehearsalRun
 	}
 }
 
-func (r *rehearsal) hasCalls() bool { return len(r.calls) > 0 }
+// rehearsalRun is how far one run of the handler has got.
+type rehearsalRun struct {
+	reached   map[string]bool
+	inOrder   []string
+	isOver    bool
+	hasWaited bool // another goroutine has come to a call that is not over
+	finding   Finding
+}
 
 // prepareRehearsal reads what a job remembers. The timeline comes first, so that the notes have all its calls even if the job runs.
 func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsal, error) {
@@ -152,9 +156,7 @@ func (q *Queue) rehearse(r *rehearsal) Finding {
 	if err != nil {
 		return Finding{Job: r.job, Err: err}
 	}
-	r.mu.reached = map[string]bool{}
-	r.mu.inOrder = nil
-	r.mu.isOver = false
+	r.mu.rehearsalRun = rehearsalRun{reached: map[string]bool{}}
 	err = r.runHandler(q, run)
 
 	r.mu.Lock()
@@ -164,8 +166,6 @@ func (q *Queue) rehearse(r *rehearsal) Finding {
 	missed := r.firstMissed()
 	r.hasSucceeded = !r.mu.isOver && (err == nil || r.copy.isFinished.Load())
 	switch {
-	case errors.Is(err, errUndecodable):
-		finding.Err = fmt.Errorf("%w: %v", ErrWrongType, err)
 	case finding.Err != nil || r.mu.isOver || r.mu.hasWaited || missed == "":
 	case r.hasSucceeded:
 		finding = Finding{r.job, missed, fmt.Errorf("the handler succeeds without coming to %q, which the job has saved", missed)}
@@ -211,6 +211,17 @@ func (r *rehearsal) firstMissed() (missed string) {
 // errRehearsed looks like the error of a wait, which every handler passes on.
 var errRehearsed = fmt.Errorf("the rehearsal ends here: %w", stream.Suspend(time.Time{}))
 
+func (r *rehearsal) begin(misfit error) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if misfit != nil {
+		r.find("", fmt.Errorf("%w: the arguments: %v", ErrWrongType, misfit))
+	}
+	return misfit == nil && len(r.calls) > 0
+}
+
+func (r *rehearsal) end(error) {}
+
 func (r *rehearsal) enter(c *call) error {
 	isInOrder := c.isInOrder()
 	r.mu.Lock()
@@ -225,16 +236,16 @@ func (r *rehearsal) enter(c *call) error {
 	case !isInOrder:
 		r.mu.hasWaited = true
 	case !r.mu.isOver && !r.mu.hasWaited:
-		r.find(c, fmt.Errorf("%q is new, and would run although the job has got as far as %q", c.note, cmp.Or(r.last, r.firstMissed())))
+		r.find(c.note, fmt.Errorf("%q is new, and would run although the job has got as far as %q", c.note, cmp.Or(r.last, r.firstMissed())))
 	}
 	return errRehearsed
 }
 
 // find ends the rehearsal with its first finding. It needs mu.
-func (r *rehearsal) find(c *call, err error) {
+func (r *rehearsal) find(call string, err error) {
 	r.mu.isOver = true
 	if r.mu.finding.Err == nil {
-		r.mu.finding = Finding{Call: c.note, Err: err}
+		r.mu.finding = Finding{Call: call, Err: err}
 	}
 }
 
@@ -248,7 +259,7 @@ func (r *rehearsal) leave(c *call, err error) error {
 	defer r.mu.Unlock()
 	switch {
 	case errors.Is(err, ErrWrongType):
-		r.find(c, err)
+		r.find(c.note, err)
 	case c.note == r.last || r.last == "" && r.firstMissed() == "" || !isAnswer && isInOrder:
 		r.mu.isOver = true
 	case !isAnswer:

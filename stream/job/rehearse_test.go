@@ -118,12 +118,15 @@ func TestRehearsalChecksKindsAndArguments(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.enqueue("text")
 		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("number"), stream.NotBefore(time.Now().Add(day))))(r)
+		kit.Must(job.Kind[struct{ Amount int }]{Name: "pay"}.Enqueue(r.Context(), r.q, struct{ Amount int }{5}))(r)
 		findings := r.rehearse(func(q *job.Queue) {
+			job.Kind[struct{ Cents int }]{Name: "pay"}.Handle(q, func(ctxType, *job.Job[struct{ Cents int }]) error { return nil })
 			job.Kind[int]{Name: flow.Name}.Handle(q, func(ctxType, *job.Job[int]) error { panic("it has no saved call") })
 		})
-		kit.Eq(r, "findings", len(findings), 2)
+		kit.Eq(r, "findings", len(findings), 3)
 		kit.Eq(r, "jobs", findings[0].Job.ID+" "+findings[1].Job.ID, "text number")
 		kit.Is(r, findings[0].Err, job.ErrWrongType)
 		kit.Is(r, findings[1].Err, job.ErrUnknownKind)
+		kit.Says(r, findings[2].Err, job.ErrWrongType, "Amount")
 	})
 }

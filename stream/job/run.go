@@ -31,8 +31,8 @@ func (a *attempt) run(ctx context.Context, handler func(context.Context) error) 
 			err = a.reportCrash("the handler", panicked)
 		}
 		err = a.outcome(err, number)
-		if p, ok := a.watcher.(probe); ok {
-			p.End(err)
+		if a.watcher != nil {
+			a.watcher.end(err)
 		}
 		a.queue.logOutcome(whole, a.kind, a.delivery, number, err)
 		if !hasReturned && panicked == nil {

@@ -18,7 +18,8 @@ import (
 // or never run. Give them the step's Token, by which they find the effect if there is one.
 //
 //   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent.
-//   - A dead undo holds back the others, until it is run again or cancelled.
+//   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
+//     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
 //   - The next job of the id starts, and a parent learns of the end, only after the last undo.
 //
 // The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only those of the first attempt

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,4 +106,27 @@ func TestMailAndUndosOutlastARestore(t *testing.T) {
 	r.run(handler(r))
 	kit.Says(t, errOf(job.ResultOf[struct{}](t.Context(), r.q, "a")), stream.ErrJobCancelled, `after before receive "repeat": no signal`)
 	kit.Eq(t, "undo", <-undone, "a")
+}
+
+func TestUndoThatItsTopicRefusesWaitsForItsSettings(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		setLimit := func(bytes string) {
+			kit.Check(r, r.client.Admin().AlterTopic(r.Context(), "jobs", map[string]string{"max.message.bytes": bytes}))
+		}
+		setLimit("10000")
+		refund.Handle(r.q, func(ctxType, *textJob) error {
+			r.record("refund")
+			return nil
+		})
+		r.enqueue("a")
+		r.run(func(ctx ctxType, j *textJob) error {
+			return cmp.Or(r.undo(ctx, "large", strings.Repeat("x", 20_000)), job.Abort(errBroken))
+		})
+		kit.Advance(50 * time.Millisecond)
+		r.wantLog(4, "cannot enqueue an undo", "undo=large", "large")
+		r.wantEvents("")
+		setLimit("100000")
+		kit.Advance(7 * time.Minute) // a producer on a cluster knows the old limit for five
+		r.wantEvents("refund")
+	})
 }
