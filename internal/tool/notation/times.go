@@ -64,5 +64,32 @@ func FormatAge(ms int64) string {
 	case ms < 1000:
 		return strconv.FormatInt(ms, 10) + " ms"
 	}
-	return strings.TrimSpace(humanize.RelTime(time.UnixMilli(0), time.UnixMilli(ms), "", ""))
+	return strings.TrimSpace(humanize.RelTime(time.UnixMilli(0), time.UnixMilli(min(ms, maxAgeMillis)), "", ""))
+}
+
+// maxAgeMillis is within the range of a time.Duration.
+const maxAgeMillis = 250 * 365 * 24 * 3600 * 1000
+
+// FormatSpan returns a span of ms such as "59ms" or "2.5s". From a minute on it is FormatAge.
+func FormatSpan(ms int64) string {
+	if ms >= time.Minute.Milliseconds() {
+		return FormatAge(ms)
+	}
+	span := time.Duration(max(ms, 0)) * time.Millisecond
+	if span > time.Second {
+		span = span.Round(100 * time.Millisecond)
+	}
+	return span.String()
+}
+
+// FormatRelative returns a time such as "in 3 minutes" or "2 hours ago". Both times are in ms since 1970.
+func FormatRelative(ms, now int64) string {
+	switch {
+	case ms > now+999:
+		span := min(ms-now, maxAgeMillis)
+		return "in " + FormatAge(span+span/100) // FormatAge rounds down, and a wait of two days has not become one after a second
+	case ms < now-999:
+		return FormatAge(now-max(ms, 0)) + " ago"
+	}
+	return "now"
 }
