@@ -91,6 +91,19 @@ type Job struct {
 	Suspended bool              `json:"suspended,omitzero"`
 }
 
+// IgnoresRunNow reports whether the job is a workflow that sleeps, or waits for a signal, a message or its children. RunNow only has
+// it replay its steps and wait again.
+func (j *Job) IgnoresRunNow() bool { return j.Suspended && j.Kind() != nil }
+
+// NotAfter returns the job's deadline in ms since 1970, or nil.
+func (j *Job) NotAfter() *int64 {
+	deadline, err := kafka.ParseDue(string(j.Record.Header(stream.HeaderDeadline)), j.Record.Timestamp)
+	if err != nil {
+		return nil
+	}
+	return &deadline
+}
+
 // Kind returns the job's kind, or nil.
 func (j *Job) Kind() []byte {
 	if kind := j.Record.Header(stream.HeaderKind); len(kind) > 0 {
@@ -157,6 +170,8 @@ type JobsChanged struct {
 	Group    Text `json:"group"`
 	Jobs     int  `json:"jobs"` // that have changed, or would
 	Executed bool `json:"executed"`
+	// StillWaiting counts those among the jobs of RunJobsNow that go on waiting; see Job.IgnoresRunNow.
+	StillWaiting int `json:"still_waiting,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -164,6 +179,8 @@ type jobChange struct {
 	states []stream.JobState // of the jobs that it changes
 	apply  func(context.Context, *stream.Jobs, JobRequest) (int, error)
 	note   string // a format for the queue's name and the jobs
+	// isIgnoredBy reports whether the change counts a job on which it has no lasting effect. It may be nil.
+	isIgnoredBy func(*Job) bool
 }
 
 var (
@@ -181,7 +198,8 @@ var (
 		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
 			return jobs.RunNow(ctx, req.filter())
 		},
-		note: "queue %s ends the wait of %s",
+		note:        "queue %s ends the wait of %s",
+		isIgnoredBy: (*Job).IgnoresRunNow,
 	}
 	rescheduling = jobChange{
 		states: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying},
@@ -192,25 +210,31 @@ var (
 	}
 )
 
-// survey says how many of the selected jobs change, by state, and returns their sum.
-func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest, o Observer) (sum int, _ error) {
+// survey says how many of the selected jobs change, by state, and returns their sums.
+func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest, o Observer) (JobsChanged, error) {
+	sums := JobsChanged{Group: req.Group}
 	f := req.filter()
 	f.States = slices.DeleteFunc(slices.Clone(c.states), func(state stream.JobState) bool {
 		return len(req.States) > 0 && !slices.Contains(req.States, state)
 	})
 	if len(f.States) == 0 {
-		return 0, nil
+		return sums, nil
 	}
 
 	var failed failures
 	byState := map[stream.JobState]int{}
 	for job, err := range jobs.List(ctx, f) {
-		failed.add(err)
-		if err == nil {
-			byState[job.State]++
-			sum++
-			o.Progress(Progress{What: "jobs", Done: int64(sum)})
+		if err != nil {
+			failed.add(err)
+			continue
 		}
+		if c.isIgnoredBy != nil && c.isIgnoredBy(new(jobOf(&job))) {
+			sums.StillWaiting++
+		} else {
+			byState[job.State]++
+		}
+		sums.Jobs++
+		o.Progress(Progress{What: "jobs", Done: int64(sums.Jobs)})
 	}
 	var counts []string
 	for _, state := range f.States {
@@ -218,10 +242,10 @@ func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest
 			counts = append(counts, count(byState[state], state.String()+" job"))
 		}
 	}
-	if sum > 0 && ctx.Err() == nil {
+	if len(counts) > 0 && ctx.Err() == nil {
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
 	}
-	return sum, failed.err()
+	return sums, failed.err()
 }
 
 func (c jobChange) plan(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
@@ -229,11 +253,11 @@ func (c jobChange) plan(ctx context.Context, b backend, req JobRequest, out Out[
 	if err != nil {
 		return err
 	}
-	n, err := c.survey(ctx, jobs, req, out)
+	sums, err := c.survey(ctx, jobs, req, out)
 	if err != nil {
 		return err
 	}
-	return out.Send(JobsChanged{Group: req.Group, Jobs: n})
+	return out.Send(sums)
 }
 
 func (c jobChange) execute(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
@@ -241,12 +265,12 @@ func (c jobChange) execute(ctx context.Context, b backend, req JobRequest, out O
 	if err != nil {
 		return err
 	}
-	_, _ = c.survey(ctx, jobs, req, out) // a job whose record cannot be read may still be changed
+	sums, _ := c.survey(ctx, jobs, req, out) // a job whose record cannot be read may still be changed
 	n, err := c.apply(ctx, jobs, req)
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(err, out.Send(JobsChanged{Group: req.Group, Jobs: n, Executed: true}))
+	return errors.Join(err, out.Send(JobsChanged{Group: req.Group, Jobs: n, Executed: true, StillWaiting: min(sums.StillWaiting, n)}))
 }
 
 // QueuePause is the request of PauseQueue, and its result.
