@@ -1,12 +1,13 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"iter"
-	"strings"
 
+	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -22,13 +23,9 @@ var (
 	SignalJob = defineOnBackend("queues.signal", Write, signalJob)
 )
 
-// ShowJobRequest names a job by its ID, or else by its topic, partition and offset.
+// ShowJobRequest names a job, and a part of each of its lists.
 type ShowJobRequest struct {
-	Group     Text   `json:"group"`
-	ID        Text   `json:"id,omitzero"`
-	Topic     string `json:"topic,omitzero"`
-	Partition int32  `json:"partition,omitzero"`
-	Offset    int64  `json:"offset,omitzero"`
+	OneJob
 
 	// Each list begins at this name.
 	NotesFrom    Text `json:"notes_from,omitzero"`
@@ -60,19 +57,11 @@ type Note struct {
 	Value []byte `json:"value"`
 }
 
-// progressNote is the note of job.Progress.
-const progressNote = "progress"
-
-// Call returns the call of package stream/job that has left the note, which is step, sleep, await or all, or try for
-// the failures of a step, and the name that the program gave it. For any other note it returns "note" and the note's name.
+// Call returns the verb of package callnote with which a call has left the note, and the name that the program gave it. For any
+// other note it returns "note" and the note's name.
 func (n *Note) Call() (call string, name Text) {
-	switch call, name, _ := strings.Cut(string(n.Name), ":"); call {
-	case "step", "try", "sleep", "await", "all":
-		if name != "" {
-			return call, Text(name)
-		}
-	}
-	return "note", n.Name
+	verb, rest := callnote.Split(string(n.Name))
+	return cmp.Or(verb, "note"), Text(rest)
 }
 
 // Child is stream.ChildJob.
@@ -92,7 +81,7 @@ func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart
 	if err != nil {
 		return err
 	}
-	job, err := req.find(ctx, b.jobs(req.Group), info.KeepFinished > 0)
+	job, err := req.find(ctx, b, &info)
 	if err != nil {
 		return err
 	}
@@ -105,7 +94,7 @@ func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart
 	if details.Children, details.OpenChildren, err = b.CountChildren(ctx, name, at); err != nil {
 		return err
 	}
-	if details.Progress, _, err = b.note(ctx, name, at, jobtable.HandlerNote, progressNote); err != nil {
+	if details.Progress, _, err = b.note(ctx, name, at, jobtable.HandlerNote, callnote.Progress); err != nil {
 		return err
 	}
 	if err := out.Send(JobPart{Job: details}); err != nil {
@@ -125,36 +114,10 @@ func (b backend) note(ctx context.Context, queue string, at ledger.Place, kind j
 	return nil, false, nil
 }
 
-func placeOf(job *stream.Job) ledger.Place {
-	return ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
-}
-
-func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, hasHistory bool) (stream.Job, error) {
-	if req.ID != "" {
-		return jobs.Get(ctx, string(req.ID))
-	}
-	if req.Topic == "" {
-		return stream.Job{}, fmt.Errorf("%w: a job needs its id or its topic", stream.ErrInvalidConfig)
-	}
-	filter := stream.JobFilter{Topic: req.Topic, Partition: &req.Partition, Offset: &req.Offset}
-	for job, err := range jobs.List(ctx, filter) {
-		return job, err
-	}
-	// Without a history, finished jobs are stored by their ids, and a search by offset would read them all.
-	if hasHistory {
-		filter.States = []stream.JobState{stream.JobFinished}
-		for job, err := range jobs.List(ctx, filter) {
-			return job, err
-		}
-	}
-	return stream.Job{}, fmt.Errorf("%w: queue %s has none at offset %d of %s-%d, and none in a history",
-		stream.ErrUnknownJob, kafka.Printable(string(req.Group)), req.Offset, kafka.Printable(req.Topic), req.Partition)
-}
-
 func (req ShowJobRequest) sendLists(ctx context.Context, b backend, at ledger.Place, out Out[JobPart]) error {
 	notes := b.ListNotes(ctx, string(req.Group), at, jobtable.HandlerNote, string(req.NotesFrom))
 	err := sendList(notes, req.Limit, out, func(n client.Note) (_ JobPart, isWanted bool) {
-		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != progressNote
+		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != callnote.Progress
 	})
 	if err != nil {
 		return err

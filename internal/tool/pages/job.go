@@ -64,7 +64,7 @@ func (v *visit) showJob() error {
 		return err
 	}
 	parts, err := all(v, ops.ShowJob, ops.ShowJobRequest{
-		Group: queue.Group, Topic: v.query.Get("job"), Partition: *partition, Offset: *offset,
+		OneJob:    ops.OneJob{Group: queue.Group, Topic: v.query.Get("job"), Partition: *partition, Offset: *offset},
 		NotesFrom: ops.Text(v.name("steps")), SignalsFrom: ops.Text(v.name("signals")),
 		ChildrenFrom: ops.Text(v.name("children")), Limit: rowsPerPage + 1,
 	})

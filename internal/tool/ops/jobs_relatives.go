@@ -1,0 +1,195 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// An operation on one job reads at most so many other jobs, for at most so long. What it says of a larger tree is incomplete.
+const (
+	maxRelatives  = 256
+	relativesTime = 3 * time.Second
+)
+
+// Event is stream.JobEvent. Times are in ms since 1970, and 0 if there is none.
+type Event struct {
+	Kind    string  `json:"kind"`
+	Name    Text    `json:"name,omitzero"`
+	Outcome string  `json:"outcome,omitzero"`
+	Time    int64   `json:"time_ms,omitzero"`
+	End     int64   `json:"end_ms,omitzero"`
+	Until   int64   `json:"until_ms,omitzero"`
+	Count   int     `json:"count,omitzero"`
+	Worker  Text    `json:"worker,omitzero"`
+	Error   Text    `json:"error,omitzero"`
+	Value   Text    `json:"value,omitzero"`
+	Box     Text    `json:"box,omitzero"`
+	Message int64   `json:"message,omitzero"`
+	Job     *JobRef `json:"job,omitzero"`
+}
+
+// IsValueCut reports whether the event may have only the beginning of its value.
+func (e *Event) IsValueCut() bool { return len(e.Value) >= timeline.MaxValue }
+
+func eventOf(e *timeline.Entry) Event {
+	event := Event{
+		Kind: e.Kind, Name: Text(e.Name), Outcome: e.Outcome, Time: e.Time, End: e.End, Until: e.Until, Count: int(e.Count),
+		Worker: Text(e.Worker), Error: Text(e.Error), Value: Text(e.Value), Box: Text(e.Box), Message: e.Message,
+	}
+	if e.At.Topic != "" {
+		event.Job = &JobRef{Topic: e.At.Topic, Partition: e.At.Partition, Offset: e.At.Offset}
+	}
+	return event
+}
+
+// JobRef points to another job of the same queue.
+type JobRef struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	// These are set if the job has been read.
+	ID   Text `json:"job_id,omitzero"`
+	Kind Text `json:"job_kind,omitzero"`
+}
+
+// Place returns a name for a job that has no other.
+func (r *JobRef) Place() string { return fmt.Sprintf("%s-%d at %d", r.Topic, r.Partition, r.Offset) }
+
+func (r *JobRef) place() ledger.Place { return placeAt(r.Topic, r.Partition, r.Offset) }
+
+// Ref returns a reference to the job.
+func (j *Job) Ref() *JobRef {
+	return &JobRef{Topic: j.Topic, Partition: j.Record.Partition, Offset: j.Record.Offset, ID: j.ID, Kind: Text(j.Kind())}
+}
+
+// tracedJob is a job with its timeline.
+type tracedJob struct {
+	Job
+	events []Event
+}
+
+// eventsOf returns the events of a kind that have one of the outcomes, or without outcomes all of that kind.
+func (j *tracedJob) eventsOf(kind string, outcomes ...string) (events []*Event) {
+	for i := range j.events {
+		e := &j.events[i]
+		if e.Kind == kind && (len(outcomes) == 0 || slices.Contains(outcomes, e.Outcome)) {
+			events = append(events, e)
+		}
+	}
+	return events
+}
+
+// last returns the last of eventsOf, or nil.
+func (j *tracedJob) last(kind string, outcomes ...string) *Event {
+	events := j.eventsOf(kind, outcomes...)
+	if len(events) == 0 {
+		return nil
+	}
+	return events[len(events)-1]
+}
+
+// leftOut counts the events of a kind that the timeline does not list.
+func (j *tracedJob) leftOut(kind string) (n int) {
+	for _, gap := range j.eventsOf(jobtable.EventGap) {
+		if gap.Name == Text(kind) {
+			n += gap.Count
+		}
+	}
+	return n
+}
+
+// relatives reads the jobs around one job, each of them once.
+type relatives struct {
+	backend
+	queue Text
+	info  stream.QueueInfo
+
+	known        map[ledger.Place]*tracedJob // nil: it could not be read
+	isFailing    map[ledger.Place]bool       // the children in which the summary has found a failure
+	isIncomplete bool                        // a limit or an error has kept a job from being read
+}
+
+// trace reads one job, and prepares the reading of its relatives.
+func trace(ctx context.Context, b backend, req OneJob) (*tracedJob, *relatives, error) {
+	info, err := b.PeekQueue(ctx, string(req.Group))
+	if err != nil {
+		return nil, nil, err
+	}
+	r := &relatives{backend: b, queue: req.Group, info: info, known: map[ledger.Place]*tracedJob{}, isFailing: map[ledger.Place]bool{}}
+	job, err := r.read(ctx, req)
+	return job, r, err
+}
+
+func (r *relatives) read(ctx context.Context, req OneJob) (*tracedJob, error) {
+	found, err := req.find(ctx, r.backend, &r.info)
+	if err != nil {
+		return nil, err
+	}
+	job := &tracedJob{Job: jobOf(&found)}
+	entries, err := r.JobTimeline(ctx, string(r.queue), placeOf(&found), found.ID)
+	for i := range entries {
+		job.events = append(job.events, eventOf(&entries[i]))
+	}
+	if errors.Is(err, stream.ErrUnknownJob) { // it has just ended, and the queue has no history
+		err = nil
+	}
+	return job, err
+}
+
+// get returns another job without its values, or nil. ref may be nil.
+func (r *relatives) get(ctx context.Context, ref *JobRef) *tracedJob {
+	if ref == nil {
+		return nil
+	}
+	if job, isKnown := r.known[ref.place()]; isKnown {
+		return job
+	}
+	if len(r.known) >= maxRelatives || ctx.Err() != nil {
+		r.isIncomplete = true
+		return nil
+	}
+
+	job, err := r.read(ctx, OneJob{Group: r.queue, Topic: ref.Topic, Partition: ref.Partition, Offset: ref.Offset})
+	if err != nil {
+		r.isIncomplete = r.isIncomplete || !errors.Is(err, stream.ErrUnknownJob)
+		r.known[ref.place()] = nil
+		return nil
+	}
+	job.dropValues()
+	r.known[ref.place()] = job
+	return job
+}
+
+// dropValues keeps a tree of large jobs from filling the program's memory.
+func (j *tracedJob) dropValues() {
+	j.Record.Value = nil
+	j.Result = nil
+	for i := range j.events {
+		j.events[i].Value = ""
+	}
+}
+
+// refTo returns the job that an event points to, with its id if it has been read. It returns nil if the queue has forgotten the job.
+func (r *relatives) refTo(e *Event) *JobRef {
+	if e.Job == nil {
+		return nil
+	}
+	job, wasTried := r.known[e.Job.place()]
+	isOpenOrDead := e.Outcome == jobtable.OutcomeWaiting || e.Outcome == jobtable.OutcomeDead
+	isInHistory := r.info.KeepFinished > 0 && e.Outcome != jobtable.OutcomeDropped
+	switch {
+	case job != nil:
+		return job.Ref()
+	case !wasTried && (isOpenOrDead || isInHistory):
+		return e.Job
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ShowTimeline says what has happened to a job, and what it waits for.
+var ShowTimeline = defineOnBackend("queues.timeline", ReadAll, showTimeline)
+
+// Timeline is the result of ShowTimeline.
+type Timeline struct {
+	Job     Job      `json:"job"`
+	Now     int64    `json:"now_ms"`
+	Summary Sentence `json:"summary"`
+	// Events are the job's own, without its relatives.
+	Events []Event `json:"events,omitzero"`
+	// Ancestors begin with the topmost, and end with the parent.
+	Ancestors []*JobRef `json:"ancestors,omitzero"`
+	Tree
+	// Undos are in the order in which they run.
+	Undos []Branch `json:"undos,omitzero"`
+}
+
+// Tree has some of a job's children, by name. Those that have not succeeded are chosen first.
+type Tree struct {
+	Children     []Branch `json:"children,omitzero"`
+	MoreChildren int      `json:"more_children,omitzero"`
+}
+
+// Branch is a child or an undo.
+type Branch struct {
+	Name  Text    `json:"name,omitzero"`
+	Job   *JobRef `json:"job,omitzero"` // nil: the queue does not have it
+	State string  `json:"state"`        // a user's word
+	Error Text    `json:"error,omitzero"`
+	Value Text    `json:"value,omitzero"`
+	Tree
+}
+
+// These bound a tree.
+const (
+	maxAncestors     = 8
+	maxDepth         = 4
+	shownChildren    = 50
+	shownDescendants = 8 // below each child
+)
+
+func showTimeline(ctx context.Context, b backend, req OneJob, out Out[Timeline]) error {
+	job, r, err := trace(ctx, b, req)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, relativesTime)
+	defer cancel()
+
+	// The jobs that can be read go first to the way up, then to the sentence, and last to the tree.
+	t := Timeline{Job: job.Job, Now: b.now().UnixMilli(), Ancestors: r.ancestorsOf(ctx, job)}
+	t.Summary = summarize(ctx, r, job, t.Now)
+	for _, e := range job.eventsOf(jobtable.EventUndoJob) {
+		t.Undos = append(t.Undos, r.undoOf(ctx, job, e))
+	}
+	t.Tree = r.treeOf(ctx, job, 1)
+	t.Events = slices.DeleteFunc(job.events, isAboutRelatives)
+	return out.Send(t)
+}
+
+func isAboutRelatives(e Event) bool {
+	switch e.Kind {
+	case jobtable.EventParent, jobtable.EventChild, jobtable.EventUndoJob:
+		return true
+	}
+	return e.Kind == jobtable.EventGap && e.Name == jobtable.EventChild
+}
+
+func (r *relatives) ancestorsOf(ctx context.Context, job *tracedJob) (ancestors []*JobRef) {
+	for range maxAncestors {
+		link := job.last(jobtable.EventParent)
+		if link == nil {
+			break
+		}
+		if job = r.get(ctx, link.Job); job == nil {
+			break
+		}
+		ancestors = append(ancestors, job.Ref())
+	}
+	slices.Reverse(ancestors)
+	return ancestors
+}
+
+func (r *relatives) treeOf(ctx context.Context, job *tracedJob, depth int) Tree {
+	limit := shownDescendants
+	switch {
+	case depth == 1:
+		limit = shownChildren
+	case depth > maxDepth:
+		limit = 0
+	}
+	children := job.eventsOf(jobtable.EventChild)
+	slices.SortStableFunc(children, func(a, b *Event) int { return r.rank(a) - r.rank(b) })
+	shown := children[:min(len(children), limit)]
+
+	tree := Tree{MoreChildren: job.leftOut(jobtable.EventChild) + len(children) - len(shown)}
+	for _, e := range shown {
+		child := r.get(ctx, e.Job)
+		branch := r.branchOf(e, child)
+		if child != nil {
+			branch.Tree = r.treeOf(ctx, child, depth+1)
+		}
+		tree.Children = append(tree.Children, branch)
+	}
+	slices.SortStableFunc(tree.Children, func(a, b Branch) int { return cmp.Compare(a.Name, b.Name) })
+	return tree
+}
+
+// rank is lower for a child that says more about why its parent is stuck.
+func (r *relatives) rank(child *Event) int {
+	switch {
+	case child.Outcome == jobtable.OutcomeSucceeded:
+		return 2
+	case child.Outcome != jobtable.OutcomeWaiting:
+		return 0
+	case child.Job != nil && r.isFailing[child.Job.place()]:
+		return 0
+	}
+	return 1
+}
+
+// branchOf describes a child or an undo. job is nil if it has not been read.
+func (r *relatives) branchOf(e *Event, job *tracedJob) Branch {
+	branch := Branch{Name: e.Name, Job: r.refTo(e), State: e.Outcome, Error: e.Error}
+	if !e.IsValueCut() {
+		branch.Value = e.Value
+	}
+	if job == nil {
+		return branch
+	}
+	// The event says only that the job has not ended, or what it was when the timeline was put away.
+	branch.State = job.Word()
+	if job.State == stream.JobRetrying {
+		branch.Error = job.lastError()
+	}
+	return branch
+}
+
+func (r *relatives) undoOf(ctx context.Context, of *tracedJob, e *Event) Branch {
+	branch := r.branchOf(e, r.get(ctx, e.Job))
+	if e.Job == nil && e.Outcome == jobtable.OutcomeWaiting && of.State != stream.JobFinished {
+		branch.State = "if cancelled"
+	}
+	return branch
+}

@@ -1,0 +1,98 @@
+package ops
+
+import (
+	"cmp"
+	"regexp"
+	"strconv"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file has the words in which the page and the command's text speak of jobs. JSON and flags keep the names of package stream.
+
+// StateWord returns a user's word for a state.
+func StateWord(state stream.JobState) string {
+	switch state {
+	case stream.JobScheduled:
+		return "waiting"
+	case stream.JobInWork:
+		return "running"
+	}
+	return state.String()
+}
+
+// OutcomeWord returns a user's word for an outcome.
+func OutcomeWord(outcome stream.JobOutcome) string {
+	switch outcome {
+	case stream.JobAccepted:
+		return jobtable.OutcomeSucceeded
+	case stream.JobDied:
+		return jobtable.OutcomeDead
+	}
+	return outcome.String()
+}
+
+// Word returns a user's word for the job's state, or for its outcome if it is finished.
+func (j *Job) Word() string {
+	if j.State == stream.JobFinished && j.Outcome != 0 { // an older program does not send it
+		return OutcomeWord(j.Outcome)
+	}
+	return StateWord(j.State)
+}
+
+// stepFailure matches the error with which job.Try has its job wait for the step's next attempt.
+var stepFailure = regexp.MustCompile(`(?s)^step ("(?:[^"\\]|\\.)*"), attempt (\d+): (.*)`)
+
+// Caption returns what kind of event it is in a user's words, with the name and the error that go with that.
+func (e *Event) Caption() (kind string, name, failure Text) {
+	switch e.Kind {
+	case jobtable.EventAttempt:
+		if parts := stepFailure.FindStringSubmatch(string(e.Error)); parts != nil {
+			step, _ := strconv.Unquote(parts[1]) // an error that only looks like one gives no name
+			return "attempt " + parts[2] + " of", Text(step), Text(parts[3])
+		}
+		return "attempt " + strconv.Itoa(e.Count), "", e.Error
+	case jobtable.EventMessage:
+		return "message to", e.Box, ""
+	case jobtable.EventGap:
+		return count(e.Count, "further "+cmp.Or(string(e.Name), "event")), "", ""
+	case callnote.All:
+		return english.Plural(e.Count, "child", "children"), e.Name, ""
+	}
+	return e.Kind, e.Name, e.Error
+}
+
+var eventWords = map[string]string{
+	jobtable.OutcomeTimedOut: "timed out", jobtable.OutcomeRunNow: "run now", jobtable.OutcomeRewound: "run again",
+	jobtable.OutcomeSleepEnded: "sleep ended", jobtable.OutcomeSignalRemoved: "signal removed",
+	jobtable.OutcomeMessageRemoved: "message removed",
+}
+
+func (e *Event) word() string {
+	isWaiting := e.Outcome == jobtable.OutcomeWaiting
+	switch {
+	case e.Kind == jobtable.EventGap:
+		return "left out"
+	case e.Outcome == "":
+		return "arrived"
+	case e.Kind == callnote.Undo:
+		return "noted"
+	case e.Kind == callnote.Step && isWaiting && e.Error != "":
+		return "retrying"
+	case e.Kind == callnote.All && e.Outcome == jobtable.OutcomeSucceeded: // the children may have failed
+		return "ended"
+	}
+	return cmp.Or(eventWords[e.Outcome], e.Outcome)
+}
+
+// WordFor returns a user's word for the outcome of an event. A call in which the job has ended does not wait any more.
+func (t *Timeline) WordFor(e *Event) string {
+	if e.Outcome == jobtable.OutcomeWaiting && t.Job.State == stream.JobFinished {
+		return "abandoned"
+	}
+	return e.word()
+}
