@@ -1,0 +1,371 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// RepairJob changes one job, and PlanRepairJob only says what that would do. A repair that is not possible, or that would change
+// nothing, is stream.ErrInvalidConfig.
+var (
+	RepairJob     = defineOnBackend("queues.repair", Write, repairJob)
+	PlanRepairJob = defineOnBackend("queues.plan_repair", ReadAll, planRepairJob)
+)
+
+// Action is what a repair does.
+type Action string
+
+// The actions, with what RepairRequest.Name is for them.
+const (
+	ActionRun           Action = "run"
+	ActionCancel        Action = "cancel"
+	ActionCancelTree    Action = "cancel-tree"
+	ActionSignal        Action = "signal"         // the signal's
+	ActionSend          Action = "send"           // the box's
+	ActionRemoveSignal  Action = "remove-signal"  // the signal's
+	ActionRemoveMessage Action = "remove-message" // the box's
+	ActionRewind        Action = "rewind"         // the step's
+	ActionEndSleep      Action = "end-sleep"      // the sleep's; "": the one that the job is in
+)
+
+// RepairRequest is that of RepairJob and PlanRepairJob.
+type RepairRequest struct {
+	OneJob
+	Action Action `json:"action"`
+	// State, if it is set, refuses a job that has moved on to another.
+	State stream.JobState `json:"state,omitzero"`
+	Name  Text            `json:"name,omitzero"`
+	// Value is that of a signal or a message. A plan does without it.
+	Value []byte `json:"value,omitzero"`
+	// Key is that of a message that is sent, and Message the number of one that is removed.
+	Key       Text  `json:"key,omitzero"`
+	Message   int64 `json:"message,omitzero"`
+	SkipsUndo bool  `json:"skips_undo,omitzero"`
+}
+
+// Repaired is the result of RepairJob and PlanRepairJob.
+type Repaired struct {
+	Group  Text    `json:"group"`
+	Job    *JobRef `json:"job"`
+	Action Action  `json:"action"`
+	// Effects say in sentences what happens. They have no ids, which the page may have to hide.
+	Effects []string `json:"effects"`
+	// Jobs counts those that have changed.
+	Jobs     int  `json:"jobs,omitzero"`
+	HasUndos bool `json:"has_undos,omitzero"`
+	Executed bool `json:"executed"`
+}
+
+// repair is one that has been asked for. Each of its methods for an action checks it, describes it, and returns how to do it.
+type repair struct {
+	*relatives
+	req    RepairRequest
+	job    *tracedJob
+	result Repaired
+}
+
+// applyFunc does a repair, and returns how many jobs it has changed.
+type applyFunc func(context.Context) (jobs int, _ error)
+
+var repairs = map[Action]func(*repair, context.Context) (applyFunc, error){
+	ActionRun: (*repair).run, ActionCancel: (*repair).cancel, ActionCancelTree: (*repair).cancel,
+	ActionSignal: (*repair).signal, ActionSend: (*repair).send,
+	ActionRemoveSignal: (*repair).removeSignal, ActionRemoveMessage: (*repair).removeMessage,
+	ActionRewind: (*repair).rewind, ActionEndSleep: (*repair).endSleep,
+}
+
+func refusal(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", stream.ErrInvalidConfig, fmt.Sprintf(format, args...))
+}
+
+// Reason returns why a repair or a run has been refused, or "" for any other error.
+func Reason(err error) string {
+	if !errors.Is(err, stream.ErrInvalidConfig) {
+		return ""
+	}
+	return strings.Replace(err.Error(), stream.ErrInvalidConfig.Error()+": ", "", 1)
+}
+
+func prepareRepair(ctx context.Context, b backend, req RepairRequest) (Repaired, applyFunc, error) {
+	prepare := repairs[req.Action]
+	if prepare == nil {
+		return Repaired{}, nil, fmt.Errorf("%w: this Runnel does not know the repair %.40q", stream.ErrUnsupported, req.Action)
+	}
+	job, relatives, err := trace(ctx, b, req.OneJob)
+	switch {
+	case err != nil:
+		return Repaired{}, nil, err
+	case job.State == stream.JobFinished:
+		return Repaired{}, nil, refusal("the job is finished")
+	case req.State != 0 && req.State != job.State:
+		return Repaired{}, nil, refusal("the job has moved on, and is %s now", job.Word())
+	}
+	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
+	apply, err := prepare(r, ctx)
+	return r.result, apply, err
+}
+
+func planRepairJob(ctx context.Context, b backend, req RepairRequest, out Out[Repaired]) error {
+	result, _, err := prepareRepair(ctx, b, req)
+	if err != nil {
+		return err
+	}
+	return out.Send(result)
+}
+
+func repairJob(ctx context.Context, b backend, req RepairRequest, out Out[Repaired]) error {
+	result, apply, err := prepareRepair(ctx, b, req)
+	if err != nil {
+		return err
+	}
+	if result.Jobs, err = apply(ctx); err != nil {
+		return err
+	}
+	if result.Jobs == 0 {
+		return refusal("the job has moved on meanwhile")
+	}
+	result.Executed = true
+	return out.Send(result)
+}
+
+func (r *repair) effectf(format string, args ...any) {
+	r.result.Effects = append(r.result.Effects, fmt.Sprintf(format, args...))
+}
+
+func quoted(name Text) string {
+	text := kafka.Printable(string(name))
+	if text != string(name) {
+		return text
+	}
+	return `"` + text + `"`
+}
+
+// listed returns the first names, in their order.
+func listed(names []Text) string {
+	const most = 20
+	var texts []string
+	for _, name := range names[:min(len(names), most)] {
+		texts = append(texts, quoted(name))
+	}
+	if len(names) > most {
+		texts = append(texts, fmt.Sprintf("and %d more", len(names)-most))
+	}
+	return strings.Join(texts, ", ")
+}
+
+// change returns how to apply a change to the job, as long as that is in the state of the request.
+func (r *repair) change(change door.Change) applyFunc {
+	filter := filterAt(r.result.Job.place())
+	if r.req.State != 0 {
+		filter.States = []stream.JobState{r.req.State}
+	}
+	return func(ctx context.Context) (int, error) {
+		return r.ChangeJobs(ctx, string(r.queue), change, filter, time.Time{})
+	}
+}
+
+// noteWhenItRuns says what keeps a job from running that has been made ready.
+func (r *repair) noteWhenItRuns() {
+	switch {
+	case r.info.Paused:
+		r.effectf("The queue is paused, so the job runs only when that is resumed.")
+	case r.info.Open == 0:
+		r.effectf("The queue has no workers now, so the job runs only when one has come.")
+	}
+}
+
+func (r *repair) run(ctx context.Context) (applyFunc, error) {
+	switch job := r.job; {
+	case job.IgnoresRunNow():
+		return nil, refusal("the job would only wait again; end its sleep, or send what it waits for")
+	case !slices.Contains(hastening.states, job.State):
+		return nil, refusal("the job is %s, and does not wait for a time", job.Word())
+	case job.State == stream.JobDead:
+		if err := r.checkHasItsID(ctx); err != nil {
+			return nil, err
+		}
+		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
+	default:
+		r.effectf("The job starts as soon as a worker and its key are free.")
+	}
+	r.noteWhenItRuns()
+	return r.change(door.RunNow), nil
+}
+
+// checkHasItsID refuses a dead job whose id an open job has, since all that goes by the id would reach that one.
+func (r *repair) checkHasItsID(ctx context.Context) error {
+	if r.job.ID == "" {
+		return nil
+	}
+	holder, err := r.jobs(r.queue).Get(ctx, string(r.job.ID))
+	isTaken := err == nil && placeOf(&holder) != r.result.Job.place()
+	if isTaken && (r.req.Action != ActionRun || holder.Outcome == 0) {
+		return refusal("a later job has the id of this one")
+	}
+	return err
+}
+
+// checkReachable refuses a job that no signal or message can reach.
+func (r *repair) checkReachable(ctx context.Context) error {
+	if r.job.ID == "" {
+		return refusal("the job has no id, so nothing can be sent to it")
+	}
+	return r.checkHasItsID(ctx)
+}
+
+// checkLetter refuses a signal or a message that the job could not read.
+func (r *repair) checkLetter(needsJSON bool) error {
+	switch {
+	case r.req.Name == "":
+		return refusal("the name is missing")
+	case needsJSON && !json.Valid(r.req.Value):
+		return refusal(`the value has to be JSON, such as true, "yes" or {}`)
+	}
+	return nil
+}
+
+// noteIfDead follows the effects of what does not bring a dead job back.
+func (r *repair) noteIfDead() {
+	if r.job.State == stream.JobDead {
+		r.effectf("The job stays dead until it is run again.")
+	}
+}
+
+func (r *repair) signal(ctx context.Context) (applyFunc, error) {
+	if err := r.checkReachable(ctx); err != nil {
+		return nil, err
+	}
+	name := r.req.Name
+	_, isRepeat, err := r.note(ctx, string(r.queue), r.result.Job.place(), jobtable.SignalNote, string(name))
+	hasName := func(e *Event) bool { return e.Name == name }
+	switch {
+	case err != nil:
+		return nil, err
+	case isRepeat:
+		return nil, refusal("the job has a signal %s already, and would keep that; remove it first", quoted(name))
+	case slices.ContainsFunc(r.job.eventsOf(callnote.Await, jobtable.OutcomeTimedOut), hasName):
+		return nil, refusal("the job has given up waiting for the signal %s; first run it again from there", quoted(name))
+	case slices.ContainsFunc(r.job.eventsOf(callnote.Await, jobtable.OutcomeWaiting), hasName):
+		r.effectf("The job waits for the signal %s, and goes on with its value.", quoted(name))
+	default:
+		r.effectf("The job keeps the signal until it asks for one of that name.")
+	}
+	r.noteIfDead()
+	return func(ctx context.Context) (int, error) {
+		if err := r.checkLetter(r.job.Kind() != nil); err != nil {
+			return 0, err
+		}
+		return 1, r.SignalJob(ctx, string(r.queue), string(r.job.ID), string(name), r.req.Value)
+	}, nil
+}
+
+func (r *repair) send(ctx context.Context) (applyFunc, error) {
+	if err := r.checkReachable(ctx); err != nil {
+		return nil, err
+	}
+	if call := r.job.waitingCall(); call != nil && call.Kind == callnote.Receive && call.Box == r.req.Name {
+		r.effectf("The job waits for a message in the box %s, and goes on with its value.", quoted(call.Box))
+	} else {
+		r.effectf("The message stays in its box until the job, or its next round, reads from there.")
+	}
+	r.noteIfDead()
+	return r.deliver, nil
+}
+
+func (r *repair) deliver(ctx context.Context) (int, error) {
+	letter := mail.Letter{ID: string(r.job.ID), Box: string(r.req.Name), Key: string(r.req.Key), Value: r.req.Value}
+	if err := r.checkLetter(true); err != nil {
+		return 0, err
+	}
+	if err := letter.Check(); err != nil {
+		return 0, refusal("%v", err)
+	}
+	if err := r.SendMessage(ctx, string(r.queue), letter); err != nil || letter.Key == "" {
+		return 1, err
+	}
+	// The queue does not say that it has dropped a repeat, but a message that it has taken shows in the timeline.
+	after := r.get(ctx, r.result.Job)
+	if after != nil && after.State != stream.JobFinished && after.mailMark(r.req.Name) == r.job.mailMark(r.req.Name) {
+		return 0, refusal("the box has had a message with the key %s within a day, so this one is dropped", quoted(r.req.Key))
+	}
+	return 1, nil
+}
+
+// mailMark changes with each message that comes to a box.
+func (j *tracedJob) mailMark(box Text) (mark struct{ newest, unlisted int64 }) {
+	for _, e := range j.events {
+		if e.Box == box {
+			mark.newest = max(mark.newest, e.Message)
+		}
+	}
+	mark.unlisted = int64(j.leftOut(jobtable.EventMessage))
+	return mark
+}
+
+// edit checks a repair of the job's notes, and returns the steps that it repeats, and how to do it.
+func (r *repair) edit(ctx context.Context, kind operator.RepairKind, name Text) (repeated []string, _ applyFunc, _ error) {
+	edit := operator.Repair{Kind: kind, At: r.result.Job.place(), ID: string(r.job.ID), Name: string(name), Message: r.req.Message}
+	trial := edit
+	trial.IsDryRun = true
+	repeated, err := r.RepairJob(ctx, string(r.queue), trial)
+	return repeated, func(ctx context.Context) (int, error) {
+		_, err := r.RepairJob(ctx, string(r.queue), edit)
+		return 1, err
+	}, err
+}
+
+func (r *repair) removeSignal(ctx context.Context) (applyFunc, error) {
+	r.effectf("The job loses the signal %s, and can get another of that name.", quoted(r.req.Name))
+	r.noteIfDead()
+	_, apply, err := r.edit(ctx, operator.RemoveSignal, r.req.Name)
+	return apply, err
+}
+
+func (r *repair) removeMessage(ctx context.Context) (applyFunc, error) {
+	r.effectf("The message is taken out of the box %s, and is never read. This cannot be undone.", quoted(r.req.Name))
+	_, apply, err := r.edit(ctx, operator.RemoveMessage, r.req.Name)
+	return apply, err
+}
+
+func (r *repair) endSleep(ctx context.Context) (applyFunc, error) {
+	name := r.req.Name
+	if sleep := r.job.last(callnote.Sleep, jobtable.OutcomeWaiting); sleep != nil {
+		name = cmp.Or(name, sleep.Name)
+	}
+	if name == "" {
+		return nil, refusal("the job is not in a sleep")
+	}
+	r.effectf("The sleep %s ends now, and the job goes on with what follows it.", quoted(name))
+	r.noteIfDead()
+	r.noteWhenItRuns()
+	_, apply, err := r.edit(ctx, operator.EndSleep, name)
+	return apply, err
+}
+
+func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
+	repeated, apply, err := r.edit(ctx, operator.Rewind, r.req.Name)
+	r.effectf("The job forgets %s and all that it has done since, and runs again from there.", quoted(r.req.Name))
+	var steps []Text
+	for _, step := range repeated {
+		steps = append(steps, Text(step))
+	}
+	if len(steps) > 0 {
+		r.effectf("These steps get new tokens, so their effects happen again: %s.", listed(steps))
+	}
+	r.noteWhenItRuns()
+	return apply, err
+}

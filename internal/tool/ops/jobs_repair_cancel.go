@@ -1,0 +1,112 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// casualties is what the cancelling of a tree reaches below its top.
+type casualties struct {
+	children, descendants int    // open or dead; the second are below the first
+	undos                 []Text // in their order
+}
+
+func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
+	ctx, stop := context.WithTimeout(ctx, relativesTime)
+	defer stop()
+	isTree := r.req.Action == ActionCancelTree
+	if r.job.State == stream.JobInWork {
+		r.effectf("The job's handler is interrupted, and the job never runs again.")
+	} else {
+		r.effectf("The job never runs again.")
+	}
+
+	var c casualties
+	if isTree {
+		c = r.casualtiesBelow(ctx, r.job, 1)
+		r.describeCasualties(c)
+	} else if open := r.openChildren(ctx, r.job); open > 0 {
+		r.effectf("It has %s, which this does not cancel.", english.Plural(open, "open child", "open children"))
+	}
+	r.describeUndos(append(c.undos, namesOf(r.job.undosLeft())...))
+
+	switch {
+	case isTree && r.req.SkipsUndo:
+		return r.change(door.CancelTreeWithoutUndo), nil
+	case isTree:
+		return r.change(door.CancelTree), nil
+	case r.req.SkipsUndo:
+		return r.change(door.CancelWithoutUndo), nil
+	}
+	return r.change(door.Cancel), nil
+}
+
+func namesOf(events []*Event) (names []Text) {
+	for _, e := range events {
+		names = append(names, e.Name)
+	}
+	return names
+}
+
+// openChildren also counts those that the timeline leaves out.
+func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
+	open := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting))
+	if job.leftOut(jobtable.EventChild) == 0 {
+		return open
+	}
+	_, counted, err := r.CountChildren(ctx, string(r.queue), job.Ref().place())
+	r.isIncomplete = r.isIncomplete || err != nil || int(counted) > open
+	return max(open, int(counted))
+}
+
+func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int) (c casualties) {
+	c.children = r.openChildren(ctx, job) + len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead))
+	for _, e := range job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting, jobtable.OutcomeDead) {
+		if depth > maxAncestors {
+			r.isIncomplete = true
+			break
+		}
+		child := r.get(ctx, e.Job)
+		if child == nil {
+			continue
+		}
+		below := r.casualtiesBelow(ctx, child, depth+1)
+		c.descendants += below.children + below.descendants
+		c.undos = append(c.undos, below.undos...)
+		c.undos = append(c.undos, namesOf(child.undosLeft())...)
+	}
+	return c
+}
+
+func (r *repair) describeCasualties(c casualties) {
+	children := english.Plural(c.children, "child", "children")
+	switch {
+	case c.children == 0:
+		r.effectf("It has no open or dead child.")
+	case c.descendants == 0:
+		r.effectf("This also cancels %s.", children)
+	default:
+		r.effectf("This also cancels %s, and %s further down.", children, count(c.descendants, "job"))
+	}
+	if r.isIncomplete {
+		r.effectf("Not all of the tree could be read, so it may have more jobs and undos.")
+	}
+}
+
+func (r *repair) describeUndos(undos []Text) {
+	r.result.HasUndos = len(undos) > 0 || r.isIncomplete
+	switch {
+	case len(undos) == 0 && !r.isIncomplete:
+		r.effectf("No undo runs.")
+	case len(undos) == 0:
+	case r.req.SkipsUndo:
+		r.effectf("These undos are dropped, and never run: %s.", listed(undos))
+	default:
+		r.effectf("These undos run: %s.", listed(undos))
+	}
+}
