@@ -1,0 +1,242 @@
+package ops
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
+)
+
+// The operations on one recurring job. A run that is not possible, or that its queue would drop, is stream.ErrInvalidConfig.
+var (
+	ShowSchedule    = defineOnBackend("schedules.show", ReadAll, showSchedule)
+	RunSchedule     = defineOnBackend("schedules.run_now", Write, runSchedule)
+	PlanRunSchedule = defineOnBackend("schedules.plan_run_now", ReadAll, planRunSchedule)
+)
+
+// OneSchedule names a recurring job. It needs no scheduler if the name is that of a job of cron.Run, or of only one job.
+type OneSchedule struct {
+	Name      Text   `json:"name"`
+	Scheduler string `json:"scheduler,omitzero"`
+}
+
+// ScheduleDetails is a recurring job with the jobs of its last ticks, the newest first.
+type ScheduleDetails struct {
+	Schedule
+	Jobs []FoundJob `json:"jobs,omitzero"`
+}
+
+// ScheduleRun is the result of RunSchedule and PlanRunSchedule.
+type ScheduleRun struct {
+	OneSchedule
+	Effects  []string `json:"effects"` // sentences
+	Executed bool     `json:"executed"`
+}
+
+const (
+	lastTicks = 10
+	// tickSearchTime limits each search for them, since no index has the key of a job.
+	tickSearchTime = 2 * time.Second
+	// tickHeader is the one that cron.Tick reads.
+	tickHeader = "runnel.tick"
+)
+
+// recurring is a recurring job with what the queues know of it.
+type recurring struct {
+	cron.Status
+	queues map[string]stream.QueueInfo // those of its topic
+	jobs   []FoundJob
+}
+
+func (req OneSchedule) find(ctx context.Context, b backend) (cron.Status, error) {
+	var named []cron.Status
+	var unreadable error
+	for status, err := range cron.List(ctx, b.client) {
+		switch {
+		case err != nil:
+			unreadable = err
+		case status.Name != string(req.Name):
+		case status.Scheduler == req.Scheduler:
+			return status, nil
+		case req.Scheduler == "":
+			named = append(named, status)
+		}
+	}
+	switch {
+	case len(named) > 1:
+		return cron.Status{}, refusal("%d schedulers have a job %s; name one", len(named), quoted(req.Name))
+	case len(named) == 1 && unreadable == nil:
+		return named[0], nil
+	}
+	return cron.Status{}, cmp.Or(unreadable, fmt.Errorf("%w: there is no recurring job %s", stream.ErrUnknownJob, quoted(req.Name)))
+}
+
+func (req OneSchedule) read(ctx context.Context, b backend, o Observer) (*recurring, error) {
+	status, err := req.find(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	names, err := b.QueueNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &recurring{Status: status, queues: map[string]stream.QueueInfo{}}
+	for _, name := range names {
+		info, err := b.PeekQueue(ctx, name)
+		if err == nil && slices.Contains(info.Topics, r.Topic) {
+			r.queues[name] = info
+			err = errors.Join(r.addJobs(ctx, b, name, unfinishedStates), r.addJobs(ctx, b, name, []stream.JobState{stream.JobFinished}))
+		}
+		switch {
+		case errors.Is(err, context.DeadlineExceeded):
+			o.Notef("queue %s has too many jobs to search them all, so some ticks may be missing", kafka.Printable(name))
+		case err != nil:
+			o.Notef("queue %s: %v", kafka.Printable(name), err)
+		}
+	}
+	return r, ctx.Err()
+}
+
+func (r *recurring) key() []byte {
+	if r.Key == nil {
+		return []byte(r.Name)
+	}
+	return r.Key
+}
+
+// addJobs looks for the jobs of ticks in one queue, and keeps the newest.
+func (r *recurring) addJobs(ctx context.Context, b backend, queue string, states []stream.JobState) error {
+	ctx, cancel := context.WithTimeout(ctx, tickSearchTime)
+	defer cancel()
+	finished := 0
+	for job, err := range b.ListJobs(ctx, queue, stream.JobFilter{States: states, Topic: r.Topic, Key: r.key()}) {
+		if err != nil {
+			return err
+		}
+		// Several recurring jobs may have been given the same key.
+		if _, isTick := cron.Tick(job.Record); !isTick || r.Key != nil && !bytes.Equal(job.Value, r.Value) {
+			continue
+		}
+		r.jobs = append(r.jobs, FoundJob{Text(queue), jobOf(&job)})
+		slices.SortStableFunc(r.jobs, func(a, b FoundJob) int {
+			return cmp.Or(cmp.Compare(b.Record.Timestamp, a.Record.Timestamp), cmp.Compare(b.Record.Offset, a.Record.Offset))
+		})
+		r.jobs = r.jobs[:min(len(r.jobs), lastTicks)]
+		if job.State == stream.JobFinished {
+			finished++
+		}
+		if finished == lastTicks && r.queues[queue].KeepFinished > 0 { // a history begins with the newest
+			break
+		}
+	}
+	return nil
+}
+
+func showSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleDetails]) error {
+	r, err := req.read(ctx, b, out)
+	if err != nil {
+		return err
+	}
+	details := ScheduleDetails{scheduleOf(r.Status), r.jobs}
+	if r.Err != nil {
+		details.Problem = Text(r.Err.Error())
+	}
+	return out.Send(details)
+}
+
+// record returns the one for a tick at this time.
+func (r *recurring) record(now time.Time) (stream.Record, error) {
+	record := stream.Record{Topic: r.Topic, Partition: -1, Key: r.key(), Value: r.Value, Headers: r.Headers}
+	if r.Scheduler == "" {
+		if len(r.jobs) == 0 {
+			return record, refusal("cron.Run does not store the record of a job, and no queue has that of an earlier tick to copy")
+		}
+		record = r.jobs[0].Record.toStream(r.Topic)
+		record.Timestamp = time.Time{}
+		record.Headers = slices.DeleteFunc(record.Headers, func(h stream.Header) bool {
+			isIDOfTick := h.Key == stream.HeaderJobID && bytes.HasPrefix(h.Value, []byte("cron/")) // see cron.Job.SkipIfOpen
+			return h.Key == tickHeader || isIDOfTick
+		})
+	}
+	record.Headers = append(record.Headers, stream.Header{Key: tickHeader, Value: strconv.AppendInt(nil, now.UnixMilli(), 10)})
+	return record, nil
+}
+
+// checkRuns refuses a record that would run beside an open one against the job's wish, or that a queue would drop as a duplicate.
+func (r *recurring) checkRuns(ctx context.Context, b backend, record Record) error {
+	isOpen := func(job FoundJob) bool { return job.Outcome == 0 }
+	if r.SkipIfOpen && slices.ContainsFunc(r.jobs, isOpen) {
+		return refusal("an earlier job of the schedule is still open, and the schedule has SkipIfOpen")
+	}
+	id := record.Header(stream.HeaderJobID)
+	if len(id) == 0 || record.Header(stream.HeaderReplace) != nil {
+		return nil
+	}
+	for name, info := range r.queues {
+		job, err := b.GetJob(ctx, name, string(id))
+		isRemembered := job.Outcome == stream.JobAccepted && b.now().Sub(job.Ended) < info.DedupWindow
+		switch {
+		case errors.Is(err, stream.ErrUnknownJob):
+		case err != nil:
+			return err
+		case job.Outcome == 0 || isRemembered:
+			return refusal("queue %s would drop the job as a duplicate, since an earlier one blocks its id", kafka.Printable(name))
+		}
+	}
+	return nil
+}
+
+func prepareRun(ctx context.Context, b backend, req OneSchedule, o Observer) (run ScheduleRun, record stream.Record, _ error) {
+	r, err := req.read(ctx, b, o)
+	if err != nil {
+		return run, record, err
+	}
+	if record, err = r.record(b.now()); err != nil {
+		return run, record, err
+	}
+	run.OneSchedule = OneSchedule{req.Name, r.Scheduler}
+	run.Effects = []string{
+		fmt.Sprintf("One job goes to the topic %s, with the present time as its tick.", quoted(Text(r.Topic))),
+		"The next tick comes as planned, and does not wait for this job.",
+	}
+	if r.Scheduler == "" {
+		run.Effects = append(run.Effects, "The job is a copy of the last one, since cron.Run does not store its record.")
+	}
+	if len(r.queues) == 0 {
+		run.Effects = append(run.Effects, "No queue reads that topic.")
+	}
+	return run, record, r.checkRuns(ctx, b, recordOf(&record))
+}
+
+func planRunSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleRun]) error {
+	run, _, err := prepareRun(ctx, b, req, out)
+	if err != nil {
+		return err
+	}
+	return out.Send(run)
+}
+
+func runSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleRun]) error {
+	run, record, err := prepareRun(ctx, b, req, out)
+	if err != nil {
+		return err
+	}
+	producer, err := b.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: givenOrKey{stream.KeyPartitioner()}})
+	if err != nil {
+		return err
+	}
+	_, err = producer.ProduceSync(ctx, &record)
+	if err := errors.Join(err, producer.Close(ctx)); err != nil {
+		return err
+	}
+	run.Executed = true
+	return out.Send(run)
+}
