@@ -25,8 +25,9 @@ type Options struct {
 	// Name stands in the header and the window's title, to tell programs apart. The default is none.
 	Name string
 
-	// AllowChanges lets every visitor run jobs now, cancel them, and pause and resume queues. Each change asks first, and
-	// is logged to the engine's Logger. For some visitors only, mount a second Handler.
+	// AllowChanges lets every visitor run jobs and schedules now, cancel jobs, send and remove signals and messages, end sleeps, run
+	// workflows again from a step, and pause and resume queues. Each change asks first, and is logged to the engine's Logger. For some
+	// visitors only, mount a second Handler.
 	AllowChanges bool
 
 	// AllowRemote answers any peer under any Host, also through a proxy. It needs Authenticate; without that, every request
@@ -44,13 +45,15 @@ type Options struct {
 	TrustedOrigins []string
 
 	// Hide can change the key, value and headers of a record before it is shown, downloaded or searched. It is called
-	// concurrently, with a copy that it may overwrite and must not keep. A job's result, progress, steps and signals pass it
-	// too, each as the value of the job's record. Names, sizes on disk and the errors of jobs are not hidden.
+	// concurrently, with a copy that it may overwrite and must not keep. A job's result, progress, steps, signals and
+	// messages pass it too, each as the value of the job's record. With Hide, a job's screen leaves out the ids and results of other jobs,
+	// and its timeline the values of 1024 bytes or more. Names, sizes on disk and the errors of jobs are not hidden.
 	Hide func(r *stream.Record)
 
 	// SearchBytes and SearchTime end a search for records, which the visitor can then continue. SearchTime also ends one
 	// for jobs. The defaults are 1 GiB, counted after decompression, and 20 s. A search also ends after 100 results. Each keeps
-	// a core busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead ones.
+	// a core busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead ones,
+	// and the search in all queues also the finished ones.
 	SearchBytes int64
 	SearchTime  time.Duration
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
 // Chromium drives the real page. The scenarios share it, since its start takes longer than most of them.
@@ -28,6 +29,7 @@ func TestBrowser(t *testing.T) {
 		{"SeesTheLagChange", seesTheLagChange},
 		{"FollowsTheTail", followsTheTail},
 		{"ChangesJobs", changesJobs},
+		{"RepairsAWorkflow", repairsAWorkflow},
 		{"WorksUnderAPrefix", worksUnderAPrefix},
 		{"WorksWithAPassword", worksWithAPassword},
 		{"ShowsMarkupAsText", showsMarkupAsText},
@@ -220,8 +222,8 @@ func changesJobs(s *scene) {
 	kit.Eq(s.t, "jobs that ran", ran, map[string]bool{"ann": true, "bob": true})
 
 	s.follow("#jobs a", "Cancel")
-	s.see("h1", "Cancel 1 job?")
-	s.follow("form button", "Cancel 1 job")
+	s.see("h1", "Cancel eve?")
+	s.follow("form button", "Cancel the job")
 	s.see("#outcome", "Cancelled 1 job.")
 	s.see("#states a", "Dead 0")
 
@@ -234,6 +236,64 @@ func changesJobs(s *scene) {
 	kit.Eq(s.t, "jobs that ran in the pause", len(handled), 0)
 	s.follow("form button", "Resume the queue")
 	kit.Eq(s.t, "the job after the pause", kit.Receive(s.t, hangLimit, "a job", handled), "joe")
+}
+
+// The timeline follows the workflow without a reload, and its bars are in the order of time.
+func repairsAWorkflow(s *scene) {
+	ctx := s.t.Context()
+	q := kit.Must(job.Open(ctx, s.engine, job.Config{Name: "orders"}))(s.t)
+	order := job.Kind[int]{Name: "order"}
+	charged := make(chan struct{})
+	order.Handle(q, func(ctx context.Context, j *job.Job[int]) error {
+		_, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (bool, error) {
+			select {
+			case <-charged:
+			case <-ctx.Done():
+			}
+			return true, ctx.Err()
+		})
+		if err == nil {
+			err = job.Sleep(ctx, "cool off", 72*time.Hour)
+		}
+		if err != nil {
+			return err
+		}
+		answer, err := job.Await[string](ctx, "approval", 0)
+		if err != nil {
+			return err
+		}
+		return j.Finish(ctx, answer)
+	})
+	var worker sync.WaitGroup
+	s.t.Cleanup(worker.Wait)
+	worker.Go(func() { _ = q.Run(ctx) }) // ends with the test
+	kit.Must(order.Enqueue(ctx, q, 7, stream.JobID("order-7")))(s.t)
+
+	s.serve(&Options{AllowChanges: true})
+	s.fill("find", "ord")
+	s.navigate(func() { s.press(enterKey) })
+	s.follow(".job a", "order-7")
+	s.see("#summary", "is running the step charge")
+	s.mark()
+	close(charged)
+	s.see("#summary", "is in the sleep cool off, and wakes in 3 days.")
+	kit.Eq(s.t, "it is the same page", s.isMarked(), true)
+	const lefts = `all(".track > *").map((e) => e.getBoundingClientRect().left)`
+	kit.Eq(s.t, "the step, the sleep and its rest", s.eval(lefts+".length >= 3 && "+lefts+"[0] < "+lefts+".at(-1)"), "true")
+
+	s.follow(".event a", "End the sleep")
+	s.follow("form button", "End the sleep")
+	s.see("#summary", "waits for the signal approval.")
+	s.follow("a", "Send a signal")
+	s.fill("value", "yes")
+	s.follow("form button", "Send the signal")
+	s.see("[role=alert]", "has to be JSON")
+	s.eval(`find("input[name=value]").value = ""`)
+	s.fill("value", `"yes"`)
+	s.follow("form button", "Send the signal")
+	s.see("#summary", "succeeded")
+	s.see("#result", "yes")
+	s.see("#timeline", "sleep ended")
 }
 
 // The password is in the address, since a headless browser has no dialog for it.
@@ -328,6 +388,18 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 
 	s.follow(".job a", fill("id"))
 	check("queue", "id", "key", "value", "error", "kind", "step", "note", "progress", "signal", "answer", "child")
+	s.follow("#tree a", fill("child"))
+	check("id", "result")
+	s.follow(".crumbs a", fill("id"))
+	for _, button := range []string{"Remove", "Run again", "Send a message"} {
+		s.follow("a", button)
+		check("queue", "id")
+		s.follow("a", "Go back")
+	}
+	s.fill("find", fill("id"))
+	s.navigate(func() { s.press(enterKey) })
+	check("queue", "id", "key", "value", "error")
+	s.follow(".job a", fill("id"))
 	s.follow("a", "Record")
 	check("key", "value", "header", "content", "id")
 	s.follow("a", "Hex")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/web"
 )
@@ -79,7 +80,12 @@ func TestChangesAreGuarded(t *testing.T) {
 		fillOddly(t, eng)
 		before := listJobs(t, eng, "q")
 		h, readOnly := web.Handler(eng, &web.Options{AllowChanges: true}), web.Handler(eng, nil)
-		for _, change := range []string{"?queue=q&state=dead&change=cancel", "?queue=q&change=pause"} {
+		scheduler := kit.Must(cron.Open(t.Context(), eng, cron.SchedulerConfig{Name: "main"}))(t)
+		kit.Check(t, scheduler.Set(t.Context(), cron.Job{Name: "s", Schedule: "@daily", Topic: "t"}))
+		for _, change := range []string{
+			"?queue=q&state=dead&change=cancel", "?queue=q&change=pause", "?queue=q&job=t&partition=0&offset=0&change=cancel-tree",
+			"?schedule=s&change=run",
+		} {
 			for _, header := range [][2]string{
 				{"Origin", "http://example.com"}, {"Origin", "http://localhost:7071"}, {"Origin", "null"},
 				{"Sec-Fetch-Site", "cross-site"}, {"Sec-Fetch-Site", "same-site"},
@@ -95,8 +101,10 @@ func TestChangesAreGuarded(t *testing.T) {
 		}
 		kit.Eq(t, "jobs", listJobs(t, eng, "q"), before)
 		kit.Eq(t, "paused", eng.Metrics().Queues["q"].Paused, false)
-		if page := get(t, readOnly, "?queue=q&state=dead"); strings.Contains(page, "change=") {
-			t.Errorf("a read-only page offers a change: %s", page)
+		for address, w := range crawl(t, readOnly) {
+			if strings.Contains(w.Body.String(), "change=") {
+				t.Errorf("%s offers a change on a read-only page", address)
+			}
 		}
 	})
 }
@@ -128,7 +136,7 @@ func TestHide(t *testing.T) {
 		}
 		for _, search := range []string{
 			"?topic=t&search=records&text=", "?topic=t&search=records&key=", "?queue=q&search=jobs&key=",
-			"?queue=q&search=jobs&id=", "?queue=q&change=cancel&key=", "?queue=q&change=cancel&id=",
+			"?queue=q&search=jobs&id=", "?queue=q&change=cancel&key=", "?queue=q&change=cancel&id=", "?find=",
 		} {
 			right := serve(t, h, request(t.Context(), http.MethodGet, search+"secret")).Body.String()
 			wrong := serve(t, h, request(t.Context(), http.MethodGet, search+"sacred")).Body.String()

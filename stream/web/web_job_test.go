@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,8 +19,9 @@ import (
 )
 
 var (
-	childNames = regexp.MustCompile(`>(parts/\d+)<`)
-	results    = regexp.MustCompile(`Result: ([^<]*)`)
+	childNames     = regexp.MustCompile(`class="about">[^\n]*>(parts/\d+)<`)
+	listedChildren = regexp.MustCompile(`class="job">\s*<p[^\n]*>(parts/\d+)<`)
+	results        = regexp.MustCompile(`Result: ([^<]*)`)
 )
 
 // runAlbum leaves the suspended job "album" at offset 0 of the queue "q". Its child 1 is dead, its child 2 sleeps, and child
@@ -62,20 +64,21 @@ func TestWorkflowAndHistory(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 60, "x")
 		h := web.Handler(eng, &web.Options{AllowChanges: true})
-		shows(t, get(t, h, "?queue=q&state=scheduled"), ">suspended<", ">album<", ">photo<", albumPage)
+		shows(t, get(t, h, "?queue=q&state=scheduled"), ">waiting<", ">album<", ">photo<", albumPage)
 
 		page := get(t, h, albumPage)
-		shows(t, page, ">suspended<", "title x", ">step<", ">charge<", "receipt x", ">all<", ">approval<", "yes x", "half x",
-			"59 of 60 have ended", "blurred", `"3 x"`, "Run now")
+		shows(t, page, ">waiting<", "title x", ">charge<", "receipt x", ">60 children<", ">approval<", "yes x", "half x",
+			"blurred", `"3 x"`, "and 10 more")
 		kit.Eq(t, "places with the progress", strings.Count(page, "half x"), 1)
 		kit.Eq(t, "children on a page", len(find(childNames, page)), 50)
-		names := collect(t, h, albumPage, childNames)
+		shows(t, get(t, h, albumPage+"&lists=all"), ">step<", ">all<", "59 of 60 have ended")
+		names := collect(t, h, albumPage+"&lists=all", listedChildren)
 		kit.Eq(t, "children", []any{len(names), names[50]}, []any{60, "parts/00050"})
 
 		finished := collect(t, h, "?queue=q&state=finished", results)
 		kit.Eq(t, "results", []any{len(finished), finished[0], finished[57]}, []any{58, `"59 x"`, `"0 x"`})
-		shows(t, get(t, h, "?queue=q&state=finished"), ">accepted<", "took 59ms", `name="state" value="finished"`)
-		shows(t, get(t, h, "?queue=q&job=q&partition=0&offset=4"), ">accepted<", "Result", `"3 x"`, "Last attempt")
+		shows(t, get(t, h, "?queue=q&state=finished"), ">succeeded<", "took 59ms", `name="state" value="finished"`)
+		shows(t, get(t, h, "?queue=q&job=q&partition=0&offset=4"), ">succeeded<", "Result", `"3 x"`, "Last attempt")
 
 		shows(t, get(t, h, "?queue=q&search=jobs&kind=photo"), "Found 2 jobs.")
 		shows(t, get(t, h, "?queue=q&search=jobs&kind=photo&state=finished"), "Found 58 jobs.")
@@ -102,7 +105,8 @@ func TestLargeValuesOfAJobAreShortened(t *testing.T) {
 	})
 }
 
-// A page reads a page's worth of children and of the history, however many there are.
+// A page reads a page's worth of jobs, however many children and finished jobs there are. Only the timeline looks at the note of each
+// child, to choose those that have failed.
 func TestCostOfChildrenAndHistory(t *testing.T) {
 	allocations := func(children int) (byPage []float64) {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -114,7 +118,9 @@ func TestCostOfChildrenAndHistory(t *testing.T) {
 		})
 		return byPage
 	}
-	few, many := allocations(300), allocations(kit.Rounds(3000, 10_000))
+	children := kit.Rounds(3000, 10_000)
+	few, many := allocations(300), allocations(children)
+	many[0] -= 2 * float64(children) // for the name and the result in each note
 	t.Logf("allocations with few children: %v; with many: %v", few, many)
 	for i := range few {
 		if many[i] > 1.5*few[i] {
@@ -138,6 +144,7 @@ func TestHideCoversWorkflows(t *testing.T) {
 			}
 		}
 		shows(t, get(t, h, "?queue=q&search=jobs&kind=photo"), "Found 0 jobs.")
+		shows(t, get(t, h, "?queue=q&job=q&partition=0&offset=2"), `class="ancestor" href="`+albumPage+`">q-0 at 0<`)
 	})
 }
 
@@ -162,5 +169,18 @@ func TestWorkflowWithOddBytes(t *testing.T) {
 		kit.Check(t, kit.Must(q.Receive(ctx, 1))(t)[0].Finish(ctx, []byte(text)))
 		kit.Check(t, q.Reject(ctx, errors.New(odd), kit.Must(q.Receive(ctx, 1))(t)...))
 		requireLinksWork(t, web.Handler(eng, &web.Options{AllowChanges: true}))
+	})
+}
+
+// A timeline has only the beginning of a long value, in which a hook that reads JSON would find nothing to hide.
+func TestHideGetsNoValueThatIsCut(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		runAlbum(t, eng, 3, "secret"+strings.Repeat("x", 2000))
+		h := web.Handler(eng, &web.Options{Hide: func(r *stream.Record) {
+			if json.Valid(r.Value) {
+				r.Value = []byte("(hidden)")
+			}
+		}})
+		kit.Eq(t, "the secret is shown", strings.Contains(get(t, h, albumPage), "secret"), false)
 	})
 }

@@ -34,7 +34,7 @@ func TestSchedules(t *testing.T) {
 
 		first := get(t, h, "?list=schedules")
 		shows(t, first, "30 4 * * *", "2000-01-01 04:30", "tenants", "report/48", "2000-01-01 01:00", "2000-01-01 02:00", "Page 1 of 2")
-		kit.Eq(t, "jobs on the first page", strings.Count(first, "report/"), 49)
+		kit.Eq(t, "jobs on the first page", strings.Count(first, ">report/"), 49)
 		kit.Eq(t, "jobs on the second page", strings.Count(get(t, h, "?list=schedules&page=2"), "report/"), 11)
 		kit.Eq(t, "jobs that match", strings.Count(get(t, h, "?list=schedules&filter=RT/5"), "report/"), 10)
 		shows(t, get(t, h, "?list=schedules&filter=other"), "No name contains")

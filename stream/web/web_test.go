@@ -28,7 +28,7 @@ func requireLinksWork(t *testing.T, h http.Handler, more ...string) {
 			t.Errorf("%s: status %d, %q", address, w.Code, find(titles, w.Body.String()))
 		}
 		page := w.Body.String()
-		if strings.Contains(page, "Nothing to change") {
+		if strings.Contains(page, "Nothing to change") && !strings.Contains(page, "go on waiting") {
 			t.Errorf("%s selects no job", address)
 		}
 		isNewSearch := strings.Contains(address, "search=records") && !strings.Contains(address, "from=")
@@ -183,7 +183,7 @@ func TestChangesHitTheirSelection(t *testing.T) {
 	for _, c := range []struct{ button, question, want string }{
 		{`change=cancel.*error=no|error=no.*change=cancel`, "2 jobs", "[1 dead 3 ready]"},
 		{`change=run.*error=.*evil|error=.*evil.*change=run`, "1 job", "[0 dead 1 ready 2 dead 3 ready]"},
-		{`change=cancel.*offset=0|offset=0.*change=cancel`, "1 job", "[1 dead 2 dead 3 ready]"},
+		{`change=cancel.*offset=0|offset=0.*change=cancel`, "t-0 at 0", "[1 dead 2 dead 3 ready]"},
 		{`^\?(queue=q&state=dead&change=cancel|change=cancel&queue=q&state=dead)$`, "3 jobs", "[3 ready]"},
 		{`change=pause`, "Pause", "[0 dead 1 dead 2 dead 3 ready]"},
 	} {
@@ -258,9 +258,10 @@ func FuzzQuery(f *testing.F) {
 	bases := []string{
 		"", "list=topics", "topic=t", "topic=t&partition=0", "topic=t&partition=0&offset=1", "topic=t&search=records",
 		"group=%22%5C%22..%5C%22%22", "queue=q", "queue=q&state=dead", "queue=q&search=jobs", "queue=q&change=cancel",
+		"queue=q&job=t&partition=0&offset=0", "queue=q&job=t&partition=0&offset=0&change=signal", "find=t", "schedule=s",
 	}
 	names := strings.Fields("list filter topic partition offset previous next before page members as search text key " +
-		"since from group queue state id error change done jobs asset")
+		"since from group queue state id error change done jobs asset job name message undo find schedule scheduler")
 	values := []string{
 		odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`,
 		"9223372036854775807,16,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",

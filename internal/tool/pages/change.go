@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ var jobChanges = map[string]struct {
 	},
 	"cancel": {
 		ops.PlanCancelJobs, ops.CancelJobs, "Cancel %s",
-		"They never run again, and running handlers are interrupted. This cannot be undone.", "Cancelled %s.",
+		"They never run again, and running handlers are interrupted. Their undos run, and their children go on.", "Cancelled %s.",
 	},
 }
 
@@ -57,7 +58,11 @@ func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
 		request.States = []stream.JobState{state}
 	}
 	for _, parameter := range []string{"state", "id", "key", "kind", "error", "topic", "partition", "offset"} {
-		if value := v.query.Get(parameter); value != "" {
+		value := v.query.Get(parameter)
+		if parameter == "state" && len(request.States) > 0 {
+			value = ops.StateWord(request.States[0])
+		}
+		if value != "" {
 			terms = append(terms, setting{parameter, value})
 		}
 	}
@@ -107,6 +112,10 @@ func (v *visit) describePause(s *confirmScreen, pause bool) error {
 		s.Sequel = fmt.Sprintf("This holds back %s and all new ones, also over restarts. It lets %s finish.",
 			waiting, formatCount(int(q.InWork), "running job"))
 	}
+	if q.Paused == pause {
+		s.IsPointless = true
+		s.Sequel = "The queue is in that state already."
+	}
 	return err
 }
 
@@ -141,6 +150,12 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	s.Title = fmt.Sprintf(change.question, jobs)
 	s.Sequel, s.Terms = change.sequel, terms
 	s.IsPointless = isExact && planned == 0
+	if s.IsPointless {
+		s.Sequel = "No job that this applies to matches now. It may have moved on."
+	}
+	if name == "run" && (len(request.States) == 0 || request.States[0] == stream.JobScheduled) {
+		s.Sequel += " Workflows that wait for a sleep, a signal, a message or their children go on waiting, and are not counted."
+	}
 	s.IsDestructive = name == "cancel"
 	return nil
 }
@@ -200,9 +215,24 @@ func (v *visit) redirect(address string) {
 
 const errUnknownChange = inputError("the changes are run, cancel, pause and resume")
 
+func (v *visit) logChange(jobs int, err error, more ...any) {
+	attrs := []any{"request", v.here(), "peer", v.request.RemoteAddr, "jobs", jobs, "error", err}
+	v.site.config.Logger.Info("change through the web page", append(attrs, more...)...)
+}
+
 func (v *visit) applyChange() error {
 	// What has been confirmed is not left half done when the tab closes.
 	v.request = v.request.WithContext(context.WithoutCancel(v.ctx()))
+	switch {
+	case v.query.Has("schedule"):
+		return v.applyScheduleRun()
+	case v.query.Has("job"):
+		return v.applyRepair()
+	}
+	return v.applyToQueue()
+}
+
+func (v *visit) applyToQueue() error {
 	hasGrown, err := v.hasGrown()
 	if err != nil {
 		return err
@@ -214,8 +244,7 @@ func (v *visit) applyChange() error {
 
 	name := v.query.Get("change")
 	jobs, err := v.apply(name)
-	v.site.config.Logger.Info("change through the web page", "request", v.here(), "peer", v.request.RemoteAddr,
-		"jobs", jobs, "error", err)
+	v.logChange(jobs, err)
 	if err != nil && jobs > 0 {
 		return fmt.Errorf("after %s had changed: %w", formatCount(jobs, "job"), err)
 	}
@@ -250,7 +279,7 @@ func (v *visit) runOnVisible(
 ) (jobs int, _ error) {
 	run := func(part ops.JobRequest) error {
 		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
-			jobs += changed.Jobs
+			jobs += changed.Jobs - changed.StillWaiting
 			return nil
 		})
 	}
@@ -274,12 +303,17 @@ func (v *visit) runOnVisible(
 	return jobs, err
 }
 
-// outcome says what the change has done from which the browser comes, or returns "".
-func (v *visit) outcome() string {
+// outcome says what the change has done from which the browser comes. Its word is "" if there was none.
+func (v *visit) outcome() status {
 	done := v.query.Get("done")
-	change, ok := jobChanges[done]
-	if jobs := number[int32](v, "jobs"); ok && jobs != nil {
-		return fmt.Sprintf(change.outcome, formatCount(int(*jobs), "job"))
+	change, selectsJobs := jobChanges[done]
+	switch jobs := number[int32](v, "jobs"); {
+	case !selectsJobs || jobs == nil:
+	case *jobs == 0:
+		return status{"Nothing has changed, because that applies to none of the jobs now.", "warning"}
+	default:
+		return status{fmt.Sprintf(change.outcome, formatCount(int(*jobs), "job")), "good"}
 	}
-	return map[string]string{"pause": "The queue is paused.", "resume": "The queue runs again."}[done]
+	others := map[string]string{"pause": "The queue is paused.", "resume": "The queue runs again.", "tick": "The job is enqueued."}
+	return status{cmp.Or(others[done], repairDialogs[ops.Action(done)].outcome), "good"}
 }

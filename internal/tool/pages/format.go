@@ -73,6 +73,9 @@ func shortened(b []byte, n int) string {
 	return shown
 }
 
+// capitalized takes a word of the page's own, which begins with an ASCII letter.
+func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
+
 func formatNumber(n int64) string { return humanize.Comma(n) }
 
 // formatCount returns a number with its noun, such as "1,200 jobs".
@@ -85,11 +88,8 @@ func formatAge(ms int64) string {
 	if ms <= 0 {
 		return "–"
 	}
-	return notation.FormatAge(min(ms, maxAgeMillis))
+	return notation.FormatAge(ms)
 }
-
-// maxAgeMillis is within the range of a time.Duration.
-const maxAgeMillis = 250 * 365 * 24 * 3600 * 1000
 
 // formatTimestamp takes ms since 1970. Times are in UTC, as those of the command.
 func formatTimestamp(ms int64) string {
@@ -97,17 +97,6 @@ func formatTimestamp(ms int64) string {
 		return "no time"
 	}
 	return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05.000")
-}
-
-// formatRelative returns a time such as "in 3 minutes" or "2 hours ago".
-func formatRelative(ms, now int64) string {
-	switch {
-	case ms > now+999:
-		return "in " + formatAge(ms-now)
-	case ms < now-999:
-		return formatAge(now-max(ms, 0)) + " ago"
-	}
-	return "now"
 }
 
 // formatCompact returns a number with about three digits, such as "12.3k".

@@ -1,10 +1,9 @@
 package pages
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"net/http"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -20,11 +19,16 @@ func jobAddress(queue, topic string, partition int32, offset int64) string {
 
 type jobScreen struct {
 	frame
-	Queue  string
-	Job    jobRow
-	Facts  []setting
-	Values []jobValue
-	Lists  []*jobList
+	Queue   string
+	Job     jobRow
+	Outcome status
+	Actions []action
+	Story   *story // nil: the running program is too old to tell it
+	Facts   []setting
+	Values  []jobValue
+	Lists   []*jobList
+	// ListsAddress shows the lists, if they are left out.
+	ListsAddress string
 }
 
 // jobValue is a job's value, result or progress.
@@ -51,41 +55,74 @@ type jobListRow struct {
 	Error   string
 }
 
-func (v *visit) showJob() error {
+// oneJob returns the job that the request names. An error is kept in v.invalid.
+func (v *visit) oneJob() ops.OneJob {
 	partition, offset := number[int32](v, "partition"), number[int64](v, "offset")
-	if partition == nil || offset == nil {
-		v.refuse("the address of a job needs its partition and its offset")
+	if partition == nil || offset == nil || v.query.Get("job") == "" {
+		v.refuse("the address of a job needs its topic, its partition and its offset")
+		return ops.OneJob{}
+	}
+	return ops.OneJob{Group: ops.Text(v.name("queue")), Topic: v.query.Get("job"), Partition: *partition, Offset: *offset}
+}
+
+// loadJob returns the job that the request names, and the first rows of its lists.
+func (v *visit) loadJob(rows int) (*ops.JobDetails, []ops.JobPart, error) {
+	request := ops.ShowJobRequest{
+		OneJob: v.oneJob(), Limit: rows,
+		NotesFrom: ops.Text(v.name("steps")), SignalsFrom: ops.Text(v.name("signals")), ChildrenFrom: ops.Text(v.name("children")),
 	}
 	if v.invalid != nil {
-		return v.invalid
+		return nil, nil, v.invalid
 	}
-	queue, err := v.loadQueue()
+	if _, err := v.loadQueue(); err != nil {
+		return nil, nil, err
+	}
+	parts, err := all(v, ops.ShowJob, request)
+	if len(parts) == 0 || parts[0].Job == nil {
+		return nil, nil, cmp.Or(err, errNoResult)
+	}
+	return parts[0].Job, parts[1:], v.tolerate(err)
+}
+
+// title returns the name of a job in a heading.
+func (row *jobRow) title() string {
+	return cmp.Or(row.ID, fmt.Sprintf("%s-%d at %d", row.Topic, row.Partition, row.Offset))
+}
+
+func (v *visit) showJob() error {
+	job, parts, err := v.loadJob(rowsPerPage + 1)
 	if err != nil {
 		return err
 	}
-	parts, err := all(v, ops.ShowJob, ops.ShowJobRequest{
-		OneJob:    ops.OneJob{Group: queue.Group, Topic: v.query.Get("job"), Partition: *partition, Offset: *offset},
-		NotesFrom: ops.Text(v.name("steps")), SignalsFrom: ops.Text(v.name("signals")),
-		ChildrenFrom: ops.Text(v.name("children")), Limit: rowsPerPage + 1,
-	})
-	if len(parts) == 0 || parts[0].Job == nil {
-		return cmp.Or(err, errNoResult)
-	}
+	s := &jobScreen{frame: frame{Section: "queues"}, Queue: printableText(ops.Text(v.name("queue"))), Outcome: v.outcome()}
+	timeline, hasTimeline, err := one(v, ops.ShowTimeline, v.oneJob())
 	if err := v.tolerate(err); err != nil {
 		return err
 	}
+	if hasTimeline {
+		job.Job = timeline.Job // the job may have moved on between the two
+	}
 
-	job := parts[0].Job
-	s := &jobScreen{frame: frame{Section: "queues"}, Queue: printableText(queue.Group)}
 	s.Job = v.newJobRow(s.Queue, job.Job)
-	s.Title = cmp.Or(s.Job.ID, fmt.Sprintf("%s-%d at %d", job.Topic, job.Record.Partition, job.Record.Offset))
+	s.Title = s.Job.title()
 	s.Facts = jobFacts(&job.Job, &s.Job)
 	s.addValue("progress", "Progress", v.hiddenValue(&job.Job, job.Progress))
 	s.addValue("result", "Result", v.hiddenValue(&job.Job, job.Result))
 	s.addValue("value", "Value", v.hidden(job.Topic, job.Record).Value)
-	hasHistory := queue.Settings != nil && queue.Settings.KeepFinishedMillis > 0
-	v.addLists(s, job, parts[1:], hasHistory)
-	return v.render(http.StatusOK, "job", s)
+	address := jobAddress(s.Queue, job.Topic, job.Record.Partition, job.Record.Offset)
+	s.Actions = v.jobActions(job, &timeline, address)
+	if hasTimeline {
+		s.Story = v.newStory(s.Queue, address, &timeline)
+	}
+
+	// A timeline leaves out the middle of a long job, and the steps that an earlier Runnel has saved. The lists have all.
+	wantsLists := slices.ContainsFunc([]string{"lists", "steps", "signals", "children"}, v.query.Has)
+	if wantsLists || len(timeline.Events) == 0 {
+		v.addLists(s, job, parts)
+	} else if len(parts) > 0 {
+		s.ListsAddress = address + "&lists=all"
+	}
+	return v.renderLive("job", s)
 }
 
 // hiddenValue applies the program's hook to a result or a note, which it gets as the value of the job's record.
@@ -111,11 +148,18 @@ func jobFacts(job *ops.Job, row *jobRow) (facts []setting) {
 	}
 	add("Kind", row.Kind)
 	add("Key", row.Key)
-	add("Attempts", formatInt(job.Attempts))
-	if job.Suspended {
-		add("Waits for", "a signal, its children or its due time")
+	if job.Attempts > 0 {
+		add("Attempts", formatInt(job.Attempts))
 	}
-	addTime("Due", job.Due)
+	if job.Record.Timestamp > 0 {
+		addTime("Enqueued", &job.Record.Timestamp)
+	}
+	if !job.IgnoresRunNow() { // a workflow may be due only to look again
+		addTime("Due", job.Due)
+	}
+	if job.State != stream.JobFinished {
+		addTime("Cancelled if still open at", job.NotAfter())
+	}
 	addTime("Last attempt", job.Started)
 	addTime("Ended", job.Ended)
 	return facts
@@ -138,7 +182,7 @@ func (s *jobScreen) addValue(id, title string, value []byte) {
 	s.Values = append(s.Values, shown)
 }
 
-func (v *visit) addLists(s *jobScreen, job *ops.JobDetails, parts []ops.JobPart, hasHistory bool) {
+func (v *visit) addLists(s *jobScreen, job *ops.JobDetails, parts []ops.JobPart) {
 	steps := &jobList{ID: "steps", Title: "Steps", Hint: "by name"}
 	signals := &jobList{ID: "signals", Title: "Signals"}
 	children := &jobList{ID: "children", Title: "Children"}
@@ -159,7 +203,7 @@ func (v *visit) addLists(s *jobScreen, job *ops.JobDetails, parts []ops.JobPart,
 		case part.Signal != nil:
 			add(signals, part.Signal.Name, v.newNoteRow(&job.Job, "signal", part.Signal.Name, part.Signal.Value))
 		case part.Child != nil:
-			add(children, part.Child.Name, v.newChildRow(s.Queue, part.Child, hasHistory))
+			add(children, part.Child.Name, v.newChildRow(s.Queue, part.Child, v.hasHistory(s.Queue)))
 		}
 	}
 	for _, list := range []*jobList{steps, signals, children} {
@@ -174,20 +218,22 @@ func (v *visit) addLists(s *jobScreen, job *ops.JobDetails, parts []ops.JobPart,
 
 func (v *visit) newNoteRow(job *ops.Job, word string, name ops.Text, value []byte) jobListRow {
 	return jobListRow{
-		preview: newPreview(v.hiddenValue(job, value)), Status: status{word, "plain"}, Name: shortened([]byte(name), previewLength),
+		preview: newPreview(v.hiddenValue(job, value)), Status: status{word, "plain"}, Name: shortName(name),
 	}
 }
 
-var outcomeTones = map[stream.JobOutcome]string{stream.JobAccepted: "good", stream.JobDied: "bad"}
-
-func outcomeStatus(o stream.JobOutcome) status {
-	return status{o.String(), cmp.Or(outcomeTones[o], "plain")}
+// tones has the colours of the words for jobs and events. The others are plain.
+var tones = map[string]string{
+	"succeeded": "good", "finished": "good", "ended": "good", "running": "busy", "waiting": "busy", "retrying": "warning",
+	"timed out": "warning", "interrupted": "warning", "unread": "warning", "failed": "bad", "dead": "bad",
 }
+
+func statusFor(word string) status { return status{word, cmp.Or(tones[word], "plain")} }
 
 func (v *visit) newChildRow(queue string, child *ops.Child, hasHistory bool) jobListRow {
 	row := jobListRow{
-		Status: outcomeStatus(child.Outcome), Name: shortened([]byte(child.Name), previewLength),
-		Error: string(bytes.TrimSpace(prefixOf([]byte(child.Error), previewLength))),
+		Status: statusFor(ops.OutcomeWord(child.Outcome)), Name: shortName(child.Name),
+		Error: shortError(child.Error),
 	}
 	// The hook needs the child's record to judge its result, so with a hook only the child's own page shows that.
 	if len(child.Result) > 0 && v.site.config.Hide == nil {

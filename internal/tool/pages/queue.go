@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -21,21 +22,19 @@ const (
 
 var jobStates = []struct {
 	state stream.JobState
-	label string
-	tone  string
 	count func(ops.Queue) int64 // nil: it is not known
 	empty string
 }{
-	{stream.JobReady, "Ready", "plain", func(q ops.Queue) int64 { return q.Ready }, "No job waits for a worker."},
-	{stream.JobInWork, "In work", "good", func(q ops.Queue) int64 { return q.InWork }, "No job is running."},
-	{stream.JobScheduled, "Scheduled", "plain", func(q ops.Queue) int64 { return q.Scheduled },
-		"No job waits for its time. stream.NotBefore gives a job one."},
-	{stream.JobHeld, "Held", "plain", func(q ops.Queue) int64 { return q.Held },
-		"No job waits for an earlier one of its key."},
-	{stream.JobRetrying, "Retrying", "warning", func(q ops.Queue) int64 { return q.Waiting - q.Dying },
+	{stream.JobReady, func(q ops.Queue) int64 { return q.Ready }, "No job waits for a worker."},
+	{stream.JobInWork, func(q ops.Queue) int64 { return q.InWork }, "No job is running."},
+	{stream.JobScheduled, func(q ops.Queue) int64 { return q.Scheduled },
+		"No job waits for its time, a signal, a message or its children."},
+	{stream.JobHeld, func(q ops.Queue) int64 { return q.Held },
+		"No job waits for an earlier one of its key, or for its rate."},
+	{stream.JobRetrying, func(q ops.Queue) int64 { return q.Waiting - q.Dying },
 		"No job waits for another attempt."},
-	{stream.JobDead, "Dead", "bad", func(q ops.Queue) int64 { return q.Dead + q.Dying }, "No job has been given up."},
-	{stream.JobFinished, "Finished", "good", nil,
+	{stream.JobDead, func(q ops.Queue) int64 { return q.Dead + q.Dying }, "No job has been given up."},
+	{stream.JobFinished, nil,
 		"A queue lists finished jobs for its KeepFinished. Without that, it remembers those with an id for its DedupWindow."},
 }
 
@@ -55,7 +54,7 @@ type queueScreen struct {
 	First, Next string // addresses of pages
 	Actions     []action
 	Pause       action
-	Outcome     string
+	Outcome     status
 
 	Errors     []errorRow
 	Counted    int // dead jobs that Errors is about
@@ -120,6 +119,13 @@ func (v *visit) loadQueue() (ops.Queue, error) {
 	return o.Queues[i].Queue, nil
 }
 
+// hasHistory follows loadOverview. It takes the name as it is shown.
+func (v *visit) hasHistory(queue string) bool {
+	return slices.ContainsFunc(v.overview.Queues, func(q ops.QueueSummary) bool {
+		return printableText(q.Group) == queue && q.Settings != nil && q.Settings.KeepFinishedMillis > 0
+	})
+}
+
 // state returns the parameter of that name, or 0.
 func (v *visit) state() (state stream.JobState) {
 	if text := v.query.Get("state"); text != "" {
@@ -141,7 +147,7 @@ func (v *visit) addTabs(s *queueScreen) {
 	s.State = max(s.State, stream.JobReady)
 	s.Form.IsFinished = s.State == stream.JobFinished
 	for _, j := range jobStates {
-		t := tab{Label: j.label, Address: link("queue", s.Title, "state", j.state.String()), IsCurrent: j.state == s.State}
+		t := tab{Label: capitalized(ops.StateWord(j.state)), Address: link("queue", s.Title, "state", j.state.String()), IsCurrent: j.state == s.State}
 		if j.count != nil {
 			t.Count = formatNumber(j.count(s.Queue))
 		}
@@ -217,6 +223,7 @@ func queueSettings(q *ops.QueueSettings) []setting {
 // jobRow is a job in a list.
 type jobRow struct {
 	recordRow
+	Queue    string // in a list of several queues
 	Topic    string
 	ID       string
 	Status   status
@@ -237,22 +244,14 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	record := v.hidden(job.Topic, job.Record)
 	row := jobRow{
 		recordRow: newRecordRow(job.Topic, record), Topic: job.Topic, ID: printableText(job.ID), Attempts: job.Attempts,
-		Error: strings.TrimSpace(job.LastError), Time: -1,
+		Error: strings.TrimSpace(job.LastError), Time: -1, Status: statusFor(job.Word()),
 	}
 	if v.site.config.Hide != nil { // the id is a header
 		row.ID = shortened(record.Header(stream.HeaderJobID), stream.MaxJobID)
 	}
-	for _, j := range jobStates {
-		if j.state == job.State {
-			row.Status = status{strings.ToLower(j.label), j.tone}
-		}
-	}
-	if job.Suspended {
-		row.Status.Word = "suspended"
-	}
 	row.Page = jobAddress(queue, job.Topic, job.Record.Partition, job.Record.Offset)
 	if job.State == stream.JobFinished {
-		v.addEnd(&row, &job)
+		v.addEnd(&row, queue, &job)
 	}
 	kind := record.Header(stream.HeaderKind)
 	if len(kind) > 0 {
@@ -263,29 +262,25 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	}
 	if job.Ended != nil {
 		row.Time = *job.Ended
-		row.When = "ended " + formatRelative(row.Time, v.overview.Now)
-	} else if job.Due != nil {
+		row.When = "ended " + notation.FormatRelative(row.Time, v.overview.Now)
+	} else if job.Due != nil && !job.Suspended { // a suspended job may be due only to look again
 		row.Time = *job.Due
-		row.When = "due " + formatRelative(row.Time, v.overview.Now)
+		row.When = "due " + notation.FormatRelative(row.Time, v.overview.Now)
 	}
-	// The state is part of the selection, so a click on an old page does not hit a job that has moved on.
-	row.Actions = v.actions(job.State, "", link("queue", queue, "state", job.State.String(), "topic", job.Topic,
-		"partition", formatInt(job.Record.Partition), "offset", formatInt(job.Record.Offset)))
+	// The state is part of the address, so a click on an old page does not hit a job that has moved on.
+	row.Actions = v.basicActions(&job, row.Page+"&state="+job.State.String())
 	return row
 }
 
 // addEnd adds what the history knows of a finished job.
-func (v *visit) addEnd(row *jobRow, job *ops.Job) {
-	if job.Outcome != 0 { // an older program does not send it
-		row.Status = outcomeStatus(job.Outcome)
-	}
+func (v *visit) addEnd(row *jobRow, queue string, job *ops.Job) {
 	if ms, ok := job.RunMillis(); ok {
-		row.Took = (time.Duration(min(ms, maxAgeMillis)) * time.Millisecond).String()
+		row.Took = notation.FormatSpan(ms)
 	}
 	if result := v.hiddenValue(job, job.Result); len(result) > 0 {
 		row.Result = new(newPreview(result))
 	}
-	if job.Started == nil && job.Result == nil {
+	if job.Started == nil && job.Result == nil && !v.hasHistory(queue) {
 		row.Page = row.Address
 	}
 }

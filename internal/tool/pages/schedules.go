@@ -3,6 +3,7 @@ package pages
 import (
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -15,7 +16,8 @@ type schedulesScreen struct {
 
 type scheduleRow struct {
 	ops.Schedule
-	Until string // the next tick, such as "in 3 minutes"
+	Address string
+	Until   string // the next tick, such as "in 3 minutes"
 }
 
 func (v *visit) showSchedules() error {
@@ -36,9 +38,9 @@ func (v *visit) showSchedules() error {
 	request := ops.SchedulesRequest{Filter: ops.Text(strings.TrimSpace(v.name("filter")))}
 	err = ops.ListSchedules.Run(v.ctx(), v.target, request, func(schedule ops.Schedule) error {
 		if matches >= window.First && len(s.Rows) < window.Count {
-			row := scheduleRow{Schedule: schedule}
+			row := scheduleRow{Schedule: schedule, Address: scheduleAddress(&schedule)}
 			if schedule.Next != nil {
-				row.Until = formatRelative(*schedule.Next, o.Now)
+				row.Until = notation.FormatRelative(*schedule.Next, o.Now)
 			}
 			s.Rows = append(s.Rows, row)
 		}

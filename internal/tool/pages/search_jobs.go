@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -39,11 +40,60 @@ func (v *visit) searchJobs() error {
 		return v.render(http.StatusBadRequest, "job-search", s)
 	}
 	s.Actions = v.actions(cmp.Or(v.state(), stream.JobDead), " all", v.here("search", ""))
-	return v.streamSearch("job-search", s, func() (searchProgress, error) { return v.sendJobs(form.Queue, request) })
+	return v.streamSearch("job-search", s, func() (searchProgress, error) {
+		return v.sendJobs("runnel queues jobs", func(ctx context.Context, send func(jobRow) error) error {
+			return ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
+				if v.hidesMatch(request, job) {
+					return nil
+				}
+				return send(v.newJobRow(form.Queue, job))
+			})
+		})
+	})
 }
 
-// sendJobs sends each job as it is found. The queue's search does not say how far it is, and cannot be continued.
-func (v *visit) sendJobs(queue string, request ops.JobRequest) (searchProgress, error) {
+type findScreen struct {
+	frame
+	Mistake string
+}
+
+// findJobs is the search in all queues.
+func (v *visit) findJobs() error {
+	if _, err := v.loadOverview(); err != nil {
+		return err
+	}
+	s := &findScreen{frame: frame{Title: "Find a job", Section: "queues", Find: strings.TrimSpace(v.typed("find"))}}
+	text := fromPrintable(s.Find)
+	if text == "" {
+		s.Mistake = "give an id, the beginning of one, or a key"
+		return v.render(http.StatusBadRequest, "find", s)
+	}
+	return v.streamSearch("find", s, func() (searchProgress, error) {
+		return v.sendJobs("runnel queues find", func(ctx context.Context, send func(jobRow) error) error {
+			return ops.FindJobs.Run(ctx, v.target, ops.FindRequest{Text: ops.Text(text)}, func(found ops.FoundJob) error {
+				if v.hidesText(text, &found.Job) {
+					return nil
+				}
+				row := v.newJobRow(printableText(found.Group), found.Job)
+				row.Queue = printableText(found.Group)
+				return send(row)
+			})
+		})
+	})
+}
+
+// hidesText reports whether the program's hook hides the id or the key by which findJobs has found a job.
+func (v *visit) hidesText(text string, job *ops.Job) bool {
+	if v.site.config.Hide == nil {
+		return false
+	}
+	shown := v.hidden(job.Topic, job.Record)
+	return string(shown.Key) != text && !bytes.HasPrefix(shown.Header(stream.HeaderJobID), []byte(text))
+}
+
+// sendJobs sends each job as it is found. A queue's search does not say how far it is, and cannot be continued, so the page names
+// the command that has the rest.
+func (v *visit) sendJobs(command string, search func(_ context.Context, send func(jobRow) error) error) (searchProgress, error) {
 	limit := v.site.config.Search.Time
 	ctx, cancel := context.WithTimeout(v.ctx(), limit)
 	defer cancel()
@@ -52,21 +102,18 @@ func (v *visit) sendJobs(queue string, request ops.JobRequest) (searchProgress, 
 		return searchProgress{Text: "Found " + formatCount(found, "job") + sequel}
 	}
 
-	err := ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
-		if v.hidesMatch(request, job) {
-			return nil
-		}
+	err := search(ctx, func(row jobRow) error {
 		if found == maxResults {
 			return errPageFull
 		}
 		found++
-		return v.sendPart(searchPart{Jobs: []jobRow{v.newJobRow(queue, job)}, Progress: progress("")})
+		return v.sendPart(searchPart{Jobs: []jobRow{row}, Progress: progress("")})
 	})
 	switch {
 	case err == errPageFull:
-		return progress(", and there are more. 'runnel queues jobs' lists all."), nil
+		return progress(", and there are more. '" + command + "' lists all."), nil
 	case err != nil && ctx.Err() != nil:
-		return progress(" within " + limit.String() + ", and there may be more. 'runnel queues jobs' has no limit."), nil
+		return progress(" within " + limit.String() + ", and there may be more. '" + command + "' can search for longer."), nil
 	case err != nil:
 		return progress(""), err
 	}

@@ -89,6 +89,14 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 	switch {
 	case v.request.Method == http.MethodPost:
 		return v.applyChange, ops.Write
+	case has("schedule") && has("change"):
+		return v.confirmScheduleRun, ops.ReadAll
+	case has("schedule"):
+		return v.showSchedule, ops.ReadAll
+	case has("find"):
+		return v.findJobs, ops.ReadAll
+	case has("queue") && has("job") && has("change"):
+		return v.confirmRepair, ops.ReadAll
 	case has("queue") && has("change"):
 		return v.confirmChange, ops.ReadAll
 	case has("queue") && has("job"):

@@ -38,7 +38,8 @@ func TestQueuesOnEachBackend(t *testing.T) {
 			shows("", "?queue=mail")
 			shows("queue=mail&state=dead", "order-7", "no ink")
 			shows("queue=mail&search=jobs&id=order-7", "Found 1 job")
-			shows("queue=mail&job=jobs&partition=0&offset=0", "reserve", "0 of 1 have ended")
+			shows("queue=mail&job=jobs&partition=0&offset=0", "reserve", "no ink")
+			shows("queue=mail&job=jobs&partition=0&offset=0&lists=all", "0 of 1 have ended")
 			shows("queue=mail&change=cancel&state=dead", "Cancel 1 job")
 			shows("list=schedules", "nightly")
 

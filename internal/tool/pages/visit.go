@@ -185,6 +185,7 @@ func (v *visit) here(changes ...string) string {
 type frame struct {
 	Title   string
 	Section string // of the navigation
+	Find    string // in its search field
 
 	Name          string
 	AllowChanges  bool

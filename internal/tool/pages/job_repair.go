@@ -1,0 +1,163 @@
+package pages
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// repairDialogs has the words for each change of one job, by the value of the parameter change.
+var repairDialogs = map[ops.Action]struct {
+	question      string // with JOB and NAME
+	button        string
+	outcome       string // "": that of jobChanges
+	isDestructive bool
+}{
+	ops.ActionRun:           {"Run JOB now", "Run now", "", false},
+	ops.ActionCancel:        {"Cancel JOB", "Cancel the job", "", true},
+	ops.ActionCancelTree:    {"Cancel JOB with its children", "Cancel with children", "", true},
+	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The job has got the signal.", false},
+	ops.ActionSend:          {"Send a message to JOB", "Send the message", "The message is in its box.", false},
+	ops.ActionRemoveSignal:  {"Remove the signal NAME from JOB", "Remove the signal", "The signal is removed.", true},
+	ops.ActionRemoveMessage: {"Remove a message of JOB", "Remove the message", "The message is removed.", true},
+	ops.ActionRewind:        {"Run JOB again from NAME", "Run again", "The job runs again from that step.", true},
+	ops.ActionEndSleep:      {"End the sleep of JOB", "End the sleep", "The sleep is over.", false},
+}
+
+const errUnknownRepair = inputError("the changes of a job are run, cancel, cancel-tree, signal, send, remove-signal, " +
+	"remove-message, rewind and end-sleep")
+
+// questionScreen asks whether a change of one job or schedule is meant.
+type questionScreen struct {
+	frame
+	Crumbs        []action
+	Effects       []string
+	Fields        []field
+	Alternative   *action
+	Button        string
+	Address, Back string
+	IsDestructive bool
+
+	Mistake string // in the fields
+	Refusal string // why there is no question
+}
+
+// field is one that a question has to be given.
+type field struct{ Name, Label, Value, Example string }
+
+// repairRequest reads the address, and the fields of a form that has been posted.
+func (v *visit) repairRequest() ops.RepairRequest {
+	request := ops.RepairRequest{
+		OneJob: v.oneJob(), Action: ops.Action(v.query.Get("change")), State: v.state(), Name: ops.Text(v.name("name")),
+		SkipsUndo: v.query.Get("undo") == "skip",
+	}
+	if _, isKnown := repairDialogs[request.Action]; !isKnown {
+		v.refuse("%v", errUnknownRepair)
+	}
+	if message := number[int64](v, "message"); message != nil {
+		request.Message = *message
+	}
+	if err := v.request.ParseForm(); err != nil && v.request.Method == http.MethodPost {
+		v.refuse("the form cannot be read: %v", err)
+	}
+	if form := v.request.PostForm; form.Has("name") {
+		request.Name = ops.Text(fromPrintable(form.Get("name")))
+		request.Value = []byte(form.Get("value"))
+		request.Key = ops.Text(form.Get("key"))
+	}
+	return request
+}
+
+func fieldsOf(request *ops.RepairRequest) []field {
+	value := field{"value", "Value, as JSON", safeText(string(request.Value)), `true, "yes" or {"amount": 5}`}
+	switch request.Action {
+	case ops.ActionSignal:
+		return []field{{"name", "Name", printableText(request.Name), ""}, value}
+	case ops.ActionSend:
+		key := field{"key", "Key, if a repeat within a day is to be dropped", safeText(string(request.Key)), "None"}
+		return []field{{"name", "Box", printableText(request.Name), ""}, value, key}
+	}
+	return nil
+}
+
+func (v *visit) confirmRepair() error { return v.askAboutRepair(v.repairRequest(), "") }
+
+// askAboutRepair shows the question. If it has been answered and the change was refused, reason says why.
+func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
+	job, _, err := v.loadJob(1)
+	if err != nil {
+		return err
+	}
+	queue := printableText(request.Group)
+	row := v.newJobRow(queue, job.Job)
+	dialog := repairDialogs[request.Action]
+	s := &questionScreen{
+		Crumbs:  []action{{"Queues", "?list=queues"}, {queue, link("queue", queue)}, {row.title(), row.Page}},
+		Address: v.here(), Back: v.placeOfButton(&request), Button: dialog.button, IsDestructive: dialog.isDestructive,
+		Fields: fieldsOf(&request),
+	}
+	s.Section = "queues"
+	s.Title = strings.NewReplacer("JOB", row.title(), "NAME", shortName(request.Name)).Replace(dialog.question)
+
+	status := http.StatusOK
+	switch {
+	case reason == "":
+	case len(s.Fields) == 0:
+		s.Refusal = reason
+		return v.render(http.StatusConflict, "question", s)
+	default:
+		status = http.StatusBadRequest
+		s.Mistake = reason
+		request.Name = "" // the form stays, also if its name was the mistake
+	}
+	plan, _, err := one(v, ops.PlanRepairJob, request)
+	if s.Refusal = ops.Reason(err); s.Refusal == "" && err != nil {
+		return err
+	}
+	s.Effects = plan.Effects
+	switch {
+	case request.SkipsUndo:
+		s.Button += ", without undos"
+		s.Alternative = &action{"Run the undos after all", v.here("undo", "")}
+	case plan.HasUndos:
+		s.Alternative = &action{"Cancel without the undos", v.here("undo", "skip")}
+	}
+	return v.render(status, "question", s)
+}
+
+// placeOfButton returns the screen that has led to a question. Only the buttons in lists name a state.
+func (v *visit) placeOfButton(request *ops.RepairRequest) string {
+	if request.State != 0 {
+		return v.queueAddress()
+	}
+	return jobAddress(v.query.Get("queue"), request.Topic, request.Partition, request.Offset)
+}
+
+func (v *visit) applyRepair() error {
+	request := v.repairRequest()
+	if v.invalid != nil {
+		return v.invalid
+	}
+	if _, err := v.loadOverview(); err != nil {
+		return err
+	}
+	done, _, err := one(v, ops.RepairJob, request)
+	v.logChange(done.Jobs, err, "name", printableText(request.Name))
+	if reason := ops.Reason(err); reason != "" {
+		return v.askAboutRepair(request, reason)
+	}
+	if err != nil {
+		return err
+	}
+
+	next := v.placeOfButton(&request)
+	if !v.hasHistory(printableText(request.Group)) { // the job may be gone by the time that the browser asks for it
+		next = v.queueAddress()
+	}
+	if request.Action == ops.ActionCancelTree {
+		request.Action = ops.ActionCancel
+	}
+	v.redirect(next + "&done=" + string(request.Action) + "&jobs=" + formatInt(done.Jobs))
+	return nil
+}

@@ -1,0 +1,127 @@
+package pages
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Nothing offers or reports "Run now" for a job that would only sleep again.
+func TestSleepIsEndedAndNotRunNow(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "sleep:nap step:ship")
+		kit.Eq(s.t, "buttons", s.linkTo(order, "Run now")+s.linkTo("?queue=q&state=scheduled", "Run now"), "")
+		kit.Contains(s.t, s.confirm(order+"&change=run"), "409", "would only wait again")
+		all := s.linkTo("?queue=q&state=scheduled", "Run all now")
+		s.sees(all, "Nothing to change", "go on waiting")
+		kit.Contains(s.t, s.confirm(all), "Nothing has changed")
+		s.requireCalls()
+
+		question := s.linkTo(order, "End the sleep")
+		s.sees(question, "End the sleep of order?", `The sleep "nap" ends now`)
+		kit.Contains(s.t, s.confirm(question), "The sleep is over.", "This job succeeded")
+		s.requireCalls("ship")
+		kit.Contains(s.t, s.confirm(question), "409", "the job is finished")
+	})
+}
+
+func TestSignalButtons(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "await:approval step:ship")
+		question := s.linkTo(order, "Send a signal")
+		s.sees(question, "Send a signal to order?", `waits for the signal "approval"`)
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "yes"), "400", "has to be JSON", "Send the signal")
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "17"), "has got the signal", "tries again")
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "400", "remove it first")
+
+		kit.Contains(s.t, s.confirm(s.linkTo(order, "Remove")), "The signal is removed.", "waits for the signal approval")
+		kit.Eq(s.t, "button for the removed signal", s.linkTo(order, "Remove"), "")
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "This job succeeded")
+		s.requireCalls("ship")
+	})
+}
+
+// A signal or a message goes by the id, so the screen of a job that has lost that must not send one.
+func TestNothingIsSentToAnotherJobOfTheID(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		dead := s.start("order", "step:broken")
+		next := s.start("order", "await:approval")
+		for _, change := range []string{"signal", "send", "run"} {
+			kit.Contains(s.t, s.confirm(dead+"&change="+change, "name", "approval", "value", "true"), "a later job has the id")
+		}
+		s.sees(next, "waits for the signal approval")
+		time.Sleep(49 * time.Hour)
+		s.sees(next+"&change=signal&name=approval", "has given up waiting")
+	})
+}
+
+func TestMessageButtons(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		chat := s.start("chat", "receive:first sleep:nap receive:second step:answer")
+		question := s.linkTo(chat, "Send a message")
+		s.sees(question, `waits for a message in the box "inbox"`)
+		send := func(value, key string) string {
+			return s.confirm(question, "name", "inbox", "value", value, "key", key)
+		}
+		kit.Contains(s.t, send("hello", ""), "400", "has to be JSON")
+		kit.Contains(s.t, send(`"hello"`, "k"), "The message is in its box.", "receive first succeeded")
+		kit.Contains(s.t, send(`"again"`, "k"), "400", "this one is dropped")
+		kit.Contains(s.t, send(`"wrong"`, "l"), "message to inbox unread", `"wrong"`)
+
+		remove := s.linkTo(chat, "Remove")
+		kit.Contains(s.t, s.confirm(remove), "The message is removed.")
+		kit.Contains(s.t, s.confirm(remove), "409", "no such message")
+		kit.Contains(s.t, s.confirm(s.linkTo(chat, "End the sleep")), "waits for a message")
+		s.requireCalls()
+	})
+}
+
+func TestRunAgainNamesTheEffectsThatItRepeats(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "undo:refund step:pay step:quote step:mail sleep:nap")
+		s.sees(order+"&change=rewind&name=pay", "That is not possible", `which the Undo "refund" precedes`)
+		question := order + "&change=rewind&name=quote"
+		s.sees(question, "Run order again from quote?", `their effects happen again: "quote", "mail".`)
+		kit.Contains(s.t, s.get(order), "change=rewind&amp;name=quote")
+		s.requireCalls("pay", "quote", "mail")
+		kit.Contains(s.t, s.confirm(question), "runs again from that step", "step quote dropped")
+		s.requireCalls("pay", "quote", "mail", "quote", "mail")
+	})
+}
+
+func TestCancelSaysWhatItReaches(t *testing.T) {
+	const calls = "undo:refund step:pay all:undo:unpack+step:pack+all:sleep:dry"
+	for _, c := range []struct {
+		change, effects, outcome string
+		undos                    []string
+	}{
+		{"cancel", `It has 2 open children, which this does not cancel. These undos run: "refund".`, "Cancelled 1 job.", []string{"refund"}},
+		{"cancel&undo=skip", `are dropped, and never run: "refund".`, "Cancelled 1 job.", nil},
+		{
+			"cancel-tree", `This also cancels 2 children, and 2 jobs further down. These undos run: "unpack", "refund".`,
+			"Cancelled 5 jobs.", []string{"unpack", "refund"},
+		},
+		{"cancel-tree&undo=skip", `never run: "unpack", "refund".`, "Cancelled 5 jobs.", nil},
+	} {
+		eachShop(t, stream.QueueConfig{}, func(s *shop) {
+			question := s.start("order", calls) + "&change=" + c.change
+			s.sees(question, "Cancel order", c.effects)
+			kit.Contains(s.t, s.confirm(question), c.outcome, "This job was cancelled")
+			s.requireCalls(append([]string{"pay", "pack"}, c.undos...)...)
+		})
+	}
+}
+
+// The button in an old list does not hit a job that has moved on.
+func TestButtonOfAListKeepsToItsState(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "sleep:nap step:flaky")
+		cancel := s.linkTo("?queue=q&state=scheduled", "Cancel")
+		s.confirm(s.linkTo(order, "End the sleep"))
+		kit.Contains(s.t, s.confirm(cancel), "409", "has moved on, and is retrying now")
+		kit.Contains(s.t, s.confirm(s.linkTo(order, "Run now")), "1 job can run now.")
+		s.requireCalls("flaky", "flaky")
+	})
+}
