@@ -7,8 +7,11 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -99,6 +102,28 @@ func (w *world) addFreshJob() {
 	p := kit.Must(w.engine.NewProducer(w.ctx, stream.ProducerConfig{}))(w)
 	kit.Must(p.ProduceSync(w.ctx, &job))(w)
 	w.check(p.Close(w.ctx))
+}
+
+// addFreshWorkflow is addFreshJob with a step, a sleep, a signal and a message for the open job, and with a schedule.
+func (w *world) addFreshWorkflow() {
+	if w.engine == nil {
+		w.engine = kit.Must(stream.Open(w.dir, nil))(w)
+		defer w.close()
+	}
+	w.addFreshJob()
+	name := w.fresh()
+	q := kit.Must(w.engine.NewQueue(w.ctx, stream.QueueConfig{Group: name, Topics: []string{name}, KeepFinished: time.Hour}))(w)
+	d := kit.Must(q.Receive(w.ctx, 1))(w)[0]
+	w.check(d.Save(w.ctx, "step:pay", []byte("1")))
+	w.check(d.Save(w.ctx, "sleep:nap", []byte(`{"until":"2200-01-01T00:00:00Z"}`)))
+	w.check(q.Release(w.ctx, time.Hour, d))
+	w.check(q.Close(w.ctx))
+	w.check(w.engine.Jobs(name).Signal(w.ctx, name, "go", nil))
+	w.check(internals.BackendOf(w.engine).SendMessage(w.ctx, name, mail.Letter{ID: name, Box: "b", Value: []byte("1")}))
+
+	s := kit.Must(cron.Open(w.ctx, w.engine, cron.SchedulerConfig{Name: "main"}))(w)
+	w.check(s.Set(w.ctx, cron.Job{Name: "tick", Schedule: "@daily", Topic: name}))
+	w.check(s.Close(w.ctx))
 }
 
 // readBacklog makes q read all its records. Until then each description reads a bounded number of them, which only the
@@ -254,6 +279,16 @@ var commandCalls = []call{
 	commandLine("queues_run-now", constant, "queues run-now $DIR --group new$N --all").after((*world).addFreshQueue),
 	commandLine("queues_history", constant, "queues history $DIR --group new$N --max-jobs 10").after((*world).addFreshJob),
 	commandLine("queues_show", constant, "queues show $DIR --group new$N --id new$N").after((*world).addFreshJob),
+	commandLine("queues_timeline", constant, "queues timeline $DIR --group new$N --id new$N").after((*world).addFreshJob),
+	commandLine("queues_send", constant, "queues send $DIR --group new$N --id new$N --box b --value 1").after((*world).addFreshJob),
+	commandLine("queues_cancel-job", constant, "queues cancel-job $DIR --group new$N --id new$N").after((*world).addFreshJob),
+	commandLine("queues_rewind", constant, "queues rewind $DIR --group new$N --id new$N --step pay").after((*world).addFreshWorkflow),
+	commandLine("queues_end-sleep", constant, "queues end-sleep $DIR --group new$N --id new$N").after((*world).addFreshWorkflow),
+	commandLine("queues_remove-signal", constant, "queues remove-signal $DIR --group new$N --id new$N --name go").
+		after((*world).addFreshWorkflow),
+	commandLine("queues_remove-message", constant, "queues remove-message $DIR --group new$N --id new$N --box b").
+		after((*world).addFreshWorkflow),
+	commandLine("queues_find", everything, "queues find $DIR --text order"),
 	commandLine("queues_signal", constant, "queues signal $DIR --group new$N --id new$N --name go").after((*world).addFreshJob),
 	commandLine("queues_reschedule", constant, "queues reschedule $DIR --group new$N --id new$N --delay 1h").
 		after((*world).addFreshJob),
@@ -269,6 +304,8 @@ var commandCalls = []call{
 	commandLine("queues_redrive", constant, "queues redrive $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("queues_delete", topics|partitions, "queues delete $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("schedules_list", topics|lagging, "schedules $DIR"),
+	commandLine("schedules_jobs", topics|lagging, "schedules jobs $DIR --name tick").after((*world).addFreshWorkflow),
+	commandLine("schedules_run-now", topics|lagging, "schedules run-now $DIR --name tick").after((*world).addFreshWorkflow),
 	commandLine("txns_list", constant, "txns $DIR --transactional-id x"),
 	commandLine("txns_list,all", topics, "txns $DIR"),
 	commandLine("txns_abort", constant, "txns abort $DIR --transactional-id x").after((*world).openTransaction),

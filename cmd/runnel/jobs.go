@@ -145,7 +145,8 @@ func queuesCancel(a *app) *cobra.Command {
 	return jobChange{name: "cancel", outcome: "cancelled", op: ops.CancelJobs, plan: ops.PlanCancelJobs}.command(a,
 		`Finish jobs without running them, and dismiss dead ones
 
-It does not ask, and cannot be undone. The context of a running handler ends.`,
+It does not ask, and cannot be undone. The context of a running handler ends.
+The jobs' undos run, and their children go on. 'runnel queues cancel-job' has other ways.`,
 		`runnel queues cancel ./data --group mail --id welcome-17
 runnel queues cancel ./data --group mail --state dead --error "no such user"
 runnel queues cancel ./data --group mail --all --dry-run`)
@@ -157,7 +158,8 @@ func queuesRunNow(a *app) *cobra.Command {
 
 A pause and the queue's PerKey still apply. A dead job begins with attempt 1 again.
 Only the last job of an id comes back. An earlier one is finished as replaced, or as a
-duplicate if an open job has its id.`,
+duplicate if an open job has its id. A workflow that waits for a sleep, a signal, a message
+or its children goes on waiting.`,
 		`runnel queues run-now ./data --group mail --state retrying
 runnel queues run-now ./data --group mail --id welcome-17`)
 }
@@ -206,7 +208,11 @@ func (change jobChange) command(a *app, help, example string) *cobra.Command {
 				op, outcome = change.plan, "would be "+outcome
 			}
 			return run(a, dir, op, req, func(r ops.JobsChanged) error {
-				return a.out.result(r, "%s %s in queue %s", english.Plural(r.Jobs, "job", ""), outcome, r.Group)
+				if r.StillWaiting > 0 {
+					a.out.Notef("this does not end the wait of %s; see 'runnel queues end-sleep', 'signal' and 'send'",
+						english.Plural(r.StillWaiting, "workflow", ""))
+				}
+				return a.out.result(r, "%s %s in queue %s", english.Plural(r.Jobs-r.StillWaiting, "job", ""), outcome, r.Group)
 			})
 		})
 	workQueues.flag(c, &req.Group, true)

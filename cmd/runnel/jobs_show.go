@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // This file has the commands for the history and for one job.
@@ -56,31 +55,35 @@ runnel queues history ./data --group mail --kind welcome --json`,
 
 func queuesShow(a *app) *cobra.Command {
 	var req ops.ShowJobRequest
-	var partition *int32
-	var offset *int64
 	c := dirCommand("show", `Show one job with its result, progress, steps, signals and children
 
 Steps, signals and children are in the order of their names. They are removed when the job is finished.
+'runnel queues timeline' has them in the order of time, also for a finished job.
 --json prints a line for the job and one for each of them, with whole values.`,
 		`runnel queues show ./data --group orders --id order-17
 runnel queues show ./data --group orders --topic orders --partition 0 --offset 42 --json`,
-		func(dir string) error {
-			if partition != nil {
-				req.Partition = *partition
-				req.Offset = *offset
-			}
-			return run(a, dir, ops.ShowJob, req, newJobPrinter(a.out).print)
-		})
-	workQueues.flag(c, &req.Group, true)
-	idFlag(c, &req.ID, "the job's `id`")
-	nameFlag(c, &req.Topic, "topic", "the `name` of the job's topic, in place of its id")
+		func(dir string) error { return run(a, dir, ops.ShowJob, req, newJobPrinter(a.out).print) })
+	oneJobFlags(c, &req.OneJob)
+	return c
+}
+
+// oneJobFlags adds the flags that name a job.
+func oneJobFlags(c *cobra.Command, job *ops.OneJob) {
+	workQueues.flag(c, &job.Group, true)
+	idFlag(c, &job.ID, "the job's `id`")
+	nameFlag(c, &job.Topic, "topic", "the `name` of the job's topic, in place of its id")
 	completeTopics(c)
-	numberFlag(c, &partition, "partition", 0, "the `number` of the job's partition")
-	numberFlag(c, &offset, "offset", 0, "the job's `offset`")
+	c.Flags().Func("partition", "the `number` of the job's partition", func(s string) (err error) {
+		job.Partition, err = parseNumber[int32](s, 0)
+		return err
+	})
+	c.Flags().Func("offset", "the job's `offset`", func(s string) (err error) {
+		job.Offset, err = parseNumber[int64](s, 0)
+		return err
+	})
 	c.MarkFlagsOneRequired("id", "topic")
 	c.MarkFlagsMutuallyExclusive("id", "topic")
 	c.MarkFlagsRequiredTogether("topic", "partition", "offset")
-	return c
 }
 
 // jsonJobDetails, jsonNote and jsonChild are the lines of queues show. Type tells them apart.
@@ -130,7 +133,7 @@ func (p *jobPrinter) print(part ops.JobPart) error {
 		c := part.Child
 		end := valueCell([]byte(cmp.Or(c.Error, string(c.Result))))
 		return p.children.row(jsonChild{"child", c, ops.Text(c.Result)},
-			idCell(c.Name), c.Outcome, c.Topic, c.Partition, c.Offset, end)
+			idCell(c.Name), ops.OutcomeWord(c.Outcome), c.Topic, c.Partition, c.Offset, end)
 	}
 	return nil // a newer program has sent it
 }
@@ -150,15 +153,10 @@ func (p *jobPrinter) printJob(j *ops.JobDetails) error {
 	line("id", idCell(j.ID))
 	line("kind", fieldCell(j.Kind()))
 	line("key", fieldCell(j.Record.Key))
-	state := j.State.String()
-	if j.Suspended {
-		state += ", suspended"
-	} else if j.State == stream.JobFinished {
-		state += ", " + j.Outcome.String()
-	}
-	line("state", state)
+	line("state", j.Word())
 	line("attempts", fmt.Sprint(j.Attempts))
 	line("due", optional(j.Due, formatMillis))
+	line("not after", optional(j.NotAfter(), formatMillis))
 	line("started", optional(j.Started, formatMillis))
 	line("ended", optional(j.Ended, formatMillis))
 	line("last error", j.LastError)
@@ -176,7 +174,8 @@ func queuesSignal(a *app) *cobra.Command {
 	var value string
 	c := dirCommand("signal", `Give a signal to an open or dead job, and wake it if it is suspended
 
-The first signal of a name counts, and cannot be changed. A job with a kind needs a value in JSON.`,
+The first signal of a name counts, until 'runnel queues remove-signal' removes it.
+A job with a kind needs a value in JSON.`,
 		`runnel queues signal ./data --group orders --id order-17 --name approval --value '{"ok":true}'`,
 		func(dir string) error {
 			req.Value = []byte(value)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -128,3 +129,13 @@ func fillWorkflow(t *testing.T, e *stream.Engine) {
 
 // The commands show kinds, the history and what a workflow has done, and signal, move and replace jobs.
 func TestWorkflows(t *testing.T) { ownedTranscripts(t, "workflows", fillWorkflow) }
+
+// The commands say what a workflow waits for, and repair it. One that would change nothing fails.
+func TestRepairs(t *testing.T) {
+	ownedTranscripts(t, "repairs", func(t *testing.T, e *stream.Engine) {
+		fillWorkflow(t, e)
+		s := kit.Must(cron.Open(t.Context(), e, cron.SchedulerConfig{Name: "main", WallClock: testClock}))(t)
+		kit.Check(t, s.Set(t.Context(), cron.Job{Name: "sweep", Schedule: "@daily", Topic: "orders", SkipIfOpen: true}))
+		kit.Check(t, s.Close(t.Context()))
+	})
+}

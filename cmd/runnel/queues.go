@@ -18,8 +18,9 @@ func init() { register(queuesCommand) }
 
 func queuesCommand(a *app) *cobra.Command {
 	return family("queues", "List, explain, pause and reset queues; find, show and change their jobs",
-		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesHistory(a), queuesShow(a),
-		queuesCancel(a), queuesRunNow(a), queuesReschedule(a), queuesSignal(a),
+		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesHistory(a), queuesFind(a),
+		queuesTimeline(a), queuesShow(a), queuesCancel(a), queuesCancelJob(a), queuesRunNow(a), queuesReschedule(a), queuesRewind(a),
+		queuesEndSleep(a), queuesSignal(a), queuesSend(a), queuesRemoveSignal(a), queuesRemoveMessage(a),
 		queuesPause(a), queuesResume(a), queuesDeadLetters(a), queuesRedrive(a), groupsReset(a, workQueues),
 		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues))
 }

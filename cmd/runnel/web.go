@@ -47,7 +47,7 @@ A proxy needs --trusted-origin, and must ask for exactly the path of the printed
 		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes",
 		func(dir string) error { return a.web(dir, f) })
 	c.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "the loopback `host:port` to listen on; port 0 picks a free one")
-	c.Flags().BoolVar(&f.allowChanges, "allow-changes", false, "let the page run jobs now, cancel them and pause queues")
+	c.Flags().BoolVar(&f.allowChanges, "allow-changes", false, "let the page run, cancel and repair jobs, and pause queues")
 	f.addOriginFlag(c, "trusted-origin")
 	return c
 }
