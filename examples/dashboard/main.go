@@ -2,7 +2,8 @@
 //
 //	go run ./examples/dashboard
 //
-// One consumer group keeps up, one falls behind, and some jobs fail. The data is in a temporary directory.
+// One consumer group keeps up, one falls behind, and some jobs fail. Search the page for "order-" to see workflows that are stuck in
+// different ways. The data is in a temporary directory.
 package main
 
 import (

@@ -36,6 +36,7 @@ func runShop(ctx context.Context, eng *stream.Engine) error {
 	parts.Go(func() { stop(consume(ctx, eng, "analytics", "clicks", 0)) })
 	parts.Go(func() { stop(work(ctx, eng, "mailer", "emails", sendMail)) })
 	parts.Go(func() { stop(work(ctx, eng, "partner-hooks", "webhooks", callPartner)) })
+	parts.Go(func() { stop(fulfil(ctx, eng)) })
 	parts.Wait()
 	return context.Cause(ctx)
 }
