@@ -82,7 +82,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		noteHistory(out, name, d.Settings.KeepFinished, " in these partitions")
 	}
 	if withNotes > 0 {
-		out.Notef("with these offsets %s forgets the steps, signals and children of %s", kafka.Printable(name), count(withNotes, "job"))
+		out.Notef("with these offsets %s forgets the timelines and any steps of %s", kafka.Printable(name), count(withNotes, "job"))
 	}
 	return nil
 }
