@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -37,6 +38,7 @@ func TestSignalButtons(t *testing.T) {
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "400", "remove it first")
 
 		kit.Contains(s.t, s.confirm(s.linkTo(order, "Remove")), "The signal is removed.", "waits for the signal approval")
+		kit.Eq(s.t, "the list has the old error", strings.Contains(s.get("?queue=q&state=scheduled"), `class="error"`), false)
 		kit.Eq(s.t, "button for the removed signal", s.linkTo(order, "Remove"), "")
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "This job succeeded")
 		s.requireCalls("ship")

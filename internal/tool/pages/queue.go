@@ -249,6 +249,9 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	if v.site.config.Hide != nil { // the id is a header
 		row.ID = shortened(record.Header(stream.HeaderJobID), stream.MaxJobID)
 	}
+	if job.IgnoresRunNow() { // the workflow has got past its last error, which only its timeline still needs
+		row.Error = ""
+	}
 	row.Page = jobAddress(queue, job.Topic, job.Record.Partition, job.Record.Offset)
 	if job.State == stream.JobFinished {
 		v.addEnd(&row, queue, &job)
