@@ -126,7 +126,7 @@ func TestUndoThatItsTopicRefusesWaitsForItsSettings(t *testing.T) {
 		r.wantLog(4, "cannot enqueue an undo", "undo=large", "large")
 		r.wantEvents("")
 		setLimit("100000")
-		kit.Advance(7 * time.Minute) // a producer on a cluster knows the old limit for five
+		kit.Advance(70 * time.Minute) // a producer on a cluster knows the old limit for MetadataMaxAge
 		r.wantEvents("refund")
 	})
 }
