@@ -110,7 +110,7 @@ func queuesRemoveSignal(a *app) *cobra.Command {
 	req := &ops.RepairRequest{Action: ops.ActionRemoveSignal}
 	c := jobRepairCommand(a, req, "remove-signal", "the signal is removed", `Take a signal from a job, so that it can get another of that name
 
-It fails if the job has acted on the signal. Rewind it first then.`,
+It fails if the job has acted on the signal. Then pause the queue, and rewind the job first.`,
 		"runnel queues remove-signal ./data --group orders --id order-17 --name approval")
 	fieldFlag(c, &req.Name, "name", "the signal's `name`")
 	require(c, "name")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/jobtable"
@@ -198,7 +199,14 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		if err := r.checkHasItsID(ctx); err != nil {
 			return nil, err
 		}
+		if deadline := job.NotAfter(); deadline != nil && *deadline <= r.now().UnixMilli() {
+			return nil, refusal("the job's deadline has passed, so it would only be cancelled, and its undos would run")
+		}
 		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
+		if dead := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead)); dead > 0 {
+			r.effectf("It has had %s, which this does not bring back. Run what is still dead first.",
+				english.Plural(dead, "dead child", "dead children"))
+		}
 	default:
 		r.effectf("The job starts as soon as a worker and its key are free.")
 	}
@@ -366,6 +374,23 @@ func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
 	if len(steps) > 0 {
 		r.effectf("These steps get new tokens, so their effects happen again: %s.", listed(steps))
 	}
+	if signals := r.job.signalsTakenSince(r.req.Name); len(signals) > 0 {
+		r.effectf("These signals stay, and count again at once: %s. To have the job wait for new ones, pause the queue first, and "+
+			"remove them after this.", listed(signals))
+	}
 	r.noteWhenItRuns()
 	return apply, err
+}
+
+// signalsTakenSince returns the names of those that the job has got from a call on.
+func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
+	isReached := false
+	for _, e := range j.events {
+		verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name)))
+		isReached = isReached || verb != "" && e.Name == call && e.Outcome != jobtable.OutcomeDropped
+		if isReached && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded {
+			names = append(names, e.Name)
+		}
+	}
+	return names
 }

@@ -33,7 +33,12 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	} else if open := r.openChildren(ctx, r.job); open > 0 {
 		r.effectf("It has %s, which this does not cancel.", english.Plural(open, "open child", "open children"))
 	}
-	r.describeUndos(append(c.undos, namesOf(r.job.undosLeft())...))
+	undos := append(c.undos, namesOf(r.job.undosLeft())...)
+	if heldBack, isUndo := r.undosBehind(ctx); !isUndo || len(undos) > 0 {
+		r.describeUndos(undos)
+	} else {
+		r.describeRelease(heldBack)
+	}
 
 	switch {
 	case isTree && r.req.SkipsUndo:
@@ -44,6 +49,34 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		return r.change(door.CancelWithoutUndo), nil
 	}
 	return r.change(door.Cancel), nil
+}
+
+// undosBehind returns those that wait for the job, if that is an undo itself.
+func (r *repair) undosBehind(ctx context.Context) (names []Text, isUndo bool) {
+	link := r.job.last(jobtable.EventParent)
+	if link == nil || link.Name != "" {
+		return nil, false
+	}
+	undone := r.get(ctx, link.Job)
+	if undone == nil {
+		return nil, false
+	}
+	for _, e := range undone.undosLeft() {
+		if e.Job != nil && e.Job.place() == r.result.Job.place() {
+			isUndo = true
+		} else {
+			names = append(names, e.Name)
+		}
+	}
+	return names, isUndo
+}
+
+func (r *repair) describeRelease(heldBack []Text) {
+	r.effectf("It is an undo, so what it should reverse stays.")
+	if len(heldBack) > 0 {
+		r.effectf("The undos that it has held back run: %s.", listed(heldBack))
+	}
+	r.effectf("Then the next job with the id of the cancelled one may start.")
 }
 
 func namesOf(events []*Event) (names []Text) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
 // Nothing offers or reports "Run now" for a job that would only sleep again.
@@ -125,5 +126,19 @@ func TestButtonOfAListKeepsToItsState(t *testing.T) {
 		kit.Contains(s.t, s.confirm(cancel), "409", "has moved on, and is retrying now")
 		kit.Contains(s.t, s.confirm(s.linkTo(order, "Run now")), "1 job can run now.")
 		s.requireCalls("flaky", "flaky")
+	})
+}
+
+func TestQuestionsWarnOfWhatFollows(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "step:quote await:ok sleep:nap")
+		kit.Check(s.t, job.Signal(s.t.Context(), s.queue, "order", "ok", true))
+		settle()
+		s.sees(order+"&change=rewind&name=quote", `These signals stay, and count again at once: "ok".`)
+
+		deadline := stream.NotAfter(time.Now().Add(time.Minute))
+		late := kit.Must(script.Enqueue(s.t.Context(), s.queue, "undo:refund step:broken", stream.JobID("late"), deadline))(s.t)
+		time.Sleep(2 * time.Minute)
+		s.sees(jobAddress("q", late.Topic, late.Partition, late.Offset)+"&change=run", "That is not possible", "deadline has passed")
 	})
 }

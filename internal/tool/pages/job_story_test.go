@@ -54,6 +54,7 @@ func TestSentenceFollowsUndos(t *testing.T) {
 			settle()
 			s.sees(first, "and has 1 undo held back by the undo broken, which died ", "after 1 attempt: declined", "sleep nap abandoned")
 			s.sees(s.start("order", "step:pay"), ofNext)
+			s.sees(s.linkTo("?queue=q&state=dead", "Cancel"), "It is an undo", `held back run: "restock"`)
 		})
 	}
 }
