@@ -100,7 +100,11 @@ func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 // return the context's error. If it is still running an hour later, it hangs, and the run fails.
 //
 // Waiting for a scheduled or suspended job is idle time, so set it above the longest delay that the workload should sit out.
-func (t *Trial[S]) SetIdleTimeout(d time.Duration) { t.p.setIdleTimeout(max(d, time.Millisecond)) }
+// Without a call of it, WithStepFaults sits out each job.Sleep of the first 32 days.
+func (t *Trial[S]) SetIdleTimeout(d time.Duration) {
+	t.p.hasOwnTimeout.Store(true)
+	t.p.setIdleTimeout(max(d, time.Millisecond))
+}
 
 // LostPower reports whether the run's crash is a power cut, or a fault has failed a sync before it, which loses the same
 // records. Otherwise all written records survive the crash.
@@ -203,6 +207,9 @@ func (c *campaign) run(t *testing.T, runs int) string {
 		r := newTortureRun(c, c.nextSeed(i == 0 || c.replayFault.name != ""), c.replayFault)
 		if !r.passes(t) {
 			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), r.replayLine(t))
+		}
+		if c.replayFault.name != "" && !r.steps.hasStruck() {
+			return fmt.Sprintf("Torture: the workload has not come to %v, which %s names", c.replayFault.at, faultVariable)
 		}
 		if i == 0 && r.steps != nil && c.replay == 0 && c.replayFault.name == "" && !r.skipped.Load() {
 			if failure := c.runStepFaults(t, r.steps.calls); failure != "" {

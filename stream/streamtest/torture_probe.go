@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,7 +31,8 @@ type stepProbe struct {
 	victim  *client.ProbedJob     // that has the fault; nil: none has come to it yet
 	isOver  bool                  // the fault has no further part
 
-	deathsAfterRevival int // of the victim
+	deathsAfterRevival int       // of the victim
+	lastWake           time.Time // the latest end of a Sleep
 }
 
 // askedCalls is the calls in order of the attempt that has got furthest.
@@ -54,6 +57,22 @@ func (s *stepProbe) hasStruck() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.victim != nil
+}
+
+// maxSleep is for how long a program goes on for the sake of workflows that sleep. Some do so for ever.
+const maxSleep = 32 * 24 * time.Hour
+
+// busyUntil returns when the last workflow wakes, unless that is too long after the start of a program. s may be nil.
+func (s *stepProbe) busyUntil(began time.Time) time.Time {
+	if s == nil {
+		return time.Time{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lastWake.Sub(began) > maxSleep {
+		return time.Time{}
+	}
+	return s.lastWake
 }
 
 func (s *stepProbe) Watch(job client.ProbedJob) client.AttemptProbe {
@@ -174,6 +193,10 @@ func (a *attemptProbe) End(err error) {
 	defer a.mu.Unlock()
 	if before := a.asked[a.job.Token].calls; err == nil && len(a.inOrder) < len(before) {
 		a.failReplay("a replay", a.job, before, a.inOrder)
+	}
+	isAsleep := len(a.inOrder) > 0 && strings.HasPrefix(a.inOrder[len(a.inOrder)-1], callnote.Name(callnote.Sleep, ""))
+	if wait, ok := errors.AsType[*kafka.Delayed](err); ok && isAsleep && wait.Until.After(a.lastWake) {
+		a.lastWake = wait.Until
 	}
 	if stream.IsRejection(err) && a.fault.name == faultLastingFailure && a.victim != nil {
 		if a.isOver && a.victim.Token == a.job.Token {

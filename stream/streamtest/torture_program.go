@@ -47,14 +47,15 @@ type program struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 
-	idleTimeout atomic.Int64
-	parts       atomic.Int64 // running goroutines
-	resuming    atomic.Int64
-	failed      atomic.Bool
-	faulted     atomic.Bool   // it has had a fault of WithFaults, after which it may give up
-	aborted     atomic.Bool   // there is no point in waiting for the other parts
-	wake        chan struct{} // tells the supervisor that something has changed
-	unblock     chan struct{} // closed when the calls of a stopped program may go on to fail
+	idleTimeout   atomic.Int64
+	hasOwnTimeout atomic.Bool  // Trial.SetIdleTimeout has set it
+	parts         atomic.Int64 // running goroutines
+	resuming      atomic.Int64
+	failed        atomic.Bool
+	faulted       atomic.Bool   // it has had a fault of WithFaults, after which it may give up
+	aborted       atomic.Bool   // there is no point in waiting for the other parts
+	wake          chan struct{} // tells the supervisor that something has changed
+	unblock       chan struct{} // closed when the calls of a stopped program may go on to fail
 
 	// mu comes after the disk's lock for operations, and before the history's.
 	mu               sync.Mutex
@@ -149,7 +150,8 @@ func (p *program) await(limit time.Duration, interrupt func() bool) bool {
 // supervise runs fn until the program has ended, crashed or hung.
 func (p *program) supervise(fn func(*program) error) {
 	p.start(func() error { return fn(p) })
-	for seen, since := 0, time.Now(); ; {
+	began := time.Now()
+	for seen, since := 0, began; ; {
 		idle := p.idleTimeout.Load()
 		p.await(time.Duration(idle/idleSamples), func() bool { return p.aborted.Load() || p.idleTimeout.Load() != idle })
 		if p.parts.Load() == 0 || p.aborted.Load() {
@@ -158,7 +160,8 @@ func (p *program) supervise(fn func(*program) error) {
 		p.mu.Lock()
 		progress := p.progress()
 		p.mu.Unlock()
-		if progress != seen || p.resuming.Load() > 0 {
+		isWaiting := !p.hasOwnTimeout.Load() && time.Now().Before(p.run.steps.busyUntil(began))
+		if progress != seen || p.resuming.Load() > 0 || isWaiting {
 			seen, since = progress, time.Now()
 		} else if limit := time.Duration(p.idleTimeout.Load()); time.Since(since) >= limit {
 			fmt.Fprintf(p.run, "%s was idle for %v, so its context has ended; see Trial.SetIdleTimeout", p.role, limit)

@@ -10,7 +10,8 @@ import (
 )
 
 // WithStepFaults has Torture try every fault at every step of the workload's workflows; see package job. It learns the steps from
-// the first run, by their kinds and names. Each then gets five further runs, in which the first job that comes to it has one fault:
+// the first run, by their kinds and names. That run sits out each Sleep, but no other wait; see Trial.SetIdleTimeout.
+// Each step then gets five further runs, in which the first job that comes to it has one fault:
 //
 //   - replay: the attempt ends once the step is saved, and the job runs again.
 //   - failure: the step fails once without being called, and the job runs again after its next call.

@@ -169,6 +169,8 @@ func (o *order) handle(ctx context.Context, j *job.Job[string]) error {
 
 	nothing := func(*ledger, string) {}
 	switch o.mistake {
+	case "a mistake after a long sleep":
+		err = cmp.Or(job.Sleep(ctx, "grace", 2*time.Hour), o.step(ctx, "mail", func(l *ledger, _ string) { l.mails++ }))
 	case "a branch on the clock":
 		if time.Now().Hour() < 12 {
 			err = o.step(ctx, "express", nothing)
@@ -223,6 +225,7 @@ func TestTortureStepFaultsFindMistakes(t *testing.T) {
 		"an Undo with another key":        {`fault: a cancel of the workflow during step "charge"`, "1 payments, 0 reservations"},
 		"an effect between steps":         {`fault: one failure of step "charge" of kind "order", and a replay`, "2 mails"},
 		"a step without a key":            {`fault: a power cut between the effect and the note of step "charge"`, "2 payments"},
+		"a mistake after a long sleep":    {`the note of step "mail"`, "2 mails"},
 		"a branch on the clock":           {`after step "express"`, "a replay 13h37m11s", `"receive:address"`},
 		"a name that is not stable":       {`fault: a power cut between the effect and the note of step "note 1"`, `"step:note 2"`},
 		"a failure that is ignored":       {`fault: a lasting failure of step "charge"`, "0 payments, 1 reservations, 1 parcels"},
@@ -259,4 +262,9 @@ func TestTortureStepFaultsRaiseNoAlarm(t *testing.T) {
 func TestTortureStepFaultsNeedAStep(t *testing.T) {
 	report := streamtest.TortureReport(t, 1, 0, func(*orderTrial, stream.Client) error { return nil }, nil, streamtest.WithStepFaults())
 	kit.Contains(t, report, "has seen no step")
+}
+
+func TestTortureRefusesAStepFaultThatNeverComes(t *testing.T) {
+	t.Setenv("RUNNEL_TORTURE_FAULT", "cancel/order/step/typo")
+	kit.Contains(t, streamtest.TortureReport(t, 1, 0, runShop(""), checkShop, streamtest.WithStepFaults()), `has not come to step "typo"`)
 }
