@@ -93,7 +93,8 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 }
 
 // Rewind durably runs a waiting or dead workflow again from the call with this name. It drops that call and all later ones. Their
-// steps get new tokens, so their effects are repeated. What outbox.Once has noted stays.
+// steps get new tokens, so their effects are repeated. What outbox.Once has noted stays, and so do the job's signals: an Await gets
+// its old one at once.
 //
 // Errors: ErrUnknownJob; ErrInvalidConfig if the job is running or lacks the call, if a later job has had its id, or if the rewind
 // would drop children, a received message, an Undo or a step that an Undo precedes.

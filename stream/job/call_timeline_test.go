@@ -199,7 +199,7 @@ func TestRewindIsRefusedWhereItWouldDoHarm(t *testing.T) {
 }
 
 func TestWrongSignalCanBeRemoved(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{KeepValues: true}}, func(r *rig) {
 		r.enqueue("a")
 		r.run(func(ctx ctxType, j *textJob) error {
 			answer, err := job.Await[string](ctx, "go", 0)
@@ -215,5 +215,12 @@ func TestWrongSignalCanBeRemoved(t *testing.T) {
 		kit.Check(r, r.repair("a", removal))
 		kit.Check(r, job.Signal(r.Context(), r.q, "a", "go", "yes"))
 		r.wantResult("a", "yes")
+		var values []string
+		for _, e := range r.eventsOf(r.get("a")) {
+			if e.Kind == "signal" {
+				values = append(values, string(e.Value))
+			}
+		}
+		kit.Eq(r, "values of the signals", values, []string{"", `"yes"`})
 	})
 }

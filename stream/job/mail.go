@@ -77,6 +77,9 @@ func takeMessage[T any](ctx context.Context, c *call, before callnote.Wait, box 
 		if err != nil {
 			return before, c.fail(err)
 		}
+		if message.Value == nil && box != before.Box { // it is new, or a release has renamed the box
+			return note, c.save(ctx, note)
+		}
 		if message.Value == nil {
 			return note, c.saveIfNews(ctx, note)
 		}

@@ -47,8 +47,8 @@ func (f Finding) String() string {
 // Of each job it checks the kind and the arguments. A workflow that has saved calls is replayed, with a context that has ended, as far
 // as its last one, which returns an error. No step's function is called, but the code between the calls runs, as in any replay. That
 // finds saved values that do not fit, and a new or renamed call that comes before saved ones. It passes over a new call on another
-// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job that
-// 9c9eeab6 has saved, it takes a step inside another for one that the handler has yet to come to.
+// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job whose
+// steps have no events in its timeline, because an earlier Runnel has saved them, it takes a step inside another for a missed one.
 //
 // It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {

@@ -228,7 +228,7 @@ func RemoveSignal(p *ledger.Partition, job *jobtable.Job, signal string, isDryRu
 	case !found:
 		return Refuse("the job has no signal %.100q", signal)
 	case wasTaken && i < len(calls)-1:
-		return Refuse("the job has acted on the signal %.100q; first run it again from there", signal)
+		return Refuse("the job has acted on the signal %.100q; pause the queue, and run it again from there first", signal)
 	case isDryRun:
 		return nil
 	}

@@ -113,8 +113,8 @@ func (r *Reader) Events(
 	slices.SortFunc(r.events, func(a, b jobtable.Event) int { return cmp.Compare(a.Order, b.Order) })
 	r.children.endCalls(r.events)
 	events = append(events, shorten(merge(append(r.events, present...)), totals.Events-r.slots)...)
-	for i := 0; i < len(events) && r.WithValues && err == nil; i++ {
-		err = addValue(p, r.Offset, &events[i])
+	if r.WithValues {
+		err = addValues(p, r.Offset, events)
 	}
 	undos, undoErr := r.undoEvents()
 	return slices.Concat(events, r.children.events(), undos), cmp.Or(err, undoErr)
@@ -162,6 +162,22 @@ func shorten(events []jobtable.Event, overwritten int64) []jobtable.Event {
 		return events
 	}
 	return slices.Replace(events, from, to, gap)
+}
+
+// addValues leaves out that of a signal that has been removed, since another may have its name.
+func addValues(p *ledger.Partition, offset int64, events []jobtable.Event) error {
+	isRemoved := map[string]bool{}
+	for i := range slices.Backward(events) {
+		e := &events[i]
+		isRemoved[e.Name] = isRemoved[e.Name] || e.Outcome == jobtable.OutcomeSignalRemoved
+		if e.Kind == jobtable.EventSignal && isRemoved[e.Name] {
+			continue
+		}
+		if err := addValue(p, offset, e); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // addValue gives an event the value that its job has saved or got.
