@@ -23,7 +23,9 @@ var errNoRoom = errors.New("the attempt has ended while it waited for room")
 // meanwhile, since it is their ends that make room.
 func (a *attempt) whenThereIsRoom(store func() error) error {
 	isFull := func(err error) bool {
-		return errors.Is(err, stream.ErrDiskFull) && !errors.Is(err, stream.ErrOutcomeUnknown)
+		// The queue's last transaction cannot end while the disk has no room for its markers.
+		lacksRoom := errors.Is(err, stream.ErrDiskFull) || errors.Is(err, kafka.ErrConcurrentTxns)
+		return lacksRoom && !errors.Is(err, stream.ErrOutcomeUnknown)
 	}
 	err := store()
 	if !isFull(err) {

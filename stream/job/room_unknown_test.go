@@ -2,8 +2,11 @@ package job
 
 import (
 	"errors"
+	"log/slog"
 	"testing"
+	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,4 +20,15 @@ func TestStoreWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 	})
 	kit.Eq(t, "the error is returned", errors.Is(err, stream.ErrOutcomeUnknown), true)
 	kit.Eq(t, "calls", calls, 1)
+}
+
+func TestStoreWaitsForTheEndOfTheLastTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &attempt{ctx: t.Context(), queue: &Queue{logger: slog.New(slog.DiscardHandler)}, delivery: &stream.Delivery{}}
+		results := []error{stream.ErrDiskFull, kafka.ErrConcurrentTxns, nil}
+		kit.Check(t, a.whenThereIsRoom(func() (err error) {
+			err, results = results[0], results[1:]
+			return err
+		}))
+	})
 }
