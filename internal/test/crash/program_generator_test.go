@@ -1,8 +1,10 @@
 package crash
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -21,6 +23,17 @@ type flowJob struct {
 	first          *flowCall // nil: the handler only finishes
 	nextRound      *flowJob  // nil: none
 	firstRound     *flowJob  // the job itself, unless it is a later round
+	parent         *flowJob  // of a child and of its later rounds
+	undoOf         *flowJob  // the job that gives it to Undo
+	deadline       time.Time // zero: none
+}
+
+// isChild reports whether All waits for the job.
+func (j *flowJob) isChild() bool { return j.parent != nil && j.firstRound == j }
+
+// isBelow reports whether the job is a descendant of another.
+func (j *flowJob) isBelow(other *flowJob) bool {
+	return j.parent != nil && (j.parent == other || j.parent.isBelow(other))
 }
 
 type flowVerb int
@@ -30,6 +43,9 @@ const (
 	verbSleep
 	verbAwait
 	verbAll
+	verbReceive
+	verbUndo
+	verbAbort
 	verbGiveUp // returns the last failure, as a saga does after its compensations; it does nothing once the faults have stopped
 )
 
@@ -38,10 +54,12 @@ type flowCall struct {
 	verb flowVerb
 	name string
 
-	duration    time.Duration // how long a step or a sleep takes; the timeout of Await
+	duration    time.Duration // how long a step or a sleep takes; the timeout of Await or Receive
 	maxAttempts int
 	failureRate float64
 	children    []*flowJob
+	box         string
+	undos       []*flowJob // they reverse the step that follows
 
 	then, otherwise *flowCall // after a success and a failure; nil: Finish
 	isFatal         bool      // the handler returns the failure of the step, or the death of a child
@@ -50,7 +68,13 @@ type flowCall struct {
 // The signals of all programs have few names, so that a random one often finds an Await.
 var flowSignals = []string{"yes", "no", "later"}
 
+var flowBoxes = []string{"cart", "chat"}
+
 var flowKinds = []string{"order", "trip", "mail"}
+
+// undoKind is that of undos and their descendants. Only an id can stop those, and the descendants have none. So a retry of this kind
+// frees all that a dead undo holds back.
+const undoKind = "undo"
 
 // longestStep is below nine tenths of the DrainTimeout, so an orderly stop excuses nothing.
 const longestStep = 8 * flowTick
@@ -58,13 +82,23 @@ const longestStep = 8 * flowTick
 type flowGenerator struct {
 	r    *rand.Rand
 	jobs int
+
+	// Each history has rates of its own, so that some have much of what is rare in the others.
+	idRate, roundRate, fanOutRate, deadlineRate, undoRate, abortRate float64
+}
+
+func newFlowGenerator(r *rand.Rand) flowGenerator {
+	return flowGenerator{
+		r: r, idRate: pickFrom(r, 0.5, 0.9), roundRate: pickFrom(r, 0.2, 0.5), fanOutRate: pickFrom(r, 0.25, 0.6),
+		deadlineRate: pickFrom(r, 0, 0.05, 0.4), undoRate: pickFrom(r, 0.1, 0.5, 0.9), abortRate: pickFrom(r, 0, 0.2, 0.6),
+	}
 }
 
 // job draws a job with its later rounds, and with descendants down to a depth.
-func (g *flowGenerator) job(id string, depth int) *flowJob {
-	first := g.round(id, pickFrom(g.r, flowKinds...), depth)
+func (g *flowGenerator) job(id, kind string, depth int) *flowJob {
+	first := g.round(id, kind, depth)
 	first.firstRound = first
-	for last := first; id != "" && chance(g.r, 0.25); last = last.nextRound {
+	for last := first; id != "" && kind != undoKind && chance(g.r, g.roundRate); last = last.nextRound {
 		last.nextRound = g.round(id, first.kind, 0)
 		last.nextRound.firstRound = first
 	}
@@ -74,10 +108,20 @@ func (g *flowGenerator) job(id string, depth int) *flowJob {
 // newID returns an id that no job has.
 func (g *flowGenerator) newID() string { return fmt.Sprint("id", g.jobs+1) }
 
+func (g *flowGenerator) idOrNone() string {
+	if chance(g.r, g.idRate) {
+		return g.newID()
+	}
+	return ""
+}
+
 func (g *flowGenerator) round(id, kind string, depth int) *flowJob {
 	g.jobs++
 	j := &flowJob{name: fmt.Sprint("j", g.jobs), id: id, kind: kind}
-	p := &flowProgram{flowGenerator: g, depth: depth}
+	if kind != undoKind && chance(g.r, g.deadlineRate) {
+		j.deadline = time.Now().Add(flowTicks(g.r, 0, 60)).Truncate(time.Millisecond)
+	}
+	p := &flowProgram{flowGenerator: g, of: j, depth: depth}
 	if id != "" {
 		p.signals = flowSignals
 	}
@@ -88,6 +132,7 @@ func (g *flowGenerator) round(id, kind string, depth int) *flowJob {
 // flowProgram draws the calls of one job.
 type flowProgram struct {
 	*flowGenerator
+	of      *flowJob
 	depth   int
 	calls   int
 	signals []string // that no Await has yet
@@ -106,23 +151,28 @@ func (p *flowProgram) call(rest *flowCall) *flowCall {
 	p.calls++
 	c := &flowCall{then: rest, otherwise: rest}
 	switch n := r.IntN(100); {
+	case p.depth > 0 && chance(r, p.fanOutRate):
+		c.verb = verbAll
+		c.name = fmt.Sprint("all", p.calls)
+		c.isFatal = chance(r, 0.6)
+		for range between(r, 1, 2) {
+			c.children = append(c.children, p.child())
+		}
 	case n < 15:
 		c.verb = verbSleep
 		c.name = fmt.Sprint("sleep", p.calls)
 		c.duration = flowTicks(r, 0, 20)
 		return c
-	case n < 35 && len(p.signals) > 0:
+	case n < 30 && len(p.signals) > 0:
 		c.verb = verbAwait
 		c.name = p.signals[0]
 		c.duration = pickFrom(r, 0, -1, flowTicks(r, 1, 10), flowTicks(r, 1, 40))
 		p.signals = p.signals[1:]
-	case n < 55 && p.depth > 0:
-		c.verb = verbAll
-		c.name = fmt.Sprint("all", p.calls)
-		c.isFatal = chance(r, 0.6)
-		for range between(r, 1, 2) {
-			c.children = append(c.children, p.job(pickFrom(r, "", p.newID()), r.IntN(p.depth)))
-		}
+	case n < 50 && p.of.id != "":
+		c.verb = verbReceive
+		c.name = fmt.Sprint("receive", p.calls)
+		c.box = pickFrom(r, flowBoxes[0], pickFrom(r, flowBoxes...))
+		c.duration = pickFrom(r, 0, -1, flowTicks(r, 1, 10), flowTicks(r, 1, 40))
 	default:
 		c.verb = verbTry
 		c.name = fmt.Sprint("step", p.calls)
@@ -134,34 +184,82 @@ func (p *flowProgram) call(rest *flowCall) *flowCall {
 	if p.calls < 8 && chance(r, 0.7) {
 		p.branch(c)
 	}
+	undoRate := p.undoRate
+	if p.of.kind == undoKind {
+		undoRate = 0.03 // or a family might have no end
+	}
+	if c.verb == verbTry && chance(r, undoRate) {
+		return p.undo(c)
+	}
 	return c
 }
 
-// branch gives a call other calls for its failure. They end the job, give it up, or join those of its success.
+func (p *flowProgram) child() *flowJob {
+	id, kind := "", undoKind
+	if p.of.kind != undoKind {
+		id = p.idOrNone()
+		kind = pickFrom(p.r, flowKinds...)
+	}
+	child := p.job(id, kind, p.r.IntN(p.depth))
+	for round := child; round != nil; round = round.nextRound {
+		round.parent = p.of
+	}
+	return child
+}
+
+// undo returns a call of Undo that leads to a step. Its name is unique, since a parent may come to have its jobs.
+func (p *flowProgram) undo(step *flowCall) *flowCall {
+	c := &flowCall{verb: verbUndo, name: fmt.Sprint("undo-", p.of.name, "-", step.name), then: step}
+	for range pickFrom(p.r, 1, 1, 2) {
+		undo := p.job(pickFrom(p.r, "", "", p.newID()), undoKind, pickFrom(p.r, 0, 0, 0, 0, 1))
+		undo.undoOf = p.of
+		c.undos = append(c.undos, undo)
+	}
+	return c
+}
+
+// branch gives a call other calls for its failure. They end the job, give it up, abort it, or join those of its success.
 func (p *flowProgram) branch(c *flowCall) {
 	giveUp := &flowCall{verb: verbGiveUp, name: "give up"}
-	c.otherwise = p.chain(between(p.r, 1, 2), pickFrom(p.r, nil, giveUp, c.then))
+	end := pickFrom(p.r, nil, giveUp, c.then)
+	if p.of.kind != undoKind && chance(p.r, p.abortRate) {
+		end = &flowCall{verb: verbAbort, name: "abort"}
+	}
+	c.otherwise = p.chain(between(p.r, 1, 2), end)
 	c.then = p.chain(between(p.r, 0, 1), c.then)
 }
 
-// family returns a job, its later rounds and all its descendants.
-func (j *flowJob) family() (jobs []*flowJob) {
-	seen := map[*flowCall]bool{nil: true}
+// calls returns all that the job's program has.
+func (j *flowJob) calls() (calls []*flowCall) {
 	var visit func(c *flowCall)
 	visit = func(c *flowCall) {
-		if seen[c] {
-			return
+		if c != nil && !slices.Contains(calls, c) {
+			calls = append(calls, c)
+			visit(c.then)
+			visit(c.otherwise)
 		}
-		seen[c] = true
-		for _, child := range c.children {
-			jobs = append(jobs, child.family()...)
-		}
-		visit(c.then)
-		visit(c.otherwise)
 	}
+	visit(j.first)
+	return calls
+}
+
+// family returns a job, its later rounds, and all their descendants and undos.
+func (j *flowJob) family() (jobs []*flowJob) {
 	for ; j != nil; j = j.nextRound {
 		jobs = append(jobs, j)
-		visit(j.first)
+		for _, c := range j.calls() {
+			for _, other := range slices.Concat(c.children, c.undos) {
+				jobs = append(jobs, other.family()...)
+			}
+		}
 	}
 	return jobs
+}
+
+// root returns the first round of the job that the operator has enqueued, and that has this one in its family.
+func (j *flowJob) root() *flowJob {
+	if above := cmp.Or(j.parent, j.firstRound.undoOf); above != nil {
+		return above.root()
+	}
+	return j.firstRound
 }

@@ -40,10 +40,21 @@ func (a *flowAttempt) report(e flowEvent) {
 func (p *flowProcess) handle(ctx context.Context, j *job.Job[string]) error {
 	planned, _ := p.world.jobs.Load(j.Args)
 	a := &flowAttempt{flowProcess: p, job: planned.(*flowJob), number: int(p.world.attempts.Add(1))}
+	a.awaitRewind()
 	a.report(flowEvent{what: jobStarts, text: j.Token()})
 	err := a.follow(ctx, j)
 	a.report(flowEvent{what: attemptEnds, text: fmt.Sprint(err)})
 	return err
+}
+
+// awaitRewind holds back a job until the oracle knows which of its calls the operator has dropped.
+func (a *flowAttempt) awaitRewind() {
+	if r := a.world.rewinding.Load(); r != nil && r.job == a.job {
+		select {
+		case <-r.isJudged:
+		case <-a.isGone:
+		}
+	}
 }
 
 // follow makes the calls of the job's program. Its result names the job, and has all outcomes on its way.
@@ -57,6 +68,11 @@ func (a *flowAttempt) follow(ctx context.Context, j *job.Job[string]) error {
 			}
 			c = c.then
 			continue
+		}
+
+		if c.verb == verbAbort {
+			a.report(flowEvent{what: jobAborts})
+			return job.Abort(errors.New(abortReason))
 		}
 
 		a.report(flowEvent{what: callBegins, call: c})
@@ -102,16 +118,32 @@ func (a *flowAttempt) finish(ctx context.Context, j *job.Job[string], result str
 	err := j.Finish(ctx, result, records...)
 	if err == nil {
 		a.report(flowEvent{what: finishReturns, text: result})
+	} else if errors.Is(err, stream.ErrLeaseLost) {
+		a.report(flowEvent{what: finishRefused})
 	}
 	return err
 }
 
 func (a *flowAttempt) recordOf(j *flowJob) stream.Record {
-	record, err := job.Kind[string]{Name: j.kind}.Record(a.queue, j.name, stream.JobID(j.id))
+	record, err := job.Kind[string]{Name: j.kind}.Record(a.queue, j.name, j.headers()...)
 	if err != nil {
 		panic(err)
 	}
 	return record
+}
+
+func (a *flowAttempt) recordsOf(jobs []*flowJob) (records []stream.Record) {
+	for _, j := range jobs {
+		records = append(records, a.recordOf(j))
+	}
+	return records
+}
+
+func (j *flowJob) headers() []stream.Header {
+	if j.deadline.IsZero() {
+		return []stream.Header{stream.JobID(j.id)}
+	}
+	return []stream.Header{stream.JobID(j.id), stream.NotAfter(j.deadline)}
 }
 
 // A flowOutcome is what a call has returned for the handler to act on.
@@ -126,14 +158,19 @@ func (o flowOutcome) String() string { return "(" + strings.Join(o.values, ", ")
 const (
 	answerDead      = "dead"
 	answerCancelled = "cancelled"
+	answerAborted   = "aborted"
 	answerUnknown   = "unknown"
 )
+
+const abortReason = "the customer has left"
 
 // flowAnswer returns a job's result, or what stands in for it. It returns "" for an error that says nothing of the job.
 func flowAnswer(result string, err error) string {
 	switch {
 	case errors.Is(err, job.ErrDead):
 		return answerDead
+	case errors.Is(err, stream.ErrJobCancelled) && strings.Contains(err.Error(), abortReason):
+		return answerAborted
 	case errors.Is(err, stream.ErrJobCancelled):
 		return answerCancelled
 	case errors.Is(err, stream.ErrUnknownJob):
@@ -154,6 +191,11 @@ func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error
 		err = job.Sleep(ctx, c.name, c.duration)
 	case verbAwait:
 		value, err = job.Await[string](ctx, c.name, c.duration)
+	case verbReceive:
+		value, err = job.Receive[string](ctx, c.name, c.box, c.duration)
+	case verbUndo:
+		job.Token(ctx, c.then.name) // a user gives it to the records
+		err = job.Undo(ctx, c.name, a.recordsOf(c.undos)...)
 	case verbAll:
 		return a.all(ctx, c)
 	}
@@ -164,11 +206,7 @@ func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error
 }
 
 func (a *flowAttempt) all(ctx context.Context, c *flowCall) (outcome flowOutcome, _ error) {
-	var records []stream.Record
-	for _, child := range c.children {
-		records = append(records, a.recordOf(child))
-	}
-	children, err := job.All[string](ctx, c.name, records...)
+	children, err := job.All[string](ctx, c.name, a.recordsOf(c.children)...)
 	for _, child := range children {
 		outcome.values = append(outcome.values, flowAnswer(child.Result, child.Err))
 		outcome.failure = errors.Join(outcome.failure, child.Err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 )
@@ -12,7 +13,8 @@ import (
 // A flowHistory is all that the program and its operator have seen. The oracle has no other state, so a restore only has to
 // forget what came after the backup.
 type flowHistory struct {
-	clock  int // numbers the events, orders and faults
+	clock  int         // numbers the events, orders and faults
+	times  []time.Time // of each of those numbers, from 1 on
 	jobs   []*flowJob
 	events map[*flowJob]flowEvents
 	orders []*flowOrder
@@ -29,10 +31,14 @@ const (
 	callBegins    flowWhat = "calls"
 	callWaits     flowWhat = "waits in"
 	callReturns   flowWhat = "returns from"
-	stepRuns      flowWhat = "runs" // text: the step's token
+	stepRuns      flowWhat = "runs"  // text: the step's token
+	callDropped   flowWhat = "loses" // by a rewind
+	jobRewound    flowWhat = "is rewound to"
+	jobAborts     flowWhat = "aborts"
 	jobDies       flowWhat = "dies of"
 	finishBegins  flowWhat = "calls Finish" // text: the result
 	finishReturns flowWhat = "has finished"
+	finishRefused flowWhat = "may not finish"
 	attemptEnds   flowWhat = "ends its attempt"
 )
 
@@ -49,11 +55,13 @@ type flowEvent struct {
 
 type flowEvents []flowEvent
 
-// of returns the events of one sort. A nil call matches all.
+// of returns the events of one sort. A nil call matches all. Of any other, only those since a rewind has dropped it count.
 func (es flowEvents) of(what flowWhat, c *flowCall) (found flowEvents) {
 	for _, e := range es {
 		if e.what == what && (c == nil || e.call == c) {
 			found = append(found, e)
+		} else if e.what == callDropped && e.call == c {
+			found = nil
 		}
 	}
 	return found
@@ -62,6 +70,12 @@ func (es flowEvents) of(what flowWhat, c *flowCall) (found flowEvents) {
 func (es flowEvents) after(at int) flowEvents {
 	i, _ := slices.BinarySearchFunc(es, at+1, func(e flowEvent, at int) int { return e.at - at })
 	return es[i:]
+}
+
+func (es flowEvents) before(at int) flowEvents { return es[:len(es)-len(es.after(at-1))] }
+
+func (es flowEvents) ofAttempt(number int) flowEvents {
+	return slices.DeleteFunc(slices.Clone(es), func(e flowEvent) bool { return e.attempt != number })
 }
 
 func (es flowEvents) first() flowEvent {
@@ -83,12 +97,19 @@ const notYet = math.MaxInt
 type orderVerb string
 
 const (
-	orderEnqueue orderVerb = "Enqueue"
-	orderPause   orderVerb = "Pause or Resume"
-	orderRetry   orderVerb = "RunNow"
-	orderCancel  orderVerb = "Cancel"
-	orderReplace orderVerb = "Replace"
-	orderSignal  orderVerb = "Signal"
+	orderEnqueue    orderVerb = "Enqueue"
+	orderPause      orderVerb = "Pause or Resume"
+	orderRetry      orderVerb = "RunNow"
+	orderCancel     orderVerb = "Cancel"
+	orderReplace    orderVerb = "Replace"
+	orderSignal     orderVerb = "Signal"
+	orderSend       orderVerb = "Send"
+	orderRewind     orderVerb = "Rewind"
+	orderCancelTree orderVerb = "CancelTree"
+
+	// No operator gives these; see ownStops.
+	orderAbort  orderVerb = "Abort"
+	orderExpire orderVerb = "NotAfter"
 )
 
 // A flowOrder is a call of the operator. It takes effect between from and to, and for certain only if it is done.
@@ -97,20 +118,30 @@ type flowOrder struct {
 	id, kind    string     // "": any
 	replacement *flowJob   // of Replace
 	dead        []*flowJob // that the operator has listed before RunNow
-	name, value string     // of Signal
+	job         *flowJob   // of Rewind
+	name, value string     // of Signal and Send; the name is that of the box
+	key         string     // of Send
 
 	from, to   int
 	began, end time.Time
 	isDone     bool
+	refusal    error // it says that the order has had no effect
 }
 
 func (o *flowOrder) selects(j *flowJob) bool {
-	return (o.id == "" || o.id == j.id) && (o.kind == "" || o.kind == j.kind) && o.replacement != j.firstRound
+	return (o.id == "" || o.id == j.id) && (o.kind == "" || o.kind == j.kind) && (o.job == nil || o.job == j) &&
+		o.replacement != j.firstRound
 }
 
 func (h *flowHistory) tick() int {
 	h.clock++
+	h.times = append(h.times, time.Now())
 	return h.clock
+}
+
+// firstTickAfter returns the first number that is later than a time, even if that has yet to be given.
+func (h *flowHistory) firstTickAfter(t time.Time) int {
+	return 1 + sort.Search(len(h.times), func(i int) bool { return h.times[i].After(t) })
 }
 
 func (h *flowHistory) record(j *flowJob, e flowEvent) {
@@ -176,10 +207,16 @@ func (h *flowHistory) hasFault(from, to int) bool {
 // isCutShort reports whether a fault has hit the attempt of an event. That includes an order which has stopped the attempt, and
 // which a crash has undone before it returned.
 func (h *flowHistory) isCutShort(j *flowJob, e flowEvent) bool {
-	attempt := slices.DeleteFunc(slices.Clone(h.events[j]), func(other flowEvent) bool { return other.attempt != e.attempt })
+	attempt := h.events[j].ofAttempt(e.attempt)
 	start, end := attempt.firstAt(jobStarts), attempt.firstAt(attemptEnds)
-	mayBeUndone := func(o *flowOrder) bool { return o.from < end && o.to != notYet && !o.isDone }
-	return h.hasFault(start, end) || slices.ContainsFunc(h.ordersFor(j, start, orderCancel, orderReplace), mayBeUndone)
+	mayBeUndone := func(o *flowOrder) bool { return o.from < end && start < o.to && o.to != notYet && !o.isDone }
+	return h.hasFault(start, end) || slices.ContainsFunc(h.stopsOf(j), mayBeUndone)
+}
+
+// isRunning reports whether a job is in an attempt whose lease holds for certain.
+func (h *flowHistory) isRunning(j *flowJob) bool {
+	start := h.events[j].of(jobStarts, nil).last()
+	return start.at > 0 && !h.events[j].ofAttempt(start.attempt).has(attemptEnds) && !h.hasFault(start.at, notYet)
 }
 
 // line returns the jobs that may exist and have the id of j, in the order in which they were sent.
@@ -198,24 +235,28 @@ func (h *flowHistory) successors(j *flowJob) []*flowJob {
 	return line[slices.Index(line, j)+1:]
 }
 
-// describe lists the events of a job, its line and its children, together with the orders and faults.
+// describe lists the events of a job, its line and its whole family, together with the orders and faults.
 func (h *flowHistory) describe(j *flowJob) string {
 	lines := map[int]string{}
-	for _, other := range slices.Concat(h.line(j), j.family()) {
+	jobs := j.root().family()
+	for _, other := range h.line(j) {
+		jobs = append(jobs, other.family()...)
+	}
+	for _, other := range jobs {
 		for _, e := range h.events[other] {
 			call := cmp.Or(e.call, new(flowCall))
-			lines[e.at] = fmt.Sprintf("%s %s (id %q, %s) attempt %d %s %s %s%s%s", e.time.Format("04:05.000"), other.name, other.id,
-				other.kind, e.attempt, e.what, call.name, e.reply, e.text, strings.Join(e.outcome.values, ", "))
+			lines[e.at] = fmt.Sprintf("%s %s attempt %d %s %s %s %s%s%s", e.time.Format("04:05.000"), other.describe(e.what == jobSent),
+				e.attempt, e.what, call.name, call.box, e.reply, e.text, strings.Join(e.outcome.values, ", "))
 		}
 	}
 	for _, o := range h.orders {
-		if o.verb != orderEnqueue && o.verb != orderPause && slices.ContainsFunc(j.family(), o.selects) {
-			lines[o.from] = fmt.Sprintf("%s OPERATOR: %s id %q kind %q %s %s, until %d, done: %v", o.began.Format("04:05.000"), o.verb,
-				o.id, o.kind, o.name, o.value, o.to, o.isDone)
+		if o.verb != orderEnqueue && o.verb != orderPause && slices.ContainsFunc(jobs, o.selects) {
+			lines[o.from] = fmt.Sprintf("%s OPERATOR: %s id %q kind %q %s %s %s, until %d, done: %v, refusal: %v", o.began.Format("04:05.000"),
+				o.verb, o.id, o.kind, o.name, o.key, o.value, o.to, o.isDone, o.refusal)
 		}
 	}
 	for _, at := range h.faults {
-		lines[at] = "FAULT"
+		lines[at] = h.times[at-1].Format("04:05.000") + " FAULT"
 	}
 
 	var text strings.Builder
@@ -225,4 +266,21 @@ func (h *flowHistory) describe(j *flowJob) string {
 		}
 	}
 	return text.String()
+}
+
+func (j *flowJob) describe(isInFull bool) string {
+	if !isInFull {
+		return j.name
+	}
+	text := fmt.Sprintf("%s (id %q, %s", j.name, j.id, j.kind)
+	if j.parent != nil {
+		text += ", below " + j.parent.name
+	}
+	if j.undoOf != nil {
+		text += ", undo of " + j.undoOf.name
+	}
+	if !j.deadline.IsZero() {
+		text += ", not after " + j.deadline.Format("04:05.000")
+	}
+	return text + ")"
 }

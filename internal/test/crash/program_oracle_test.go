@@ -20,13 +20,14 @@ type flowOracle struct {
 	owners map[string]flowStep // by token
 	lostAt map[*flowJob]int    // the last restore of a backup that may have lacked the job
 
-	isMoved, hasDedupWindow bool
+	isMoved, hasDedupWindow, keepsValues bool
 }
 
 // A flowStep without a call is the job itself.
 type flowStep struct {
-	job  *flowJob
-	call *flowCall
+	job   *flowJob
+	call  *flowCall
+	drops int // how often a rewind has dropped the call
 }
 
 func newFlowOracle() *flowOracle {
@@ -48,15 +49,17 @@ func (o *flowOracle) add(j *flowJob, e flowEvent) {
 	switch e.what {
 	case jobStarts:
 		o.checkStart(j)
+		o.checkTree(j)
+		o.checkUndosAtStart(j)
 		o.checkToken(flowStep{job: j}, e.text)
 		o.recordOnce(j, jobStored)
 	case callBegins:
-		sent = e.call.children
+		sent = slices.Concat(e.call.children, e.call.undos)
 	case callWaits:
 		stored = e.call.children
 	case stepRuns:
 		o.checkRun(j, e.call)
-		o.checkToken(flowStep{j, e.call}, e.text)
+		o.checkToken(flowStep{j, e.call, len(o.events[j].of(callDropped, e.call))}, e.text)
 	case callReturns:
 		o.checkOutcome(j, e.call, e.outcome)
 		stored = e.call.children
@@ -104,7 +107,7 @@ func (o *flowOracle) interpret(j *flowJob) (next *flowCall, result string) {
 
 // mayBeRevived reports whether a job may have died after a moment, and come back.
 func (o *flowOracle) mayBeRevived(j *flowJob, since int) bool {
-	return len(o.ordersFor(j, o.events[j].after(since).firstAt(jobDies), orderRetry)) > 0
+	return len(o.ordersFor(j, o.events[j].after(since).firstAt(jobDies), orderRetry, orderRewind)) > 0
 }
 
 // mayBeRenewed reports whether a step that has failed may have got new attempts. It gets none once the handler has gone on.
@@ -120,11 +123,6 @@ func (o *flowOracle) mayBeRenewed(j *flowJob, c *flowCall) bool {
 		}
 	}
 	return o.mayBeRevived(j, seen.at)
-}
-
-// mayBeStopped reports whether the operator may have cancelled or replaced a job, or an earlier round of it.
-func (o *flowOracle) mayBeStopped(j *flowJob) bool {
-	return len(o.ordersFor(j, o.events[j.firstRound].firstAt(jobSent), orderCancel, orderReplace)) > 0
 }
 
 // mayBeDisplaced reports whether a later job has taken the id of a dead one, which RunNow then finishes.
@@ -145,7 +143,7 @@ func (o *flowOracle) checkStart(j *flowJob) {
 
 	// An order also stops the later rounds of the jobs that it finds.
 	storedAt := o.events[j.firstRound].firstAt(jobStored)
-	for _, order := range o.ordersFor(j, storedAt, orderCancel, orderReplace, orderRetry) {
+	for _, order := range o.ordersFor(j, storedAt, orderCancel, orderCancelTree, orderReplace, orderRetry) {
 		// A handler that has been called just before the order returns may report its start just after.
 		if !order.isDone || order.from < storedAt || !time.Now().After(order.end) {
 			continue
@@ -214,7 +212,7 @@ func (o *flowOracle) checkRun(j *flowJob, c *flowCall) {
 		if run.reply == replyBusy {
 			delay = stepRetryAfter
 		}
-		isHurried := len(o.ordersFor(j, run.at, orderRetry)) > 0
+		isHurried := len(o.ordersFor(j, run.at, orderRetry, orderRewind)) > 0
 		o.require(isHurried || time.Since(run.time) >= c.duration+delay, j, "repeat: %s runs before its delay is over", c.name)
 	}
 	o.require(used < c.maxAttempts, j, "repeat: %s has used its %d attempts, and runs again", c.name, c.maxAttempts)
@@ -236,6 +234,8 @@ func (o *flowOracle) checkOutcome(j *flowJob, c *flowCall, outcome flowOutcome) 
 		o.require(time.Since(o.events[j].of(callBegins, c).first().time) >= c.duration, j, "wait: %s ends early", c.name)
 	case c.verb == verbAwait:
 		o.checkSignal(j, c, outcome)
+	case c.verb == verbReceive:
+		o.checkMessage(j, c, outcome)
 	}
 }
 
@@ -263,21 +263,26 @@ func (o *flowOracle) checkStep(j *flowJob, c *flowCall, outcome flowOutcome, see
 	}
 }
 
-func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
-	// The deadline is set between the first call and the first wait. A queue counts in milliseconds.
-	events := o.events[j]
-	earliest := events.of(callBegins, c).first().time.Add(max(c.duration, 0))
-	isLate := func(signal *flowOrder) bool {
-		wait := events.of(callWaits, c).first()
-		return c.duration != 0 && wait.at > 0 && signal.began.After(wait.time.Add(max(c.duration, 0)+time.Millisecond))
-	}
+// earliestTimeout is for Await and Receive, whose deadline is set between the first call and the first wait.
+func (o *flowOracle) earliestTimeout(j *flowJob, c *flowCall) time.Time {
+	return o.events[j].of(callBegins, c).first().time.Add(max(c.duration, 0))
+}
 
+// isLate reports whether a signal or a message has missed that deadline for certain. A queue counts in milliseconds.
+func (o *flowOracle) isLate(j *flowJob, c *flowCall, arrival *flowOrder) bool {
+	wait := o.events[j].of(callWaits, c).first()
+	return c.duration != 0 && wait.at > 0 && arrival.began.After(wait.time.Add(max(c.duration, 0)+time.Millisecond))
+}
+
+func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
+	events := o.events[j]
+	earliest := o.earliestTimeout(j, c)
 	for _, signal := range o.ordersFor(j, events.firstAt(jobSent), orderSignal) {
 		if signal.name != c.name {
 			continue
 		}
 		if signal.value == outcome.values[0] {
-			o.require(!isLate(signal), j, "signal: %s has come after the deadline, and counts", signal.value)
+			o.require(!o.isLate(j, c, signal), j, "signal: %s has come after the deadline, and counts", signal.value)
 			return
 		}
 		// While a job is open, no other has its id.
@@ -294,6 +299,9 @@ func (o *flowOracle) checkChildren(j *flowJob, c *flowCall, outcome flowOutcome,
 	for i, answer := range outcome.values[:min(len(outcome.values), len(c.children))] {
 		child := c.children[i]
 		o.require(o.mayEndWith(child, answer), j, "child: %s has not ended with %q", child.name, answer)
+		if answer == answerCancelled || answer == answerAborted {
+			o.requireUndone(child, "its parent learns of its end")
+		}
 		if seen.at > 0 {
 			earlier := seen.outcome.values[i]
 			mayChange := earlier == answerDead && o.mayBeRevived(j, seen.at)
@@ -308,8 +316,11 @@ func (o *flowOracle) mayEndWith(j *flowJob, answer string) bool {
 	switch answer {
 	case answerDead:
 		return events.has(jobDies)
+	case answerAborted:
+		return events.has(jobAborts) && !events.has(finishReturns)
 	case answerCancelled, answerUnknown:
-		isStopped := answer == answerCancelled && o.mayBeStopped(j)
+		isFromOutside := func(stop *flowOrder) bool { return stop.verb != orderAbort || stop.job != j }
+		isStopped := answer == answerCancelled && slices.ContainsFunc(o.stopsOf(j), isFromOutside)
 		return !events.has(finishReturns) && (isStopped || o.mayBeDisplaced(j))
 	}
 	return slices.ContainsFunc(events.of(finishBegins, nil), func(e flowEvent) bool { return e.text == answer })
@@ -387,6 +398,9 @@ func (o *flowOracle) checkEnd(dead []*flowJob) {
 	for _, j := range o.jobs {
 		events := o.events[j]
 		isExcused := slices.Contains(dead, j) || o.mayBeStopped(j) || o.mayBeDisplaced(j)
+		if !slices.Contains(dead, j) {
+			o.requireUndone(j, "no job is open")
+		}
 		if events.has(jobStored) && !isExcused {
 			o.require(events.has(finishBegins), j, "lost: the job has not finished")
 			o.recordOnce(j.nextRound, jobStored)

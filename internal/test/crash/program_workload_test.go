@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,7 @@ import (
 )
 
 // A user's program sees only what a plain interpreter of it allows: under the calls of an operator, and through stops, kills,
-// power cuts, restores and a move. Once nothing fails any more, one "retry all" finishes every job. (G20 to G24)
+// power cuts, restores and a move. Once nothing fails any more, one "retry all" finishes every job. (G20 to G29)
 //
 // The generator draws programs, the handler follows them, and the world breaks down around it. The handler and the operator, which
 // is in this file, report to the oracle. That judges each report by the history.
@@ -35,7 +36,7 @@ type flowOperator struct {
 	*flowWorld
 	generator flowGenerator
 	tickets   []flowTicket
-	signals   int
+	arrivals  int     // signals and messages
 	diligence float64 // the share of its chances at which it retries jobs; dead ones pile up if that is low
 }
 
@@ -44,10 +45,12 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 	w := &flowWorld{T: t, seed: seed, r: r, counts: counts, oracle: newFlowOracle(), dir: engineDir, disk: newDisk(seed)}
 	w.hasServer = chance(r, 0.3)
 	w.oracle.hasDedupWindow = chance(r, 0.3)
+	w.oracle.keepsValues = chance(r, 0.5)
 	w.config = job.Config{Name: "jobs", Logger: flowLogger, Topic: stream.TopicConfig{Partitions: between(r, 1, 3)}}
 	w.config.Queue = stream.QueueConfig{
 		MaxAttempts: -1, PerKey: r.IntN(2), Lease: 50 * flowTick, DrainTimeout: 12 * flowTick,
-		Backoff: func(int) time.Duration { return flowTick },
+		Backoff: func(int) time.Duration { return flowTick }, RatePerKey: pickFrom[float64](r, 0, 0, 0, 8),
+		KeepValues: w.oracle.keepsValues,
 	}
 	if w.oracle.hasDedupWindow {
 		w.config.Queue.DedupWindow = time.Hour
@@ -56,8 +59,8 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 	w.openEngine()
 	w.start()
 
-	op := &flowOperator{flowWorld: w, generator: flowGenerator{r: r}, diligence: pickFrom(r, 0.1, 1)}
-	const acts = 80
+	op := &flowOperator{flowWorld: w, generator: newFlowGenerator(r), diligence: pickFrom(r, 0.1, 1)}
+	const acts = 100
 	moveAt := r.IntN(3 * acts)
 	for i := range acts {
 		switch {
@@ -68,6 +71,7 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 		default:
 			op.act()
 		}
+		op.judgeRewind()
 		op.check()
 	}
 	op.heal()
@@ -109,25 +113,34 @@ func (op *flowOperator) breakSomething() {
 func (op *flowOperator) act() {
 	r := op.r
 	sharedID := fmt.Sprint("shared", r.IntN(3))
-	switch n := r.IntN(100); {
+	switch n := r.IntN(145); {
 	case n < 20:
-		op.enqueue(pickFrom(r, "", "", op.generator.newID(), sharedID), false)
+		op.enqueue(pickFrom(r, op.generator.idOrNone(), op.generator.idOrNone(), sharedID), false)
 	case n < 32:
-		op.enqueue(pickFrom(r, sharedID, sharedID, op.pickID(isUnderWay)), true)
+		op.enqueue(pickFrom(r, sharedID, sharedID, op.pickID(isUnderWay), op.pickID(hasUndo)), true)
 	case n < 57:
-		op.signal(pickFrom(r, op.pickID(isUnderWay), op.pickID(isAwaiting)), pickFrom(r, flowSignals[0], pickFrom(r, flowSignals...)))
+		op.signal(pickFrom(r, op.pickID(isUnderWay), op.pickID(isIn(verbAwait))), pickFrom(r, flowSignals[0], pickFrom(r, flowSignals...)))
 	case n < 73:
 		if chance(r, op.diligence) {
 			op.retry(pickFrom(r, stream.JobFilter{ID: op.pickID(isUnderWay)}, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))
 		}
 	case n < 77:
-		op.cancel(stream.JobFilter{ID: op.pickID(isUnderWay)})
+		op.cancel(orderCancel, stream.JobFilter{ID: pickFrom(r, op.pickID(isUnderWay), op.pickID(hasUndo))})
 	case n < 78:
-		op.cancel(stream.JobFilter{Kind: pickFrom(r, flowKinds...)})
+		op.cancel(pickFrom(r, orderCancel, orderCancelTree), stream.JobFilter{Kind: pickFrom(r, flowKinds...)})
 	case n < 83:
 		op.isOutage.Store(chance(r, 0.4))
 	case n < 92: // a pause stands for busy workers
 		op.setPaused(chance(r, 0.25))
+	case n < 114:
+		id := pickFrom(r, sharedID, op.pickID(isUnderWay), op.pickID(isIn(verbReceive)))
+		op.send(id, pickFrom(r, flowBoxes[0], pickFrom(r, flowBoxes...)), pickFrom(r, "", "", "key1", "key2"))
+	case n < 119:
+		op.cancel(orderCancelTree, stream.JobFilter{ID: pickFrom(r, op.pickID(isUnderWay), op.pickID(isIn(verbAll)))})
+	case n < 129:
+		op.rewind()
+	case n < 137:
+		op.inspect()
 	case len(op.tickets) > 0:
 		p := op.process
 		ticket := pickFrom(r, op.tickets...)
@@ -138,9 +151,15 @@ func (op *flowOperator) act() {
 
 func isUnderWay(events flowEvents) bool { return events.has(jobStarts) && !events.has(finishBegins) }
 
-func isAwaiting(events flowEvents) bool {
-	last := events.of(callBegins, nil).last()
-	return last.at > 0 && last.call.verb == verbAwait && !events.after(last.at).has(callReturns)
+func hasUndo(events flowEvents) bool {
+	return isUnderWay(events) && slices.ContainsFunc(events.of(callBegins, nil), func(e flowEvent) bool { return e.call.verb == verbUndo })
+}
+
+func isIn(verb flowVerb) func(flowEvents) bool {
+	return func(events flowEvents) bool {
+		last := events.of(callBegins, nil).last()
+		return last.at > 0 && last.call.verb == verb && !events.after(last.at).has(callReturns)
+	}
 }
 
 // pickID returns the id of one of the last jobs that fit, if there is one.
@@ -167,20 +186,30 @@ func (op *flowOperator) order(order *flowOrder, call func(ctx context.Context, q
 	p.observe(func(o *flowOracle) {
 		op.counts[string(order.verb)]++
 		o.endOrder(order, err == nil)
-		hasMissedJob := order.verb == orderSignal && errors.Is(err, stream.ErrUnknownJob)
-		hasMissedServer := p.hasLostServer && errors.Is(err, stream.ErrOutcomeUnknown)
-		if !hasMissedJob && !hasMissedServer {
+		if isRefusal(order.verb, err) {
+			order.refusal = err
+		} else if hasMissedServer := p.hasLostServer && errors.Is(err, stream.ErrOutcomeUnknown); !hasMissedServer {
 			kit.Check(op, err)
+		}
+		if order.verb == orderSend {
+			o.checkSend(order)
 		}
 	})
 }
 
+func isRefusal(verb orderVerb, err error) bool {
+	if errors.Is(err, stream.ErrUnknownJob) {
+		return verb == orderSignal || verb == orderSend || verb == orderRewind
+	}
+	return verb == orderRewind && errors.Is(err, stream.ErrInvalidConfig)
+}
+
 func (op *flowOperator) enqueue(id string, isReplacement bool) {
-	j := op.generator.job(id, op.r.IntN(3))
+	j := op.generator.job(id, pickFrom(op.r, flowKinds...), op.r.IntN(3))
 	for _, member := range j.family() {
 		op.jobs.Store(member.name, member)
 	}
-	headers := []stream.Header{stream.JobID(id)}
+	headers := j.headers()
 	if chance(op.r, 0.2) {
 		headers = append(headers, stream.NotBefore(time.Now().Add(flowTicks(op.r, 1, 10))))
 	}
@@ -205,24 +234,37 @@ func (op *flowOperator) enqueue(id string, isReplacement bool) {
 }
 
 func (op *flowOperator) signal(id, name string) {
-	op.signals++
-	value := fmt.Sprint("signal", op.signals)
+	op.arrivals++
+	value := fmt.Sprint("signal", op.arrivals)
 	op.order(&flowOrder{verb: orderSignal, id: id, name: name, value: value}, func(ctx context.Context, q *job.Queue) error {
 		return job.Signal(ctx, q, id, name, value)
 	})
 }
 
+func (op *flowOperator) send(id, box, key string) {
+	op.arrivals++
+	value := fmt.Sprint("message", op.arrivals)
+	op.order(&flowOrder{verb: orderSend, id: id, name: box, key: key, value: value}, func(ctx context.Context, q *job.Queue) error {
+		return job.Send(ctx, q, id, box, key, value)
+	})
+}
+
 func (op *flowOperator) retry(filter stream.JobFilter) {
-	dead := op.list(stream.JobDead)
-	op.order(&flowOrder{verb: orderRetry, id: filter.ID, dead: dead}, func(ctx context.Context, q *job.Queue) error {
+	order := &flowOrder{verb: orderRetry, id: filter.ID, kind: filter.Kind}
+	order.dead = slices.DeleteFunc(op.list(stream.JobDead), func(j *flowJob) bool { return !order.selects(j) })
+	op.order(order, func(ctx context.Context, q *job.Queue) error {
 		_, err := q.Jobs().RunNow(ctx, filter)
 		return err
 	})
 }
 
-func (op *flowOperator) cancel(filter stream.JobFilter) {
-	op.order(&flowOrder{verb: orderCancel, id: filter.ID, kind: filter.Kind}, func(ctx context.Context, q *job.Queue) error {
-		_, err := q.Jobs().Cancel(ctx, filter)
+func (op *flowOperator) cancel(verb orderVerb, filter stream.JobFilter) {
+	op.order(&flowOrder{verb: verb, id: filter.ID, kind: filter.Kind}, func(ctx context.Context, q *job.Queue) error {
+		cancel := q.Jobs().Cancel
+		if verb == orderCancelTree {
+			cancel = q.Jobs().CancelTree
+		}
+		_, err := cancel(ctx, filter)
 		return err
 	})
 }
@@ -237,6 +279,21 @@ func (op *flowOperator) setPaused(isPaused bool) {
 }
 
 func (op *flowOperator) list(states ...stream.JobState) (jobs []*flowJob) {
+	for _, listed := range op.listInFull(states...) {
+		jobs = append(jobs, listed.plan)
+	}
+	return jobs
+}
+
+// A listedJob is a job as the queue has shown it.
+type listedJob struct {
+	stream.Job
+	plan *flowJob
+}
+
+var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying, stream.JobInWork}
+
+func (op *flowOperator) listInFull(states ...stream.JobState) (jobs []listedJob) {
 	p := op.process
 	for listed, err := range p.queue.Jobs().List(p.ctx, stream.JobFilter{States: states}) {
 		p.observe(func(o *flowOracle) {
@@ -246,7 +303,7 @@ func (op *flowOperator) list(states ...stream.JobState) (jobs []*flowJob) {
 			planned, _ := op.jobs.Load(name)
 			j := planned.(*flowJob)
 			o.require(listed.State != stream.JobDead || o.events[j].has(jobDies), j, "death: %s", listed.LastError)
-			jobs = append(jobs, j)
+			jobs = append(jobs, listedJob{listed, j})
 		})
 	}
 	return jobs
@@ -281,8 +338,16 @@ func (op *flowOperator) heal() {
 	dead := op.list(stream.JobDead)
 	op.judge(func(o *flowOracle) {
 		o.checkEnd(dead)
-		op.counts["jobs"] += len(o.jobs)
+		for _, j := range o.jobs {
+			op.counts["jobs"] += min(len(o.events[j].of(jobStored, nil)), 1)
+			if j.undoOf != nil && o.events[j].has(jobStarts) {
+				op.counts["undos"]++
+			}
+		}
 	})
+	for _, listed := range op.listInFull(stream.JobDead, stream.JobFinished) {
+		op.readTimeline(listed)
+	}
 
 	for _, ticket := range op.tickets {
 		ctx, cancel := context.WithTimeout(op.Context(), flowPatience)
@@ -296,20 +361,30 @@ func (op *flowOperator) heal() {
 	op.check()
 }
 
-// settle waits until no job is open, and sends the signals that jobs wait for without a deadline.
+// settle waits until no job is open. It sends what jobs wait for without a deadline, and retries the undos that hold back others.
 func (op *flowOperator) settle() {
 	for began := time.Now(); ; time.Sleep(10 * flowTick) {
 		synctest.Wait()
-		open := op.list(stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying, stream.JobInWork)
-		if len(open) == 0 {
+		open := op.list(openStates...)
+		deadUndos := slices.DeleteFunc(op.list(stream.JobDead), func(j *flowJob) bool { return j.kind != undoKind })
+		if len(open)+len(deadUndos) == 0 {
 			return
 		}
-		for _, j := range open {
+		if len(deadUndos) > 0 {
+			op.retry(stream.JobFilter{Kind: undoKind, States: []stream.JobState{stream.JobDead}})
+		}
+		for _, j := range slices.Concat(deadUndos, open) {
 			var next *flowCall
+			needsMessage := false
 			op.judge(func(o *flowOracle) {
 				o.require(time.Since(began) < flowPatience, j, "stuck: the job stays open")
 				next, _ = o.interpret(j)
+				// A further message would make up for one that has not woken the job.
+				needsMessage = next != nil && next.verb == verbReceive && len(o.unread(j, next.box)) == 0
 			})
+			if needsMessage && next.duration == 0 {
+				op.send(j.id, next.box, "")
+			}
 			if next != nil && next.verb == verbAwait && next.duration == 0 {
 				op.signal(j.id, next.name)
 			}

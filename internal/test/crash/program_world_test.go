@@ -34,6 +34,7 @@ type flowWorld struct {
 	jobs               sync.Map // from a name to its *flowJob
 	attempts           atomic.Int64
 	isOutage, isHealed atomic.Bool
+	rewinding          atomic.Pointer[flowRewind] // nil: the oracle knows of all rewinds
 
 	mu     sync.Mutex // guards the oracle, and flowProcess.isKilled
 	oracle *flowOracle
@@ -125,7 +126,7 @@ func (w *flowWorld) start() {
 
 	w.config.Workers = between(w.r, 1, 6)
 	p.queue = kit.Must(job.Open(p.ctx, p.client, w.config))(w)
-	for _, kind := range flowKinds {
+	for _, kind := range append([]string{undoKind}, flowKinds...) {
 		job.Kind[string]{Name: kind}.Handle(p.queue, p.handle)
 	}
 	w.process = p

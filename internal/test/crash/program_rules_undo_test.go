@@ -1,0 +1,160 @@
+package crash
+
+import (
+	"slices"
+)
+
+// This file has the oracle's rules for Undo. One that is enqueued twice breaks the rules for tokens, or for a finished job.
+
+// successSeenAt returns when a parent first got the result of its child, or notYet.
+func (o *flowOracle) successSeenAt(child *flowJob) int {
+	for _, e := range o.events[child.parent].of(callReturns, nil) {
+		i := slices.Index(e.call.children, child)
+		if i >= 0 && !slices.Contains([]string{answerDead, answerCancelled, answerAborted, answerUnknown}, e.outcome.values[i]) {
+			return e.at
+		}
+	}
+	return notYet
+}
+
+func (o *flowOracle) hasSucceeded(j *flowJob) bool {
+	return o.events[j].has(finishReturns) || o.successSeenAt(j) != notYet
+}
+
+func (o *flowOracle) mayHaveSucceeded(j *flowJob) bool {
+	return slices.ContainsFunc(o.events[j].of(finishBegins, nil), func(e flowEvent) bool {
+		return !o.events[j].ofAttempt(e.attempt).has(finishRefused) || o.isCutShort(j, e)
+	})
+}
+
+// holders returns the jobs whose ends may have set off an undo.
+func (o *flowOracle) holders(undo *flowJob) (jobs []*flowJob) {
+	for j := undo.undoOf; ; j = j.parent {
+		if !o.hasSucceeded(j) && o.mayBeStopped(j) {
+			jobs = append(jobs, j)
+		}
+		if !o.mayHaveSucceeded(j) || !j.isChild() {
+			return jobs
+		}
+	}
+}
+
+// A flowSpan is the moments between which something has happened.
+type flowSpan struct{ from, to int }
+
+// A heldUndo is an undo that a job has for certain.
+type heldUndo struct {
+	job *flowJob
+	// way says when it came to that job, when to the child that has handed it over, and so on. It ends with its place in its call.
+	way []flowSpan
+}
+
+func (u heldUndo) isNewerThan(other heldUndo) bool {
+	for i, span := range u.way {
+		if span != other.way[i] {
+			return other.way[i].to < span.from
+		}
+	}
+	return false
+}
+
+func (o *flowOracle) heldBy(j *flowJob) (undos []heldUndo) {
+	events := o.events[j]
+	for _, c := range j.calls() {
+		for i, undo := range c.undos {
+			if saved := events.of(callReturns, c).first(); saved.at > 0 {
+				undos = append(undos, heldUndo{undo, []flowSpan{{events.of(callBegins, c).first().at, saved.at}, {-i, -i}}})
+			}
+		}
+		for _, child := range c.children {
+			handOver := flowSpan{o.events[child].firstAt(finishBegins), o.successSeenAt(child)}
+			isInTime := !events.has(finishBegins) && o.events[child].firstAt(finishReturns) < o.firstStopAt(j)
+			if handOver.to == notYet && !isInTime {
+				continue
+			}
+			for _, undo := range o.heldBy(child) {
+				undos = append(undos, heldUndo{undo.job, append([]flowSpan{handOver}, undo.way...)})
+			}
+		}
+	}
+	return undos
+}
+
+// mayBeOver reports whether an undo may have let the next one go on.
+func (o *flowOracle) mayBeOver(undo *flowJob) bool {
+	if o.events[undo].has(finishBegins) {
+		return true
+	}
+	return o.mayBeStopped(undo) && !o.isRunning(undo)
+}
+
+// requireUndone is for a job that is neither open nor dead. Unless it may have succeeded, or RunNow may have dismissed it, it has been
+// cancelled or replaced.
+func (o *flowOracle) requireUndone(j *flowJob, when string) {
+	if o.mayHaveSucceeded(j) || o.mayBeDismissed(j) {
+		return
+	}
+	for _, undo := range o.heldBy(j) {
+		o.require(o.mayBeOver(undo.job), j, "undo: %s is not over, and %s", undo.job.name, when)
+	}
+}
+
+// mayBeDismissed is mayBeDisplaced, except that a replacement of a dead job with undos has those run.
+func (o *flowOracle) mayBeDismissed(j *flowJob) bool {
+	if !o.mayBeDisplaced(j) {
+		return false
+	}
+	hasOwnUndo := slices.ContainsFunc(o.heldBy(j), func(undo heldUndo) bool { return undo.job.undoOf == j })
+	rivals := slices.DeleteFunc(o.successors(j), func(later *flowJob) bool { return later.firstRound == j.firstRound })
+	isReplaced := slices.ContainsFunc(o.orders, func(order *flowOrder) bool { return order.replacement == rivals[0] && order.isDone })
+	return !hasOwnUndo || !isReplaced
+}
+
+// checkUndosAtStart judges the start of any job.
+func (o *flowOracle) checkUndosAtStart(j *flowJob) {
+	for _, other := range o.jobs {
+		o.require(other.undoOf != j || !o.events[other].has(jobStarts), j, "undo: the job starts after its undo %s", other.name)
+	}
+	// An earlier job of the id that has never died has freed the id by its end.
+	for _, other := range o.line(j) {
+		if other != j && o.events[other].has(jobStarts) && !o.events[other].has(jobDies) {
+			o.requireUndone(other, j.name+" starts with its id")
+		}
+	}
+	if j.undoOf != nil {
+		o.checkUndoStart(j)
+	}
+}
+
+func (o *flowOracle) checkUndoStart(undo *flowJob) {
+	holders := o.holders(undo)
+	o.require(len(holders) > 0, undo, "undo: it starts, and no job that has it is cancelled or replaced")
+	if len(holders) != 1 {
+		return
+	}
+	holder := holders[0]
+	o.require(!o.isRunning(holder), undo, "undo: it starts while the handler of %s runs", holder.name)
+	if o.treeEnd(holder) != nil {
+		for _, j := range o.jobs {
+			if j.isBelow(holder) {
+				o.require(!o.isRunning(j), undo, "undo: it starts while the descendant %s runs", j.name)
+				o.requireUndone(j, undo.name+" of an ancestor starts")
+			}
+		}
+	}
+
+	held := o.heldBy(holder)
+	i := slices.IndexFunc(held, func(u heldUndo) bool { return u.job == undo })
+	if i < 0 {
+		return
+	}
+	for _, other := range held {
+		if other.job == undo {
+			continue
+		}
+		hasStarted := o.events[other.job].has(jobStarts)
+		isAhead := hasStarted || other.isNewerThan(held[i])
+		o.require(!isAhead || o.mayBeOver(other.job), undo, "undo: it starts before %s is over", other.job.name)
+		o.require(!hasStarted || !held[i].isNewerThan(other), undo, "undo: it starts after the older %s", other.job.name)
+	}
+}
