@@ -73,6 +73,20 @@ const (
 	OldVersionWins Switch = "first-dead-version-revived"
 	// ChildStaysDead hides from a revived parent what has become of its dead children.
 	ChildStaysDead Switch = "revived-child-unseen"
+	// MailNotPassedOn drops the unread messages of a job that has a next round.
+	MailNotPassedOn Switch = "mail-dropped-at-next-round"
+	// OrphanSpared leaves out of a tree what an ended child has left running.
+	OrphanSpared Switch = "orphan-outlives-its-tree"
+	// DeadUndoPassed goes on with the next undo after one has died.
+	DeadUndoPassed Switch = "dead-undo-passed"
+	// UndoNotHandedOver drops the undos of a child that succeeds.
+	UndoNotHandedOver Switch = "undo-of-child-dropped"
+	// UndoOvertaken starts the next job of an id while the last is being undone.
+	UndoOvertaken Switch = "replacement-before-undo"
+	// SecretKept leaves the values in the timeline of a finished job, though its queue has not asked for that.
+	SecretKept Switch = "timeline-keeps-values"
+	// TokenReused gives a step that a rewind has dropped its old token.
+	TokenReused Switch = "rewind-keeps-token"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.
@@ -92,6 +106,7 @@ var All = []Switch{
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored, VoucherLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
 	FailureForgotten, TicketUnchecked, OldVersionWins, ChildStaysDead,
+	MailNotPassedOn, OrphanSpared, DeadUndoPassed, UndoNotHandedOver, UndoOvertaken, SecretKept, TokenReused,
 	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
 	RemoteOpenUnfinished,
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // maxShown is how many unread messages a timeline has.
@@ -52,7 +53,11 @@ func NoteEnd(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job
 	if m.topic == nil {
 		return
 	}
-	if goesOn, err := registry.GoesOn(old.ID, old.State.IsDead()); goesOn || err != nil {
+	goesOn, err := registry.GoesOn(old.ID, old.State.IsDead())
+	if sabotage.On(sabotage.MailNotPassedOn) {
+		goesOn = goesOn && e.Kind != rules.Accepted
+	}
+	if goesOn || err != nil {
 		return
 	}
 

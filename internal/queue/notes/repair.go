@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // This file has what an operator can change in the notes of a job that is not in work. After an error nothing has changed.
@@ -112,7 +113,9 @@ func (r *Rewinding) Apply(p *ledger.Partition, job *jobtable.Job) error {
 			edit.remove(callnote.Name(callnote.Try, e.Name))
 			counter := callnote.Name(callnote.Rewound, e.Name)
 			rewinds, _ := strconv.Atoi(string(edit.remove(counter)))
-			edit.set(counter, []byte(strconv.Itoa(rewinds+1)))
+			if !sabotage.On(sabotage.TokenReused) {
+				edit.set(counter, []byte(strconv.Itoa(rewinds+1)))
+			}
 		}
 	}
 	if edit.err != nil {

@@ -130,7 +130,7 @@ func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err
 	}
 	r := &d.timeline
 	r.Offset = d.report.Entry.Offset
-	r.WithValues = p.Queue.Settings.KeepValues
+	r.WithValues = p.Queue.Settings.KeepValues || sabotage.On(sabotage.SecretKept)
 	if d.hasNotes {
 		if isDone, err := r.Step(p); !isDone {
 			return false, err

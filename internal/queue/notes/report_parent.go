@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // parent is the job that a report goes to. It may be finished, and still have its notes.
@@ -155,6 +156,9 @@ func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ err
 // notesToBequeath returns the next notes of the kind that bequeath has come to.
 func notesToBequeath(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
 	if d.bequest.Kind == jobtable.UndoNote {
+		if sabotage.On(sabotage.UndoNotHandedOver) {
+			return nil, nil
+		}
 		if d.totals.Undos == 0 || d.report.Outcome != jobtable.Succeeded || to.note.Kind != jobtable.ChildNote {
 			return nil, nil
 		}
@@ -190,7 +194,7 @@ func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent
 func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
 	at, mayBeOpen, err := DescendantOf(n)
 	other := p.Queue.PartitionAt(&at)
-	if !mayBeOpen || other == nil {
+	if !mayBeOpen || other == nil || sabotage.On(sabotage.OrphanSpared) {
 		return err
 	}
 	if err := other.Attach(); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // detention is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
@@ -37,6 +38,9 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 		return false, u.cancel(p, *job, above.order, rules.ReasonAncestor)
 	}
 
+	if sabotage.On(sabotage.UndoOvertaken) {
+		return true, nil
+	}
 	if isBusy, err := u.isBeingUndone(job.ID, above.ancestors); !isBusy || err != nil {
 		return err == nil, err
 	}

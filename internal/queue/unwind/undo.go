@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // maxEnqueuing bounds the undos of a queue that wait for a transaction, each of which has a goroutine.
@@ -42,6 +43,7 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 		return waits, nil
 	case !isEnqueued:
 		job.Outcome = jobtable.WasRemoved
+	case job.Outcome == jobtable.Died && sabotage.On(sabotage.DeadUndoPassed):
 	case job.Outcome == jobtable.NoOutcome || job.Outcome == jobtable.Died:
 		if _, isLinked, err := u.findLinked(job.Place, key); err != nil {
 			return retries, nil

@@ -65,6 +65,14 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.OldVersionWins:   {"TestProgramsAsAModel", "1", "succession"},
 	sabotage.ChildStaysDead:   {"TestProgramsAsAModel", "1", "stuck"},
 
+	sabotage.MailNotPassedOn:   {"TestProgramsAsAModel", "1", "mail"},
+	sabotage.OrphanSpared:      {"TestProgramsAsAModel", "1", "tree"},
+	sabotage.DeadUndoPassed:    {"TestProgramsAsAModel", "1", "undo"},
+	sabotage.UndoNotHandedOver: {"TestProgramsAsAModel", "1", "undo"},
+	sabotage.UndoOvertaken:     {"TestProgramsAsAModel", "1", "undo"},
+	sabotage.SecretKept:        {"TestProgramsAsAModel", "1", "timeline"},
+	sabotage.TokenReused:       {"TestProgramsAsAModel", "1", "token"},
+
 	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
 	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
 	sabotage.RemoteNoFence:        {"TestRemoteWriterCutOff", "1", "R5"},
