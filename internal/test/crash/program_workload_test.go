@@ -50,7 +50,7 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 	w.config.Queue = stream.QueueConfig{
 		MaxAttempts: -1, PerKey: r.IntN(2), Lease: 50 * flowTick, DrainTimeout: 12 * flowTick,
 		Backoff: func(int) time.Duration { return flowTick }, RatePerKey: pickFrom[float64](r, 0, 0, 0, 8),
-		KeepValues: w.oracle.keepsValues,
+		KeepValues: w.oracle.keepsValues, Topics: []string{"jobs", "more"}[:pickFrom(r, 1, 1, 2)],
 	}
 	if w.oracle.hasDedupWindow {
 		w.config.Queue.DedupWindow = time.Hour
@@ -65,7 +65,7 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 	for i := range acts {
 		switch {
 		case i == moveAt:
-			op.do("moves", w.move)
+			op.do("moves", func() { w.move(op.cancelWhileDown) })
 		case chance(r, 0.15):
 			op.breakSomething()
 		default:
@@ -95,7 +95,7 @@ func (op *flowOperator) breakSomething() {
 	hasEngine := op.cluster == nil
 	switch n := op.r.IntN(100); {
 	case n < 20:
-		op.do("deploys", op.deploy)
+		op.do("deploys", func() { op.deploy(op.cancelWhileDown) })
 	case n < 35 && (op.hasServer || !hasEngine):
 		op.do("keeper crashes", op.crashKeeper)
 	case n < 45 && op.hasServer && hasEngine:
@@ -221,7 +221,7 @@ func (op *flowOperator) enqueue(id string, isReplacement bool) {
 
 	op.order(order, func(ctx context.Context, q *job.Queue) error {
 		op.process.observe(func(o *flowOracle) { o.recordOnce(j, jobSent) })
-		ticket, err := job.Kind[string]{Name: j.kind}.Enqueue(ctx, q, j.name, headers...)
+		ticket, err := op.kind(j.kind).Enqueue(ctx, q, j.name, headers...)
 		if err == nil {
 			op.process.observe(func(o *flowOracle) {
 				stored := flowTicket{json: kit.Must(json.Marshal(ticket))(op), at: o.tick()}
@@ -260,13 +260,28 @@ func (op *flowOperator) retry(filter stream.JobFilter) {
 
 func (op *flowOperator) cancel(verb orderVerb, filter stream.JobFilter) {
 	op.order(&flowOrder{verb: verb, id: filter.ID, kind: filter.Kind}, func(ctx context.Context, q *job.Queue) error {
-		cancel := q.Jobs().Cancel
-		if verb == orderCancelTree {
-			cancel = q.Jobs().CancelTree
-		}
-		_, err := cancel(ctx, filter)
-		return err
+		return cancelJobs(ctx, q.Jobs(), verb, filter)
 	})
+}
+
+func cancelJobs(ctx context.Context, jobs *stream.Jobs, verb orderVerb, filter stream.JobFilter) error {
+	cancel := jobs.Cancel
+	if verb == orderCancelTree {
+		cancel = jobs.CancelTree
+	}
+	_, err := cancel(ctx, filter)
+	return err
+}
+
+// cancelWhileDown uses the engine, as the command does. What has to follow is left for the next process, or for the move.
+func (op *flowOperator) cancelWhileDown() {
+	id := pickFrom(op.r, op.pickID(hasUndo), op.pickID(isIn(verbAll)))
+	order := &flowOrder{verb: pickFrom(op.r, orderCancel, orderCancelTree), id: id}
+	if op.eng != nil {
+		op.judge(func(o *flowOracle) { o.beginOrder(order) })
+		kit.Check(op, cancelJobs(op.Context(), op.eng.Jobs(op.config.Name), order.verb, stream.JobFilter{ID: id}))
+		op.judge(func(o *flowOracle) { o.endOrder(order, true) })
+	}
 }
 
 func (op *flowOperator) setPaused(isPaused bool) {

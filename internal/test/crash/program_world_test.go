@@ -108,6 +108,12 @@ func (w *flowWorld) serve(p *flowProcess) {
 	p.server.Store(kit.Must(wire.Serve(w.eng, nil, nil))(w))
 }
 
+// kind spreads the kinds over the queue's topics.
+func (w *flowWorld) kind(name string) job.Kind[string] {
+	topics := w.config.Queue.Topics
+	return job.Kind[string]{Name: name, Topic: topics[int(name[0])%len(topics)]}
+}
+
 // start runs the program.
 func (w *flowWorld) start() {
 	p := &flowProcess{world: w, client: w.eng, isGone: make(chan struct{})}
@@ -127,7 +133,7 @@ func (w *flowWorld) start() {
 	w.config.Workers = between(w.r, 1, 6)
 	p.queue = kit.Must(job.Open(p.ctx, p.client, w.config))(w)
 	for _, kind := range append([]string{undoKind}, flowKinds...) {
-		job.Kind[string]{Name: kind}.Handle(p.queue, p.handle)
+		w.kind(kind).Handle(p.queue, p.handle)
 	}
 	w.process = p
 	w.leftovers.Go(func() { _ = p.queue.Run(p.ctx) })
@@ -171,15 +177,22 @@ func (w *flowWorld) reboot(disk *vfs.Sim) {
 	w.openEngine()
 }
 
-func (w *flowWorld) deploy() {
+// rest lets time pass while the program is down, which may be enough for a deadline.
+func (w *flowWorld) rest() {
+	time.Sleep(pickFrom(w.r, 0, flowTicks(w.r, 0, 10), flowTicks(w.r, 0, 40)))
+}
+
+// deploy calls meanwhile when the program has stopped.
+func (w *flowWorld) deploy(meanwhile func()) {
 	w.stop()
+	meanwhile()
 	if w.cluster != nil {
 		w.cluster.HandOver()
 	} else if !w.hasServer {
 		kit.Check(w, w.eng.Close())
 		w.openEngine()
 	}
-	time.Sleep(flowTicks(w.r, 0, 10))
+	w.rest()
 	w.start()
 }
 
@@ -212,6 +225,7 @@ func (w *flowWorld) crash(act func()) {
 	p.disconnect()
 	w.bury()
 	w.reboot(image)
+	w.rest()
 	w.start()
 }
 
@@ -265,8 +279,10 @@ func (w *flowWorld) restore() {
 	w.start()
 }
 
-func (w *flowWorld) move() {
+// move calls meanwhile when the program has stopped.
+func (w *flowWorld) move(meanwhile func()) {
 	w.stop()
+	meanwhile()
 	w.cluster = backend.NewCluster(w.T, backend.Elected, &stream.Options{Logger: flowLogger})
 	kit.Must(cluster.Move(w.Context(), w.eng, w.cluster.Start(), cluster.MoveOptions{Switch: true, FullQueues: true}))(w)
 	kit.Check(w, w.eng.Close())
