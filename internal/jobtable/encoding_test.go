@@ -128,6 +128,102 @@ func TestStoredDeltaAndSummary(t *testing.T) {
 	}, ""))
 }
 
+// storeOfAnEnding has each key for timelines, undos, endings, deadlines, rates and mail.
+func storeOfAnEnding(t testing.TB) *fakeStore {
+	store := newFakeStore()
+	topic, tables, err := store.open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	place := Place{[16]byte{15: 1}, Location{2, 3}}
+	call := Event{
+		Order: 1, Time: 2, End: 3, Until: 4, Count: 5, Message: 6, Position: 7, IsInner: true, HasChildren: true,
+		Outcome: "o", Worker: "w", Error: "e", Box: "b",
+	}
+	child := Event{Kind: "k", Name: "n", Place: place, Value: []byte("v")}
+	undo := Undo{Order: 1, Name: "u", Topic: "t", Partition: -1, Value: []byte{}, Headers: []kafka.Header{{Key: "h", Value: []byte("v")}}}
+	undoJob := UndoJob{"u", Child{place, End{Died, []byte("r")}}}
+	ending := Ending{
+		Offset: 1, ID: "i", Reason: "r", IsTree: true, Call: 2, Stage: RunUndos, Child: "c", End: End{WasCancelled, []byte("v")},
+	}
+	table.SetNoteTotals(1, NoteTotals{Order: 1, Events: 2, Undos: 3, Heirs: 4, Deadline: 5, HandedOrder: 6})
+	table.SetNote(1, Note{CallNote, "a", call.Encode()})
+	table.SetEvent(1, 2, &child)
+	table.SetUndo(1, &undo)
+	table.SetNote(1, Note{UndoJobNote, undo.NoteName(), undoJob.Encode()})
+	table.SetNote(1, Note{HeirNote, HeirName(place), nil})
+	table.SetEnding(&ending)
+	table.AddDeadline(Timer{Time: 5, Of: 1})
+	table.SetWindow(-1, Window{End: 2, Starts: 3})
+	table.KeepTimeline(Timer{Time: 3, Of: 2}, []Event{call, child})
+
+	mailbox := Mailbox{Number: 1, Messages: 2, LastMessage: 3}
+	message := Message{Box: "b", Number: 3, Time: 4, Value: []byte("v")}
+	topic.SetMailbox("i", mailbox)
+	topic.SetBox(&mailbox, "b", Box{Messages: 1, Bytes: 2, From: 3})
+	topic.AddMessage(&mailbox, &message)
+	topic.AddSendKey(SendKey{15: 1}, 2)
+	topic.CloseMailbox("j", Mailbox{Number: 2})
+	store.checkpoint(topic)
+
+	gotUndo, _, undoErr := table.NewestUndo(1, "")
+	gotEnding, _, endingErr := table.Ending(1)
+	gotEvents, _, timelineErr := table.KeptTimeline(2)
+	gotMessages, mailErr := topic.Messages(&mailbox, 2)
+	kit.Check(t, errors.Join(undoErr, endingErr, timelineErr, mailErr))
+	kit.Eq(t, "undo", gotUndo, undo)
+	kit.Eq(t, "ending", gotEnding, ending)
+	kit.Eq(t, "timeline", gotEvents, []Event{call, child})
+	kit.Eq(t, "messages", gotMessages, []Message{message})
+	return store
+}
+
+func TestStoredKeysOfAnEnding(t *testing.T) {
+	const (
+		place   = "00000000000000000000000000000001 04 06"
+		call    = "06 02 04 06 08 0a 0c 0e 00 00 026f 0277 0265 0262"
+		child   = "18 00 00 00 00 00 00 00 026b 026e 00 00 00 00" + place + "0276"
+		sendKey = "00000000000000000000000000000001"
+	)
+	want := map[int32]map[string]string{
+		0: {
+			"6e 0000000000000001 00":                  "00 00 00 00 00 00 00 02 04 06 08 0a 0c",
+			"6e 0000000000000001 08 61":               call,
+			"6e 0000000000000001 09 0000000000000002": child,
+			"6e 0000000000000001 0a 7ffffffffffffffe": "01 0275 0274 00 0200 0268 020276",
+			"6e 0000000000000001 0b 7ffffffffffffffe": "0275" + place + "08 72",
+			"6e 0000000000000001 0c" + place:          "",
+
+			"6e 2000000000000000 10 0000000000000001":                  "02 00 04 08 0269 0272 0263 04 76",
+			"6e 2000000000000000 11 0000000000000005 0000000000000001": "",
+			"6e 2000000000000000 12 0000000000000002 ffffffffffffffff": "",
+			"6e 2000000000000000 13 0000000000000003 0000000000000002": "",
+			"6e 2000000000000000 14 ffffffffffffffff":                  "04 06",
+			"6e 2000000000000000 15 0000000000000002":                  call + child,
+		},
+		AllPartitions: {
+			"62 69":                  "02 04 06",
+			"63 0000000000000001 62": "02 04 06",
+			"65 0000000000000002":    "",
+			"6b" + sendKey:           "04",
+			"6d 0000000000000001 01 62 0000000000000003": "08 76",
+			"74 0000000000000002" + sendKey:              "",
+			"75":                                         "",
+			"77 01 69 00000000 0000000000000001":         "",
+		},
+	}
+	store := storeOfAnEnding(t)
+	kit.Eq(t, "keys", len(store.keys), len(want[0])+len(want[AllPartitions]))
+	for partition, keys := range want {
+		for key, value := range keys {
+			stored, found := store.keys[string(prefixOf(partition))+string(unhex(key))]
+			kit.Eq(t, "it has "+key, found, true)
+			wantBytes(t, key, []byte(stored), value)
+			kit.Check(t, CheckKey(partition, unhex(key), []byte(stored)))
+		}
+	}
+	kit.Eq(t, "stages", []EndingStage{CancelChildren, CancelHeirs, AwaitChildren, AwaitHeirs, RunUndos}, []EndingStage{0, 1, 2, 3, 4})
+}
+
 // earlierStore is a table as 705e877 has stored it. The offsets 0 to 2 are scheduled, the outer ones with key 1. Offset 3
 // has the slot of that key, and offset 4 is held. Offset 5 was accepted with the id "a", which offset 3 has taken since.
 func earlierStore() *fakeStore {
@@ -232,6 +328,21 @@ func TestCheckKeyRefusesDamage(t *testing.T) {
 		"successor without an id":   {0, noteKey(tableNotes, successorNote, numberName(1)), "00 00"},
 		"short successor":           {0, noteKey(tableNotes, successorNote, "a"), "00 00 0269"},
 		"short overdue job":         {0, noteKey(tableNotes, overdueNote, numberName(1, 2)), ""},
+		"half of the last totals":   {0, noteKey(1, noteTotals, ""), "02040608 0a0c0e 0204"},
+		"event with a new flag":     {0, noteKey(1, SlotNote, numberName(0)), "20 00000000000000 000000000000"},
+		"event without its place":   {0, noteKey(1, CallNote, "a"), "08 00000000000000 000000000000"},
+		"undo without an order":     {0, noteKey(1, UndoNote, "a"), "01 00 00 00 00"},
+		"undo with half a header":   {0, noteKey(1, UndoNote, numberName(1)), "01 00 00 00 00 0268"},
+		"undo job without a place":  {0, noteKey(1, UndoJobNote, numberName(1)), "0261"},
+		"heir without a place":      {0, noteKey(1, HeirNote, "a"), ""},
+		"ending in no stage":        {0, noteKey(tableNotes, endingList, numberName(1)), "00 00 00 0a 00 00 00 00"},
+		"short deadline":            {0, noteKey(tableNotes, deadlineList, numberName(1)), ""},
+		"window that ends before 0": {0, noteKey(tableNotes, windowNote, numberName(1)), "01 02"},
+		"half a timeline":           {0, timelineKey(1), "00 0000"},
+		"short mailbox":             {AllPartitions, string(kindMailbox) + "a", "02 02"},
+		"short box":                 {AllPartitions, boxKey(&Mailbox{}, "a"), "02 02"},
+		"message without a number":  {AllPartitions, messagePrefix(&Mailbox{}, "a"), "02"},
+		"key without a time":        {AllPartitions, SendKey{}.key(), ""},
 		"owner in no list":          {AllPartitions, ownerKey("a"), "0000 0000 0200"},
 		"unknown change":            {AllPartitions, deltaKey(0), "0000"},
 		"entry of a job's index":    {AllPartitions, deltaKey(0), "08 00 12 00 00"},
@@ -272,7 +383,7 @@ func TestLostKeysAreReported(t *testing.T) {
 }
 
 func FuzzCheckKey(f *testing.F) {
-	for _, store := range []*fakeStore{earlierStore(), storeWithADelta(f), storeOfAWorkflow(f)} {
+	for _, store := range []*fakeStore{earlierStore(), storeWithADelta(f), storeOfAWorkflow(f), storeOfAnEnding(f)} {
 		for _, key := range slices.Sorted(maps.Keys(store.keys)) {
 			partition, suffix, _ := strings.Cut(key, "/")
 			f.Add(partition != "0", []byte(suffix), []byte(store.keys[key]))
@@ -297,6 +408,12 @@ func FuzzCheckKey(f *testing.F) {
 		}
 		if mark, err := decodeArrival(Entry{}, value); err == nil {
 			kit.Eq(t, "arrival", kit.Must(decodeArrival(Entry{}, mark.encode()))(t), mark)
+		}
+		if event, err := DecodeEvent(value); err == nil {
+			kit.Eq(t, "event", kit.Must(DecodeEvent(event.Encode()))(t), event)
+		}
+		if job, err := DecodeUndoJob(value); err == nil {
+			kit.Eq(t, "undo job", kit.Must(DecodeUndoJob(job.Encode()))(t), job)
 		}
 	})
 }
