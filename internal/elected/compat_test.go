@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/storedflows"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,8 +23,13 @@ var newSample = flag.String("newsample", "", "add testdata/NAME.gz, a cluster wi
 
 var sampleConfig = stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Hour}
 
-// writeSample leaves a rewrite, decisions, and a keeper that was killed with a job in work. Only the state topic has the records.
+// writeSample leaves the workflows of package storedflows. In the queue "q" it leaves a rewrite, decisions, and a keeper that was killed
+// with a job in work. Only the state topic has the records of that queue.
 func writeSample(r *rig) {
+	flows := r.connect()
+	storedflows.Fill(r.T, flows.Client)
+	r.ok(flows.Close())
+
 	r.tuning.RewriteBytes = 1
 	in := r.open(sampleConfig)
 	r.produce(job("later", nextYear()), job("done"), job("dead"))
@@ -103,6 +109,11 @@ func TestStoredQueues(t *testing.T) {
 			kit.Eq(r, "outcome of the child", child.Outcome, stream.JobAccepted)
 			if hasSuccession {
 				checkSuccession(in)
+			}
+			if hasSuccession && filepath.Base(sample) != "v2-succession.gz" {
+				r.ok(in.Close())
+				time.Sleep(time.Minute)
+				storedflows.Check(r.T, r.connect().Client)
 			}
 		})
 	}

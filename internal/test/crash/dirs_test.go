@@ -121,6 +121,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithSuccession {
 			t.Run(version+"/"+oldSuccession, func(t *testing.T) { openOldSuccession(t, filepath.Join(home, oldSuccession)) })
 		}
+		if numberOfArchive(t, version) >= firstWithRecovery {
+			t.Run(version+"/"+oldRecovery, func(t *testing.T) { openOldRecovery(t, filepath.Join(home, oldRecovery)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -293,6 +296,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldRemoteDirs(t, filepath.Join(home, oldRemote))
 	makeOldLeaseDirs(t, filepath.Join(home, oldLeases))
 	makeOldSuccessionDir(t, filepath.Join(home, oldSuccession))
+	makeOldRecoveryDir(t, filepath.Join(home, oldRecovery))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

@@ -4,7 +4,7 @@
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
 // import stream/streamtest, stream/cluster, stream/cron, stream/inspect, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
-// realkafka and realminio of internal/test, and internal/elected, from any layer.
+// realkafka, realminio and storedflows of internal/test, and internal/elected, from any layer.
 // The tests of internal/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
@@ -14,6 +14,7 @@
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
 //	    internal/test/backend ─> stream/cluster, stream/wire, internal/elected, internal/test/realkafka
+//	    internal/test/storedflows ─> stream/job
 //	    internal/test/realminio
 //	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
@@ -39,7 +40,7 @@
 //	queue's parts   set only the fields of the ledger that ledger_test.go lists
 //	everywhere      no statement assigns three or more values
 //	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and internal/test only
-//	everywhere      internal/test/kit is imported by internal/test/crash and internal/test/backend only
+//	everywhere      internal/test/kit is imported by crash, backend and storedflows of internal/test only
 //
 // The rules for all files:
 //

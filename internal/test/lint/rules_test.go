@@ -76,29 +76,30 @@ var layers = map[string]int{
 	"internal/broker":    3,
 	"stream":             3,
 
-	"stream/wire":             4,
-	"internal/keeper":         4,
-	"internal/elected":        4,
-	"internal/mirror":         4,
-	"internal/statelog":       4,
-	"stream/cluster":          4,
-	"stream/prom":             4,
-	"stream/cron":             4,
-	"stream/job":              4,
-	"stream/outbox":           4,
-	"stream/streamtest":       4,
-	"stream/inspect":          4,
-	"stream/web":              4,
-	"internal/tool/pages":     4,
-	"internal/test/backend":   4,
-	"internal/test/crash":     4,
-	"internal/test/history":   4,
-	"internal/tool/move":      4,
-	"internal/tool/offline":   4,
-	"internal/tool/ops":       4,
-	"internal/test/realkafka": 4,
-	"internal/test/realminio": 4,
-	"stream/remote/bucket":    4,
+	"stream/wire":               4,
+	"internal/keeper":           4,
+	"internal/elected":          4,
+	"internal/mirror":           4,
+	"internal/statelog":         4,
+	"stream/cluster":            4,
+	"stream/prom":               4,
+	"stream/cron":               4,
+	"stream/job":                4,
+	"stream/outbox":             4,
+	"stream/streamtest":         4,
+	"stream/inspect":            4,
+	"stream/web":                4,
+	"internal/tool/pages":       4,
+	"internal/test/backend":     4,
+	"internal/test/crash":       4,
+	"internal/test/history":     4,
+	"internal/tool/move":        4,
+	"internal/tool/offline":     4,
+	"internal/tool/ops":         4,
+	"internal/test/realkafka":   4,
+	"internal/test/realminio":   4,
+	"internal/test/storedflows": 4,
+	"stream/remote/bucket":      4,
 
 	"cmd/…":              program,
 	"bench/…":            program,
@@ -168,14 +169,15 @@ var sameLayer = map[string][]string{
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": {"internal/tool/ops"},
 
-	"internal/test/backend": {"stream/cluster", "stream/wire", "internal/elected", "internal/test/realkafka"},
+	"internal/test/backend":     {"stream/cluster", "stream/wire", "internal/elected", "internal/test/realkafka"},
+	"internal/test/storedflows": {"stream/job"},
 }
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backend",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/elected", "stream/inspect",
+	"internal/elected", "stream/inspect", "internal/test/storedflows",
 }
 
 // fileFuncs are the functions that touch files.
@@ -298,7 +300,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.test {
 		return
 	}
-	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backend" {
+	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backend" && f.pkg != "internal/test/storedflows" {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {
