@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -135,6 +137,43 @@ func TestKillAtEveryRequestOfATransaction(t *testing.T) {
 			r.ok(err)
 			kit.Eq(r, "result of the child", string(child.Result), "result")
 			kit.Eq(r, "records", []int{len(r.read("jobs")), len(r.read("out"))}, []int{2, 1})
+		})
+	}
+}
+
+// The keeper dies before each of its requests for a cancel and the undos that follow. Each is enqueued once, and in order (G28).
+func TestKillAtEveryRequestOfAnEnding(t *testing.T) {
+	step := int64(kit.Size(8, 1))
+	for at, wasKilled := 1+int64(kit.Seed(t)%uint64(step)), true; wasKilled && !t.Failed(); at += step {
+		withRig(t, func(r *rig) {
+			first, second := r.open(plain), r.open(plain)
+			r.produce(job("saga"))
+			d := second.receive("saga#1")[0]
+			undos := []stream.Record{job("a"), job("b")}
+			r.ok(internals.SaveNote(r.ctx, d, client.Note{Name: "undo:both", Position: 1, IsUndo: true}, undos))
+			r.ok(second.queue.Reject(r.ctx, nil, d))
+			var requests atomic.Int64
+			first.watch(func(request []byte) {
+				if !hasKey(request, keyFetch) && requests.Add(1) == at {
+					first.kill()
+				}
+			})
+			_, err := second.jobs.Cancel(r.ctx, stream.JobFilter{ID: "saga"})
+			if errors.Is(err, stream.ErrOutcomeUnknown) {
+				_, err = second.jobs.Cancel(r.ctx, stream.JobFilter{ID: "saga"})
+			}
+			r.ok(err)
+			for _, want := range []string{"a", "b"} {
+				undo := kit.Must(second.queue.Receive(r.ctx, 0))(r)
+				kit.Eq(r, "undos", []string{undo[0].ID, undo[len(undo)-1].ID}, []string{want, want})
+				r.ok(undo[0].Finish(r.ctx, nil))
+			}
+			first.onRequest.Store(nil)
+			wasKilled = requests.Load() >= at
+
+			time.Sleep(time.Second)
+			second.wantJobs()
+			kit.Eq(r, "records", len(r.read("jobs")), 3)
 		})
 	}
 }
