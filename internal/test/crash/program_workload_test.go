@@ -45,6 +45,7 @@ func playProgram(t *testing.T, seed uint64, counts map[string]int) {
 	w := &flowWorld{T: t, seed: seed, r: r, counts: counts, oracle: newFlowOracle(), dir: engineDir, disk: newDisk(seed)}
 	w.hasServer = chance(r, 0.3)
 	w.oracle.hasDedupWindow = chance(r, 0.3)
+	w.hasFewKeys = chance(r, 0.3)
 	w.oracle.keepsValues = chance(r, 0.5)
 	w.config = job.Config{Name: "jobs", Logger: flowLogger, Topic: stream.TopicConfig{Partitions: between(r, 1, 3)}}
 	w.config.Queue = stream.QueueConfig{

@@ -25,10 +25,11 @@ import (
 // server, and may move to a cluster.
 type flowWorld struct {
 	*testing.T
-	seed   uint64
-	r      *rand.Rand
-	config job.Config
-	counts map[string]int
+	seed       uint64
+	r          *rand.Rand
+	config     job.Config
+	counts     map[string]int
+	hasFewKeys bool
 
 	// The handlers use these.
 	jobs               sync.Map // from a name to its *flowJob
@@ -108,10 +109,14 @@ func (w *flowWorld) serve(p *flowProcess) {
 	p.server.Store(kit.Must(wire.Serve(w.eng, nil, nil))(w))
 }
 
-// kind spreads the kinds over the queue's topics.
+// kind spreads the kinds over the queue's topics. With few keys, relatives compete for a slot, and the jobs of an id do not.
 func (w *flowWorld) kind(name string) job.Kind[string] {
 	topics := w.config.Queue.Topics
-	return job.Kind[string]{Name: name, Topic: topics[int(name[0])%len(topics)]}
+	kind := job.Kind[string]{Name: name, Topic: topics[int(name[0])%len(topics)]}
+	if w.hasFewKeys {
+		kind.Key = func(jobName string) string { return fmt.Sprint(jobName[len(jobName)-1] % 4) }
+	}
+	return kind
 }
 
 // start runs the program.
