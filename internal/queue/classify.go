@@ -12,7 +12,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // Due times, ids and keys are known only once a record has been read. Classifying reads it and gives it its first state.
@@ -251,7 +250,7 @@ func (c *classifier) storeWithDeadline(job jobtable.Job, e *rules.Event, deadlin
 	if err := c.storeAfter(job, e); err != nil {
 		return err
 	}
-	unwind.AddDeadline(c.p.Partition, job.Offset, totals, deadline)
+	c.p.queue.unwinder.AddDeadline(c.p.Partition, job.Offset, totals, deadline)
 	return nil
 }
 

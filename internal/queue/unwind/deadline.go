@@ -8,7 +8,8 @@ import (
 )
 
 // AddDeadline follows the classifying of a job that has one, and the flag jobtable.HasNotes.
-func AddDeadline(p *ledger.Partition, offset int64, totals jobtable.NoteTotals, deadline int64) {
+func (u *Unwinder) AddDeadline(p *ledger.Partition, offset int64, totals jobtable.NoteTotals, deadline int64) {
+	u.noDeadlineBefore = min(u.noDeadlineBefore, deadline)
 	totals.Deadline = deadline
 	p.Table.SetNoteTotals(offset, totals)
 	p.Table.AddDeadline(jobtable.Timer{Time: deadline, Of: offset})
@@ -42,6 +43,48 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 	p.MarkUnsaved()
 	u.queue.Spend(ledger.JobCost)
 	return true, nil
+}
+
+// hasPassedDeadline reports whether CancelExpired has something to do in any partition. It passes over one that cannot be read.
+func (u *Unwinder) hasPassedDeadline() bool {
+	q := u.queue
+	if q.Now.Wall < u.noDeadlineBefore {
+		return false
+	}
+	earliest := int64(ledger.Never)
+	for _, t := range q.Topics {
+		for _, p := range q.UsedPartitions(t) {
+			if p.Load() != nil {
+				continue
+			}
+			first, ok, _ := p.Table.FirstDeadline()
+			if ok && first.Time <= q.Now.Wall {
+				return true
+			}
+			if ok {
+				earliest = min(earliest, first.Time)
+			}
+		}
+	}
+	u.noDeadlineBefore = earliest
+	return false
+}
+
+// expireIfDue does for one job what CancelExpired may take many rounds to get to.
+func (u *Unwinder) expireIfDue(p *ledger.Partition, offset int64) error {
+	now := u.queue.Now.Wall
+	if first, ok, err := p.Table.FirstDeadline(); !ok || first.Time > now || !p.IsUsable() {
+		return err
+	}
+	job, isRead, err := jobAt(p, offset)
+	if !isRead || !job.IsOpen() {
+		return err
+	}
+	totals, err := notes.TotalsOf(p, &job)
+	if err != nil || totals.Deadline == 0 || totals.Deadline > now {
+		return err
+	}
+	return u.Expire(p, job)
 }
 
 // Expire cancels a single job whose deadline has passed.

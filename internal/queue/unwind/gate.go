@@ -18,7 +18,11 @@ const unreadablePause = 5 * time.Second
 
 // Gate precedes the start of a job. It cancels one that an order has yet to reach, and has one wait whose id is still being undone.
 func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, _ error) {
-	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) || !u.mayHaveEndings() {
+	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) {
+		return true, nil
+	}
+	mayHaveLateAncestor := job.Is(jobtable.IsChild) && u.hasPassedDeadline()
+	if !mayHaveLateAncestor && !u.mayHaveEndings() {
 		return true, nil
 	}
 	key := p.Key(job.Offset)
@@ -63,7 +67,8 @@ type lineage struct {
 // maxDepth ends the way up if a repair has left links that lead in a circle.
 const maxDepth = 10_000
 
-// lookUp follows the links of a job. An undo and its descendants are no part of the tree that they undo.
+// lookUp follows the links of a job, and cancels an ancestor whose deadline has passed. An undo and its descendants are no part of
+// the tree that they undo.
 func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error) {
 	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < maxDepth; {
 		link, found, err := at.Partition.Table.Link(at.Offset)
@@ -84,6 +89,9 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 		}
 		at = p.Key(link.Parent.Offset)
 		l.ancestors = append(l.ancestors, at)
+		if err := u.expireIfDue(p, at.Offset); err != nil {
+			return l, err
+		}
 		switch e, _, err := p.Table.Ending(at.Offset); {
 		case err != nil:
 			return l, err

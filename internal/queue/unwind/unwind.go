@@ -49,6 +49,8 @@ type Unwinder struct {
 
 	enqueuing map[ledger.Key]*Pin // by the job whose undo it is
 	calls     map[int64]*Tally
+	// noDeadlineBefore is a time of the wall clock that spares each start of a child a look at all partitions.
+	noDeadlineBefore int64
 }
 
 // Partition says which endings of one table may have something to do. The zero value is that of a table that has just been opened.
@@ -165,7 +167,10 @@ func (u *Unwinder) Nudge(job ledger.Key) {
 }
 
 // NudgeAll is Nudge for all jobs of a partition. It follows the opening of the queue, and the loss of links.
-func (u *Unwinder) NudgeAll(p *ledger.Partition) { *u.of(p) = Partition{} }
+func (u *Unwinder) NudgeAll(p *ledger.Partition) {
+	*u.of(p) = Partition{}
+	u.noDeadlineBefore = 0
+}
 
 // retryBackoff is for an ending that nothing will nudge.
 var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Minute}
