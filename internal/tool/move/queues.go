@@ -117,7 +117,13 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 			continue
 		}
 		if status.Is(jobtable.HasNotes) {
-			out.WithNotes += status.Len()
+			totals, err := q.Reader.NoteTotals(ctx, job.Place()) // the flag also stands for a timeline
+			if err != nil {
+				return err
+			}
+			if totals.Notes+totals.Children > 0 {
+				out.WithNotes++
+			}
 		}
 		if status.Is(jobtable.IsChild) {
 			out.Children += status.Len()
