@@ -15,6 +15,12 @@ import (
 // maxShown is how many unread messages a timeline has.
 const maxShown = 50
 
+// HasUnread reports whether an id has a message in any box.
+func HasUnread(q *ledger.Queue, id string) (bool, error) {
+	m, err := find(q, id)
+	return m.topic != nil, err
+}
+
 // UnreadEvents returns the events for the first messages of an id, and one that counts the others.
 func UnreadEvents(q *ledger.Queue, id string, withValues bool) ([]jobtable.Event, error) {
 	m, err := find(q, id)

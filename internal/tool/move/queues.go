@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
@@ -33,9 +34,13 @@ type Queue struct {
 	Repeated  int64 `json:"repeated"` // finished or dead, and behind the first open one
 
 	// Open jobs that need more than a share group has.
-	WithNotes int64 `json:"with_notes,omitzero"`
-	Children  int64 `json:"children,omitzero"`
-	Replacing int64 `json:"replacing,omitzero"`
+	WithNotes    int64 `json:"with_notes,omitzero"`
+	Children     int64 `json:"children,omitzero"`
+	Replacing    int64 `json:"replacing,omitzero"`
+	WithDeadline int64 `json:"with_deadline,omitzero"`
+	WithMail     int64 `json:"with_mail,omitzero"`
+
+	Undoing int64 `json:"undoing,omitzero"` // cancelled or replaced jobs whose undos are not over
 
 	Paused       bool     `json:"paused"`
 	RemembersIDs bool     `json:"remembers_ids"`
@@ -97,6 +102,11 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		if err != nil {
 			return nil, about(p.TopicPartition.String(), err)
 		}
+		undoing, err := q.Operator.CountUndoing(ctx, ledger.Place{TopicPartition: p.TopicPartition})
+		if err != nil {
+			return nil, about(p.TopicPartition.String(), err)
+		}
+		out.Undoing += undoing
 		out.Repeated += repeated
 		out.Scheduled += p.Scheduled
 		out.Waiting += p.Waiting
@@ -117,12 +127,8 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 			continue
 		}
 		if status.Is(jobtable.HasNotes) {
-			totals, err := q.Reader.NoteTotals(ctx, job.Place()) // the flag also stands for a timeline
-			if err != nil {
+			if err := out.countNotes(ctx, q, &job); err != nil {
 				return err
-			}
-			if totals.Notes+totals.Children > 0 {
-				out.WithNotes++
 			}
 		}
 		if status.Is(jobtable.IsChild) {
@@ -133,6 +139,22 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 		}
 	}
 	return nil
+}
+
+// countNotes adds a job that has the flag for notes. Those may be only its timeline.
+func (out *Queue) countNotes(ctx context.Context, q *queue.Queue, job *query.Job) error {
+	totals, totalsErr := q.Reader.NoteTotals(ctx, job.Place())
+	hasMail, mailErr := q.Operator.HasMail(ctx, job.Status.ID)
+	if totals.Notes+totals.Children > 0 {
+		out.WithNotes++
+	}
+	if totals.Deadline != 0 {
+		out.WithDeadline++
+	}
+	if hasMail {
+		out.WithMail++
+	}
+	return cmp.Or(totalsErr, mailErr)
 }
 
 func openJobs(p *stats.Partition) int64 {
@@ -209,6 +231,10 @@ func (q *Queue) losses() (all []loss) {
 	add(q.Children > 0, jobs(q.Children, "child")+" would report to no parent, since a share group knows none", endTheJobs)
 	add(q.Replacing > 0, jobs(q.Replacing, "open")+" with Replace could not be replaced in turn, since a share group knows no ids",
 		endTheJobs)
+	add(q.WithDeadline > 0, jobs(q.WithDeadline, "open")+" with NotAfter could run after that time", endTheJobs)
+	add(q.WithMail > 0, jobs(q.WithMail, "open")+" would lose unread messages", endTheJobs)
+	add(q.Undoing > 0, jobs(q.Undoing, "cancelled or replaced")+" would not be undone to the end",
+		"let the program run the undos, and run or cancel those that are dead")
 	add(q.Repeated > 0, jobs(q.Repeated, "accepted, cancelled, duplicate or dead")+" behind an open one would run again",
 		"let the program finish the open jobs that 'runnel queues jobs' lists, or cancel them")
 	add(q.RemembersIDs, "it would forget the ids of accepted jobs, so one that is enqueued again would run twice",

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -112,6 +115,35 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 				kit.Check(p, next(p, q).Save(p.ctx, "step", nil))
 			},
 			text: "1 open job would lose steps", remedy: cancelFirst,
+		},
+		"deadline": {
+			arrange: func(p *pair, _ stream.Queue) { p.enqueue(stream.NotAfter(time.Now().Add(time.Hour))) },
+			text:    "1 open job with NotAfter", remedy: cancelFirst,
+		},
+		"mail": {
+			arrange: func(p *pair, _ stream.Queue) {
+				p.enqueue(stream.JobID("a"))
+				backend := kit.Must(internals.BackendOfJobs(p.src.Jobs("q")))(p)
+				kit.Check(p, backend.SendMessage(p.ctx, "q", mail.Letter{ID: "a", Box: "box", Value: []byte("1")}))
+			},
+			text: "1 open job would lose unread messages", remedy: cancelFirst,
+		},
+		"undo": {
+			arrange: func(p *pair, q stream.Queue) {
+				p.enqueue()
+				d := next(p, q)
+				note := client.Note{Name: "undo:step", Position: 1, IsUndo: true}
+				kit.Check(p, internals.SaveNote(p.ctx, d, note, []stream.Record{{Topic: "t"}}))
+				kit.Check(p, errors.Join(q.Reject(p.ctx, errInjected, d), q.Close(p.ctx)))
+				cancelFirst(p)
+			},
+			text: "1 cancelled or replaced job would not be undone",
+			remedy: func(p *pair) {
+				q := p.queue()
+				kit.Check(p, q.Accept(p.ctx, next(p, q)))
+				kit.Advance(time.Second)
+				kit.Check(p, q.Close(p.ctx))
+			},
 		},
 		"replacing": {
 			arrange: func(p *pair, _ stream.Queue) { p.enqueue(stream.JobID("a"), stream.Replace(0)) },

@@ -1,0 +1,39 @@
+package operator
+
+import (
+	"context"
+
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
+)
+
+// This file tells a move what a queue has yet to do beside its jobs.
+
+// HasMail reports whether an id has unread messages.
+func (o *Operator) HasMail(ctx context.Context, id string) (bool, error) {
+	if err := o.queue.LockWithin(ctx); err != nil {
+		return false, err
+	}
+	defer o.queue.Unlock()
+	return mail.HasUnread(o.queue, id)
+}
+
+// CountUndoing returns how many cancelled or replaced jobs of a partition have undos that are not over. It begins at that place.
+func (o *Operator) CountUndoing(ctx context.Context, from ledger.Place) (jobs int64, err error) {
+	for hasMore := true; hasMore && err == nil; {
+		err = o.reader.WithPartition(ctx, from, func(p *ledger.Partition) error {
+			ending, ok, err := p.Table.EndingFrom(from.Offset)
+			hasMore = ok
+			if !ok {
+				return err
+			}
+			from.Offset = ending.Offset + 1
+			totals, err := p.Table.NoteTotals(ending.Offset)
+			if totals.Undos > 0 && !ending.SkipsUndo {
+				jobs++
+			}
+			return err
+		})
+	}
+	return jobs, err
+}
