@@ -348,6 +348,7 @@ func (op *flowOperator) heal() {
 	op.isHealed.Store(true)
 	time.Sleep(10 * flowTick) // the client finds its server again
 	op.setPaused(false)
+	time.Sleep(op.config.Queue.Lease) // no list has a cancelled job whose worker is gone, but undos wait for its lease
 	op.settle()
 	op.retry(stream.JobFilter{All: true})
 	op.settle()
