@@ -115,9 +115,10 @@ func (o *flowOracle) checkUndosAtStart(j *flowJob) {
 	for _, other := range o.jobs {
 		o.require(other.undoOf != j || !o.events[other].has(jobStarts), j, "undo: the job starts after its undo %s", other.name)
 	}
-	// An earlier job of the id that has never died has freed the id by its end.
+	// An earlier job of the id that has never died has freed the id by its end. A later one may report its start first.
 	for _, other := range o.line(j) {
-		if other != j && o.events[other].has(jobStarts) && !o.events[other].has(jobDies) {
+		isEarlier := o.events[other].firstAt(jobSent) < o.events[j].firstAt(jobSent)
+		if isEarlier && o.events[other].has(jobStarts) && !o.events[other].has(jobDies) {
 			o.requireUndone(other, j.name+" starts with its id")
 		}
 	}
