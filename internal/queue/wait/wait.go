@@ -158,10 +158,10 @@ func (w *call) sleep(ctx context.Context, at *ledger.Place) (job query.Job, hasE
 // since, such as next rounds.
 func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 	q := w.waits.queue
-	var first *query.Job
+	var later []query.Job
 	consider := func(job query.Job) {
-		if job.End.Outcome != jobtable.WasReplaced && precedes(replaced, &job) && (first == nil || precedes(&job, first)) {
-			first = &job
+		if job.End.Outcome != jobtable.WasReplaced && precedes(replaced, &job) {
+			later = append(later, job)
 		}
 	}
 	for job, err := range w.waits.reader.Scan(ctx, query.Query{Filter: query.Filter{ID: w.watch.key.id}, NoRecords: true, Expected: 2}) {
@@ -186,6 +186,13 @@ func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 		consider(query.Job{TopicPartition: l.TopicPartition, Status: l.Job().First(), Home: l.Key().Partition})
 	}
 
+	var first *query.Job
+	for i := range later {
+		if job := &later[i]; (first == nil || precedes(job, first)) && !isEarlierVersion(job, replaced) {
+			first = job
+		}
+	}
+
 	w.ticket = nil
 	w.at = nil
 	switch {
@@ -195,6 +202,16 @@ func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 		return fmt.Errorf("%w: it was replaced, and its successor is forgotten", q.UnknownPlace(replaced.Place()))
 	}
 	return nil
+}
+
+// isEarlierVersion reports whether a job of another partition only seems to follow one that was replaced, because it was dead and has been
+// cancelled since. It needs the lock.
+func isEarlierVersion(job, replaced *query.Job) bool {
+	if job.Home == replaced.Home || job.End.Outcome != jobtable.WasCancelled || mayReplace(job) {
+		return false
+	}
+	rec, _ := job.Home.KnownRecordAt(job.Status.Offset)
+	return rec.Timestamp < replaced.Status.Time
 }
 
 // mayReplace is false for a job that is known to have taken its id from no other. It needs the lock.
