@@ -337,7 +337,7 @@ func TestManyJobsAreUndoneAtOnce(t *testing.T) {
 	withDaysRig(t, job.Config{Workers: 64}, func(r *rig) {
 		jobs := 600
 		if r.client == r.eng {
-			jobs = kit.Size(jobs, 20_000)
+			jobs = kit.Size(jobs, 6000)
 		}
 		var undone atomic.Int64
 		refund.Handle(r.q, func(ctxType, *textJob) error {

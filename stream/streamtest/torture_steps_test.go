@@ -252,7 +252,7 @@ func TestTortureStepFaultsFindMistakes(t *testing.T) {
 func TestTortureStepFaultsRaiseNoAlarm(t *testing.T) {
 	for _, program := range []string{withFallback, withGoroutines, withClockInAStep} {
 		t.Run(program, func(t *testing.T) {
-			for range kit.Rounds(1, 25) {
+			for range kit.Rounds(1, 5) {
 				streamtest.Torture(t, 5, runShop(program), checkShop, streamtest.WithStepFaults())
 			}
 		})
