@@ -72,8 +72,6 @@ func (es flowEvents) after(at int) flowEvents {
 	return es[i:]
 }
 
-func (es flowEvents) before(at int) flowEvents { return es[:len(es)-len(es.after(at-1))] }
-
 func (es flowEvents) ofAttempt(number int) flowEvents {
 	return slices.DeleteFunc(slices.Clone(es), func(e flowEvent) bool { return e.attempt != number })
 }
