@@ -44,7 +44,19 @@ func (w *Watch) JobOf(ctx context.Context, record ledger.Place) (job ledger.Plac
 		}
 		return nil
 	})
-	return job, err
+	if err != nil {
+		return job, err
+	}
+	return job, w.intake.settle(ctx, record, job)
+}
+
+// settle makes it durable that a job blocks a record of another partition. After a crash the queue might read the two the other way
+// round, and run the one that it has called a duplicate.
+func (in *Intake) settle(ctx context.Context, record, job ledger.Place) error {
+	if job.TopicPartition == record.TopicPartition {
+		return nil
+	}
+	return in.queue.Flush(ctx)
 }
 
 // NoteAttached says that the queue classifies a partition from here on. It needs the lock.
@@ -107,8 +119,11 @@ func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (jo
 		isKnown = isDuplicate || record.Offset >= in.of(p).duplicatesFrom
 		return nil
 	})
-	if isKnown || err != nil {
+	if err != nil {
 		return job, err
+	}
+	if isKnown {
+		return job, in.settle(ctx, record, job)
 	}
 
 	in.ExpectExternalProducers()
@@ -116,5 +131,5 @@ func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (jo
 	if err != nil {
 		return record, err
 	}
-	return owner.Place(), nil
+	return owner.Place(), in.settle(ctx, record, owner.Place())
 }
