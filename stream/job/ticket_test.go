@@ -209,3 +209,40 @@ func TestTicketOfADeadJobWhoseSuccessorIsForgotten(t *testing.T) {
 		r.wantUnknown(dead)
 	})
 }
+
+// otherFlow is the kind flow in the second topic of twoTopics.
+var (
+	otherFlow = job.Kind[string]{Name: flow.Name, Topic: "more"}
+	twoTopics = job.Config{Queue: stream.QueueConfig{Topics: []string{"jobs", "more"}}}
+)
+
+// The overdue job ends after the one of the ticket, in another partition.
+func TestTicketDoesNotLeadBackToAnOverdueJob(t *testing.T) {
+	withRig(t, twoTopics, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			time.Sleep(10 * time.Second)
+			return j.Finish(ctx, j.Args)
+		})
+		replace := func(kind job.Kind[string], args string) job.Ticket {
+			defer kit.Advance(2 * time.Second)
+			return kit.Must(kind.Enqueue(r.Context(), r.q, args, stream.JobID("a"), stream.Replace(time.Second)))(r)
+		}
+		replace(flow, "overdue")
+		replaced := replace(otherFlow, "replaced")
+		replace(flow, "last")
+		kit.Advance(time.Minute)
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), replaced))(r), "last")
+	})
+}
+
+// A queue that starts reads the topic "jobs" first.
+func TestDuplicateInAnotherPartitionStaysOneAfterACrash(t *testing.T) {
+	withRig(t, twoTopics, func(r *rig) {
+		kit.Must(otherFlow.Enqueue(r.Context(), r.q, "first", stream.JobID("a")))(r)
+		kit.Eq(r, "duplicate", r.enqueue("a").Duplicate, true)
+		r.stop = func() {}
+		r.powerCut()
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
+		r.wantResult("a", "first")
+	})
+}

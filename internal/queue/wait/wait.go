@@ -204,14 +204,29 @@ func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 	return nil
 }
 
-// isEarlierVersion reports whether a job of another partition only seems to follow one that was replaced, because it was dead and has been
-// cancelled since. It needs the lock.
+// isEarlierVersion reports whether a job of another partition only seems to follow one that was replaced, because it has ended later. It
+// needs the lock.
 func isEarlierVersion(job, replaced *query.Job) bool {
-	if job.Home == replaced.Home || job.End.Outcome != jobtable.WasCancelled || mayReplace(job) {
+	switch {
+	case job.Home == replaced.Home:
+		return false
+	case job.End.Outcome == jobtable.WasCancelled: // it was dead, and has been cancelled since
+		return !mayReplace(job) && recordTime(job) < replaced.Status.Time
+	case job.End.Outcome != jobtable.Succeeded || job.Started > replaced.Status.Time:
 		return false
 	}
+	// It was overdue, and has finished its attempt. Only a job that has superseded a late record also starts before that ends.
+	made, replacedMade := recordTime(job), recordTime(replaced)
+	return made < replacedMade || made == replacedMade && job.Started < replaced.Status.Time
+}
+
+// recordTime returns the timestamp of a job's record, or 0 if that is not known. It needs the lock.
+func recordTime(job *query.Job) int64 {
+	if job.RecordTime != 0 || job.Home.IsDeleted {
+		return job.RecordTime
+	}
 	rec, _ := job.Home.KnownRecordAt(job.Status.Offset)
-	return rec.Timestamp < replaced.Status.Time
+	return rec.Timestamp
 }
 
 // mayReplace is false for a job that is known to have taken its id from no other. It needs the lock.
