@@ -188,8 +188,8 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 			}
 			return nil
 		}
-		if a.Foreign && errors.Is(err, stream.ErrOffsetOutOfRange) {
-			return nil // the other partition's records continue past this one's end
+		if v.mayBeForeign() && errors.Is(err, stream.ErrOffsetOutOfRange) && v.hit {
+			return nil // the other partition's batches continue past this one's end, and compaction may have emptied them
 		}
 		if err != nil {
 			s, err := v.hole(err, at, a.End)
@@ -246,6 +246,8 @@ func (v *partView) harmed(b goldenBatch) bool {
 	return false
 }
 
+func (v *partView) mayBeForeign() bool { return v.t.Mutation.Op == opSwap || v.t.Mutation.Op == opCopy }
+
 // checkRecord compares a record with the one that was sent. Swapped files yield another partition's records, because a
 // batch does not name its partition.
 func (v *partView) checkRecord(r *stream.Record, a *partAnswer) error {
@@ -253,7 +255,7 @@ func (v *partView) checkRecord(r *stream.Record, a *partAnswer) error {
 	if r.Offset < v.end() {
 		err = v.want.Sent[r.Offset].matches(r)
 	}
-	if err == nil || v.t.Mutation.Op != opSwap && v.t.Mutation.Op != opCopy {
+	if err == nil || !v.mayBeForeign() {
 		return err
 	}
 	for _, tp := range v.t.Golden.Want.partitions() {
