@@ -246,3 +246,24 @@ func TestDuplicateInAnotherPartitionStaysOneAfterACrash(t *testing.T) {
 		r.wantResult("a", "first")
 	})
 }
+
+// The successor dies, and comes back after an unrelated job of the id has finished in another partition.
+func TestTicketLeadsToASuccessorThatEndsLast(t *testing.T) {
+	withRig(t, twoTopics, func(r *rig) {
+		replaced := r.enqueue("a", stream.NotBefore(time.Now().Add(time.Hour)))
+		r.run(func(ctx ctxType, j *textJob) error {
+			r.record(j.Args)
+			if j.Args == "successor" && r.count(j.Args) == 1 {
+				return stream.Reject(errBroken)
+			}
+			return j.Finish(ctx, j.Args)
+		})
+		kit.Must(flow.Enqueue(r.Context(), r.q, "successor", stream.JobID("a"), stream.Replace(0)))(r)
+		kit.Advance(time.Second)
+		kit.Must(otherFlow.Enqueue(r.Context(), r.q, "unrelated", stream.JobID("a")))(r)
+		kit.Advance(time.Second)
+		r.retryAll(1)
+		kit.Advance(time.Second)
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), replaced))(r), "successor")
+	})
+}
