@@ -185,6 +185,7 @@ func (h *flowHistory) forgetAfter(at int) {
 	}
 	h.jobs = slices.DeleteFunc(h.jobs, func(j *flowJob) bool { return len(h.events[j]) == 0 })
 	h.orders = slices.DeleteFunc(h.orders, func(o *flowOrder) bool { return o.from > at })
+	h.faults = append(h.faults, at) // a backup lacks what was about to be stored, such as an Abort
 	h.addFault()
 }
 
