@@ -21,7 +21,7 @@ import (
 // The generator draws programs, the handler follows them, and the world breaks down around it. The handler and the operator, which
 // is in this file, report to the oracle. That judges each report by the history.
 func TestProgramsAsAModel(t *testing.T) {
-	first := kit.Seed(t)
+	first := kit.SeedOr(1) // the step queues of .ci/run -long tries new ones
 	counts := map[string]int{}
 	for seed := first; seed < first+uint64(kit.Rounds(8, 200)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
