@@ -74,6 +74,15 @@ func TestFinishIsAllOrNothing(t *testing.T) {
 	}
 }
 
+// All jobs behind the records of a Finish wait while its transaction is open.
+func TestTransactionOfFinishHasAShortTimeout(t *testing.T) {
+	withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
+		r.ok(r.take(r.queue(withHistory), "0#1").Finish(r.ctx, nil, jobRecord("next")))
+		txns := kit.Must(r.eng.Admin().Transactions(r.ctx))(t)
+		kit.Eq(t, "timeout", txns[0].Timeout, 10*time.Second)
+	})
+}
+
 func TestFinishTakesOneSync(t *testing.T) {
 	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "state", 1)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -207,7 +208,7 @@ func (t *queueTxns) begin() (*transaction, error) {
 		var err error
 		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
 			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
-			Partitioner: &nextPartitioner{},
+			Partitioner: &nextPartitioner{}, TransactionTimeout: client.OwnTransactionTimeout,
 		})
 		if err != nil {
 			return nil, kafka.Certain(err)

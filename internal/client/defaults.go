@@ -16,6 +16,10 @@ const (
 	defaultBufferMemory    = 32 << 20
 )
 
+// OwnTransactionTimeout is the TransactionTimeout of Runnel's own producers. They wait for no code of the application while a
+// transaction is open, and if one dies then, all jobs behind its first record wait that long.
+const OwnTransactionTimeout = 10 * time.Second
+
 // Defaults of stream.ConsumerConfig.
 const (
 	DefaultCommitInterval  = 5 * time.Second

@@ -39,10 +39,14 @@ func (o *output) ensureTransactional() (err error) {
 }
 
 func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner) (stream.Producer, error) {
-	return o.term.Cluster.NewProducer(o.term.ctx, stream.ProducerConfig{
+	config := stream.ProducerConfig{
 		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: o.term.Timeout,
 		MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
-	})
+	}
+	if transactionalID != "" {
+		config.TransactionTimeout = client.OwnTransactionTimeout
+	}
+	return o.term.Cluster.NewProducer(o.term.ctx, config)
 }
 
 // statePartitioner keeps decisions in the first partition, even if the state topic has been given more.

@@ -178,6 +178,17 @@ func TestKillAtEveryRequestOfAnEnding(t *testing.T) {
 	}
 }
 
+// All jobs wait behind the transaction of a keeper that has died, if no other instance takes over.
+func TestTransactionsHaveAShortTimeout(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("a"))
+		r.ok(in.receive("a#1")[0].Finish(r.ctx, nil, stream.Record{Topic: "out"}))
+		txns := kit.Must(r.kafka.Admin().Transactions(r.ctx))(r)
+		kit.Eq(r, "timeout", txns[0].Timeout.Round(time.Second), 10*time.Second)
+	})
+}
+
 func TestTransactionsAfterAFailure(t *testing.T) {
 	withRig(t, func(r *rig) {
 		in := r.open(plain)

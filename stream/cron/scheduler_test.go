@@ -543,6 +543,21 @@ func TestSlowPartition(t *testing.T) {
 	})
 }
 
+// The jobs behind the first record of a transaction wait only briefly for an instance that has stopped in it.
+func TestTransactionOfASchedulerTimesOut(t *testing.T) {
+	withRig(t, func(r *rig) {
+		streamtest.CreateTopic(r.t, r.eng, "slow", 1)
+		streamtest.CreateTopic(r.t, r.eng, "shared", 1)
+		r.schedule(cron.Job{Name: "a", Schedule: "@hourly", Topic: "shared"}, cron.Job{Name: "b", Schedule: "@hourly", Topic: "slow"})
+		streamtest.SlowRecord(r.t, r.eng, "slow", 1, day)
+		time.Sleep(time.Hour + time.Second)
+		streamtest.Produce(r.t, r.eng, "shared", "behind")
+		kit.Eq(r.t, "jobs at first", r.count("shared"), 0)
+		time.Sleep(10 * time.Second)
+		kit.Eq(r.t, "jobs after the timeout", r.count("shared"), 1)
+	})
+}
+
 // A call whose context ends before its commit has no effect, and one that waits for its turn gives up.
 func TestContextEndsDuringAChange(t *testing.T) {
 	withRig(t, func(r *rig) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -79,7 +80,9 @@ func isRivalry(err error) bool {
 func (s *Scheduler) tryUpdate(ctx context.Context, change func() error) error {
 	return s.inTurn(ctx, func() error {
 		if s.producer == nil {
-			config := stream.ProducerConfig{TransactionalID: s.topic(), DeliveryTimeout: deliveryTimeout}
+			config := stream.ProducerConfig{
+				TransactionalID: s.topic(), DeliveryTimeout: deliveryTimeout, TransactionTimeout: client.OwnTransactionTimeout,
+			}
 			producer, err := s.probe.newProducer(ctx, s.client, config)
 			if err != nil {
 				return err
