@@ -41,6 +41,7 @@ type Engine struct {
 
 	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
+	outboxes     client.Reports[OutboxMetrics]
 	partCache    batch.PartCache // of the batches that consumers have read at random
 	killed       atomic.Bool     // see harness.Kill
 	isTakenOver  atomic.Bool     // it closes for another instance

@@ -45,6 +45,8 @@ type Metrics struct {
 	JobKinds map[string]map[string]KindMetrics
 	// Remote describes the remote copy. It is nil without Options.Remote.
 	Remote *RemoteMetrics
+	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
+	Outboxes map[string]OutboxMetrics
 }
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
@@ -142,7 +144,7 @@ func (e *Engine) Metrics() Metrics {
 		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
-		Remote: e.remoteMetrics(),
+		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(),
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()

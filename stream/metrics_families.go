@@ -79,7 +79,8 @@ func (m Metrics) Families() []MetricFamily {
 	}
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
-		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families)
+		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families,
+		outboxFamilies(m.Outboxes))
 }
 
 // metricRow defines a metric, and has its value for one subject.

@@ -56,6 +56,28 @@ groups:
         annotations:
           summary: 'Unfinished jobs of {{ $labels.queue }} have left the log'
 
+      # A row whose topic is missing has an error too, until a deploy has created the topic.
+      - alert: RunnelOutboxRowsFailed
+        expr: last_over_time(runnel_outbox_failed_rows[3m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} rows of outbox {{ $labels.outbox }} cannot be produced'
+
+      # A restarted relay sees each row anew, so this takes the highest value of the last minutes.
+      - alert: RunnelOutboxBehind
+        expr: max_over_time(runnel_outbox_oldest_seconds[10m]) > 300 and last_over_time(runnel_outbox_pending_rows[3m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'A row of outbox {{ $labels.outbox }} has waited for {{ $value | humanizeDuration }}'
+
+      - alert: RunnelOutboxFailing
+        expr: max_over_time(runnel_outbox_failing[3m]) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The relay of outbox {{ $labels.outbox }} keeps failing'
+
       # The second part is for a producer that writes seldom, and in the last hour has failed twice and never succeeded.
       - alert: RunnelProduceFailing
         expr: |

@@ -21,6 +21,21 @@ func Broker(c stream.Client) *broker.Broker {
 	return nil
 }
 
+// OutboxReports holds a client's stream.Metrics.Outboxes.
+type OutboxReports = client.Reports[stream.OutboxMetrics]
+
+// OutboxReportsOf returns those of a client, even of one that is wrapped. For a fake it returns some that nothing reads.
+func OutboxReportsOf(c stream.Client) *OutboxReports {
+	type holder interface{ OutboxReports() *OutboxReports }
+	if found, ok := c.Admin().(holder); ok {
+		return found.OutboxReports()
+	}
+	if found, ok := BackendOf(c).(holder); ok {
+		return found.OutboxReports()
+	}
+	return new(OutboxReports)
+}
+
 // SetFS makes an engine that is opened with o keep its files in fsys.
 func SetFS(o *stream.Options, fsys vfs.FS) {
 	//lint:ignore SA1019 it is deprecated for users only

@@ -111,6 +111,8 @@ type clusterClient struct {
 	keeperLink atomic.Pointer[keeperLink]
 	elected    *elected.Queues // keeper's transport otherwise
 
+	outboxes client.Reports[stream.OutboxMetrics]
+
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings

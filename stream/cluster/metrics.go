@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -30,6 +31,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 
 	requests.Wait()
 	m := c.counters()
+	m.Outboxes = c.outboxes.All()
 	for name, p := range m.Producers {
 		p.At = m.At
 		m.Producers[name] = p
@@ -45,6 +47,9 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	}
 	return m
 }
+
+// OutboxReports is for package internals.
+func (a admin) OutboxReports() *client.Reports[stream.OutboxMetrics] { return &a.client.outboxes }
 
 // queuesToMeasure leaves out the full queues that the client has closed, since it might have to run them to find out.
 func (c *clusterClient) queuesToMeasure() (names []string) {

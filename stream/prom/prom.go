@@ -25,7 +25,7 @@ type Source interface {
 // labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the
 // same names and differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that
 // the metrics use themselves: group, le, producer, queue, state or topic. If labels has the name kind, the kinds of jobs get
-// the label job_kind.
+// the label job_kind. If it has the name outbox, outboxes get the label job_outbox.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
 	if source == nil {
@@ -35,14 +35,15 @@ func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector 
 		c.invalid = errors.New(`runnel: the label "le" is for the buckets of histograms`)
 	}
 	for _, f := range (stream.Metrics{}).Families() {
-		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, avoidKind(f.Labels, labels), labels)
+		names := avoid("outbox", avoid("kind", f.Labels, labels), labels)
+		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, names, labels)
 	}
 	return c
 }
 
-// avoidKind renames the label kind among a metric's labels while the program uses that name for a label of its own.
-func avoidKind(names []string, own prometheus.Labels) []string {
-	i := slices.Index(names, "kind")
+// avoid renames one of a metric's labels while the program uses that name for a label of its own.
+func avoid(label string, names []string, own prometheus.Labels) []string {
+	i := slices.Index(names, label)
 	for i >= 0 {
 		if _, isTaken := own[names[i]]; !isTaken {
 			break

@@ -105,6 +105,7 @@ func requireLines(t *testing.T, lines []string, want ...string) {
 func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		m := busy(t, eng)
+		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
 		for _, f := range m.Families() {
 			kit.Eq(t, f.Name+" has samples", len(f.Samples) > 0, true)
 		}
@@ -171,6 +172,26 @@ func TestKinds(t *testing.T) {
 		`runnel_job_accepted_total{job_kind="mail", kind="worker", queue="q"} 4`,
 		`runnel_job_released_total{job_kind="mail", kind="worker", queue="q"} 3`,
 		`runnel_job_died_total{job_kind="mail", kind="worker", queue="q"} 2`)
+}
+
+// Each figure of an outbox has a series, but the rows have none until they are counted.
+func TestOutboxes(t *testing.T) {
+	m := snapshot{Outboxes: map[string]stream.OutboxMetrics{
+		"shop": {At: time.Now(), Pending: 2, Failed: 3, Oldest: 4 * time.Second, Leader: true, HasLease: true, Sent: 5, Repeated: 6},
+		"down": {Err: stream.ErrTimeout},
+	}}
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))),
+		`runnel_outbox_pending_rows{outbox="shop"} 2`, `runnel_outbox_failed_rows{outbox="shop"} 3`,
+		`runnel_outbox_oldest_seconds{outbox="shop"} 4`, `runnel_outbox_sent_rows_total{outbox="shop"} 5`,
+		`runnel_outbox_repeated_rows_total{outbox="shop"} 6`, `runnel_outbox_leader{outbox="shop"} 1`,
+		`runnel_outbox_has_lease{outbox="shop"} 1`, `runnel_outbox_failing{outbox="shop"} 0`,
+		`runnel_outbox_leader{outbox="down"} 0`, `runnel_outbox_has_lease{outbox="down"} 0`, `runnel_outbox_failing{outbox="down"} 1`)
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, prometheus.Labels{"outbox": "own"}))),
+		`runnel_outbox_failing{job_outbox="down", outbox="own"} 1`)
+
+	var text strings.Builder
+	kit.Check(t, stream.Metrics(m).WritePrometheus(&text))
+	kit.Eq(t, "an unknown figure has a series", strings.Contains(text.String(), `_rows{outbox="down"}`), false)
 }
 
 // Each figure of the remote copy has a series, and an engine without a copy has none.

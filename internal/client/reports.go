@@ -1,0 +1,67 @@
+package client
+
+import (
+	"math"
+	"math/rand/v2"
+	"sync"
+)
+
+// Reports holds the figures that the relays of outboxes report to their client, for its metrics. M is stream.OutboxMetrics, which
+// this package cannot import. The zero value is empty. It is safe for concurrent use.
+type Reports[M any] struct {
+	mu     sync.Mutex
+	id     int64
+	byName map[string]report[M]
+}
+
+type report[M any] struct {
+	relay    int64
+	isLeader bool
+	figures  M
+}
+
+// ClientID returns a random positive number that stays the same while the client is open.
+func (r *Reports[M]) ClientID() int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.id == 0 {
+		r.id = 1 + rand.Int64N(math.MaxInt64)
+	}
+	return r.id
+}
+
+// Set stores the figures of a relay. Of several relays with one name, the leader's count.
+func (r *Reports[M]) Set(name string, relay int64, isLeader bool, figures M) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last := r.byName[name]; last.isLeader && last.relay != relay && !isLeader {
+		return
+	}
+	if r.byName == nil {
+		r.byName = map[string]report[M]{}
+	}
+	r.byName[name] = report[M]{relay, isLeader, figures}
+}
+
+// Delete removes the figures of a relay.
+func (r *Reports[M]) Delete(name string, relay int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byName[name].relay == relay {
+		delete(r.byName, name)
+	}
+}
+
+// All returns the figures by name, or nil if there are none.
+func (r *Reports[M]) All() map[string]M {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.byName) == 0 {
+		return nil
+	}
+	all := make(map[string]M, len(r.byName))
+	for name, last := range r.byName {
+		all[name] = last.figures
+	}
+	return all
+}
