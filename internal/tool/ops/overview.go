@@ -36,6 +36,8 @@ type Overview struct {
 
 	Remote *RemoteStatus `json:"remote,omitzero"` // nil unless a running program keeps a remote copy
 
+	Outboxes []OutboxSummary `json:"outboxes,omitzero"` // whose relays run in the program
+
 	Topics []TopicSummary `json:"topics"`
 	Groups []GroupSummary `json:"groups"`
 	Queues []QueueSummary `json:"queues"`
@@ -88,7 +90,7 @@ func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[O
 	o := Overview{
 		Now: b.now().UnixMilli(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
-		Appended: m.AppendedRecords, Remote: remoteStatusOf(m.Remote),
+		Appended: m.AppendedRecords, Remote: remoteStatusOf(m.Remote), Outboxes: outboxesOf(e),
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
 		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})
@@ -129,7 +131,7 @@ func showQueuesOnly(ctx context.Context, b backend, out Out[Overview]) error {
 	if err != nil {
 		return err
 	}
-	o := Overview{Now: b.now().UnixMilli(), Running: true}
+	o := Overview{Now: b.now().UnixMilli(), Running: true, Outboxes: outboxesOf(b.client)}
 	for _, q := range queues {
 		o.Queues = append(o.Queues, QueueSummary{Queue: q})
 	}

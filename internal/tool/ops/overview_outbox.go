@@ -1,0 +1,66 @@
+package ops
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// maxOutboxWait is how long a row may be pending before its outbox counts as behind.
+const maxOutboxWait = time.Minute
+
+// OutboxSummary is stream.OutboxMetrics.
+type OutboxSummary struct {
+	Name         string `json:"name"`
+	Leader       bool   `json:"leader"`
+	HasLease     bool   `json:"has_lease"`
+	Error        string `json:"error,omitzero"`
+	Counted      bool   `json:"counted"` // the fields below are known
+	Pending      int64  `json:"pending"`
+	Failed       int64  `json:"failed"`
+	OldestMillis int64  `json:"oldest_ms"`
+	Failure      string `json:"failure,omitzero"`
+}
+
+// Trouble returns the word for what needs an operator, or "".
+func (o OutboxSummary) Trouble() string {
+	switch {
+	case o.Error != "":
+		return "failing"
+	case o.Failed > 0:
+		return "stuck"
+	case o.OldestMillis > maxOutboxWait.Milliseconds():
+		return "behind"
+	}
+	return ""
+}
+
+// OutboxTrouble returns the Trouble of the first outbox that has any, or "".
+func (o Overview) OutboxTrouble() string {
+	for _, outbox := range o.Outboxes {
+		if trouble := outbox.Trouble(); trouble != "" {
+			return trouble
+		}
+	}
+	return ""
+}
+
+// outboxesOf returns the outboxes whose relays run with this client. It sends no request.
+func outboxesOf(c stream.Client) (outboxes []OutboxSummary) {
+	reports := internals.OutboxReportsOf(c).All()
+	for _, name := range slices.Sorted(maps.Keys(reports)) {
+		m := reports[name]
+		o := OutboxSummary{
+			Name: name, Leader: m.Leader, HasLease: m.HasLease, Counted: !m.At.IsZero(),
+			Pending: m.Pending, Failed: m.Failed, OldestMillis: m.Oldest.Milliseconds(), Failure: m.Failure,
+		}
+		if m.Err != nil {
+			o.Error = m.Err.Error()
+		}
+		outboxes = append(outboxes, o)
+	}
+	return outboxes
+}
