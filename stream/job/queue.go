@@ -75,6 +75,8 @@ func invalid(format string, args ...any) error {
 
 // Queue enqueues and runs jobs of any kinds. It is safe for concurrent use.
 type Queue struct {
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
+	queuePart
 	config   stream.QueueConfig // with its defaults
 	topic    string             // of the kinds that name none
 	logger   *slog.Logger
@@ -95,6 +97,17 @@ type Queue struct {
 		warnings map[[2]string]bool
 	}
 }
+
+type queuePart = hidden.Part[queueInside]
+
+// queueInside is what package outbox can reach of a Queue.
+type queueInside struct {
+	Client stream.Client
+	Name   string
+}
+
+// CheckTopic returns stream.ErrInvalidConfig unless the queue works on the topic of a kind.
+func (*queueInside) CheckTopic(q *Queue, kind, topic string) error { return q.checkTopic(kind, topic) }
 
 // handler makes one attempt at a job of its kind. The queue is the one that it is registered with, except in a rehearsal.
 type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) error
@@ -117,6 +130,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	q := &Queue{
 		config: config.queueConfig(), logger: client.SparingLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
 	}
+	*hidden.Of(q) = queueInside{Client: c, Name: config.Name}
 	q.mu.warnings = map[[2]string]bool{}
 	q.topic = q.config.Topics[0]
 	if slices.Contains(q.config.Topics, config.Name) {

@@ -27,9 +27,9 @@ const (
 type Config struct {
 	// Dialect is the kind of database.
 	Dialect Dialect
-	// Name names the tables, <Name> and <Name>_once, and the relay; "": runnel_outbox. It has up to 48 lower-case
-	// letters, digits and underscores, and does not start with a digit. Two databases that share an engine or a cluster
-	// need different names. Under a new name, the relay produces all kept rows again.
+	// Name names the relay and the tables: <Name>, <Name>_once, <Name>_relays and <Name>_lease; "": runnel_outbox. It has up to
+	// 48 lower-case letters, digits and underscores, and does not start with a digit. Two outboxes that share an engine or a
+	// cluster need different names, even in different databases or schemas. Under a new name, the relay produces all kept rows again.
 	Name string
 	// Poll is how often the relay looks for rows without a call of Notify; 0: 1 s.
 	Poll time.Duration
@@ -40,16 +40,29 @@ type Config struct {
 	// jumps ahead while Run runs, both leave out the jump for a day.
 	KeepOnce time.Duration
 	// Producer configures the relay's producer, such as its Partitioner and MaxMessageBytes. Leave Name and
-	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>.
+	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>. A TransactionTimeout of 0 means 10 s
+	// here, since all jobs wait that long for a relay that has died in its transaction.
 	Producer stream.ProducerConfig
 	// Logger gets the errors that Run waits through, rows that cannot be produced, and restores; nil: slog.Default.
 	Logger *slog.Logger
+	// Schema is the schema of PostgreSQL that has the tables; "": each statement follows the search_path of its connection. Set it
+	// if that differs between connections. It has up to 63 letters, digits, underscores and hyphens, whose case counts, and must exist.
+	Schema string
+	// StatementTimeout limits each statement of Run and of a Ticket, with its wait for a connection; 0: 10 s. Add and Once have
+	// only their context.
+	StatementTimeout time.Duration
+	// Grace is how long an instance with an engine of its own may be away, as for a restart; 0: 1 minute. After that, the relay of
+	// another instance sends all kept rows again that only this engine had. Only those rows wait meanwhile.
+	Grace time.Duration
 }
 
 const (
 	defaultName = "runnel_outbox"
 	defaultPoll = time.Second
 	defaultKeep = 24 * time.Hour
+
+	defaultStatementTimeout = 10 * time.Second
+	defaultGrace            = time.Minute
 
 	keepOnceFactor = 7
 
@@ -60,10 +73,15 @@ const (
 // validName leaves room for the suffixes of the indexes in PostgreSQL's 63 bytes.
 var validName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,47}$`)
 
+// validSchema allows nothing that a statement would have to escape.
+var validSchema = regexp.MustCompile(`^[\p{L}0-9_-]*$`)
+
 func (c Config) withDefaults() Config {
 	c.Name = cmp.Or(c.Name, defaultName)
 	c.Poll = cmp.Or(c.Poll, defaultPoll)
 	c.Keep = cmp.Or(c.Keep, defaultKeep)
+	c.StatementTimeout = cmp.Or(c.StatementTimeout, defaultStatementTimeout)
+	c.Grace = cmp.Or(c.Grace, defaultGrace)
 	if c.KeepOnce == 0 {
 		c.KeepOnce = math.MaxInt64
 		if c.Keep < math.MaxInt64/keepOnceFactor {
@@ -71,6 +89,7 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	c.Producer.TransactionalID = "_runnel.outbox." + c.Name
+	c.Producer.TransactionTimeout = cmp.Or(c.Producer.TransactionTimeout, client.OwnTransactionTimeout)
 	c.Producer.MaxMessageBytes = cmp.Or(c.Producer.MaxMessageBytes, client.DefaultMaxMessageBytes)
 	return c
 }
@@ -87,6 +106,11 @@ func (c *Config) Validate() error {
 	wrong(c.Dialect != SQLite && c.Dialect != Postgres, "Dialect is %d", c.Dialect)
 	wrong(!validName.MatchString(full.Name),
 		"Name, %q, is not up to 48 lower-case letters, digits and underscores, or starts with a digit", c.Name)
+	wrong(!validSchema.MatchString(c.Schema) || len(c.Schema) > 63,
+		"Schema, %q, is not up to 63 letters, digits, underscores and hyphens", c.Schema)
+	wrong(c.Schema != "" && c.Dialect == SQLite, "Schema is set, but SQLite has none")
+	wrong(c.StatementTimeout < 0, "StatementTimeout, %v, is negative", c.StatementTimeout)
+	wrong(c.Grace < 0, "Grace, %v, is negative", c.Grace)
 	wrong(c.Poll < 0, "Poll, %v, is negative", c.Poll)
 	wrong(c.Keep < 0, "Keep, %v, is negative", c.Keep)
 	wrong(c.Keep >= 0 && full.KeepOnce < full.Keep, "KeepOnce, %v, is less than Keep, %v", full.KeepOnce, full.Keep)

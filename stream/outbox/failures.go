@@ -63,8 +63,8 @@ func (s *session) judgeRefusal(ctx context.Context, m message, refusal error, fa
 }
 
 // partitionsOf returns the number of partitions of a topic, or 0 if it does not exist.
-func (s *session) partitionsOf(ctx context.Context, topic string) (int, error) {
-	infos, err := s.client.Admin().Topics(ctx, topic)
+func (r *relay) partitionsOf(ctx context.Context, topic string) (int, error) {
+	infos, err := r.client.Admin().Topics(ctx, topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		return 0, nil
 	}
@@ -82,6 +82,7 @@ func (s *session) storeFailures(ctx context.Context, failed failures) error {
 	if err := s.tables.fail(ctx, failed.rows); err != nil {
 		return fmt.Errorf("store the errors of rows: %w", err)
 	}
+	s.backlog.countSoon()
 	for _, topic := range failed.missingTopics {
 		s.missingTopics[topic] = true
 	}
@@ -127,12 +128,13 @@ func (s *session) retryMissingTopics(ctx context.Context, next []row) (retried b
 		if partitions == 0 {
 			continue
 		}
-		rows, err := s.tables.retry(ctx, topic, missingTopic)
+		rows, err := s.inSteps(ctx, func() (int64, error) { return s.tables.retry(ctx, topic, missingTopic) })
 		if err != nil {
 			return false, fmt.Errorf("clear the errors of rows: %w", err)
 		}
 		s.logger.Info("outbox: the topic exists now; sending its rows", "topic", topic, "rows", rows)
 		delete(s.missingTopics, topic)
+		s.backlog.countSoon()
 		retried = true
 	}
 	if all {

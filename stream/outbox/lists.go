@@ -2,12 +2,12 @@ package outbox
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/identity"
@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// listTopic has one partition, and holds the last list of every session of every outbox.
+	// listTopic has one partition, and holds the last list of the sessions of every outbox.
 	listTopic = "_runnel_outbox"
 
 	// sessionLimit is above the id of every session.
@@ -26,6 +26,9 @@ const (
 )
 
 var listPartition = stream.TopicPartition{Topic: listTopic}
+
+// position names a list.
+type position struct{ session, number int64 }
 
 // list names the rows that one transaction has produced. Its JSON is the value of a record of listTopic.
 type list struct {
@@ -38,9 +41,19 @@ type list struct {
 // keyPrefix starts the keys of an outbox's lists. The session follows it.
 func keyPrefix(name string) string { return name + "/" }
 
-func (l list) record(name string) *stream.Record {
+func listKey(name string, session int64) []byte {
+	return strconv.AppendInt([]byte(keyPrefix(name)), session, 10)
+}
+
+func (l list) position() position { return position{l.Session, l.Number} }
+
+func (l list) encode() []byte {
 	value, _ := json.Marshal(l) // numbers and strings cannot fail
-	return &stream.Record{Topic: listTopic, Key: strconv.AppendInt([]byte(keyPrefix(name)), l.Session, 10), Value: value}
+	return value
+}
+
+func (l list) record(name string) *stream.Record {
+	return &stream.Record{Topic: listTopic, Key: listKey(name, l.Session), Value: l.encode()}
 }
 
 func parseList(value []byte) (list, error) {
@@ -59,21 +72,24 @@ func parseList(value []byte) (list, error) {
 	return l, nil
 }
 
-// ensureListTopic creates listTopic if it is missing, and refuses one that would lose lists or their order.
-func ensureListTopic(ctx context.Context, admin stream.Admin) error {
+// ensureListTopic creates listTopic if it is missing, and refuses one that would lose lists or their order. It returns the topic's
+// id, which stands for the engine.
+func ensureListTopic(ctx context.Context, admin stream.Admin) (id string, _ error) {
 	infos, err := admin.Topics(ctx, listTopic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
-		return createListTopic(ctx, admin)
+		if err = createListTopic(ctx, admin); err == nil {
+			infos, err = admin.Topics(ctx, listTopic)
+		}
 	}
 	if err != nil {
-		return err
+		return "", fmt.Errorf("topic %s: %w", listTopic, err)
 	}
 	policy := infos[0].Config["cleanup.policy"]
 	if infos[0].Partitions != 1 || policy != "compact" {
-		return fmt.Errorf("%w: topic %s needs 1 partition and the cleanup.policy compact, but has %d and %q",
+		return "", fmt.Errorf("%w: topic %s needs 1 partition and the cleanup.policy compact, but has %d and %q",
 			stream.ErrInvalidConfig, listTopic, infos[0].Partitions, policy)
 	}
-	return nil
+	return hex.EncodeToString(infos[0].ID[:]), nil
 }
 
 // createListTopic asks for small segments, and for transaction markers to go soon, because each session reads the whole
@@ -93,13 +109,14 @@ func createListTopic(ctx context.Context, admin stream.Admin) error {
 	return err
 }
 
-// readLists calls visit with the committed lists of an outbox, oldest first, and at least with those that were
-// committed before the call. It waits for the open transactions of other outboxes.
-func readLists(ctx context.Context, client stream.Client, name string, visit func(stream.Record)) error {
+func endOfLists(ctx context.Context, client stream.Client) (int64, error) {
 	ends, err := client.Admin().EndOffsets(ctx, listPartition)
-	if err != nil {
-		return err
-	}
+	return ends[listPartition].Offset, err
+}
+
+// readLists passes the committed records of listTopic to visit, oldest first, from an offset at least up to an end. It waits for
+// open transactions, and calls visit without records meanwhile.
+func readLists(ctx context.Context, client stream.Client, from, end int64, visit func([]stream.Record) error) error {
 	config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: listWait}
 	consumer, err := client.NewConsumer(ctx, config)
 	if err != nil {
@@ -109,17 +126,20 @@ func readLists(ctx context.Context, client stream.Client, name string, visit fun
 	if err := consumer.Assign(listPartition); err != nil {
 		return err
 	}
-	for position := int64(0); position < ends[listPartition].Offset; {
+	if from > 0 {
+		if err := consumer.Seek(listPartition, from); err != nil {
+			return err
+		}
+	}
+	for next := from; next < end; {
 		records, err := consumer.Poll(ctx, 0)
 		if err != nil {
 			return err
 		}
-		for _, r := range records {
-			if strings.HasPrefix(string(r.Key), keyPrefix(name)) {
-				visit(r)
-			}
+		if err := visit(records); err != nil {
+			return err
 		}
-		if position, err = consumer.Position(listPartition); err != nil {
+		if next, err = consumer.Position(listPartition); err != nil {
 			return err
 		}
 	}

@@ -2,70 +2,61 @@ package outbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// loadLists sets lastLists, and returns the newest list. Its number is 0 if there is none.
-func (s *session) loadLists(ctx context.Context) (newest list, err error) {
-	lastLists := map[int64]int64{}
-	err = readLists(ctx, s.client, s.config.Name, func(r stream.Record) {
-		l, err := parseList(r.Value)
-		if err != nil {
-			s.logger.Warn("outbox: ignoring a record that is not a list; rows may be produced again",
-				"topic", listTopic, "offset", r.Offset, "error", kafka.Printable(err.Error()))
-			return
+// markLastRounds marks the rows that earlier sessions have produced last: in this engine, and in that of the last leader. All older
+// lists are marked, because no session commits a list before the one before it is marked.
+func (s *session) markLastRounds(ctx context.Context) error {
+	if s.held.newest.Number != 0 && !sabotage.On(sabotage.OutboxListIgnored) {
+		if err := s.mark(ctx, s.held.newest); err != nil {
+			return err
 		}
-		lastLists[l.Session] = l.Number
-		newest = l
-	})
-	if err != nil {
-		return list{}, fmt.Errorf("read topic %s: %w", listTopic, err)
 	}
-	s.lastLists = lastLists
-	return newest, nil
-}
-
-// markNewestList marks the rows that an earlier session has produced last. All older lists are marked, because no
-// session commits a list before the one before it is marked.
-func (s *session) markNewestList(ctx context.Context) error {
-	newest, err := s.loadLists(ctx)
-	if err != nil || newest.Number == 0 {
-		return err
-	}
-	if sabotage.On(sabotage.OutboxListIgnored) {
+	if !s.status.HasLease {
 		return nil
 	}
-	return s.mark(ctx, newest)
+	// That leader may not know yet whether its commit has succeeded. If it has not, the rows lose their marks again.
+	l, err := s.tables.announcedList(ctx)
+	if err != nil {
+		return fmt.Errorf("read the lease: %w", err)
+	}
+	if l.Number == 0 || l.Number > s.roster.claims()[l.Session] {
+		return nil
+	}
+	return s.mark(ctx, l)
 }
 
 func (s *session) mark(ctx context.Context, l list) error {
 	if err := s.tables.mark(ctx, l); err != nil {
 		return fmt.Errorf("mark the rows that were sent: %w", err)
 	}
+	s.signals.announceMarks()
 	return nil
 }
 
-// unmarkLostLists makes the rows pending again whose lists the engine lacks. It is repeated during a session, because
+// unmarkLostLists makes the rows pending again whose lists no living engine has. It is repeated during a session, because
 // the pool of connections can hide that the database was restored.
-func (s *session) unmarkLostLists(ctx context.Context) error {
-	marks, err := s.tables.lastMarks(ctx)
-	if err != nil {
-		return fmt.Errorf("read the marks: %w", err)
-	}
-	if len(s.aheadOfLists(marks)) == 0 {
+func (s *session) unmarkLostLists(ctx context.Context, marks map[int64]int64) error {
+	if len(s.lostLists(marks)) == 0 {
 		return nil
 	}
-	// Another relay may have started, and sent and marked rows, since the lists were read. It commits a list before it
-	// marks the rows. So only a list that is missing after its mark was seen is lost.
-	if _, err := s.loadLists(ctx); err != nil {
+	// Another relay may have started, and sent and marked rows, since the lists and the claims were read. It makes its claim and
+	// commits a list before it marks the rows. So only a list that is missing after its mark was seen is lost.
+	if err := s.loadLists(ctx); err != nil {
 		return err
 	}
-	for _, session := range s.aheadOfLists(marks) {
-		rows, err := s.tables.unmark(ctx, session, s.lastLists[session])
+	if err := s.beat(ctx); err != nil {
+		return err
+	}
+	for _, kept := range s.lostLists(marks) {
+		rows, err := s.inSteps(ctx, func() (int64, error) { return s.tables.unmark(ctx, kept.session, kept.number) })
+		s.status.Repeated += rows
 		if err != nil {
 			return fmt.Errorf("unmark the rows that the engine lacks: %w", err)
 		}
@@ -74,15 +65,49 @@ func (s *session) unmarkLostLists(ctx context.Context) error {
 	return nil
 }
 
-// aheadOfLists returns the sessions that have marks beyond their last list.
-func (s *session) aheadOfLists(marks map[int64]int64) (sessions []int64) {
+// lostLists returns the last list that is left of each session that has marks beyond it.
+func (s *session) lostLists(marks map[int64]int64) (kept []position) {
+	s.claims = s.roster.claims()
 	if sabotage.On(sabotage.OutboxMarksTrusted) {
 		return nil
 	}
 	for session, number := range marks {
-		if number > s.lastLists[session] {
-			sessions = append(sessions, session)
+		if last := max(s.held.lastOf(session), s.claims[session]); number > last {
+			kept = append(kept, position{session, last})
 		}
 	}
-	return sessions
+	return kept
+}
+
+// retireLists deletes the lists of the sessions whose rows have all been pruned.
+func (s *session) retireLists(ctx context.Context, marks map[int64]int64) error {
+	records := s.held.retirement(marks)
+	if records == nil || time.Now().Before(s.retireAt) {
+		return nil
+	}
+	if err := s.commitAll(ctx, records); err != nil {
+		s.retireAt = time.Now().Add(time.Hour) // or each session would end here, before it sends a row
+		if errors.Is(err, stream.ErrFenced) {  // that matters only once there are rows to send
+			return nil
+		}
+		return fmt.Errorf("delete old lists: %w", err)
+	}
+	for _, r := range records {
+		_ = s.held.read(r) // they are valid
+	}
+	return nil
+}
+
+func (s *session) commitAll(ctx context.Context, records []stream.Record) error {
+	tx, err := s.producer.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err = tx.ProduceAll(ctx, records, nil); err == nil {
+		err = tx.Commit(ctx)
+	}
+	if err != nil {
+		return abort(ctx, tx, err)
+	}
+	return nil
 }

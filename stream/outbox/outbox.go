@@ -26,34 +26,37 @@ const (
 
 var errNilTx = fmt.Errorf("outbox: %w: the transaction is nil", stream.ErrInvalidConfig)
 
-// Outbox is the pair of tables in one database. It is safe for concurrent use. In all its calls, a nil context counts
+// Outbox is a set of tables in one database. It is safe for concurrent use. In all its calls, a nil context counts
 // as context.Background.
 type Outbox struct {
 	config  Config // with its defaults
 	invalid error  // why the configuration cannot be used
 	tables  tables
 	scope   string
-	wake    chan struct{} // holds a call of Notify until the relay waits
+	signals *signals
 }
 
-// New returns the outbox in db, without touching the database. Create its tables with Schema. Only Run uses db, so a
-// process that runs no relay may pass nil. If c is invalid, the methods return the error of Config.Validate.
+// New returns the outbox in db, without touching the database. Create its tables with Schema. Only Run and the wait of a Ticket use db,
+// so a process that does neither may pass nil. If c is invalid, the methods return the error of Config.Validate.
 func New(db *sql.DB, c Config) *Outbox {
-	box := &Outbox{config: c.withDefaults(), wake: make(chan struct{}, 1)}
+	box := &Outbox{config: c.withDefaults(), signals: newSignals()}
 	if err := c.Validate(); err != nil {
 		box.invalid = fmt.Errorf("outbox: %w", err)
 	}
-	box.tables = tables{db: db, dialect: c.Dialect, name: box.config.Name}
+	box.tables = tables{db: db, dialect: c.Dialect, schema: c.Schema, name: box.config.Name, timeout: box.config.StatementTimeout}
 	return box
 }
 
 // Schema returns the statements that create the tables and their indexes, unless they exist. Execute them in one call,
-// or put them into a migration. It returns "" if the configuration is invalid.
+// at each start or in a migration. It returns "" if the configuration is invalid.
+//
+// For PostgreSQL it is one DO block, which must not be split at its semicolons. If all tables exist, the block takes no lock and needs
+// no right. Instances may run it at once. If a role may not add the tables of the lease, the block leaves them out; see Run.
 func (o *Outbox) Schema() string {
 	if o.invalid != nil {
 		return ""
 	}
-	return o.tables.schema()
+	return o.tables.creation()
 }
 
 // Add inserts records in tx. The relay produces them, in this order, if tx commits. Add keeps none of their bytes. It
@@ -62,7 +65,7 @@ func (o *Outbox) Schema() string {
 // Errors: stream.ErrInvalidTopic, stream.ErrInvalidRecord and stream.ErrRecordTooLarge, after which nothing is
 // inserted. After an error of the database, roll tx back.
 func (o *Outbox) Add(ctx context.Context, tx *sql.Tx, records ...stream.Record) error {
-	args, err := o.insertArgs(records)
+	args, err := o.insertArgs(records, rand.Text)
 	if err != nil {
 		return err
 	}
@@ -86,31 +89,32 @@ func (o *Outbox) Statement(records ...stream.Record) (query string, args []any, 
 		return "", nil, fmt.Errorf("outbox: %w: a statement has room for %d records, not %d",
 			stream.ErrInvalidConfig, maxStatementRecords, len(records))
 	}
-	if args, err = o.insertArgs(records); err != nil {
+	if args, err = o.insertArgs(records, rand.Text); err != nil {
 		return "", nil, err
 	}
 	return o.tables.insertRows(len(records)), args, nil
 }
 
 // insertArgs checks the records, and returns the token, topic and encoding of each.
-func (o *Outbox) insertArgs(records []stream.Record) ([]any, error) {
+func (o *Outbox) insertArgs(records []stream.Record, newToken func() string) ([]any, error) {
 	if o.invalid != nil {
 		return nil, o.invalid
 	}
 	args := make([]any, 0, insertColumns*len(records))
 	for i, record := range records {
-		token := rand.Text()
+		token := newToken()
 		if err := checkRecord(withToken(record, token), o.config.Producer.MaxMessageBytes); err != nil {
 			return nil, fmt.Errorf("outbox: record %d: %w", i, err)
 		}
 		args = append(args, token, record.Topic, encodeRecord(record))
 	}
+	o.signals.announceRows()
 	return args, nil
 }
 
 // Notify makes the relay of this Outbox look for rows at once, instead of at its next poll. Call it after the commit.
-// It never blocks.
-func (o *Outbox) Notify() { chans.Signal(o.wake) }
+// It never blocks. While the relay stands by, the rows wait for the poll of the leader.
+func (o *Outbox) Notify() { chans.Signal(o.signals.notified) }
 
 // Once notes the job of d in tx, and reports whether this is the first time. If it is not, an earlier transaction with
 // the job has committed, and the handler should return without its change. If such a transaction is still open, Once
@@ -119,6 +123,10 @@ func (o *Outbox) Notify() { chans.Signal(o.wake) }
 // A job is known by its topic and the token of its row, so a row that is produced again is the same job. So are the
 // records of its Finish and Save, if they have the same keys and values. Any other job is known by its topic, partition and
 // timestamp, and by the offset that it had before any move. If two queues handle the same records, give each a Scope.
+//
+// The token is in the header runnel.outbox. Remove that from a copy of a job that you produce to the same topic as a new job; Add
+// replaces it by itself. A job that a handler enqueues with Enqueue is a new one in each attempt. The key of a job outlasts a move
+// to a cluster, except in a Delivery that you make from a consumer's record.
 func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
 	query, args, err := o.OnceStatement(d)
 	if err != nil {

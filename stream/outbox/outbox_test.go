@@ -13,14 +13,18 @@ import (
 
 func TestEveryCallReportsAnInvalidConfig(t *testing.T) {
 	for text, c := range map[string]Config{
-		"Dialect":         {Dialect: 2},
-		"Name, ":          {Name: `a"; DROP TABLE b`},
-		"Poll":            {Poll: -1},
-		"Keep, -1ns":      {Keep: -1},
-		"KeepOnce":        {KeepOnce: time.Hour},
-		"TransactionalID": {Producer: stream.ProducerConfig{TransactionalID: "mine"}},
-		"Name and":        {Producer: stream.ProducerConfig{Name: "mine"}},
-		"MaxMessageBytes": {Producer: stream.ProducerConfig{MaxMessageBytes: 1000}},
+		"Dialect":          {Dialect: 2},
+		"Name, ":           {Name: `a"; DROP TABLE b`},
+		"Schema, ":         {Dialect: Postgres, Schema: `a"."b`},
+		"SQLite has none":  {Schema: "shop"},
+		"StatementTimeout": {StatementTimeout: -1},
+		"Grace":            {Grace: -1},
+		"Poll":             {Poll: -1},
+		"Keep, -1ns":       {Keep: -1},
+		"KeepOnce":         {KeepOnce: time.Hour},
+		"TransactionalID":  {Producer: stream.ProducerConfig{TransactionalID: "mine"}},
+		"Name and":         {Producer: stream.ProducerConfig{Name: "mine"}},
+		"MaxMessageBytes":  {Producer: stream.ProducerConfig{MaxMessageBytes: 1000}},
 	} {
 		box := New(nil, c)
 		kit.Eq(t, "schema", box.Schema(), "")

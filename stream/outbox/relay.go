@@ -11,48 +11,45 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/usercode"
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-const (
-	// maxRows and maxBytes limit a round. Its last row may exceed maxBytes.
-	maxRows  = 500
-	maxBytes = 8 << 20
-
-	// maintenanceInterval is the least time between two checks of the marks, each of which starts the pruning.
-	maintenanceInterval = time.Minute
-	// prunePause lets SQLite's other writers in between two steps of the pruning.
-	prunePause = 10 * time.Millisecond
-
-	// maxIdle is how long a producer may go unused. A transactional id expires after 7 days, and then fences no other relay.
-	maxIdle = 24 * time.Hour
-
-	closeTimeout = 5 * time.Second
-)
+const closeTimeout = 5 * time.Second
 
 // fatal are the errors that end Run, because a new session would not cure them or would fence another relay.
 var fatal = []error{
 	stream.ErrFenced, stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig, stream.ErrUnsupported,
 }
 
-// errIdle ends a session whose producer has not been used for maxIdle.
-var errIdle = errors.New("the producer has been idle")
+// errRestart ends a session that has not failed, but has to be replaced.
+var errRestart = errors.New("the relay needs a new session")
 
 func isAny(err error, kinds []error) bool {
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // Run is the relay. It produces the committed rows until ctx ends, and returns ctx's error. It also deletes the rows
-// and the jobs of Once that are no longer kept. It creates the topic _runnel_outbox, but not those of the records.
+// and the jobs of Once that are no longer kept. It creates the topic _runnel_outbox, but not those of the records. It reports to
+// the client's Metrics.Outboxes.
+//
+// Every instance may call Run. A lease in the database chooses the one that sends, and the others stand by. One of them takes over
+// within 2 s after the leader has returned, and about 10 s after it has died. A relay that starts with the leader's engine takes
+// the lease at once, so a restart does not wait. Rows that another living engine has are not sent again; see Config.Grace.
+//
+// The lease needs the tables <Name>_relays and <Name>_lease, with the rights SELECT, INSERT, UPDATE and DELETE. Without them Run
+// warns, looks for them again each minute, and relays as if it were alone. Of two such relays on one engine, one returns
+// stream.ErrFenced. With two engines, each keeps sending the other's rows again.
 //
 // Run logs the errors of the database and of storage, and tries again after a pause that grows from 0.1 s to 10 s. It
-// returns stream.ErrFenced when it has rows to send after another relay with the same Config.Name has started. Its other
-// errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
+// returns stream.ErrFenced when it has rows to send after the relay of another database has started with the same Config.Name. Its
+// other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
+//
+// In the virtual time of testing/synctest, an idle relay looks less and less often, until the process calls Add, Statement or Notify.
+// Call Notify there after you have changed rows with SQL of your own.
 func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	ctx = usercode.OrBackground(ctx)
 	if o.invalid != nil {
@@ -61,91 +58,181 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	if o.tables.db == nil || client == nil {
 		return fmt.Errorf("outbox: %w: Run needs a database and a client", stream.ErrInvalidConfig)
 	}
-	logger := cmp.Or(o.config.Logger, slog.Default()).With("outbox", o.config.Name)
-	var pause time.Duration
-	clock := new(pruneClock)
+	r := o.newRelay(client)
+	stirs.Add(1)
+	defer stirs.Add(1)
+	err := r.run(ctx)
+	r.leave(ctx)
+
+	// The error stays in the metrics, since the program may not look at it.
+	r.status.Leader = false
+	r.status.Err = err
+	r.report()
+	if ctx.Err() != nil {
+		r.reports.Delete(r.config.Name, r.roster.self.relay)
+	}
+	return err
+}
+
+// relay is a call of Run. Only its goroutine uses it.
+type relay struct {
+	config  Config
+	tables  tables
+	signals *signals
+	client  stream.Client
+	logger  *slog.Logger
+	reports *internals.OutboxReports
+
+	status  stream.OutboxMetrics
+	backlog backlog
+	roster  roster
+	held    *holdings // as far as this relay knows
+	clock   pruneClock
+	quiet   quiet
+
+	missingTopics map[string]bool // those for which rows wait, while a session runs
+
+	rowLimit int           // of the next round
+	backoff  time.Duration // after the last failure; 0 after a success
+	retireAt time.Time     // no lists are deleted before then
+
+	isStarting       bool // it has not yet decided whether the lease is its own
+	hasCheckedSync   bool
+	hasWarnedOfLease bool
+}
+
+// randomID returns the id of a relay or a session.
+func randomID() int64 { return 1 + rand.Int64N(sessionLimit-1) }
+
+func (o *Outbox) newRelay(client stream.Client) *relay {
+	reports := internals.OutboxReportsOf(client)
+	self := member{relay: randomID()}
+	if _, isEmbedded := internals.BackendOf(client).(door.Local); isEmbedded {
+		self.embedded = reports.ClientID()
+	}
+	return &relay{
+		config: o.config, tables: o.tables, signals: o.signals, client: client, reports: reports,
+		logger: cmp.Or(o.config.Logger, slog.Default()).With("outbox", o.config.Name),
+		roster: roster{self: self, grace: o.config.Grace},
+		held:   newHoldings(o.config.Name, -1), rowLimit: maxRows, isStarting: true,
+	}
+}
+
+func (r *relay) run(ctx context.Context) error {
+	r.report()
 	for {
-		s := &session{
-			config: o.config, tables: o.tables, wake: o.wake, client: client, logger: logger, clock: clock,
-			id: 1 + rand.Int64N(sessionLimit-1), rowLimit: maxRows,
-		}
-		err := s.run(ctx)
+		err := r.serve(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, errIdle):
+		case errors.Is(err, errRestart), errors.Is(err, errDeposed):
 			continue
 		case isAny(err, fatal):
-			return fmt.Errorf("outbox %s: %w", o.config.Name, err)
+			return fmt.Errorf("outbox %s: %w", r.config.Name, err)
 		}
-		logger.Warn("outbox: cannot relay rows; trying again", "error", kafka.Printable(err.Error()))
-		if s.worked {
-			pause = 0
+		r.logger.Warn("outbox: cannot relay rows; trying again", "error", kafka.Printable(err.Error()))
+		r.status.Err = err
+		r.report()
+		if errors.Is(err, errSilent) || errors.Is(err, stream.ErrTxnAborted) { // the round may be too large for a slow link
+			r.rowLimit = max(r.rowLimit/2, 1)
 		}
-		pause = kafka.StorageBackoff.Next(pause)
-		if !chans.Sleep(ctx, pause) {
+		r.backOff(ctx)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
 }
 
-// session relays rows with one producer, until the first error. Only the goroutine of Run uses it.
-type session struct {
-	config Config
-	tables tables
-	wake   <-chan struct{}
-	client stream.Client
-	logger *slog.Logger
-	clock  *pruneClock
-
-	id       int64
-	producer stream.Producer
-	usedAt   time.Time // of the producer, by the wall clock, which goes on while the machine sleeps
-	worked   bool      // a round has ended without an error
-
-	lastLists  map[int64]int64 // by session, the number of the last list that the engine is known to have
-	nextOffset int64           // in listTopic, after this session's last list
-	rowLimit   int             // of the next round
-	highestID  int64           // of the rows that were sent; only for sabotage.OutboxCursor
-
-	missingTopics   map[string]bool // those for which rows wait
-	topicsCheckedAt time.Time
-	maintainedAt    time.Time
-	pruning         bool // old rows may be left
+// serve waits for the lease, and then runs one session.
+func (r *relay) serve(ctx context.Context) (err error) {
+	if err := r.checkSync(ctx); err != nil {
+		return err
+	}
+	if err := r.checkLease(ctx); err != nil {
+		return err
+	}
+	if r.roster.self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
+		return err
+	}
+	if r.status.HasLease {
+		if err := r.awaitLease(ctx); err != nil {
+			return err
+		}
+	}
+	r.status.Leader = true
+	s := &session{relay: r, id: randomID()}
+	err = s.run(ctx)
+	if r.status.HasLease && errors.Is(err, stream.ErrFenced) {
+		return s.outlastRival(ctx, err)
+	}
+	return err
 }
 
-func (s *session) run(ctx context.Context) error {
-	if err := ensureListTopic(ctx, s.client.Admin()); err != nil {
-		return fmt.Errorf("topic %s: %w", listTopic, err)
+// checkSync warns once if the database can lose commits.
+func (r *relay) checkSync(ctx context.Context) error {
+	if r.hasCheckedSync {
+		return nil
 	}
-	// The new producer ends the last transaction of the old one, so the lists are final before they are read.
-	var err error
-	if s.producer, err = s.client.NewProducer(ctx, s.config.Producer); err != nil {
-		return err
+	setting, err := r.tables.weakSync(ctx)
+	if err != nil {
+		return fmt.Errorf("read the settings of the database: %w", err)
 	}
-	defer s.closeProducer(ctx)
-	s.usedAt = time.Now().Round(0)
-	if err := s.markNewestList(ctx); err != nil {
-		return err
+	if setting != "" {
+		r.logger.Warn("outbox: the database does not sync each commit, so after a power cut a job can exist without its change; "+
+			"use synchronous=FULL in SQLite, and synchronous_commit=on in PostgreSQL", "setting", setting)
 	}
+	r.hasCheckedSync = true
+	return nil
+}
+
+// backOff pauses after a failure. The claim and the figures stay fresh meanwhile, in case only the engine has failed.
+func (r *relay) backOff(ctx context.Context) {
+	r.backoff = kafka.StorageBackoff.Next(r.backoff)
+	if r.backoff > beatInterval { // so another relay looks before this one is back
+		r.resign(ctx)
+	}
+	for end := time.Now().Add(r.backoff); time.Now().Before(end) && chans.Sleep(ctx, min(time.Until(end), beatInterval)); {
+		// The next session meets these errors again, and logs them.
+		if r.roster.self.engine != "" {
+			_ = r.keepAlive(ctx)
+		}
+		_ = r.countRows(ctx)
+		r.report()
+	}
+}
+
+// loadLists reads what the engine has.
+func (r *relay) loadLists(ctx context.Context) error {
+	end, err := endOfLists(ctx, r.client)
+	held := newHoldings(r.config.Name, end)
+	if err == nil {
+		err = readLists(ctx, r.client, 0, end, func(records []stream.Record) error {
+			for _, record := range records {
+				if err := held.read(record); err != nil {
+					r.logger.Warn("outbox: ignoring a record that is not a list; rows may be produced again",
+						"topic", listTopic, "offset", record.Offset, "error", kafka.Printable(err.Error()))
+				}
+			}
+			return r.keepAlive(ctx)
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("read topic %s: %w", listTopic, err)
+	}
+	r.held = held
+	return nil
+}
+
+// inSteps repeats a statement that changes up to rowsPerChange rows, until no row is left. It returns their number.
+func (r *relay) inSteps(ctx context.Context, step func() (int64, error)) (total int64, _ error) {
 	for {
-		if err := s.maintain(ctx); err != nil {
-			return err
+		changed, err := step()
+		total += changed
+		if err != nil || changed == 0 {
+			return total, err
 		}
-		more, err := s.round(ctx)
-		if err != nil {
-			return err
-		}
-		s.worked = true
-		if more {
-			continue
-		}
-		pause := s.config.Poll
-		if s.pruning {
-			pause = min(pause, prunePause)
-		}
-		if !chans.SleepUnless(ctx, pause, s.wake) {
-			return ctx.Err()
+		if err := r.keepAlive(ctx); err != nil {
+			return total, err
 		}
 	}
 }
@@ -153,57 +240,4 @@ func (s *session) run(ctx context.Context) error {
 // cleanupContext is for calls that must be made although ctx has ended.
 func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-}
-
-func (s *session) closeProducer(ctx context.Context) {
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	_ = s.producer.Close(ctx) // the next session ends what is left open
-}
-
-// round sends the next pending rows. more reports whether the next round should follow at once.
-func (s *session) round(ctx context.Context) (more bool, err error) {
-	rows, more, err := s.tables.readPending(ctx, s.rowLimit, s.config.Producer.MaxMessageBytes)
-	if err != nil {
-		return false, fmt.Errorf("read the pending rows: %w", err)
-	}
-	if sabotage.On(sabotage.OutboxCursor) {
-		rows = slices.DeleteFunc(rows, func(r row) bool { return r.id <= s.highestID })
-	}
-	if more {
-		// PostgreSQL transfers all the rows that were asked for, so ask for fewer while they are large.
-		s.rowLimit = min(2*len(rows), maxRows)
-	}
-	// Rows that have waited for their topic go before the newer rows of that topic.
-	if retried, err := s.retryMissingTopics(ctx, rows); retried || err != nil {
-		return true, err
-	}
-	if len(rows) > 0 && time.Since(s.usedAt) > maxIdle {
-		return false, errIdle
-	}
-	return more, s.send(ctx, rows)
-}
-
-// maintain does the periodic work that is due. It prunes in steps, so that new rows do not wait for it.
-func (s *session) maintain(ctx context.Context) (err error) {
-	now := time.Now()
-	if now.Sub(s.maintainedAt) >= maintenanceInterval {
-		// A row whose list is lost must be found before it is pruned.
-		if err := s.unmarkLostLists(ctx); err != nil {
-			return err
-		}
-		if err := s.loadMissingTopics(ctx); err != nil {
-			return err
-		}
-		s.maintainedAt = now
-		s.pruning = true
-	}
-	if !s.pruning {
-		return nil
-	}
-	reached := s.clock.reached(clockguard.Reading{Wall: now.UnixMilli(), At: now, Asleep: vfs.Asleep()})
-	if s.pruning, err = s.tables.prune(ctx, reached.Add(-s.config.Keep), reached.Add(-s.config.KeepOnce)); err != nil {
-		return fmt.Errorf("delete old rows: %w", err)
-	}
-	return nil
 }

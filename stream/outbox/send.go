@@ -102,12 +102,15 @@ func (s *session) sendMessages(ctx context.Context, messages []message, failed *
 
 // commitAndMark produces messages and their list in one transaction, and then marks their rows.
 func (s *session) commitAndMark(ctx context.Context, messages []message) error {
-	l := list{Session: s.id, Number: s.lastLists[s.id] + 1}
+	l := list{Session: s.id, Number: s.held.last[s.id] + 1}
 	records := make([]stream.Record, len(messages))
 	for i, m := range messages {
 		l.IDs = append(l.IDs, m.id)
 		l.Tokens = append(l.Tokens, m.token)
 		records[i] = m.decoded
+	}
+	if err := s.confirmLease(ctx, l); err != nil {
+		return err
 	}
 	tx, err := s.producer.Begin(ctx)
 	if err != nil {
@@ -116,7 +119,9 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	if err := s.produceAndCommit(ctx, tx, records, l); err != nil {
 		return abort(ctx, tx, err)
 	}
-	s.lastLists[s.id] = l.Number
+	s.held.add(l)
+	s.newest = l.position()
+	s.status.Sent += int64(len(messages))
 	s.highestID = max(s.highestID, slices.Max(l.IDs))
 	s.usedAt = time.Now().Round(0)
 	return s.mark(ctx, l)

@@ -16,7 +16,8 @@
 //	    internal/test/backend ─> stream/cluster, stream/wire, internal/elected, internal/test/realkafka
 //	    internal/test/storedflows ─> stream/job
 //	    internal/test/realminio
-//	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
+//	    stream/outbox ─> stream/job
+//	    stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
 //	    stream/cluster, stream/wire ─> internal/keeper
 //	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog

@@ -160,6 +160,7 @@ var sameLayer = map[string][]string{
 	"internal/test/crash": {"internal/tool/offline"},
 
 	"stream/streamtest": {"stream/wire", "internal/test/history"},
+	"stream/outbox":     {"stream/job"},
 	"stream/inspect":    {"internal/tool/ops"},
 	"stream/cluster":    {"internal/tool/move", "internal/keeper", "internal/elected"},
 	"internal/elected":  {"internal/keeper", "internal/mirror", "internal/statelog"},

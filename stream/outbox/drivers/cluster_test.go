@@ -3,7 +3,6 @@
 package drivers
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -95,17 +94,10 @@ func clusterScenario(w *world) {
 	old := w.relay
 	defer old.stop()
 	w.start()
-	kit.Await(w.t, hang, "the end of the old relay", func() bool {
-		w.addRecords(stream.Record{Topic: "probes"})
-		old.Notify()
-		return old.ended() || w.relay.ended()
-	})
-	// On a cluster, the old relay can get ErrTxnAborted first, and then fences the new one.
-	if w.relay.ended() {
-		old, w.relay = w.relay, old
-	}
-	kit.Eq(w.t, "the relay is fenced", errors.Is(old.err, stream.ErrFenced), true)
+	w.wantLogged("another relay has taken the lease")
 	w.send("f")
+	kit.Eq(w.t, "the old relay has ended", old.ended(), false)
+	kit.Eq(w.t, "rows with an error in the metrics", w.client.Metrics().Outboxes["runnel_outbox"].Failed, 1)
 	streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.client, topic), "a", "b", "c", "d", "e", "f")
 }
 

@@ -37,18 +37,17 @@ func Example() {
 	check(err)
 	go func() { stopped <- box.Run(ctx, client) }()
 
-	check(order(ctx, db, box, q, "lamp"))
+	ticket, err := order(ctx, db, box, q, "lamp")
+	check(err)
 
-	handled := make(chan struct{})
 	Ship.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
-		defer close(handled)
 		for range 2 { // as after a crash between the commit and the acknowledgement
 			check(ship(ctx, db, box, j))
 		}
 		return nil
 	})
 	go func() { stopped <- q.Run(ctx) }()
-	<-handled
+	check(ticket.Wait(ctx))
 	var shipped string
 	check(db.QueryRow("SELECT group_concat(item) FROM shipments").Scan(&shipped))
 	fmt.Println(shipped)
@@ -68,24 +67,20 @@ func check(err error) {
 	}
 }
 
-func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, q *job.Queue, item string) error {
-	record, err := Ship.Record(q, item)
-	if err != nil {
-		return err
-	}
+func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, q *job.Queue, item string) (t outbox.Ticket, err error) {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
-		return err
+		return t, err
 	}
 	defer tx.Rollback()
 	if _, err := tx.ExecContext(ctx, "INSERT INTO orders VALUES ($1)", item); err != nil {
-		return err
+		return t, err
 	}
-	if err := box.Add(ctx, tx, record); err != nil {
-		return err
+	if t, err = outbox.Enqueue(ctx, box, tx, q, Ship, item); err != nil {
+		return t, err
 	}
 	defer box.Notify() // after the commit, so that the relay need not wait for its next poll
-	return tx.Commit()
+	return t, tx.Commit()
 }
 
 func ship(ctx context.Context, db *sql.DB, box *outbox.Outbox, j *job.Job[string]) error {

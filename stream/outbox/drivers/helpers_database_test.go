@@ -171,6 +171,8 @@ func (c hookedConn) QueryContext(ctx context.Context, query string, args []drive
 func (w *world) backUpDatabase() (restore func()) {
 	if w.Dialect == outbox.Postgres {
 		dump := runClient(w.t, nil, "pg_dump", "--clean", "--schema", w.Place)
+		// The restored lease would take 10 s to run out. The tests on SQLite wait for that.
+		dump = fmt.Appendf(dump, "UPDATE %s.runnel_outbox_relays SET beat = 0;\n", w.Place)
 		return func() { runClient(w.t, dump, "psql", "-X", "--single-transaction", "-v", "ON_ERROR_STOP=1", "-f", "-") }
 	}
 	file := filepath.Join(w.t.TempDir(), "backup.db")

@@ -302,6 +302,21 @@ func (w *world) handleAll() (values []string) {
 	return values
 }
 
+// warnings returns the log without the lines that every test causes.
+func (w *world) warnings() (text string) {
+	for line := range strings.Lines(w.log.String()) {
+		if !strings.Contains(line, "level=INFO") && !strings.Contains(line, "synchronous=OFF") {
+			text += line
+		}
+	}
+	return text
+}
+
+// dropLease leaves the tables as release 9c9eeab6 has them.
+func (w *world) dropLease() {
+	w.exec("DROP TABLE runnel_outbox_relays; DROP TABLE runnel_outbox_lease")
+}
+
 func (w *world) wantLogged(text string) {
 	w.t.Helper()
 	kit.Await(w.t, hang, "the log to say "+text, func() bool { return strings.Contains(w.log.String(), text) })

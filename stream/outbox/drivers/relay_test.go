@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,7 +28,7 @@ func TestOnlyCommittedRowsAreProduced(t *testing.T) {
 		w.add()
 		w.send("c")
 		w.want("a", "b", "c")
-		kit.Eq(w.t, "log", w.log.String(), "")
+		kit.Eq(w.t, "log", w.warnings(), "")
 	})
 }
 
@@ -49,7 +50,7 @@ func TestRecordsArriveAsTheyWereAdded(t *testing.T) {
 		}
 		streamtest.RequireRecords(w.t, got, added...)
 		kit.Eq(w.t, "timestamp", got[0].Timestamp.UnixMilli(), 1234)
-		kit.Eq(w.t, "log", w.log.String(), "")
+		kit.Eq(w.t, "log", w.warnings(), "")
 	})
 }
 
@@ -229,8 +230,9 @@ func TestClosedEngineEndsTheRelay(t *testing.T) {
 	})
 }
 
-func TestFencedRelayReturns(t *testing.T) {
+func TestFencedRelayWithoutALeaseReturns(t *testing.T) {
 	onSQLite(t, func(w *world) {
+		w.dropLease()
 		w.config.Poll = time.Hour
 		w.send("a")
 		old := w.relay
@@ -251,6 +253,7 @@ func TestFencedRelayReturns(t *testing.T) {
 // A transactional id expires after 7 days, and the old relay is then no longer fenced.
 func TestRelayOutlivesItsTransactionalID(t *testing.T) {
 	onSQLite(t, func(w *world) {
+		w.dropLease()
 		w.config.Poll = time.Hour
 		w.send("a")
 		old := w.relay
@@ -260,7 +263,7 @@ func TestRelayOutlivesItsTransactionalID(t *testing.T) {
 		w.relay = old
 		w.send("c")
 		w.want("a", "b", "c")
-		kit.Eq(w.t, "log", w.log.String(), "")
+		kit.Eq(w.t, "a session has failed", strings.Contains(w.log.String(), "trying again"), false)
 	})
 }
 
@@ -379,7 +382,7 @@ func TestPlansBehindASuddenBacklog(t *testing.T) {
 	w.exec("INSERT INTO runnel_outbox (token, topic, record) SELECT repeat('A', 26), 'jobs', repeat('x', 400)::bytea " +
 		"FROM generate_series(1, 60000)")
 	for _, query := range queries {
-		if strings.HasPrefix(query, "INSERT") {
+		if strings.HasPrefix(query, "INSERT") || !strings.Contains(query, `"runnel_outbox"`) && !strings.Contains(query, "_once") {
 			continue
 		}
 		args := strings.Repeat(", '500'", strings.Count(query, "$"))[2:]
@@ -391,6 +394,9 @@ func TestPlansBehindASuddenBacklog(t *testing.T) {
 	}
 	w.exec("DROP TABLE runnel_outbox")
 }
+
+// smallScan matches the scan of an index without the kept rows, or of the relays.
+var smallScan = regexp.MustCompile(`_(pending|failed|relays)$`)
 
 // No statement of the relay reads or sorts the rows that are kept.
 func TestStatementsUseTheirIndexes(t *testing.T) {
@@ -404,14 +410,14 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 				var step string
 				kit.Check(w.t, steps.Scan(new(int), new(int), new(int), &step))
 				fmt.Fprintln(&plans, step)
-				scans := strings.HasPrefix(step, "SCAN runnel") && !strings.HasSuffix(step, "_pending")
+				scans := strings.HasPrefix(step, "SCAN runnel") && !smallScan.MatchString(step)
 				if scans || strings.Contains(step, "TEMP B-TREE") {
 					w.t.Errorf("%s: %s", query, step)
 				}
 			}
 			kit.Check(w.t, steps.Err())
 		}
-		for index, want := range map[string]int{"_pending": 1, "_marked": 2, "_sent_at": 1, "_failed": 2, "_handled_at": 1} {
+		for index, want := range map[string]int{"_pending": 2, "_marked": 2, "_sent_at": 1, "_failed": 4, "_handled_at": 1} {
 			kit.Eq(w.t, "uses of "+index+" in\n"+plans.String(), strings.Count(plans.String(), index), want)
 		}
 	})

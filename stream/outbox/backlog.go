@@ -1,0 +1,92 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// countPauseFactor keeps the counting of a large backlog to a fiftieth of the relay's time.
+const countPauseFactor = 50
+
+// backlog tells how long rows have been pending. The table does not say when a row was added, so it remembers when it saw which ids.
+type backlog struct {
+	sightings []sighting // by rising id and time
+	countAt   time.Time  // when to count again
+}
+
+// sighting is the first count whose rows reached up to an id.
+type sighting struct {
+	highestID int64
+	at        time.Time
+}
+
+func (b *backlog) countSoon() { b.countAt = time.Time{} }
+
+// observe returns for how long the pending row with the lowest id has been seen.
+func (b *backlog) observe(now time.Time, rows pendingRows) time.Duration {
+	if rows.count == 0 {
+		b.sightings = nil
+		return 0
+	}
+	// Ids fall after a restore, and when the newest rows are deleted or have failed.
+	for n := len(b.sightings); n > 1 && b.sightings[n-2].highestID >= rows.highestID; n-- {
+		b.sightings = b.sightings[:n-1]
+	}
+	if n := len(b.sightings); n > 0 && b.sightings[n-1].highestID >= rows.highestID {
+		b.sightings[n-1].highestID = rows.highestID
+	} else {
+		b.sightings = append(b.sightings, sighting{rows.highestID, now})
+	}
+	for b.sightings[0].highestID < rows.lowestID {
+		b.sightings = b.sightings[1:]
+	}
+	return now.Sub(b.sightings[0].at)
+}
+
+// countRows brings the figures of the table up to date, if that is due.
+func (r *relay) countRows(ctx context.Context) error {
+	now := time.Now()
+	if now.Before(r.backlog.countAt) {
+		return nil
+	}
+	defer func() {
+		r.backlog.countAt = now.Add(min(max(countPauseFactor*time.Since(now), beatInterval), time.Minute))
+	}()
+	pending, err := r.tables.countPending(ctx)
+	if err != nil {
+		return fmt.Errorf("count the pending rows: %w", err)
+	}
+	failed, example, err := r.tables.countFailed(ctx)
+	if err != nil {
+		return fmt.Errorf("count the failed rows: %w", err)
+	}
+
+	r.status.At = now
+	r.status.Pending = pending.count
+	r.status.Oldest = r.backlog.observe(now, pending)
+	r.status.Failed = failed
+	r.status.Failure = ""
+	if failed > 0 {
+		r.status.Failure = fmt.Sprintf("row %d for topic %s: %s", example.id, kafka.Printable(example.topic), example.reason)
+	}
+	return nil
+}
+
+// noteProgress follows a round, or a look of a relay that stands by, which has ended without an error.
+func (r *relay) noteProgress(ctx context.Context) error {
+	if err := r.countRows(ctx); err != nil {
+		return err
+	}
+	r.backoff = 0
+	r.status.Err = nil
+	r.report()
+	return nil
+}
+
+// report hands the figures to the client's metrics.
+func (r *relay) report() {
+	r.reports.Set(r.config.Name, r.roster.self.relay, r.status.Leader, r.status)
+}

@@ -1,0 +1,142 @@
+//go:build linux
+
+package drivers
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/web"
+)
+
+const day = 24 * time.Hour
+
+func (w *world) metrics() stream.OutboxMetrics { return w.eng.Metrics().Outboxes["runnel_outbox"] }
+
+func (w *world) page() string {
+	request := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil)
+	request.RemoteAddr = "127.0.0.1:1"
+	response := httptest.NewRecorder()
+	web.Handler(w.eng, &web.Options{Authenticate: func(http.ResponseWriter, *http.Request) bool { return true }}).ServeHTTP(response, request)
+	return response.Body.String()
+}
+
+func TestFailedRowIsShown(t *testing.T) {
+	onBoth(t, func(w *world) {
+		w.addRecords(job("a"), stream.Record{Topic: "late"})
+		w.start()
+		kit.Await(w.t, hang, "the failed row", func() bool { return w.metrics().Failed == 1 })
+		kit.Contains(w.t, w.page(), "Outbox stuck", "row 2 for topic late: the topic does not exist")
+		var text strings.Builder
+		kit.Check(w.t, w.eng.Metrics().WritePrometheus(&text))
+		kit.Contains(w.t, text.String(), `runnel_outbox_failed_rows{outbox="runnel_outbox"} 1`, `sent_rows_total{outbox="runnel_outbox"} 1`)
+
+		streamtest.CreateTopic(w.t, w.eng, "late", 1)
+		kit.Await(w.t, hang, "the page to be healthy", func() bool { return strings.Contains(w.page(), "Healthy") })
+		w.stop()
+		kit.Eq(w.t, "outboxes after the stop", w.eng.Metrics().Outboxes, nil)
+	})
+}
+
+func TestFailingRelayIsShown(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.settle()
+		lift := streamtest.FillDisk(w.t, w.eng)
+		w.add("a", "b")
+		time.Sleep(10 * time.Minute)
+		m := w.metrics()
+		kit.Eq(w.t, "pending rows", m.Pending, 2)
+		kit.Eq(w.t, "age", m.Oldest.Round(time.Minute), 10*time.Minute)
+		kit.Is(w.t, m.Err, stream.ErrDiskFull)
+		lift()
+		time.Sleep(time.Minute)
+		m = w.metrics()
+		kit.Eq(w.t, "all is well", m.Err == nil && m.Pending == 0 && m.Oldest == 0, true)
+
+		kit.Must(w.eng.NewProducer(w.t.Context(), stream.ProducerConfig{TransactionalID: "_runnel.outbox.runnel_outbox"}))(w.t)
+		w.add("c")
+		w.awaitEnd(stream.ErrFenced)
+		kit.Contains(w.t, w.page(), "Outbox failing", "fenced")
+	})
+}
+
+// A statement costs about 0.1 ms.
+func TestIdleDaysInVirtualTime(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		var statements atomic.Int64
+		w.hook.Store(new(hook(func(_ string, run func() error) error {
+			statements.Add(1)
+			return run()
+		})))
+		w.send("a")
+		time.Sleep(3 * day)
+		if n := statements.Load(); n > 2500 {
+			w.t.Errorf("%d statements in three idle days", n)
+		}
+		kit.Eq(w.t, "kept rows", w.count("true"), 0)
+
+		query, args, err := w.relay.Statement(job("b"))
+		kit.Check(w.t, err)
+		w.exec(query, args...)
+		kit.Advance(time.Second)
+		w.want("a", "b")
+		time.Sleep(time.Hour)
+		w.atMost("a row of another Outbox value", w.deliver("c"), 1100*time.Millisecond)
+	})
+}
+
+func TestTopicIsCreatedWhileTheRelayDozes(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.addRecords(stream.Record{Topic: "late", Value: []byte("waited")})
+		w.settle()
+		time.Sleep(time.Hour)
+		streamtest.CreateTopic(w.t, w.eng, "late", 1)
+		kit.Advance(2 * time.Second)
+		streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.eng, "late"), "waited")
+	})
+}
+
+func TestRelaysKeepTheirLeaseWhileTheyDoze(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.deliver("1")
+		time.Sleep(5 * time.Hour)
+		b := w.join(w.newEngine())
+		time.Sleep(10 * time.Hour)
+		b.want()
+		a.kill()
+		w.atMost("the takeover", w.deliver("2"), takeover)
+	})
+}
+
+func TestListsOfOldStartsAreDeleted(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		values := numbered("job", 20)
+		for _, value := range values {
+			w.stop()
+			w.send(value)
+		}
+		restore := w.backUpDatabase()
+		time.Sleep(2 * day)
+		kit.Must(w.eng.Compact(w.t.Context(), listTopic))(w.t)
+		lists := 0
+		for _, r := range streamtest.ReadAll(w.t, w.eng, listTopic) {
+			if r.Value != nil {
+				lists++
+			}
+		}
+		kit.Eq(w.t, "records: the newest list and the retired ones", lists, 2)
+
+		restore() // it has the marks of the deleted lists
+		w.settle()
+		w.want(values...)
+		kit.Eq(w.t, "log", w.warnings(), "")
+	})
+}

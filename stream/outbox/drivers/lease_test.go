@@ -1,0 +1,430 @@
+//go:build linux
+
+package drivers
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/outbox"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+const (
+	takeover = 14 * time.Second // after a death: the lease, a beat and a poll
+	handover = 4 * time.Second  // after a stop
+
+	announcing = "SET sending"
+)
+
+func TestTwoEnginesSendEachRowOnce(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		orders := numbered("order", 60)
+		for _, order := range orders {
+			w.add(order)
+			b.box.Notify()
+			time.Sleep(20 * time.Second)
+		}
+		a.want(orders...)
+		b.want()
+		kit.Eq(w.t, "leaders", []bool{a.metrics().Leader, b.metrics().Leader}, []bool{true, false})
+		kit.Eq(w.t, "log", w.warnings(), "")
+	})
+}
+
+func TestRollingRestartRepeatsNothing(t *testing.T) {
+	onBoth(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		w.deliver("1")
+		a.stop()
+		w.atMost("the handover", w.deliver("2"), handover)
+		a.start()
+		b.stop()
+		w.deliver("3")
+		a.stop()
+		b.start() // both were down
+		w.deliver("4")
+		a.start()
+		if w.Dialect == outbox.SQLite {
+			time.Sleep(5 * time.Minute)
+			kit.Eq(w.t, "relays in the table", w.countIn("runnel_outbox_relays"), 2)
+		}
+		a.want("1", "3")
+		b.want("2", "4")
+	})
+}
+
+func (w *world) countIn(table string) (n int) {
+	kit.Check(w.t, w.db.QueryRow("SELECT count(*) FROM "+table).Scan(&n))
+	return n
+}
+
+func TestRowsOfAnEngineThatStaysAwayAreRepeated(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.config.Keep = 30 * time.Second // so the rows would be pruned while they wait
+		w.config.Grace = 3 * time.Minute
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		w.deliver("old")
+		time.Sleep(handover)
+		a.kill()
+		w.atMost("the takeover", w.deliver("new"), takeover)
+		time.Sleep(w.config.Grace - 2*takeover)
+		b.want("new")
+		time.Sleep(3 * takeover)
+		b.want("new", "old")
+		kit.Eq(w.t, "repeated rows", b.metrics().Repeated, 1)
+	})
+}
+
+func TestSuccessorWithAnEmptyEngine(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.deliver("old")
+		a.kill()
+		b := w.join(w.newEngine())
+		w.atMost("the takeover", w.deliver("new"), takeover)
+		b.want("old", "new")
+	})
+}
+
+func TestRestoreOfTheEngineThatStandsBy(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		w.deliver("kept")
+		restore := w.backUpEngine()
+		w.deliver("lost")
+		a.stop()
+		w.deliver("later")
+		restore()
+		a = w.join(w.eng)
+		time.Sleep(5 * time.Minute)
+		a.want("kept")
+		b.want("later", "lost")
+	})
+}
+
+// The relay outlives the lists of its server, and has to take back its claim.
+func TestServerOfAStandbyLosesItsLists(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		b := w.newInstance(w.newEngine())
+		connect, _ := w.newServer()
+		a := w.join(connect())
+		b.start()
+		w.deliver("1")
+		a.stop()
+		w.deliver("2")
+		a.start()
+		time.Sleep(2 * time.Minute)
+		b.want("2")
+		kit.Check(w.t, w.eng.Admin().DeleteTopic(w.t.Context(), listTopic))
+		time.Sleep(takeover)
+		b.want("2", "1")
+		a.stop()
+	})
+}
+
+// A copy has the id of its original, but the original still runs.
+func TestSecondInstanceFromABackup(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.deliver("1")
+		dir := w.t.TempDir()
+		kit.Check(w.t, w.eng.Backup(w.t.Context(), dir+"/backup"))
+		w.deliver("2")
+		kit.Must(stream.Restore(w.t.Context(), dir+"/backup", dir+"/data", stream.BackupOptions{}))(w.t)
+		eng := kit.Must(stream.Open(dir+"/data", &stream.Options{Logger: discard}))(w.t)
+		w.t.Cleanup(func() { kit.Check(w.t, eng.Close()) })
+		b := w.join(eng)
+		time.Sleep(handover)
+		a.stop()
+		w.deliver("3")
+		a.start()
+		time.Sleep(3 * time.Minute)
+		a.want("1", "2")
+		b.want("1", "3")
+	})
+}
+
+// The leader dies in a round, and comes back after another engine has taken over.
+func TestRoundInDoubt(t *testing.T) {
+	for _, isCommitted := range []bool{true, false} {
+		onSQLite(t, func(w *world) {
+			a, b := w.join(w.eng), w.join(w.newEngine())
+			time.Sleep(handover)
+			if isCommitted {
+				a.dieAt(marking, false)
+			} else {
+				a.dieAt(announcing, true)
+			}
+			w.add("doubt")
+			time.Sleep(2 * takeover)
+			w.deliver("next")
+			a.stop()
+			a.start()
+			time.Sleep(3 * time.Minute)
+			if isCommitted {
+				a.want("doubt")
+				b.want("next")
+			} else {
+				a.want()
+				b.want("next", "doubt")
+			}
+		})
+	}
+}
+
+// This is TestRoundInDoubt in real time, where the lease has to run out.
+func TestRoundInDoubtOnPostgres(t *testing.T) {
+	kit.LongOnly(t, "waits for a lease")
+	w := newWorld(t, newPostgres(t))
+	a, b := w.join(w.eng), w.join(w.newEngine())
+	var sent []string
+	kit.Await(t, hang, "the leader to see the other engine", func() bool {
+		sent = append(sent, fmt.Sprint("job", len(sent)))
+		w.deliver(sent[len(sent)-1])
+		return w.countIn("runnel_outbox_lease WHERE sending IS NOT NULL") == 1
+	})
+	a.dieAt(marking, false)
+	w.deliver("doubt")
+	a.stop()
+	a.start()
+	w.deliver("next")
+	a.want(append(sent, "doubt")...)
+	b.want("next")
+}
+
+// A leader that has been frozen since it read its rows does not send them.
+func TestFrozenLeader(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.config.StatementTimeout = time.Hour
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		time.Sleep(handover)
+		a.hook.Store(new(hook(func(query string, run func() error) error {
+			if strings.Contains(query, announcing) {
+				time.Sleep(2 * takeover)
+			}
+			return run()
+		})))
+		w.deliver("1")
+		time.Sleep(3 * time.Minute)
+		a.want()
+		b.want("1")
+	})
+}
+
+func TestOutageOfTheDatabaseRepeatsNothing(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		w.deliver("1")
+		time.Sleep(handover)
+		a.cutOff()
+		b.cutOff()
+		time.Sleep(10 * time.Minute)
+		b.hook.Store(nil)
+		time.Sleep(30 * time.Second)
+		a.hook.Store(nil)
+		time.Sleep(3 * time.Minute)
+		b.want()
+	})
+}
+
+func TestFailingLeaderResigns(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		w.deliver("1")
+		lift := streamtest.FillDisk(w.t, w.eng)
+		w.atMost("the takeover", w.deliver("2"), takeover)
+		time.Sleep(3 * time.Minute)
+		lift()
+		a.want("1")
+		b.want("2")
+	})
+}
+
+func TestRestartDoesNotWaitForItsLease(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.deliver("1")
+		a.kill()
+		a = w.newInstance(streamtest.PowerCut(w.t, w.eng))
+		a.relay = startRelay(a.box, a.client)
+		w.atMost("the restart", w.deliver("2"), 1100*time.Millisecond)
+		a.want("1", "2")
+	})
+	onSQLite(t, func(w *world) {
+		connect, _ := w.newServer()
+		w.join(connect()).kill()
+		a := w.newInstance(connect())
+		a.relay = startRelay(a.box, a.client)
+		w.atMost("the restart on a server", w.deliver("1"), 1100*time.Millisecond)
+	})
+}
+
+func TestThreeInstancesOnOneServer(t *testing.T) {
+	onBoth(t, func(w *world) {
+		w.config.Poll = 50 * time.Millisecond
+		connect, _ := w.newServer()
+		all := []*instance{w.newInstance(connect()), w.newInstance(connect()), w.newInstance(connect())}
+		for _, in := range all {
+			in.relay = startRelay(in.box, in.client)
+		}
+		values := numbered("job", 20)
+		for i, value := range values {
+			w.deliver(value)
+			if i == 10 {
+				isLeader := func(in *instance) bool { return in.metrics().Leader }
+				kit.Await(w.t, hang, "one leader", func() bool { return len(slices.DeleteFunc(slices.Clone(all), isLeader)) == 2 })
+				all[slices.IndexFunc(all, isLeader)].stop()
+			}
+		}
+		w.want(values...)
+		for _, in := range all {
+			in.stop() // it reports any other end
+		}
+	})
+}
+
+// An instance takes the lease, loses it to the next that starts, and only then opens its producer.
+func TestFormerLeaderFencesItsSuccessor(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		connect, _ := w.newServer()
+		w.join(connect())
+		w.join(connect())
+		kit.Must(w.eng.NewProducer(w.t.Context(), stream.ProducerConfig{TransactionalID: "_runnel.outbox.runnel_outbox"}))(w.t)
+		w.atMost("the row", w.deliver("1"), handover)
+		w.want("1")
+	})
+}
+
+func TestNotifyOfAStandbyWithALongPoll(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.config.Poll = time.Hour
+		w.join(w.eng)
+		w.join(w.newEngine())
+		w.atMost("the row", w.deliver("1"), handover)
+	})
+}
+
+func TestStandbyEndsWithItsEngine(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.join(w.newEngine())
+		w.start()
+		time.Sleep(handover)
+		kit.Check(w.t, w.eng.Close())
+		w.awaitEnd(stream.ErrClosed)
+	})
+}
+
+func TestRelayOfAnotherDatabaseFences(t *testing.T) {
+	for _, otherHasRows := range []bool{true, false} {
+		onSQLite(t, func(w *world) {
+			w.send("a")
+			other := newWorld(w.t, newSQLite(w.t))
+			other.client = w.eng
+			other.start()
+			if otherHasRows {
+				other.send("other")
+			}
+			time.Sleep(time.Second)
+			w.add("b")
+			w.awaitEnd(stream.ErrFenced)
+			other.settle()
+		})
+	}
+}
+
+// The relay without a lease does what one of release 9c9eeab6 does. TestBesideTheRelease has the real one.
+func TestLeaderLeavesTheRowsToARelayWithoutALease(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		leader := w.join(w.eng)
+		w.exec("ALTER TABLE runnel_outbox_lease RENAME TO hidden")
+		w.start()
+		w.wantLogged("without a lease")
+		w.exec("ALTER TABLE hidden RENAME TO runnel_outbox_lease")
+		values := numbered("job", 10)
+		for _, value := range values {
+			w.add(value)
+			leader.box.Notify()
+			time.Sleep(3 * time.Second)
+		}
+		w.stop()
+		w.wantLogged("standing by while it sends")
+		w.atMost("the takeover", w.deliver("last"), takeover)
+		w.want(append(values, "last")...)
+	})
+}
+
+func TestLeaseIsAddedWhileTheRelayRuns(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.dropLease()
+		a := w.join(w.eng)
+		w.deliver("1")
+		time.Sleep(3 * time.Minute)
+		kit.Eq(w.t, "warnings", strings.Count(w.warnings(), "without a lease"), 1)
+		kit.Eq(w.t, "has a lease", a.metrics().HasLease, false)
+
+		w.exec(w.box().Schema())
+		w.deliver("2")
+		time.Sleep(time.Minute + handover)
+		b := w.join(w.newEngine())
+		a.stop()
+		w.deliver("3")
+		a.start()
+		time.Sleep(3 * time.Minute)
+		a.want("1", "2")
+		b.want("3")
+	})
+}
+
+// Instances with engines of their own stop, die at any statement, and come back within the grace.
+func TestRandomRestartsOfThreeEngines(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		random := kit.Rand(w.t)
+		w.config.Grace = 2 * time.Minute
+		all := []*instance{w.join(w.eng), w.join(w.newEngine()), w.join(w.newEngine())}
+		time.Sleep(handover)
+		var values []string
+		addFor := func(seconds int) {
+			for range seconds {
+				values = append(values, fmt.Sprint("job", len(values)))
+				w.add(values[len(values)-1])
+				time.Sleep(time.Second)
+			}
+		}
+		for range kit.Rounds(12, 300) {
+			in := all[random.IntN(len(all))]
+			if i := slices.IndexFunc(all, func(in *instance) bool { return in.metrics().Leader }); i >= 0 && random.IntN(3) > 0 {
+				in = all[i]
+			}
+			var left atomic.Int64
+			left.Store(random.Int64N(12))
+			isExecuted, isForGood := random.IntN(2) == 0, random.IntN(3) > 0
+			in.hook.Store(new(hook(func(_ string, run func() error) error {
+				switch n := left.Add(-1); {
+				case n == -1 && isExecuted && isForGood:
+					return failAfter(run)
+				case n == -1, n < -1 && isForGood:
+					return errInjected
+				}
+				return run()
+			})))
+			addFor(1 + random.IntN(15))
+			in.stop()
+			addFor(random.IntN(15))
+			in.start()
+		}
+		time.Sleep(2 * w.config.Grace)
+		var got []string
+		for _, in := range all {
+			got = append(got, valuesOf(streamtest.ReadAll(w.t, in.client, topic))...)
+		}
+		kit.Eq(w.t, "records of all engines", slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(values)))
+	})
+}

@@ -1,0 +1,133 @@
+//go:build linux
+
+package drivers
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/outbox"
+)
+
+// useReleasedTables replaces the tables by those of release 9c9eeab6.
+func (w *world) useReleasedTables() {
+	w.dropLease()
+	w.exec("DROP TABLE runnel_outbox; DROP TABLE runnel_outbox_once")
+	file := map[outbox.Dialect]string{outbox.SQLite: "sqlite.sql", outbox.Postgres: "postgres.sql"}[w.Dialect]
+	w.exec(string(kit.Must(os.ReadFile("testdata/released/" + file))(w.t)))
+}
+
+// connectWith returns a further pool for PostgreSQL, with a change in its URL.
+func (w *world) connectWith(old, changed string) *sql.DB {
+	d := w.database
+	d.Source = strings.Replace(d.Source, old, changed, 1)
+	db := d.open(nil)
+	w.t.Cleanup(func() {
+		w.stop()
+		kit.Check(w.t, db.Close())
+	})
+	return db
+}
+
+func TestTablesOfTheRelease(t *testing.T) {
+	onBoth(t, func(w *world) {
+		w.useReleasedTables()
+		w.send("a")
+		w.wantLogged("without a lease")
+		w.stop()
+		w.exec(w.box().Schema())
+		w.send("b")
+		w.want("a", "b")
+		kit.Eq(w.t, "relays", w.countIn("runnel_outbox_relays"), 1)
+	})
+}
+
+// A handler's transaction has locks on both tables. Any wait for one would fail here.
+func TestSchemaWaitsForNoTransaction(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	w.useReleasedTables()
+	tx := w.begin(job("a"))
+	defer tx.Rollback()
+	kit.Must(w.box().Once(t.Context(), tx, &stream.Delivery{}))(t)
+	impatient := w.connectWith("&", "&lock_timeout=1&")
+	for range 2 { // the first adds the lease
+		kit.Must(impatient.Exec(w.box().Schema()))(t)
+	}
+	kit.Eq(t, "relays", w.countIn("runnel_outbox_relays"), 0)
+}
+
+func TestInstancesCreateTheTablesAtOnce(t *testing.T) {
+	for range kit.Rounds(3, 50) {
+		db := newPostgres(t).open(nil)
+		box := outbox.New(db, outbox.Config{Dialect: outbox.Postgres})
+		errs := make([]error, 6)
+		var instances sync.WaitGroup
+		for i := range errs {
+			instances.Go(func() { errs[i] = startAndHandle(t.Context(), db, box, int64(i)) })
+		}
+		instances.Wait()
+		kit.Check(t, errors.Join(append(errs, db.Close())...))
+	}
+}
+
+func startAndHandle(ctx context.Context, db *sql.DB, box *outbox.Outbox, offset int64) error {
+	if _, err := db.ExecContext(ctx, box.Schema()); err != nil {
+		return err
+	}
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	_, err = box.Once(ctx, tx, &stream.Delivery{Record: stream.Record{Offset: offset}})
+	return errors.Join(err, box.Add(ctx, tx, job("next")), tx.Commit())
+}
+
+func TestRoleThatOwnsNothing(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	w.useReleasedTables()
+	role := "app_" + w.Place
+	w.exec("CREATE ROLE " + role + " LOGIN; GRANT USAGE ON SCHEMA " + w.Place + " TO " + role)
+	grant := func(tables string) { w.exec("GRANT SELECT, INSERT, UPDATE, DELETE ON " + tables + " TO " + role) }
+	grant("runnel_outbox, runnel_outbox_once")
+	db := w.connectWith("test@", role+"@")
+	deploy := func(value string) (hasLease bool) {
+		box := outbox.New(db, w.config)
+		kit.Must(db.Exec(box.Schema()))(t)
+		w.relay = startRelay(box, w.eng)
+		defer w.stop()
+		w.send(value)
+		kit.Await(t, hang, "the figures", func() bool { return !w.metrics().At.IsZero() })
+		return w.metrics().HasLease
+	}
+	kit.Eq(t, "has a lease without its tables", deploy("a"), false)
+	w.exec(w.box().Schema())
+	grant("runnel_outbox_relays")
+	kit.Eq(t, "has a lease without all rights", deploy("b"), false)
+	grant("runnel_outbox_lease")
+	kit.Eq(t, "has a lease", deploy("c"), true)
+	w.want("a", "b", "c")
+	kit.Eq(t, "a session has failed", strings.Contains(w.log.String(), "trying again"), false)
+}
+
+// The search_path of the application's connections leads to a tenant, which even has tables of the same names.
+func TestNamedSchema(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	w.config.Schema = "Shared-" + w.Place
+	w.exec(`CREATE SCHEMA "` + w.config.Schema + `"`)
+	w.exec(w.box().Schema())
+	w.add("a")
+	kit.Eq(t, "is new", w.once(w.box(), job("a")), true)
+	kit.Eq(t, "rows of the tenant", w.count("true")+w.countIn("runnel_outbox_once"), 0)
+
+	w.relay = startRelay(outbox.New(w.connectWith("search_path="+w.Place, "search_path=public"), w.config), w.eng)
+	kit.Await(t, hang, "the row", func() bool { return w.metrics().Sent == 1 })
+	w.want("a")
+	kit.Eq(t, "log", w.warnings(), "")
+}

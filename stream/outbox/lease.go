@@ -1,0 +1,216 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// errDeposed ends the session of a relay whose lease another one has taken.
+var errDeposed = errors.New("another relay has the lease")
+
+// checkLease finds out whether the lease can be used, and warns once if not.
+func (r *relay) checkLease(ctx context.Context) error {
+	hasLease, err := r.tables.hasLease(ctx)
+	if err != nil {
+		return fmt.Errorf("look for the tables of the lease: %w", err)
+	}
+	if !hasLease && !r.hasWarnedOfLease {
+		r.logger.Warn("outbox: running without a lease, so only one instance may run this relay; "+
+			"execute Schema, and grant SELECT, INSERT, UPDATE and DELETE on its new tables",
+			"tables", r.config.Name+"_relays, "+r.config.Name+"_lease")
+	}
+	r.hasWarnedOfLease = !hasLease
+	r.status.HasLease = hasLease
+	return nil
+}
+
+// beat stores this relay's claim, and reads those of the others. It returns errDeposed if this relay has just lost the lease.
+func (r *relay) beat(ctx context.Context) error {
+	if !r.status.HasLease {
+		return nil
+	}
+	began := time.Now()
+	r.roster.self.beat++
+	r.roster.self.lists = r.held.last
+	if err := r.tables.storeMember(ctx, &r.roster.self); err != nil {
+		return fmt.Errorf("renew the lease: %w", err)
+	}
+	members, holder, err := r.tables.readMembers(ctx)
+	if err != nil {
+		return fmt.Errorf("read the lease: %w", err)
+	}
+	r.roster.update(began, members)
+	r.roster.holder = holder
+	if r.status.Leader && holder != r.roster.self.relay {
+		return r.stepDown()
+	}
+	return nil
+}
+
+func (r *relay) nextBeat() time.Time { return r.roster.lookedAt.Add(beatInterval) }
+
+// keepAlive beats if that is due. Every loop that can take long calls it. A relay that hangs elsewhere is meant to lose the lease.
+func (r *relay) keepAlive(ctx context.Context) error {
+	if time.Now().Before(r.nextBeat()) {
+		return nil
+	}
+	return r.beat(ctx)
+}
+
+func (r *relay) stepDown() error {
+	r.logger.Info("outbox: another relay has taken the lease; standing by")
+	r.status.Leader = false
+	r.report()
+	return errDeposed
+}
+
+// confirmLease precedes the commit of a list. A successor with another engine cannot see whether that commit has happened, so it
+// has to be told of the list. That costs a write, which a relay without such a peer is spared.
+func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
+	if !r.status.HasLease {
+		return nil
+	}
+	if err := r.keepAlive(ctx); err != nil {
+		return err
+	}
+	var holds bool
+	if r.roster.has(r.roster.vouches) {
+		holds, err = r.tables.announceList(ctx, r.roster.self.relay, l)
+	} else {
+		holds, err = r.tables.holdsLease(ctx, r.roster.self.relay)
+	}
+	if err != nil {
+		return fmt.Errorf("confirm the lease: %w", err)
+	}
+	if !holds {
+		return r.stepDown()
+	}
+	return nil
+}
+
+// awaitLease stands by until this relay holds the lease.
+func (r *relay) awaitLease(ctx context.Context) error {
+	for hasWaited := false; ; hasWaited = true {
+		if err := r.tryLease(ctx); err != nil {
+			return err
+		}
+		r.isStarting = false
+		if r.roster.holder == r.roster.self.relay {
+			if hasWaited {
+				r.logger.Info("outbox: this relay has taken the lease")
+			}
+			return nil
+		}
+		if err := r.refreshClaim(ctx); err != nil {
+			return err
+		}
+		if err := r.noteProgress(ctx); err != nil {
+			return err
+		}
+		r.idle(ctx, r.nextBeat(), nil)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+}
+
+// tryLease beats, and takes the lease if it may.
+func (r *relay) tryLease(ctx context.Context) error {
+	if err := r.beat(ctx); err != nil || r.roster.holder == r.roster.self.relay {
+		return err
+	}
+	if holder := r.roster.peers[r.roster.holder]; holder != nil && holder.isAlive() {
+		if isOwn, err := r.mayBeOwn(ctx, holder); err != nil || !isOwn {
+			return err
+		}
+		holder.giveUp()
+	}
+	if err := r.tables.passLease(ctx, r.roster.holder, r.roster.self.relay); err != nil {
+		return fmt.Errorf("take the lease: %w", err)
+	}
+	return r.beat(ctx)
+}
+
+// mayBeOwn reports whether the holder of the lease may be this instance before its restart. Only waiting could tell that from a
+// second instance on the same engine, but the lease is safely taken from either, since the engine fences the old producer.
+func (r *relay) mayBeOwn(ctx context.Context, holder *peer) (bool, error) {
+	if !r.isStarting || holder.engine != r.roster.self.engine {
+		return false, nil
+	}
+	if holder.sharesEngine(&r.roster.self) {
+		return true, nil
+	}
+	// An engine that lacks some of the holder's rows comes from a backup, and the original may still run.
+	marks, err := r.tables.lastMarks(ctx)
+	if err != nil {
+		return false, fmt.Errorf("read the marks: %w", err)
+	}
+	if err := r.loadLists(ctx); err != nil {
+		return false, err
+	}
+	claim := map[int64]int64{}
+	holder.addClaim(claim)
+	for session, number := range marks {
+		if min(number, claim[session]) > r.held.lastOf(session) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// refreshClaim keeps the claim of a relay that stands by true, even if its server is restored. It also notices a closed client. A
+// leader with the same engine needs no claim, and would make this relay read its lists all the time.
+func (r *relay) refreshClaim(ctx context.Context) error {
+	self := &r.roster.self
+	end, err := endOfLists(ctx, r.client)
+	if err != nil {
+		return fmt.Errorf("topic %s: %w", listTopic, err)
+	}
+	if holder := r.roster.peers[r.roster.holder]; holder != nil && holder.sharesEngine(self) || end == r.held.end && self.session == 0 {
+		return nil
+	}
+	if self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
+		return err
+	}
+	if err := r.loadLists(ctx); err != nil {
+		return err
+	}
+	self.session = 0 // the read has waited for the outcome of its last transaction
+	return r.beat(ctx)
+}
+
+// forgetGone deletes the rows of the relays that have ended for good.
+func (r *relay) forgetGone(ctx context.Context) error {
+	for _, p := range r.roster.peers {
+		if r.roster.isPresent(p) {
+			continue
+		}
+		if err := r.tables.deleteMember(ctx, &p.member); err != nil {
+			return fmt.Errorf("delete an old relay: %w", err)
+		}
+		delete(r.roster.peers, p.relay)
+	}
+	return nil
+}
+
+// resign lets another relay try, whose engine or connection may be better.
+func (r *relay) resign(ctx context.Context) {
+	if r.status.HasLease && r.status.Leader && r.roster.has((*peer).isAlive) && r.tables.passLease(ctx, r.roster.self.relay, 0) == nil {
+		r.logger.Warn("outbox: this relay keeps failing, and leaves the lease to another")
+		r.status.Leader = false
+	}
+}
+
+// leave spares the next relay the wait for leaseTime. The claim stays, for as long as the others expect a restart.
+func (r *relay) leave(ctx context.Context) {
+	if !r.status.HasLease || r.roster.self.beat == 0 {
+		return
+	}
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	r.roster.self.beat = 0
+	r.roster.self.lists = r.held.last
+	_ = r.tables.storeMember(ctx, &r.roster.self) // the others then notice the silence
+}

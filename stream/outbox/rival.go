@@ -1,0 +1,89 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// rivalPatience is how long a row waits for a relay without the lease, before the leader takes over again.
+const rivalPatience = 5 * time.Second
+
+// rival is what is known of a relay that has fenced the holder of the lease.
+type rival int8
+
+const (
+	unknownRival  rival = iota // it has sent nothing
+	formerLeader               // it has opened its producer late, and stands by now
+	leaselessTwin              // it sends the rows of this table without the lease, as release 9c9eeab6 does
+	otherDatabase
+)
+
+// outlastRival follows the fencing of a session. It returns errRestart when this relay may go on, and fenced if the rival seems
+// to serve another database, since the two would fence each other for ever.
+func (s *session) outlastRival(ctx context.Context, fenced error) error {
+	rival, err := s.identifyRival(ctx)
+	if err == nil && (rival == unknownRival || rival == leaselessTwin) {
+		// A twin would end with ErrFenced if it were fenced in turn. So it gets the rows for as long as it sends them.
+		s.logger.Info("outbox: a relay without the lease has started; standing by while it sends the rows")
+		if err = s.awaitNeglect(ctx); err == nil {
+			rival, err = s.identifyRival(ctx)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case rival == unknownRival || rival == otherDatabase:
+		return fenced
+	}
+	return errRestart
+}
+
+// identifyRival returns errDeposed if the rival has the lease.
+func (s *session) identifyRival(ctx context.Context) (rival, error) {
+	if err := s.beat(ctx); err != nil {
+		return 0, err
+	}
+	if err := s.loadLists(ctx); err != nil {
+		return 0, err
+	}
+	if l := s.held.newest; l.Number != 0 && l.Session != s.id && l.position() != s.newest {
+		_, isOwnRow, err := s.tables.stateOf(ctx, l.IDs[0], l.Tokens[0])
+		switch {
+		case err != nil:
+			return 0, fmt.Errorf("look for the rows of another relay: %w", err)
+		case isOwnRow:
+			return leaselessTwin, nil
+		}
+		return otherDatabase, nil
+	}
+	if s.roster.has(func(p *peer) bool { return p.engine == s.roster.self.engine }) {
+		return formerLeader, nil
+	}
+	return unknownRival, nil
+}
+
+// awaitNeglect keeps the lease, and returns when the same row has been the first pending one for rivalPatience.
+func (s *session) awaitNeglect(ctx context.Context) error {
+	var first row
+	for since := time.Now(); first.token == "" || time.Since(since) < rivalPatience; {
+		s.idle(ctx, s.nextBeat(), nil)
+		if err := s.beat(ctx); err != nil {
+			return err
+		}
+		if err := s.noteProgress(ctx); err != nil {
+			return err
+		}
+		rows, _, err := s.tables.readPending(ctx, 1, 0)
+		if err != nil {
+			return fmt.Errorf("read the pending rows: %w", err)
+		}
+		if len(rows) == 0 {
+			first = row{}
+		} else if rows[0].token != first.token {
+			first = rows[0]
+			since = time.Now()
+		}
+	}
+	return nil
+}

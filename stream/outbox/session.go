@@ -1,0 +1,193 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// maxRows and maxBytes limit a round. Its last row may exceed maxBytes.
+	maxRows  = 500
+	maxBytes = 8 << 20
+
+	// maintenanceInterval is the time between two checks of the marks, each of which starts the pruning.
+	maintenanceInterval = time.Minute
+	// prunePause lets SQLite's other writers in between two steps of the pruning.
+	prunePause = 10 * time.Millisecond
+
+	// maxIdle is how long a producer may go unused. A transactional id expires after 7 days, and then fences no other relay.
+	maxIdle = 24 * time.Hour
+)
+
+// session relays rows with one producer, until the first error.
+type session struct {
+	*relay
+
+	id       int64
+	producer stream.Producer
+	usedAt   time.Time // of the producer, by the wall clock, which goes on while the machine sleeps
+
+	newest     position        // the last list that this session has found at its start, or committed
+	claims     map[int64]int64 // those of other engines at the last check of the marks
+	nextOffset int64           // in listTopic, after this session's last list
+	highestID  int64           // of the rows that were sent; only for sabotage.OutboxCursor
+
+	topicsCheckedAt time.Time
+	maintainedAt    time.Time
+	pruning         bool // old rows may be left
+}
+
+func (s *session) run(ctx context.Context) (err error) {
+	// The new producer ends the last transaction of the old one, so the lists are final before they are read.
+	if s.producer, err = s.client.NewProducer(ctx, s.config.Producer); err != nil {
+		return err
+	}
+	defer s.closeProducer(ctx)
+	defer func() { s.missingTopics = nil }()
+	s.usedAt = time.Now().Round(0)
+	if err := s.loadLists(ctx); err != nil {
+		return err
+	}
+	s.newest = s.held.newest.position()
+	s.roster.self.session = s.id
+	if err := s.beat(ctx); err != nil {
+		return err
+	}
+	if err := s.markLastRounds(ctx); err != nil {
+		return err
+	}
+	for {
+		if err := s.maintain(ctx); err != nil {
+			return err
+		}
+		more, err := s.round(ctx)
+		if err != nil {
+			return err
+		}
+		if err := s.noteProgress(ctx); err != nil {
+			return err
+		}
+		if !more {
+			if err := s.awaitRound(ctx); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (s *session) closeProducer(ctx context.Context) {
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	_ = s.producer.Close(ctx) // the next session ends what is left open
+}
+
+// awaitRound waits for the next poll, or for Notify.
+func (s *session) awaitRound(ctx context.Context) error {
+	if s.pruning {
+		sleep(ctx, min(s.config.Poll, prunePause), s.signals.notified)
+		return ctx.Err()
+	}
+	pollAt := time.Now().Add(s.config.Poll)
+	for s.status.HasLease && s.nextBeat().Before(pollAt) {
+		if s.idle(ctx, s.nextBeat(), s.signals.notified) || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := s.beat(ctx); err != nil {
+			return err
+		}
+		// The calls of Notify in other instances do not reach this one, and a program may rely on them with a long Poll.
+		if len(s.roster.peers) > 0 || !time.Now().Before(pollAt) {
+			return nil
+		}
+		if err := s.noteProgress(ctx); err != nil {
+			return err
+		}
+	}
+	s.idle(ctx, pollAt, s.signals.notified)
+	return ctx.Err()
+}
+
+// round sends the next pending rows. more reports whether the next round should follow at once.
+func (s *session) round(ctx context.Context) (more bool, err error) {
+	rows, more, err := s.tables.readPending(ctx, s.rowLimit, s.config.Producer.MaxMessageBytes)
+	if err != nil {
+		return false, fmt.Errorf("read the pending rows: %w", err)
+	}
+	if sabotage.On(sabotage.OutboxCursor) {
+		rows = slices.DeleteFunc(rows, func(r row) bool { return r.id <= s.highestID })
+	}
+	// Rows that have waited for their topic go before the newer rows of that topic.
+	if retried, err := s.retryMissingTopics(ctx, rows); retried || err != nil {
+		return true, err
+	}
+	if len(rows) > 0 && time.Since(s.usedAt) > maxIdle {
+		return false, errRestart
+	}
+	if err := s.send(ctx, rows); err != nil {
+		return false, err
+	}
+	if more {
+		// PostgreSQL transfers all the rows that were asked for, so ask for fewer while they are large.
+		s.rowLimit = min(2*len(rows), maxRows)
+	}
+	return more, nil
+}
+
+// maintain does the periodic work that is due. It prunes in steps, so that new rows do not wait for it.
+func (s *session) maintain(ctx context.Context) (err error) {
+	if err := s.keepAlive(ctx); err != nil {
+		return err
+	}
+	now := time.Now()
+	if now.Sub(s.maintainedAt) >= maintenanceInterval || !maps.Equal(s.claims, s.roster.claims()) {
+		if err := s.check(ctx); err != nil {
+			return err
+		}
+		s.maintainedAt = now
+		// A row whose list is lost must be found before it is pruned.
+		s.pruning = !s.roster.awaitsAnEngine()
+	}
+	if !s.pruning {
+		return nil
+	}
+	reached := s.clock.reached(clockguard.Reading{Wall: now.UnixMilli(), At: now, Asleep: vfs.Asleep()})
+	if s.pruning, err = s.tables.prune(ctx, reached.Add(-s.config.Keep), reached.Add(-s.config.KeepOnce)); err != nil {
+		return fmt.Errorf("delete old rows: %w", err)
+	}
+	return nil
+}
+
+// check compares the database with the engines, since either may have changed without an error.
+func (s *session) check(ctx context.Context) error {
+	if !s.status.HasLease && !s.maintainedAt.IsZero() {
+		if err := s.checkLease(ctx); err != nil {
+			return err
+		}
+		if s.status.HasLease {
+			s.status.Leader = false
+			return errRestart
+		}
+	}
+	marks, err := s.tables.lastMarks(ctx)
+	if err != nil {
+		return fmt.Errorf("read the marks: %w", err)
+	}
+	if err := s.unmarkLostLists(ctx, marks); err != nil {
+		return err
+	}
+	if err := s.forgetGone(ctx); err != nil {
+		return err
+	}
+	if err := s.retireLists(ctx, marks); err != nil {
+		return err
+	}
+	return s.loadMissingTopics(ctx)
+}

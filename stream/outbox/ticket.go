@@ -1,0 +1,177 @@
+package outbox
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+var (
+	// ErrOtherEngine: the row was sent, but the engine of the ticket's queue does not have it. Another instance holds the lease and has
+	// an engine of its own, where the job runs. Or this engine has been restored, and the relay has yet to send the row again.
+	ErrOtherEngine = errors.New("outbox: the row has gone to the engine of another instance")
+	// ErrRowFailed: the relay cannot produce the row, which stays in the table with its error.
+	ErrRowFailed = errors.New("outbox: the row cannot be produced")
+)
+
+// markBackoff gives the pauses between the looks at a row that another process sends.
+var markBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 250 * time.Millisecond}
+
+// Ticket names a job that was added to an outbox. To use it after a restart, store it, for example as JSON, and set Outbox and Queue
+// again. Its calls come after the commit of the transaction.
+type Ticket struct {
+	Row       int64  // the column id
+	Token     string // the column token
+	ID        string // of the job
+	UnixMilli int64  // the timestamp of its record
+	Replaces  bool   // it has stream.Replace
+
+	Outbox *Outbox    `json:"-"`
+	Queue  *job.Queue `json:"-"`
+}
+
+// Enqueue is job.Kind.Enqueue in a transaction: the job exists if and only if tx commits. A job without stream.JobID gets the token
+// of its row as its id, except on a cluster without FullQueues. Add spares the queue that id.
+//
+// Errors: those of job.Kind.Record and of Add. Enqueue also needs the right to select the column id.
+func Enqueue[A any](
+	ctx context.Context, box *Outbox, tx *sql.Tx, q *job.Queue, kind job.Kind[A], args A, headers ...stream.Header,
+) (Ticket, error) {
+	query, values, t, err := EnqueueStatement(box, q, kind, args, headers...)
+	if err != nil {
+		return Ticket{}, err
+	}
+	if tx == nil {
+		return Ticket{}, errNilTx
+	}
+	if err := tx.QueryRowContext(usercode.OrBackground(ctx), query, values...).Scan(&t.Row); err != nil {
+		return Ticket{}, fmt.Errorf("outbox: insert into %s: %w", box.config.Name, err)
+	}
+	return t, nil
+}
+
+// EnqueueStatement returns the insert of Enqueue, for a transaction that is not a *sql.Tx. It returns one row with one column, which
+// the caller scans into the ticket's Row. Call it again for each execution.
+func EnqueueStatement[A any](
+	box *Outbox, q *job.Queue, kind job.Kind[A], args A, headers ...stream.Header,
+) (query string, values []any, _ Ticket, _ error) {
+	if box == nil || q == nil {
+		return "", nil, Ticket{}, fmt.Errorf("outbox: %w: the outbox or the queue is nil", stream.ErrInvalidConfig)
+	}
+	record, err := kind.Record(q, args, headers...)
+	if err != nil {
+		return "", nil, Ticket{}, err
+	}
+	if err := hidden.Of(q).CheckTopic(q, kind.Name, record.Topic); err != nil {
+		return "", nil, Ticket{}, err
+	}
+
+	t := Ticket{
+		Token: rand.Text(), ID: headerOf(record, stream.HeaderJobID), UnixMilli: time.Now().UnixMilli(),
+		Replaces: headerOf(record, stream.HeaderReplace) != "", Outbox: box, Queue: q,
+	}
+	record.Timestamp = time.UnixMilli(t.UnixMilli) // the history knows a job by it when its record has left the log
+	if _, err := internals.BackendOfJobs(q.Jobs()); err == nil && t.ID == "" {
+		t.ID = t.Token
+		record.Headers = append(record.Headers, stream.JobID(t.ID))
+	}
+	if values, err = box.insertArgs([]stream.Record{record}, func() string { return t.Token }); err != nil {
+		return "", nil, Ticket{}, err
+	}
+	return box.tables.insertRows(1) + " RETURNING id", values, t, nil
+}
+
+// Wait waits for the relay, and is then job.Ticket.Wait. It has the errors of that and of Job.
+func (t Ticket) Wait(ctx context.Context) error {
+	_, err := Result[struct{}](ctx, t)
+	return err
+}
+
+// Result waits for the relay, and is then job.Result. It has the errors of that and of Ticket.Job.
+func Result[R any](ctx context.Context, t Ticket) (R, error) {
+	found, err := t.Job(ctx)
+	if err != nil {
+		var zero R
+		return zero, err
+	}
+	return job.Result[R](ctx, found)
+}
+
+// Job waits until the row is sent, and returns the ticket of its job. That is never an earlier job of the same id, unless the row was
+// a duplicate of it. Job calls Notify. While the relay is in another process, it looks at the row up to 100 times a second at
+// first, and then 4 times.
+//
+// Errors: ErrOtherEngine; ErrRowFailed; stream.ErrUnknownJob if the transaction has not committed, or the job has left the history;
+// stream.ErrUnsupported on a cluster without FullQueues; stream.ErrInvalidConfig; those of the database; ctx's.
+func (t Ticket) Job(ctx context.Context) (job.Ticket, error) {
+	ctx = usercode.OrBackground(ctx)
+	if err := t.check(); err != nil {
+		return job.Ticket{}, err
+	}
+	state, isKept, err := t.awaitMark(ctx)
+	if err != nil {
+		return job.Ticket{}, err
+	}
+	if own, _, err := t.findOwn(ctx); err != nil || own != nil {
+		return t.ticketOf(own), err
+	}
+	if !isKept {
+		return job.Ticket{}, fmt.Errorf("%w: outbox %s has no row %d with this token; it is not committed, or older than Keep",
+			stream.ErrUnknownJob, t.Outbox.config.Name, t.Row)
+	}
+	isHere, err := hasList(ctx, hidden.Of(t.Queue).Client, t.Outbox.config.Name, state.position)
+	if err != nil {
+		return job.Ticket{}, fmt.Errorf("outbox: read topic %s: %w", listTopic, err)
+	}
+	if !isHere {
+		return job.Ticket{}, fmt.Errorf("%w: row %d of %s", ErrOtherEngine, t.Row, t.Outbox.config.Name)
+	}
+	return t.findWithoutToken(ctx, time.UnixMilli(state.sentAt))
+}
+
+func (t Ticket) check() error {
+	if t.Outbox == nil || t.Queue == nil || t.Outbox.tables.db == nil || t.Row == 0 {
+		return fmt.Errorf("outbox: %w: the ticket needs its Row, a Queue, and an Outbox with a database", stream.ErrInvalidConfig)
+	}
+	if t.Outbox.invalid != nil {
+		return t.Outbox.invalid
+	}
+	if _, err := internals.BackendOfJobs(t.Queue.Jobs()); err != nil {
+		return err
+	}
+	if t.ID == "" {
+		return fmt.Errorf("outbox: %w: the ticket has no ID", stream.ErrInvalidConfig)
+	}
+	return nil
+}
+
+// awaitMark returns when the row is marked, or is not in the table.
+func (t Ticket) awaitMark(ctx context.Context) (_ rowState, isKept bool, _ error) {
+	box := t.Outbox
+	box.Notify()
+	for pause := markBackoff.First; ; pause = markBackoff.Next(pause) {
+		marked := box.signals.nextMarks()
+		state, isKept, err := box.tables.stateOf(ctx, t.Row, t.Token)
+		switch {
+		case ctx.Err() != nil:
+			return state, false, ctx.Err()
+		case err != nil:
+			return state, false, fmt.Errorf("outbox: read %s: %w", box.config.Name, err)
+		case !isKept || state.session != 0:
+			return state, isKept, nil
+		case state.failure != "":
+			return state, true, fmt.Errorf("%w: row %d of %s: %s", ErrRowFailed, t.Row, box.config.Name, state.failure)
+		}
+		sleep(ctx, pause, marked)
+	}
+}

@@ -1,0 +1,151 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// A mark does not say where the record is: the table of a release has no column for that, and its relay would not fill one. So a
+// ticket looks for its job among those of its id.
+
+// recentLists is how many offsets at the end of listTopic are likely to have the session of a row that has just been sent.
+const recentLists = 100
+
+// headerOf returns the value that counts for a queue, or "".
+func headerOf(r stream.Record, key string) string {
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Key == key {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+func hasRecord(j *stream.Job) bool { return !j.Timestamp.IsZero() }
+
+// ticketOf returns the ticket of a job, which may be nil.
+func (t Ticket) ticketOf(j *stream.Job) job.Ticket {
+	if j == nil {
+		return job.Ticket{}
+	}
+	found := stream.Ticket{Topic: j.Topic, Partition: j.Partition, Offset: j.Offset, ID: j.ID, Kind: headerOf(j.Record, stream.HeaderKind)}
+	if hasRecord(j) {
+		found.UnixMilli = j.Timestamp.UnixMilli()
+	}
+	return job.Ticket{Ticket: found, Queue: t.Queue}
+}
+
+// findOwn returns the job that has the row's token, or else the other jobs of the id.
+func (t Ticket) findOwn(ctx context.Context) (own *stream.Job, others []stream.Job, _ error) {
+	for j, err := range t.Queue.Jobs().List(ctx, stream.JobFilter{ID: t.ID}) {
+		if err != nil {
+			return nil, nil, err
+		}
+		if j.ID == t.Token || headerOf(j.Record, tokenHeader) == t.Token {
+			return &j, nil, nil
+		}
+		j.Value = nil // an id may have many jobs
+		j.Result = nil
+		others = append(others, j)
+	}
+	return nil, others, nil
+}
+
+// findWithoutToken finds the job of a row that the engine has. Its record has left the log, or another job stands for it.
+func (t Ticket) findWithoutToken(ctx context.Context, sentAt time.Time) (job.Ticket, error) {
+	own, others, err := t.findOwn(ctx) // the list may have been committed since the first look
+	if err != nil || own != nil {
+		return t.ticketOf(own), err
+	}
+	backend, err := internals.BackendOfJobs(t.Queue.Jobs())
+	if err != nil {
+		return job.Ticket{}, err
+	}
+	queue, err := backend.PeekQueue(ctx, hidden.Of(t.Queue).Name)
+	if err != nil {
+		return job.Ticket{}, err
+	}
+	others = slices.DeleteFunc(others, func(j stream.Job) bool { return !t.mayStandFor(&j, sentAt, &queue) })
+	slices.SortStableFunc(others, byEnd)
+
+	for _, j := range others {
+		if hasRecord(&j) || j.Outcome != stream.JobAccepted {
+			continue
+		}
+		// The wait for a finished job returns at once, and compares the timestamp with the history's.
+		found := t.ticketOf(&j)
+		found.UnixMilli = t.UnixMilli
+		if _, err := t.Queue.Jobs().WaitFor(ctx, found.Ticket); !errors.Is(err, stream.ErrUnknownJob) {
+			return found, err
+		}
+	}
+	switch {
+	case len(others) == 0:
+		return job.Ticket{}, fmt.Errorf("%w: row %d of %s was sent, but its job has left the queue",
+			stream.ErrUnknownJob, t.Row, t.Outbox.config.Name)
+	case t.Replaces: // it has been replaced in turn
+		return t.ticketOf(&others[len(others)-1]), nil
+	}
+	found := t.ticketOf(&others[0])
+	found.Duplicate = true
+	return found, nil
+}
+
+// mayStandFor reports whether a job can be the row's own, its successor, or the one that blocked its id.
+func (t Ticket) mayStandFor(j *stream.Job, sentAt time.Time, queue *stream.QueueInfo) bool {
+	blockedUntil := j.Ended
+	if j.Outcome == stream.JobAccepted && !t.Replaces {
+		blockedUntil = j.Ended.Add(queue.DedupWindow)
+	}
+	switch {
+	case !j.Ended.IsZero() && blockedUntil.UnixMilli() < t.UnixMilli:
+		return false
+	case hasRecord(j):
+		return t.Replaces || !j.Timestamp.After(sentAt)
+	}
+	// Once the queue may have forgotten the right job, a later one could be taken for it.
+	return time.Since(sentAt) < max(queue.KeepFinished, queue.DedupWindow)
+}
+
+// byEnd orders the jobs of an id as they have had it.
+func byEnd(a, b stream.Job) int {
+	if a.Ended.IsZero() || b.Ended.IsZero() {
+		return b.Ended.Compare(a.Ended) // an open one is last
+	}
+	return a.Ended.Compare(b.Ended)
+}
+
+// hasList reports whether an engine has a list of an outbox.
+func hasList(ctx context.Context, client stream.Client, name string, p position) (bool, error) {
+	end, err := endOfLists(ctx, client)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	held := newHoldings(name, end)
+	visit := func(records []stream.Record) error {
+		for _, r := range records {
+			_ = held.read(r) // the relay warns of a record that is no list
+		}
+		return nil
+	}
+	for _, from := range slices.Compact([]int64{max(end-recentLists, 0), 0}) {
+		if err := readLists(ctx, client, from, end, visit); err != nil {
+			return false, err
+		}
+		if last := held.lastOf(p.session); last != 0 {
+			return last >= p.number, nil
+		}
+	}
+	return false, nil
+}
