@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/outbox"
 )
 
 // quietTime is how long a product has to stay unchanged before it is indexed.
@@ -31,32 +31,35 @@ func (s *shop) routes() http.Handler {
 	return mux
 }
 
-// putProduct stores a product and its jobs. They replace those of an earlier edit, so a burst of edits is indexed once.
+// putProduct stores a product and its jobs. They replace those of an earlier edit, so a burst of edits is indexed once. With the
+// parameter wait, it answers with the gallery of this edit or of a later one.
 func (s *shop) putProduct(ctx context.Context, r *http.Request) (string, error) {
 	name, photos := r.PathValue("name"), r.Form["photo"]
-	index, indexErr := reindex.Record(s.queue, name,
-		stream.JobID("reindex-"+name), stream.NotBefore(time.Now().Add(quietTime)), stream.Replace(time.Minute))
-	resize, err := gallery.Record(s.queue, photos, stream.JobID("gallery-"+name), stream.Replace(0))
-	if err := cmp.Or(indexErr, err); err != nil {
-		return "", err
-	}
-	return "stored", s.inTx(ctx, func(tx *sql.Tx) error {
+	var resized outbox.Ticket
+	err := s.inTx(ctx, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, `INSERT INTO products (name, photos) VALUES (?, ?)
 			ON CONFLICT DO UPDATE SET photos = excluded.photos`, name, strings.Join(photos, ","))
 		if err != nil {
 			return err
 		}
-		return s.box.Add(ctx, tx, index, resize)
+		_, err = outbox.Enqueue(ctx, s.box, tx, s.queue, reindex, name,
+			stream.JobID("reindex-"+name), stream.NotBefore(time.Now().Add(quietTime)), stream.Replace(time.Minute))
+		if err != nil {
+			return err
+		}
+		resized, err = outbox.Enqueue(ctx, s.box, tx, s.queue, gallery, photos, stream.JobID("gallery-"+name), stream.Replace(0))
+		return err
 	})
+	if err != nil || !r.Form.Has("wait") {
+		return "stored", err
+	}
+	result, err := outbox.Result[json.RawMessage](ctx, resized)
+	return string(result), err
 }
 
 // putOrder stores an order and its job, both or neither. A repeat of the request changes nothing.
 func (s *shop) putOrder(ctx context.Context, r *http.Request) (string, error) {
 	o := order{ID: r.PathValue("id"), Product: r.FormValue("product"), Email: r.FormValue("email")}
-	record, err := checkout.Record(s.queue, o, stream.JobID("order-"+o.ID))
-	if err != nil {
-		return "", err
-	}
 	return "stored", s.inTx(ctx, func(tx *sql.Tx) error {
 		if err := tx.QueryRowContext(ctx, `SELECT name FROM products WHERE name = ?`, o.Product).Scan(new(string)); err != nil {
 			return fmt.Errorf("product %q: %w", o.Product, err)
@@ -69,7 +72,8 @@ func (s *shop) putOrder(ctx context.Context, r *http.Request) (string, error) {
 		if added, err := result.RowsAffected(); err != nil || added == 0 {
 			return err
 		}
-		return s.box.Add(ctx, tx, record)
+		_, err = outbox.Enqueue(ctx, s.box, tx, s.queue, checkout, o, stream.JobID("order-"+o.ID))
+		return err
 	})
 }
 
@@ -105,7 +109,7 @@ func (s *shop) deleteReport(ctx context.Context, r *http.Request) (string, error
 	return "removed", s.reports.Remove(ctx, r.PathValue("email"))
 }
 
-// getResult waits for a job. One from the outbox is unknown for a moment, until the relay has sent it.
+// getResult waits for the last job of an id that the queue knows. A request that has added a job waits for its ticket instead.
 func (s *shop) getResult(ctx context.Context, r *http.Request) (string, error) {
 	result, err := job.ResultOf[json.RawMessage](ctx, s.queue, r.PathValue("id"))
 	return string(result), err

@@ -4,6 +4,7 @@
 //	go run . -dir /tmp/runnel-outbox
 //
 //	curl -X PUT -d photo=a.jpg -d photo=b.jpg 127.0.0.1:8080/products/tea     # index it, and make its thumbnails
+//	curl -X PUT -d photo=c.jpg -d wait= 127.0.0.1:8080/products/tea           # the same, and answer with the thumbnails
 //	curl -X PUT -d product=tea -d email=ann@example.com 127.0.0.1:8080/orders/1   # charge, invoice and mail
 //	curl 127.0.0.1:8080/results/order-1                                       # wait for the result of a job
 //	curl -X PUT 127.0.0.1:8080/refunds/1                                      # this waits three days for an approval

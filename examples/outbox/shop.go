@@ -33,15 +33,11 @@ type shop struct {
 	call    callFunc
 }
 
-// openDB opens the database with synced commits. Otherwise a power cut could undo a commit that a job relies on.
+// openDB opens the database with synced commits. Otherwise a power cut could undo a commit that a job relies on. SQLite has one
+// writer at a time, and only an immediate transaction can wait for its turn.
 func openDB(dir string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite", "file:"+url.PathEscape(filepath.Join(dir, "shop.db"))+
-		"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=fullfsync(1)")
-	if err != nil {
-		return nil, err
-	}
-	db.SetMaxOpenConns(1) // SQLite has one writer at a time
-	return db, nil
+	return sql.Open("sqlite", "file:"+url.PathEscape(filepath.Join(dir, "shop.db"))+
+		"?_txlock=immediate&_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=fullfsync(1)")
 }
 
 // openShop leaves it to the caller to close the database. The engine closes the rest.

@@ -139,6 +139,14 @@ func TestEditsAreIndexedOnceAndGetTheirThumbnails(t *testing.T) {
 	})
 }
 
+func TestEditWaitsForItsOwnThumbnails(t *testing.T) {
+	withShop(t, nil, func(s *testShop) {
+		for _, photo := range []string{"a", "b", "c"} {
+			s.request("PUT /products/tea?wait&photo="+photo, `200 {"Files":["resize:`+photo+`"]`)
+		}
+	})
+}
+
 func TestRefundsWaitThreeDays(t *testing.T) {
 	withShop(t, nil, func(s *testShop) {
 		s.sellTea("1", "2")
