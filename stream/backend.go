@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
@@ -117,6 +118,24 @@ func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
 		}
 	}
 	return use, err
+}
+
+// Engine is for internals.EngineOf.
+func (a admin) Engine() *Engine { return a.e }
+
+func (a admin) Pace(ctx context.Context, name string) (door.Pace, error) {
+	q, err := a.e.b.QueueAdmin.Queue(name)
+	if err != nil {
+		return door.Pace{}, err
+	}
+	if _, members := q.Use(); members == 0 {
+		partitions, _ := q.Reader.PartitionsOf(ctx, &query.Filter{})
+		for _, p := range partitions {
+			_ = q.Reader.BeginCatchUp(ctx, p, query.AllTasks).Finish(ctx) // what is left counts as ready
+		}
+	}
+	d, err := q.Stats(stats.FromLogs)
+	return door.Pace{OldestReady: a.e.oldestReady(&d), Accepted: d.Counts.Accepted}, err
 }
 
 func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error) {

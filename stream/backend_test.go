@@ -134,7 +134,18 @@ func checkDoor(t *testing.T, r *queueRig) {
 	kit.Eq(t, "optional parts", []bool{isLocal, isHost}, []bool{r.worker == nil, r.worker == nil})
 	if isLocal {
 		checkOptionalParts(r, local, host)
+	} else {
+		checkCluster(r, backend.(internals.Cluster))
 	}
+}
+
+func checkCluster(r *queueRig, cluster internals.Cluster) {
+	t, ctx := r.t, r.ctx
+	kit.Eq(t, "all names", kit.Must(cluster.AllQueueNames(ctx))(t), []string{"q"})
+	kit.Eq(t, "share group", kit.Must(cluster.IsShareGroup(ctx, "q"))(t), false)
+	kit.Eq(t, "has a logger", cluster.Logger() != nil, true)
+	s := kit.Must(cluster.SurveyQueues(ctx))(t)[0]
+	kit.Eq(t, "survey", fmt.Sprintln(s.Name, s.Err, s.Info.Ready, s.Pace.Accepted), "q <nil> 2 1\n")
 }
 
 // enqueueThroughDoor stores the job "p", a duplicate and a replacement. It returns the place of the last.
@@ -162,6 +173,7 @@ func checkOptionalParts(r *queueRig, local door.Local, host door.Host[stream.Que
 	kit.Eq(t, "probe", local.StepProbe(), nil)
 	r.ok(local.ReadAhead("q"))
 	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), door.TopicUse{IsOpen: true, OpenJobs: 2})
+	kit.Eq(t, "accepted", kit.Must(host.Pace(ctx, "q"))(t).Accepted, 1)
 
 	member := kit.Must(host.JoinQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}, member.Options{}))(t)
 	defer member.Leave()

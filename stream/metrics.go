@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -47,7 +49,12 @@ type Metrics struct {
 	Remote *RemoteMetrics
 	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
 	Outboxes map[string]OutboxMetrics
+
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
+	knownPart
 }
+
+type knownPart = hidden.Part[*door.KnownMetrics] // nil: all figures are known
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
 // are those of [kafka.Histogram]:

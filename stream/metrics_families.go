@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -35,13 +36,15 @@ type MetricSample struct {
 }
 
 // Families returns the snapshot as named metrics, for WritePrometheus and other exporters. Every snapshot has the same
-// families in the same order, some without samples. Names begin with runnel_, and times are in seconds.
+// families in the same order, some without samples. Names begin with runnel_, and times are in seconds. A figure that a
+// cluster's client does not know has no sample, although its field is 0 or has an earlier value.
 //
 // The values of labels are valid UTF-8, and differ if the names of groups, queues or producers do. A name that is not
 // UTF-8, or has control characters other than line feeds, appears as a quoted Go string.
 func (m Metrics) Families() []MetricFamily {
 	engine := newMetricTable("runnel_", Metrics.rows)
-	engine.add(m)
+	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
+	m.addKnown(engine, queues)
 
 	disk := newMetricTable("runnel_disk_", Metrics.diskRows)
 	if m.PartitionStates != nil { // a cluster and a closed engine do not know, and 0 would mislead
@@ -71,8 +74,6 @@ func (m Metrics) Families() []MetricFamily {
 	}
 	producers := newMetricTable("runnel_producer_", ProducerMetrics.rows, "producer")
 	producers.addEach(m.Producers)
-	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
-	queues.addEach(m.Queues)
 	kinds := newMetricTable("runnel_job_", KindMetrics.rows, "queue", "kind")
 	for _, queue := range slices.Sorted(maps.Keys(m.JobKinds)) {
 		kinds.addEach(m.JobKinds[queue], labelValue(queue))
@@ -81,6 +82,21 @@ func (m Metrics) Families() []MetricFamily {
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
 		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families,
 		outboxFamilies(m.Outboxes))
+}
+
+// addKnown fills the tables of which a cluster's client knows only a part.
+func (m Metrics) addKnown(engine *metricTable[Metrics], queues *metricTable[QueueMetrics]) {
+	known := *hidden.Of(&m)
+	if known == nil {
+		engine.add(m)
+		queues.addEach(m.Queues)
+		return
+	}
+	engine.addSome(m, func(row string) bool { return slices.Contains(known.Client, row) })
+	for _, name := range slices.Sorted(maps.Keys(m.Queues)) {
+		rows, isLimited := known.Queues[name]
+		queues.addSome(m.Queues[name], func(row string) bool { return !isLimited || slices.Contains(rows, row) }, labelValue(name))
+	}
 }
 
 // metricRow defines a metric, and has its value for one subject.
@@ -121,9 +137,15 @@ func newMetricTable[Subject any](
 }
 
 func (t *metricTable[Subject]) add(subject Subject, labels ...string) {
+	t.addSome(subject, func(string) bool { return true }, labels...)
+}
+
+func (t *metricTable[Subject]) addSome(subject Subject, isKnown func(row string) bool, labels ...string) {
 	for i, row := range t.rows(subject) {
-		row.sample.Labels = labels
-		t.families[i].Samples = append(t.families[i].Samples, row.sample)
+		if isKnown(row.name) {
+			row.sample.Labels = labels
+			t.families[i].Samples = append(t.families[i].Samples, row.sample)
+		}
 	}
 }
 

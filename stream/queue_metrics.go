@@ -42,7 +42,8 @@ type QueueMetrics struct {
 	// held by its key or waiting for a retry. It is the longest wait among the jobs that start next in each partition.
 	//
 	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held.
-	// After a restart, a job that had been held or in work counts from when it was due. A cluster reports 0.
+	// After a restart, a job that had been held or in work counts from when it was due. Of a cluster's clients, only the
+	// keeper knows it; see also cluster.Monitor.
 	OldestReady time.Duration
 	// Replaced counts jobs that have given their ids to later records, and Suspended attempts that ended with Suspend.
 	Replaced, Suspended int64

@@ -10,7 +10,7 @@
 // backend's own value, with the loop of client.QueueRun. The last two backends send each call to a keeper, which passes it to the
 // Backend of its engine. A share group has no Backend and no Attempt.
 //
-// Local and Host are optional, and only an engine has them. Code that uses Local has to work without it.
+// Local and Host are optional, and only an engine has them. Code that uses Local has to work without it. Every other client has Cluster.
 //
 // The public types are type parameters, because this package lies below package stream. Package internals names the instances.
 //
@@ -165,4 +165,6 @@ type Host[QueueConfig, Delivery any] interface {
 	JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error)
 	// DeliveryOf returns a delivery without a record, whose methods work on the lease.
 	DeliveryOf(lease *lease.Lease) *Delivery
+	// Pace first has a queue that is not open read its new records, until ctx ends. They would all count as ready otherwise.
+	Pace(ctx context.Context, queue string) (Pace, error)
 }

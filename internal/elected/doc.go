@@ -9,6 +9,7 @@
 // queue's name (candidate.go). The one that the group chooses begins a term (term.go): it fills a cache from the state topic,
 // claims that topic, and serves until another instance claims it. The cache is an engine without topics (cache.go). Calls and
 // replies travel on connections, which are sequences of records (packet.go). The keeper's own calls take a shortcut.
+// Without a keeper, the tools read a copy of the queue that writes nothing (view.go).
 //
 // # Invariants
 //

@@ -29,6 +29,7 @@ type link struct {
 	idle  *time.Timer
 
 	producer stream.Producer // of calls; nil until it is needed. Only connect uses it
+	viewer   viewer
 
 	mu struct {
 		sync.Mutex
@@ -226,7 +227,7 @@ func (l *link) hasCandidate() bool {
 
 // standInIfNeeded has this client run a queue that is open nowhere, so that its calls are served.
 func (l *link) standInIfNeeded(ctx context.Context) {
-	if l.hasCandidate() {
+	if l.hasCandidate() || !l.viewer.wasUsedWithin(routeTime) { // calls that only look get a view
 		return
 	}
 	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits

@@ -169,6 +169,9 @@ func (o *output) Copy(topic string, copies []deadletter.Copy) []error {
 }
 
 func (o *output) prepareCopies(ctx context.Context, topic string) (partitions int32, err error) {
+	if o.term.isView {
+		return 0, errOnlyAView
+	}
 	select {
 	case <-o.term.serving: // an import leaves the letters to the first keeper
 	case <-ctx.Done():

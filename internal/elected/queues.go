@@ -64,7 +64,7 @@ func (qs *Queues) release(l *link) {
 	defer qs.mu.Unlock()
 	l.users--
 	if l.users == 0 && qs.mu.links != nil {
-		l.idle.Reset(idleTime)
+		l.idle.Reset(l.viewer.idleTime())
 	}
 }
 
@@ -99,7 +99,7 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer qs.release(l)
-	reply, err := l.call(ctx, request)
+	reply, err := l.callOrLook(ctx, request)
 	if errors.Is(err, keeper.ErrAway) && l.ctx.Err() != nil { // the caller would otherwise pause for a retry, beyond Close
 		return nil, kafka.OutcomeUnknown(kafka.ErrClosed)
 	}
@@ -242,8 +242,8 @@ func (qs *Queues) Delete(ctx context.Context, queue string) error {
 	return l.remove(ctx)
 }
 
-// AddMetrics sets the entries of the queues that this client runs.
-func (qs *Queues) AddMetrics(m *stream.Metrics) {
+// AddMetrics sets the entries of the queues that this client runs, and returns their names.
+func (qs *Queues) AddMetrics(m *stream.Metrics) (names []string) {
 	qs.mu.Lock()
 	links := slices.Collect(maps.Values(qs.mu.links))
 	qs.mu.Unlock()
@@ -254,8 +254,10 @@ func (qs *Queues) AddMetrics(m *stream.Metrics) {
 		if t != nil && t.enter() {
 			t.addMetrics(m)
 			t.users.Done()
+			names = append(names, l.queue)
 		}
 	}
+	return names
 }
 
 func (t *term) addMetrics(m *stream.Metrics) {

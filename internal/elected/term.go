@@ -46,6 +46,7 @@ type term struct {
 
 	storedTopics []string // of the queue, until that is loaded
 	isImport     bool
+	isView       bool
 	historyGrew  chan struct{} // capacity 1
 	needsTrim    chan struct{} // capacity 1; signals a rewrite by reclaim
 	isShedding   atomic.Bool   // see boundHistory

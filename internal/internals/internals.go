@@ -55,7 +55,23 @@ type (
 	Backend = door.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]
 	Attempt = door.Attempt[stream.Record, stream.ChildJob]
 	Host    = door.Host[stream.QueueConfig, stream.Delivery]
+	Cluster = door.Cluster[stream.QueueInfo]
+	Survey  = door.Survey[stream.QueueInfo]
 )
+
+// EngineOf returns the engine behind a client, even one that is wrapped, or nil.
+func EngineOf(c stream.Client) *stream.Engine {
+	if local, ok := c.Admin().(interface{ Engine() *stream.Engine }); ok {
+		return local.Engine()
+	}
+	return nil
+}
+
+// ClusterOf returns nil unless the client comes from package cluster. It may be wrapped.
+func ClusterOf(c stream.Client) Cluster {
+	cluster, _ := c.Admin().(Cluster)
+	return cluster
+}
 
 // BackendOf returns the backend of a client, even of one that is wrapped. It is nil for a cluster without FullQueues.
 func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, "")).Backend }

@@ -46,7 +46,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[announceCall](), reflect.TypeFor[takeWithMemoryCall](), reflect.TypeFor[saveWithCall](),
 	reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](), reflect.TypeFor[sendCall](),
 	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
-	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](),
+	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](), reflect.TypeFor[paceCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -118,6 +118,21 @@ func QueueOf(request []byte) (queue string) {
 func IsPatient(request []byte) bool {
 	kind, _ := binary.Varint(request)
 	return kind == int64(kindOf((*waitCall)(nil))) || kind == int64(kindOf((*waitForTicketCall)(nil)))
+}
+
+// OnlyReads reports whether a Client's request leaves the jobs as they are, so that a copy of the queue can answer it.
+func OnlyReads(request []byte) bool {
+	_, decoded, _ := decodeRequest(request)
+	if refined, ok := decoded.(refinement); ok {
+		decoded = refined.older()
+	}
+	switch decoded.(type) {
+	case *describeCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall, *countDeadCall, *findOpenCall,
+		*notesCall, *noteCall, *timelineCall:
+		return true
+	}
+	repair, isRepair := decoded.(*repairCall)
+	return isRepair && repair.repair.IsDryRun
 }
 
 // Memory returns about how many bytes the keeper needs to decode and serve a request of this size.

@@ -72,6 +72,9 @@ func (d *describeCall) results(c *codec) {
 }
 
 func (d *describeCall) serve(ctx context.Context, in *incoming) error {
+	if _, err := in.queue(); err != nil {
+		return err
+	}
 	groups, err := in.engine.Admin().Groups(ctx, in.queueName)
 	if err != nil {
 		return err

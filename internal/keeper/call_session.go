@@ -2,7 +2,9 @@ package keeper
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -61,6 +63,13 @@ const (
 	maxWorkerID = 64
 	maxTopics   = 1000
 )
+
+// newWorkerID returns one by which an operator finds the process. A keeper on Kafka knows no addresses. The random part
+// comes first, since a timeline keeps only the beginning.
+func newWorkerID() string {
+	host, _ := os.Hostname() // the random part is enough to tell workers apart
+	return fmt.Sprintf("%.13s-%d@%.36s", rand.Text(), os.Getpid(), host)
+}
 
 // openCall opens a session.
 type openCall struct {

@@ -111,6 +111,7 @@ func sampleCalls() []call {
 		&wideChangeCall{changeCall{change: door.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
 		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
 		&checkDeadlinesCall{},
+		&paceCall{door.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
 	}
 }
 

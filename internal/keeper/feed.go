@@ -63,7 +63,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		}
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
-	case *describeCall, *explainCall:
+	case *describeCall, *explainCall, *paceCall:
 		brief, cancel := context.WithTimeout(ctx, briefCatchUp)
 		defer cancel()
 		in.lagging = in.feed.CatchUp(brief)

@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -73,7 +72,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	config.Interceptors = slices.Clone(config.Interceptors)
 
 	w := &Worker{
-		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(),
+		client: c, id: newWorkerID(), config: config, life: client.NewQueueLife(),
 		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
 		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
 	}

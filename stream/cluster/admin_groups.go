@@ -25,6 +25,7 @@ type groupDescription struct {
 	topics     []string             // to which members subscribe by name; may repeat
 	ownership  map[string]ownership // by member id; only of a consumer group
 	isElection bool                 // of a full queue on Kafka
+	chosen     *stream.MemberInfo   // the keeper, among the members of an election; nil during a rebalance
 }
 
 // describer describes one type of group.
@@ -81,6 +82,9 @@ func (c *conn) describeClassicGroup(ctx context.Context, name string) (info grou
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), ClientID: m.ClientID, Host: m.ClientHost,
 				Assignment: tps,
 			})
+			if info.isElection && len(m.MemberAssignment) > 0 {
+				info.chosen = new(info.Members[len(info.Members)-1])
+			}
 		}
 		return codeError(g.ErrorCode, name, nil)
 	})

@@ -91,5 +91,5 @@
 //   - If a response is lost, a call can return ErrTopicExists or ErrUnknownTopic for its own change.
 //   - To abort a transaction that the cluster has forgotten, use kafka-transactions.sh abort.
 //   - Transactions lists those of the whole cluster. Groups omits a classic group's leader and generation.
-//   - Metrics reports no groups or disk, and counts 0 topics, partitions and syncs.
+//   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
 package cluster

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -18,7 +20,7 @@ import (
 const metricsTimeout = 2 * time.Second
 
 // Metrics covers the producers and queues that this client has opened. Topics, partitions and syncs are the brokers' to
-// count.
+// count. Families leaves out what the client does not know.
 func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()
@@ -39,17 +41,37 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		m.AppendedRecords += p.Records
 		m.AppendedBytes += p.WrittenBytes
 	}
-	if c.keeper != nil { // nothing else may show that a queue has no keeper
-		m.Err = errors.Join(errs...)
+	m.Err = errors.Join(errs...)
+
+	known := &door.KnownMetrics{Client: knownByClient, Queues: map[string][]string{}}
+	*hidden.Of(&m) = known
+	for name := range m.Queues {
+		i := slices.Index(names, name)
+		known.Queues[name] = c.knownOfQueue(i >= 0 && errs[i] == nil)
 	}
 	if c.elected != nil {
-		c.elected.AddMetrics(&m)
+		for _, name := range c.elected.AddMetrics(&m) {
+			delete(known.Queues, name)
+		}
 	}
 	return m
 }
 
 // OutboxReports is for package internals.
 func (a admin) OutboxReports() *client.Reports[stream.OutboxMetrics] { return &a.client.outboxes }
+
+// knownOfQueue returns the metrics of a queue that another process runs. isMeasured says that it has just been described.
+func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
+	switch {
+	case c.keeper != nil && isMeasured:
+		return knownOfFullQueue
+	case c.keeper != nil:
+		return nil
+	case isMeasured:
+		return slices.Concat(knownOfBacklog, knownOfHeldJobs, knownOfAttempts)
+	}
+	return knownOfAttempts
+}
 
 // queuesToMeasure leaves out the full queues that the client has closed, since it might have to run them to find out.
 func (c *clusterClient) queuesToMeasure() (names []string) {
@@ -80,12 +102,22 @@ func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) erro
 	defer c.mu.Unlock()
 	m := c.mu.queues[name]
 	m.QueueStats = stream.QueueStats{}
+	m.Clients = 0
 	if g.Queue != nil {
 		m.QueueStats = g.Queue.QueueStats
 		m.Paused = g.Queue.Paused
+		m.Clients = c.clientsOf(g.Queue)
 	}
 	c.mu.queues[name] = m
 	return nil
+}
+
+// clientsOf returns QueueMetrics.Clients. The brokers only count the members of a share group.
+func (c *clusterClient) clientsOf(q *stream.QueueInfo) int {
+	if c.keeper == nil {
+		return q.Open
+	}
+	return len(q.Clients)
 }
 
 // counters adds the counters of open producers and queues to those of closed ones. It sends no request.
@@ -136,7 +168,7 @@ func addProducer(a, b stream.ProducerMetrics) stream.ProducerMetrics {
 // addQueue sums the counters. The backlog stays that of a, since all Queue values of a name share one.
 func addQueue(a, b stream.QueueMetrics) stream.QueueMetrics {
 	return stream.QueueMetrics{
-		QueueStats: a.QueueStats, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,
+		QueueStats: a.QueueStats, Clients: a.Clients, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,
 		Released: a.Released + b.Released, Expired: a.Expired + b.Expired, Died: a.Died + b.Died,
 		Snoozed: a.Snoozed + b.Snoozed, Overruns: a.Overruns + b.Overruns,
 		WaitTimes: a.WaitTimes.Plus(b.WaitTimes), RunTimes: a.RunTimes.Plus(b.RunTimes),

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Monitor measures the queues of a cluster from outside, also while no worker is up, as an autoscaler needs it. It never stands
+// for the election of a keeper. It is a source for package prom, and is safe for concurrent use.
+//
+// It asks the server or the keeper. While a queue on Kafka has no keeper, the client reads its state and follows its topics, without
+// writing to them. That needs Read on those topics, and as much room in Options.CacheDir as a keeper does. The copy goes when a
+// keeper comes, or ten minutes after the last call.
+type Monitor struct {
+	cluster internals.Cluster // nil if the client is none of this package
+	queues  []string
+}
+
+// NewMonitor returns a monitor of the named queues, or without names of all that the client may see. client comes from Connect, and
+// may be wrapped. Without Options.FullQueues it sees only share groups. A monitor needs no Close.
+func NewMonitor(client stream.Client, queues ...string) *Monitor {
+	m := &Monitor{queues: slices.Clone(queues)}
+	if client != nil {
+		m.cluster = internals.ClusterOf(client)
+	}
+	return m
+}
+
+// monitorTimeout is half of Prometheus's default scrape_timeout.
+const monitorTimeout = 5 * time.Second
+
+// Metrics returns within 5 s. It sets only At, Queues and Err. A queue has its QueueStats, OldestReady, Paused and Clients, but no
+// counters. A share group has only Clients, Oldest and Ready, which counts all its unfinished jobs. A keeper of 9c9eeab6 does not tell
+// OldestReady. Families leaves out all that is not known.
+//
+// A queue that cannot be measured in time has no entry, and Err says why. Err is also set if a queue's figures are too low, because
+// its backlog is still being read.
+func (m *Monitor) Metrics() stream.Metrics {
+	metrics := stream.Metrics{At: time.Now(), Queues: map[string]stream.QueueMetrics{}}
+	known := &door.KnownMetrics{Client: knownByAll, Queues: map[string][]string{}}
+	*hidden.Of(&metrics) = known
+	if m.cluster == nil {
+		metrics.Err = fmt.Errorf("%w: a Monitor needs a client from Connect", kafka.ErrInvalidConfig)
+		return metrics
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), monitorTimeout)
+	defer cancel()
+	surveys, err := m.cluster.SurveyQueues(ctx, m.queues...)
+	errs := []error{err}
+	for _, s := range surveys {
+		if s.Err != nil {
+			errs = append(errs, fmt.Errorf("queue %q: %w", s.Name, s.Err))
+			continue
+		}
+		if s.Pace != nil && s.Pace.Lagging != "" {
+			errs = append(errs, fmt.Errorf("queue %q: %s", s.Name, s.Pace.Lagging))
+		}
+		metrics.Queues[s.Name], known.Queues[s.Name] = metricsOfSurvey(&s)
+	}
+	metrics.Err = errors.Join(errs...)
+	return metrics
+}
+
+func metricsOfSurvey(s *internals.Survey) (q stream.QueueMetrics, known []string) {
+	q = stream.QueueMetrics{QueueStats: s.Info.QueueStats, Paused: s.Info.Paused, Clients: len(s.Info.Clients)}
+	switch {
+	case s.IsShareGroup:
+		q.Clients = s.Info.Open
+		return q, knownOfBacklog
+	case s.Pace == nil:
+		return q, knownOfFullQueue
+	}
+	q.OldestReady = s.Pace.OldestReady
+	return q, slices.Concat(knownOfFullQueue, []string{"oldest_ready_seconds"})
+}

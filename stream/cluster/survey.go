@@ -1,0 +1,132 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file implements door.Cluster, for Monitor, the command and the page.
+
+var _ internals.Cluster = admin{}
+
+func (a admin) Logger() *slog.Logger { return a.client.options.Logger }
+
+func (a admin) AllQueueNames(ctx context.Context) (names []string, err error) {
+	err = query(ctx, a.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
+		names = nil
+		for _, g := range resp.Groups {
+			if g.ProtocolType == shareProtocolType { // also each queue of a Runnel
+				names = append(names, g.Group)
+			}
+		}
+		return codeError(resp.ErrorCode, "groups", nil)
+	})
+	if err == nil && a.client.elected != nil {
+		var full []string
+		full, err = a.client.elected.Names(ctx)
+		names = append(names, full...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names))), err
+}
+
+// shareProtocolType is how a list of groups shows a share group.
+const shareProtocolType = "share"
+
+func (a admin) IsShareGroup(ctx context.Context, name string) (bool, error) {
+	c := a.client
+	if c.keeperLink.Load() != nil {
+		return false, nil
+	}
+	if c.elected != nil {
+		if isFull, err := c.elected.Has(ctx, name); isFull || err != nil {
+			return false, err
+		}
+	}
+	_, err := describeBy(ctx, name, a.conn.describeShareGroup)
+	if errors.Is(err, kafka.ErrUnknownGroup) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func (a admin) SurveyQueues(ctx context.Context, names ...string) (_ []internals.Survey, err error) {
+	ctx = door.OnlyLooking(ctx)
+	isAll := len(names) == 0
+	if isAll {
+		if names, err = a.AllQueueNames(ctx); err != nil {
+			return nil, err
+		}
+	}
+	surveys := make([]internals.Survey, len(names))
+	var requests sync.WaitGroup
+	for i, name := range names {
+		requests.Go(func() {
+			s, err := a.surveyQueue(ctx, name)
+			if err != nil {
+				s = internals.Survey{Err: err}
+			}
+			s.Name = name
+			surveys[i] = s
+		})
+	}
+	requests.Wait()
+	wasDeleted := func(s internals.Survey) bool { return isAll && errors.Is(s.Err, kafka.ErrUnknownGroup) }
+	return slices.DeleteFunc(surveys, wasDeleted), nil
+}
+
+func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey, err error) {
+	var g stream.GroupInfo
+	switch s.IsShareGroup, err = a.IsShareGroup(ctx, name); {
+	case err != nil:
+	case s.IsShareGroup:
+		g, err = a.groupInfo(ctx, name)
+	case a.client.keeper == nil:
+		err = kafka.UnknownQueue(name)
+	default:
+		// The pace comes first, since that call has the queue read its new records.
+		if s.Pace, err = a.paceOf(ctx, name); err == nil {
+			g, err = a.client.keeper.DescribeQueue(ctx, name)
+			s.Keeper = a.keeperOf(ctx, name)
+		}
+	}
+	if g.Queue != nil {
+		s.Info = *g.Queue
+	}
+	return s, err
+}
+
+// paceOf returns nil if the keeper's release cannot tell.
+func (a admin) paceOf(ctx context.Context, queue string) (*door.Pace, error) {
+	pace, err := a.client.keeper.QueuePace(ctx, queue)
+	if errors.Is(err, kafka.ErrUnsupported) {
+		return nil, nil
+	}
+	return &pace, err
+}
+
+// keeperOf asks the group and not the keeper, so it works with every release.
+func (a admin) keeperOf(ctx context.Context, queue string) door.Keeper {
+	if a.client.elected == nil {
+		return door.Keeper{State: door.KeeperIsServer}
+	}
+	switch g, err := a.conn.describeClassicGroup(ctx, queue); {
+	case err != nil && !errors.Is(err, kafka.ErrUnknownGroup):
+		return door.Keeper{State: door.KeeperUnknown}
+	case len(g.Members) == 0:
+		return door.Keeper{State: door.KeeperAbsent}
+	case g.chosen == nil:
+		return door.Keeper{State: door.KeeperElecting}
+	default:
+		return door.Keeper{State: door.KeeperElected, MemberID: g.chosen.MemberID, ClientID: g.chosen.ClientID, Host: g.chosen.Host}
+	}
+}
