@@ -81,7 +81,12 @@ func flagError(c *cobra.Command, err error) error {
 	}
 	name := unknown.GetSpecifiedName()
 	switch name {
+	case "servers":
+		return usageError(c, "%v; only queues, schedules, produce, web and monitor work on servers", err)
 	case "bootstrap-server", "broker-list", "brokers", "zookeeper", "b":
+		if c.Flag("servers") != nil {
+			return usageError(c, "%v; use --servers", err)
+		}
 		return usageError(c, "%v; runnel takes a data directory in place of a broker, as in 'runnel topics ./data'", err)
 	case "C", "P", "L":
 		return usageError(c, "%v; %s", err, kcatHint)
@@ -160,7 +165,6 @@ var flagsForFields = strings.NewReplacer(
 	"wire.Options.Advertise", "--advertise",
 	"wire.Options.AllowRemote", "--allow-remote",
 	"ReplicationFactor is", "--replication-factor is",
-	"the seeds are", "--to is",
 	"set MoveOptions.AcceptQueueLoss", "add --accept-queue-loss",
 	"set MoveOptions.FullQueues", "add --full-queues",
 	"MoveOptions.FullQueues", "--full-queues",

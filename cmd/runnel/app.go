@@ -37,6 +37,7 @@ type app struct {
 	out      *output
 	clock    func() time.Time // nil: time.Now
 	noSocket bool
+	servers  clusterFlags // of the commands that accept them in place of a directory
 }
 
 func newApp(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) *app {
@@ -98,8 +99,11 @@ func (a *app) targetOptions() ops.Options {
 	return o
 }
 
-// withTarget opens dir, or connects to its running program, for the duration of fn.
+// withTarget opens dir, or connects to its running program or to --servers, for the duration of fn.
 func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) error) error {
+	if a.usesServers() {
+		return a.withServers(fn)
+	}
 	t, err := ops.Open(a.ctx, dir, access, a.targetOptions())
 	if err != nil {
 		return err

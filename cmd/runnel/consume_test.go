@@ -33,7 +33,9 @@ func (f *fixture) background(line string, stdin io.Reader) (next func() string, 
 	status := make(chan int, 1)
 	go func() {
 		defer w.Close()
-		status <- newApp(ctx, stdin, w, io.Discard).execute(f.args(line))
+		a := newApp(ctx, stdin, w, io.Discard)
+		a.servers.options = f.servers
+		status <- a.execute(f.args(line))
 	}()
 	lines := bufio.NewScanner(r)
 	return func() string { lines.Scan(); return lines.Text() }, func() int {

@@ -60,11 +60,14 @@ func TestQueueReset(t *testing.T) { ownedTranscripts(t, "queues.reset", fillHook
 
 // Each input format can give ids, and the queue acts on them and on due times.
 func TestProduceJobs(t *testing.T) {
-	ownedTranscripts(t, "produce.jobs", func(t *testing.T, e *stream.Engine) {
-		kit.Check(t, e.Admin().CreateTopic(t.Context(), "calls", stream.TopicConfig{}))
-		q := kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: "hooks", Topics: []string{"calls"}}))(t)
-		kit.Check(t, q.Close(t.Context()))
-	})
+	ownedTranscripts(t, "produce.jobs", fillEmptyQueue)
+}
+
+// fillEmptyQueue leaves the queue hooks on the topic calls.
+func fillEmptyQueue(t *testing.T, e *stream.Engine) {
+	kit.Check(t, e.Admin().CreateTopic(t.Context(), "calls", stream.TopicConfig{}))
+	q := kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: "hooks", Topics: []string{"calls"}}))(t)
+	kit.Check(t, q.Close(t.Context()))
 }
 
 // The commands act on a queue that the program has open, but do not move it.
@@ -132,10 +135,13 @@ func TestWorkflows(t *testing.T) { ownedTranscripts(t, "workflows", fillWorkflow
 
 // The commands say what a workflow waits for, and repair it. One that would change nothing fails.
 func TestRepairs(t *testing.T) {
-	ownedTranscripts(t, "repairs", func(t *testing.T, e *stream.Engine) {
-		fillWorkflow(t, e)
-		s := kit.Must(cron.Open(t.Context(), e, cron.SchedulerConfig{Name: "main", WallClock: testClock}))(t)
-		kit.Check(t, s.Set(t.Context(), cron.Job{Name: "sweep", Schedule: "@daily", Topic: "orders", SkipIfOpen: true}))
-		kit.Check(t, s.Close(t.Context()))
-	})
+	ownedTranscripts(t, "repairs", fillRepairs)
+}
+
+// fillRepairs is fillWorkflow with a schedule.
+func fillRepairs(t *testing.T, e *stream.Engine) {
+	fillWorkflow(t, e)
+	s := kit.Must(cron.Open(t.Context(), e, cron.SchedulerConfig{Name: "main", WallClock: testClock}))(t)
+	kit.Check(t, s.Set(t.Context(), cron.Job{Name: "sweep", Schedule: "@daily", Topic: "orders", SkipIfOpen: true}))
+	kit.Check(t, s.Close(t.Context()))
 }

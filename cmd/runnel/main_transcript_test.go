@@ -16,6 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/inspect"
 )
 
@@ -38,9 +39,10 @@ const (
 // fixture is a data directory to run commands on.
 type fixture struct {
 	t        *testing.T
-	tmp, dir string         // $TMP and $DIR in transcripts; dir is in tmp
-	engine   *stream.Engine // nil if the mode is closed
-	broker   string         // $BROKER in command lines
+	tmp, dir string          // $TMP and $DIR in transcripts; dir is in tmp
+	engine   *stream.Engine  // nil if the mode is closed
+	broker   string          // $BROKER in command lines
+	servers  cluster.Options // of commands with --servers
 	masks    []func(string) string
 }
 
@@ -95,6 +97,7 @@ func unquote(s string) string {
 func (f *fixture) execute(line, stdin string, stdout, stderr io.Writer) int {
 	a := newApp(f.t.Context(), strings.NewReader(stdin), stdout, stderr)
 	a.clock, a.out.rowDelay = testClock, time.Hour
+	a.servers.options = f.servers
 	return a.execute(f.args(line))
 }
 
@@ -133,10 +136,7 @@ func (f *fixture) replay(name string, rewrite bool) {
 	var got, stdin string
 	for line := range strings.SplitSeq(want, "\n") {
 		if input, ok := strings.CutPrefix(line, "< "); ok {
-			stdin += unquote(input)
-			if unquote(input) == input {
-				stdin += "\n"
-			}
+			stdin += inputOf(input)
 			got += line + "\n"
 		} else if command, ok := strings.CutPrefix(line, "$ runnel"); ok {
 			got += line + "\n" + f.record(command, stdin) + "\n"
@@ -156,6 +156,14 @@ func (f *fixture) replay(name string, rewrite bool) {
 			f.t.Fatalf("%s differs; -update rewrites it\ngot:\n%s\nwant:\n%s", file, gots[i], wants[i])
 		}
 	}
+}
+
+// inputOf returns what a line of input in a transcript stands for.
+func inputOf(line string) string {
+	if unquote(line) == line {
+		return line + "\n"
+	}
+	return unquote(line)
 }
 
 // record returns the output of a command as a transcript has it.

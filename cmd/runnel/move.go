@@ -43,7 +43,7 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 			}
 			return err
 		})
-	to.add(c)
+	to.addTarget(c)
 	namesFlag(c, &o.Topics, "topic", "move only these `topics`")
 	c.Flags().BoolVar(&o.Switch, "switch", false, "end the move; the program must be stopped")
 	c.Flags().BoolVar(&o.FullQueues, "full-queues", false, "move each queue with all its jobs, ids and settings")
@@ -55,6 +55,7 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 }
 
 func (a *app) move(t *ops.Target, to *clusterFlags, o move.Options) error {
+	to.options.ClientID = "runnel-move"
 	to.options.FullQueues = o.FullQueues
 	client, err := to.connect(a.ctx)
 	if err != nil {

@@ -78,4 +78,6 @@ func TestMoveAuthenticates(t *testing.T) {
 	}
 	_, stderr, _ := f.run(line+" --tls-ca $TMP/cert", "")
 	kit.Eq(t, "errors", stderr, "")
+	_, stderr, _ = f.run(strings.Replace(line, "move $DIR --to", "queues --servers", 1)+" --tls-ca $TMP/cert", "")
+	kit.Eq(t, "the same flags with --servers", stderr, "note: no queues\n")
 }

@@ -66,7 +66,7 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
 	compressionFlag(c, &p.req.Compression, "compression-codec")
 	propertyFlag(c, "reader-property", "parse.key", "key.separator")
-	return c
+	return a.acceptServers(c)
 }
 
 // checkFormat settles the input's format, and refuses flags of another one.
@@ -100,7 +100,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 		p.format.maxRecordBytes = topic.MaxMessageBytes()
 		return nil
 	})
-	if errors.Is(err, stream.ErrUnknownTopic) {
+	if errors.Is(err, stream.ErrUnknownTopic) && !t.IsCluster() {
 		return fmt.Errorf("%w; 'runnel topics create' creates it", err)
 	} else if err != nil {
 		return err

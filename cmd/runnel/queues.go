@@ -17,30 +17,46 @@ import (
 func init() { register(queuesCommand) }
 
 func queuesCommand(a *app) *cobra.Command {
-	return family("queues", "List, explain, pause and reset queues; find, show and change their jobs",
+	return a.acceptServers(family("queues", "List, explain, pause and reset queues; find, show and change their jobs",
 		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesHistory(a), queuesFind(a),
 		queuesTimeline(a), queuesShow(a), queuesCancel(a), queuesCancelJob(a), queuesRunNow(a), queuesReschedule(a), queuesRewind(a),
 		queuesEndSleep(a), queuesSignal(a), queuesSend(a), queuesRemoveSignal(a), queuesRemoveMessage(a),
 		queuesPause(a), queuesResume(a), queuesDeadLetters(a), queuesRedrive(a), groupsReset(a, workQueues),
-		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues))
+		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues)))
 }
 
 func queuesList(a *app) *cobra.Command {
 	var req ops.GroupRequest
 	c := dirCommand("list", `List queues, and count the jobs that they have not finished
 
-A record that the queue has not read yet counts as ready. 'runnel queues jobs' reads all first.`,
+A record that the queue has not read yet counts as ready. 'runnel queues jobs' reads all first.
+Of a share group on Kafka, all unfinished jobs count as ready.`,
 		"runnel queues ./data",
 		func(dir string) error {
 			table := a.out.table("QUEUE", "OPEN", "PAUSED", "READY", "SCHEDULED", "HELD", "IN-WORK", "OVERRUNNING",
 				"WAITING", "DEAD", "OLDEST", "TOPICS")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
+				if q.IsShareGroup {
+					return table.row(jsonShareGroup{Queue: q}, q.Group, q.Open, "", q.Ready, "", "", "", "", "", "",
+						notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","))
+				}
 				return table.row(q, q.Group, q.Open, yesOrNo(q.Paused), q.Ready, q.Scheduled, q.Held, q.InWork,
 					q.Overrunning, q.Waiting, q.Dead, notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","))
 			})
 		})
 	workQueues.flag(c, &req.Group, false)
 	return c
+}
+
+// jsonShareGroup is a queue whose unknown figures are null.
+type jsonShareGroup struct {
+	ops.Queue
+	InWork      *int64 `json:"in_work"`
+	Waiting     *int64 `json:"waiting"`
+	Dead        *int64 `json:"dead"`
+	Scheduled   *int64 `json:"scheduled"`
+	Held        *int64 `json:"held"`
+	Overrunning *int64 `json:"overrunning"`
 }
 
 func yesOrNo(b bool) string {
@@ -52,22 +68,56 @@ func yesOrNo(b bool) string {
 
 func queuesDescribe(a *app) *cobra.Command {
 	var req ops.GroupRequest
-	c := dirCommand("describe", "Show the state of queues, and the settings that are stored with their names",
+	c := dirCommand("describe", "Show the state of queues, their workers, and the settings that are stored with their names",
 		"runnel queues describe ./data --group mail",
 		func(dir string) error { return list(a, dir, ops.ListQueues, req, "queues", a.printQueue) })
 	workQueues.flag(c, &req.Group, false)
 	return c
 }
 
-func (a *app) printQueue(q ops.Queue) error {
-	err := a.out.result(q, "queue %s", q.Group)
-	line := func(name string, value any) {
-		err = cmp.Or(err, a.out.textf("  %-13s%s", name, cmp.Or(fmt.Sprint(value), "-")))
-	}
+func (a *app) printShareGroup(q ops.Queue) error {
+	err := a.out.result(jsonShareGroup{Queue: q}, "queue %s, a share group", q.Group)
+	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
 	line("topics", strings.Join(q.Topics, ","))
 	line("open", q.Open)
+	line("unfinished", q.Ready)
+	line("oldest", notation.FormatAge(q.OldestMillis))
+	for _, s := range meta.QueueSettings {
+		if s.NotOnCluster == "" && (s.IsTopic || s.Number(q.Settings) > 0) {
+			line(s.Name, s.Text(q.Settings))
+		}
+	}
+	return err
+}
+
+func (a *app) printFact(name string, value any) error {
+	return a.out.textf("  %-13s%s", name, cmp.Or(fmt.Sprint(value), "-"))
+}
+
+// describeClient names a worker or a Kafka client. A keeper on Kafka knows no hosts.
+func describeClient(c ops.QueueClient) string {
+	text := string(c.ClientID)
+	if c.Host != "" {
+		text += " at " + string(c.Host)
+	}
+	return fmt.Sprintf("%s, member %s, %d in work", text, c.ID, c.InWork)
+}
+
+func (a *app) printQueue(q ops.Queue) error {
+	if q.IsShareGroup {
+		return a.printShareGroup(q)
+	}
+	err := a.out.result(q, "queue %s", q.Group)
+	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
+	line("topics", strings.Join(q.Topics, ","))
+	line("open", q.Open)
+	member := "Kafka client"
+	if q.Keeper != nil {
+		line("keeper", q.Keeper)
+		member = "worker"
+	}
 	for _, c := range q.Clients {
-		line("Kafka client", fmt.Sprintf("%s at %s, member %s, %d in work", c.ClientID, c.Host, c.ID, c.InWork))
+		line(member, describeClient(c))
 	}
 	line("paused", yesOrNo(q.Paused))
 	line("ready", q.Ready)

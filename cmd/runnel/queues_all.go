@@ -37,6 +37,8 @@ func listInAllQueues[Request, Result any](
 			switch {
 			case errors.Is(err, errListIsFull):
 				return errors.Join(damage...)
+			case errors.Is(err, ops.ErrShareGroup):
+				a.out.Notef("queue %s is left out: Kafka does not show the jobs of a share group", queue)
 			case errors.Is(err, stream.ErrUnknownTopic):
 				withoutTopic = append(withoutTopic, err)
 			case errors.Is(err, stream.ErrCorrupt):

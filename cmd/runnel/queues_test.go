@@ -28,17 +28,20 @@ func fillQueue(t *testing.T, e *stream.Engine) {
 func TestQueues(t *testing.T) { transcripts(t, "queues", fillQueue) }
 
 func TestListingsOfAllQueues(t *testing.T) {
-	ownedTranscripts(t, "queues.all", func(t *testing.T, e *stream.Engine) {
-		ctx := t.Context()
-		p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{}))(t)
-		for queue, topic := range map[string]string{"first": "a", "second": "b"} {
-			kit.Check(t, e.Admin().CreateTopic(ctx, topic, stream.TopicConfig{}))
-			for _, value := range []string{"fails", "waits"} {
-				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: topic, Value: []byte(value)}))(t)
-			}
-			q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: queue, Topics: []string{topic}}))(t)
-			kit.Check(t, q.Reject(ctx, fmt.Errorf("%s has failed", queue), kit.Must(q.Receive(ctx, 1))(t)...))
-			kit.Check(t, q.Close(ctx))
+	ownedTranscripts(t, "queues.all", fillTwoQueues)
+}
+
+// fillTwoQueues leaves each with a dead job and a ready one.
+func fillTwoQueues(t *testing.T, e *stream.Engine) {
+	ctx := t.Context()
+	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{}))(t)
+	for queue, topic := range map[string]string{"first": "a", "second": "b"} {
+		kit.Check(t, e.Admin().CreateTopic(ctx, topic, stream.TopicConfig{}))
+		for _, value := range []string{"fails", "waits"} {
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: topic, Value: []byte(value)}))(t)
 		}
-	})
+		q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: queue, Topics: []string{topic}}))(t)
+		kit.Check(t, q.Reject(ctx, fmt.Errorf("%s has failed", queue), kit.Must(q.Receive(ctx, 1))(t)...))
+		kit.Check(t, q.Close(ctx))
+	}
 }

@@ -13,8 +13,8 @@ import (
 func init() { register(schedulesCommand) }
 
 func schedulesCommand(a *app) *cobra.Command {
-	return family("schedules", "List recurring jobs, show how they ended, and run them now",
-		schedulesList(a), schedulesJobs(a), schedulesRunNow(a))
+	return a.acceptServers(family("schedules", "List recurring jobs, show how they ended, and run them now",
+		schedulesList(a), schedulesJobs(a), schedulesRunNow(a)))
 }
 
 func schedulesList(a *app) *cobra.Command {

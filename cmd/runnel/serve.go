@@ -106,13 +106,13 @@ func (f *serveFlags) loadCredentials() error {
 	return nil
 }
 
-// listenOn listens on an address that the flags allow. flag names it in errors.
-func (f *serveFlags) listenOn(flag, address string) (net.Listener, error) {
+// listenOn listens on an address, which must be of loopback unless allowRemote. flag names it in errors.
+func listenOn(flag, address string, allowRemote bool) (net.Listener, error) {
 	addr, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("%s needs host:port: %w", flag, err)
 	}
-	if !addr.IP.IsLoopback() && !f.wire.AllowRemote {
+	if !addr.IP.IsLoopback() && !allowRemote {
 		return nil, fmt.Errorf("other machines could reach %q; add --allow-remote if they should", address)
 	}
 	return net.Listen("tcp", addr.String())
@@ -138,7 +138,7 @@ func (a *app) serve(dir string, f serveFlags) error {
 		return err
 	}
 	if f.monitor != "" {
-		ln, err := f.listenOn("--monitor", f.monitor)
+		ln, err := listenOn("--monitor", f.monitor, f.wire.AllowRemote)
 		if err != nil {
 			return err
 		}
@@ -175,7 +175,7 @@ func (s *server) openPorts() (err error) {
 	if s.kafka != nil {
 		return nil
 	}
-	if s.kafka, err = s.flags.listenOn("--listen", s.flags.listen); err != nil {
+	if s.kafka, err = listenOn("--listen", s.flags.listen, s.flags.wire.AllowRemote); err != nil {
 		return err
 	}
 	switch page := s.flags.page; {
@@ -213,13 +213,13 @@ func (s *server) serveClients(eng *stream.Engine, takenOver <-chan bool) error {
 	if err != nil {
 		return err
 	}
-	s.monitor.engine.Store(eng)
-	defer s.monitor.engine.Store(nil)
+	s.monitor.setSource(eng.Metrics)
+	defer s.monitor.source.Store(nil)
 
 	started := map[string]string{"address": s.kafka.Addr().String()}
 	text := "listening on " + started["address"]
 	if s.page != nil {
-		address, stop := s.servePage(s.page, s.dir, pages.UseClient(eng), s.flags.page)
+		address, stop := s.servePage(s.page, nameOf(s.dir), pages.UseClient(eng), s.flags.page)
 		defer stop()
 		started["url"] = address
 		text += "; the page is at " + address

@@ -11,8 +11,10 @@ import (
 // monitor answers a platform's health checks, and Prometheus. It runs before the engine is open, since a standby is
 // alive but must get no clients.
 type monitor struct {
-	engine atomic.Pointer[stream.Engine] // nil unless clients are served
+	source atomic.Pointer[func() stream.Metrics] // nil unless clients are served
 }
+
+func (m *monitor) setSource(metrics func() stream.Metrics) { m.source.Store(&metrics) }
 
 func (m *monitor) handler() http.Handler {
 	mux := http.NewServeMux()
@@ -23,7 +25,7 @@ func (m *monitor) handler() http.Handler {
 }
 
 func (m *monitor) serveReadiness(w http.ResponseWriter, _ *http.Request) {
-	if m.engine.Load() == nil {
+	if m.source.Load() == nil {
 		http.Error(w, "starting, standing by or stopping", http.StatusServiceUnavailable)
 		return
 	}
@@ -33,7 +35,7 @@ func (m *monitor) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 // serveMetrics gives a standby no series and no error, so that it raises no alert.
 func (m *monitor) serveMetrics(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4")
-	if eng := m.engine.Load(); eng != nil {
-		_ = eng.Metrics().WritePrometheus(w) // the scraper has gone
+	if metrics := m.source.Load(); metrics != nil {
+		_ = (*metrics)().WritePrometheus(w) // the scraper has gone
 	}
 }

@@ -10,21 +10,26 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
 
-// clusterFlags say how to reach a Kafka cluster.
+// clusterFlags say how to reach a Kafka cluster or a Runnel server.
 type clusterFlags struct {
 	seeds                       []string
+	seedsFlag                   string
+	companions                  []*pflag.Flag // of addServers
 	options                     cluster.Options
 	tls                         bool
 	ca, cert, key               string
 	mechanism, user, secretFile string
 }
 
-func (f *clusterFlags) add(c *cobra.Command) {
+// addTarget adds the flags of move.
+func (f *clusterFlags) addTarget(c *cobra.Command) {
+	f.seedsFlag = "--to"
 	namesFlag(c, &f.seeds, "to", "`brokers` of the cluster, as host:port,host:port")
 	require(c, "to")
 	c.Flags().IntVar(&f.options.ReplicationFactor, "replication-factor", 0,
@@ -41,6 +46,32 @@ func (f *clusterFlags) add(c *cobra.Command) {
 		}
 		return nil
 	})
+	f.addLogin(c)
+}
+
+// addServers adds --servers and its companions to a command and its subcommands.
+func (f *clusterFlags) addServers(c *cobra.Command) {
+	f.seedsFlag = "--servers"
+	own := &cobra.Command{}
+	namesFlag(own, &f.seeds, "servers", "a Runnel server or Kafka `brokers`, as host:port,host:port")
+	nameFlag(own, &f.options.CacheDir, "cache-dir", "`directory` for the state of a queue on Kafka that has no keeper (default: the temporary one)")
+	durationFlag(own, &f.options.RequestTimeout, "request-timeout", "wait this `duration` for a server or a keeper (default 30s)")
+	f.addLogin(own)
+	c.PersistentFlags().AddFlagSet(own.Flags())
+	own.Flags().VisitAll(func(flag *pflag.Flag) { f.companions = append(f.companions, flag) })
+}
+
+// checkUnused refuses a companion of --servers on a command line that has a directory.
+func (f *clusterFlags) checkUnused(c *cobra.Command) error {
+	for _, flag := range f.companions {
+		if flag.Changed {
+			return usageError(c, "--%s needs --servers", flag.Name)
+		}
+	}
+	return nil
+}
+
+func (f *clusterFlags) addLogin(c *cobra.Command) {
 	c.Flags().BoolVar(&f.tls, "tls", false, "connect with TLS; the other --tls flags imply it")
 	nameFlag(c, &f.ca, "tls-ca", "PEM `file` of the certificates to trust (default: the system's)")
 	nameFlag(c, &f.cert, "tls-cert", "PEM `file` of the client's certificate")
@@ -58,7 +89,11 @@ func (f *clusterFlags) connect(ctx context.Context) (_ stream.Client, err error)
 	if f.options.SASL, err = f.sasl(); err != nil {
 		return nil, err
 	}
-	f.options.ClientID = "runnel-move"
+	for _, seed := range f.seeds {
+		if strings.ContainsAny(seed, " /") {
+			return nil, fmt.Errorf("%s takes host:port, without a scheme or spaces", f.seedsFlag) // a URL may hold a password
+		}
+	}
 	return cluster.Connect(ctx, f.seeds, &f.options)
 }
 

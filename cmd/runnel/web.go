@@ -39,20 +39,29 @@ func (f *pageFlags) addOriginFlag(c *cobra.Command, name string) {
 
 func webCommand(a *app) *cobra.Command {
 	var f pageFlags
-	c := dirCommand("web", `Show the directory in the browser until interrupted
+	c := dirCommand("web", `Show the directory, or the queues of --servers, in the browser until interrupted
 
 The page is served on loopback, at an address with a random token. Programs can start and stop meanwhile.
 From another machine, forward the port: ssh -L 7070:127.0.0.1:7070 HOST
 A proxy needs --trusted-origin, and must ask for exactly the path of the printed address.`,
-		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes",
+		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes\nrunnel web --servers kafka1:9092",
 		func(dir string) error { return a.web(dir, f) })
 	c.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "the loopback `host:port` to listen on; port 0 picks a free one")
 	c.Flags().BoolVar(&f.allowChanges, "allow-changes", false, "let the page run, cancel and repair jobs, and pause queues")
 	f.addOriginFlag(c, "trusted-origin")
-	return c
+	return a.acceptServers(c)
 }
 
 func (a *app) web(dir string, f pageFlags) error {
+	if a.usesServers() {
+		client, err := a.connectToServers()
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return a.showPage(a.servers.seeds[0], pages.UseClient(client), f)
+	}
+
 	access := ops.ReadLogs
 	if f.allowChanges {
 		access = ops.Write
@@ -60,15 +69,19 @@ func (a *app) web(dir string, f pageFlags) error {
 	if err := ops.CheckDir(dir, access); err != nil {
 		return err
 	}
+	directory := ops.NewDirectory(dir, a.targetOptions())
+	defer directory.Close()
+	return a.showPage(nameOf(dir), directory.Use, f)
+}
+
+// showPage serves the page until a signal.
+func (a *app) showPage(name string, use pages.UseFunc, f pageFlags) error {
 	ln, err := listenForPage("--listen", f.listen)
 	if err != nil {
 		return err
 	}
 	defer ln.Close()
-
-	directory := ops.NewDirectory(dir, a.targetOptions())
-	defer directory.Close()
-	address, stop := a.servePage(ln, dir, directory.Use, f)
+	address, stop := a.servePage(ln, name, use, f)
 	defer stop()
 	if err := a.out.result(map[string]string{"url": address}, "open %s", address); err != nil {
 		return err
@@ -97,11 +110,11 @@ func listenForPage(flag, address string) (net.Listener, error) {
 	return net.Listen("tcp", resolved.String())
 }
 
-// servePage serves the page of a directory in the background, and returns its address.
+// servePage serves the page in the background, and returns its address.
 //
 // The address has a token, because other users of the machine reach loopback too. It is the path and no cookie, which
 // the browser would also send to the servers on all other ports.
-func (a *app) servePage(ln net.Listener, dir string, use pages.UseFunc, f pageFlags) (address string, stop func()) {
+func (a *app) servePage(ln net.Listener, name string, use pages.UseFunc, f pageFlags) (address string, stop func()) {
 	path := "/" + rand.Text() + "/"
 	hasToken := func(w http.ResponseWriter, r *http.Request) bool {
 		if subtle.ConstantTimeCompare([]byte(r.URL.Path), []byte(path)) == 1 {
@@ -111,7 +124,7 @@ func (a *app) servePage(ln net.Listener, dir string, use pages.UseFunc, f pageFl
 		return false
 	}
 	site := pages.New(pages.Config{
-		Use: use, Logger: a.logger(), Name: nameOf(dir), AllowChanges: f.allowChanges, Authenticate: hasToken,
+		Use: use, Logger: a.logger(), Name: name, AllowChanges: f.allowChanges, Authenticate: hasToken,
 		AllowRemote: len(f.trustedOrigins) > 0, TrustedOrigins: f.trustedOrigins, OriginFlag: f.originFlag,
 	})
 	return "http://" + ln.Addr().String() + path, a.serveHTTP(ln, "the page", site)

@@ -231,3 +231,20 @@ func TestWebMistakes(t *testing.T) {
 	}
 	kit.Eq(t, "directories", len(kit.Must(os.ReadDir(f.tmp))(t)), 1)
 }
+
+// The page of a server has the same token and guards, and its changes arrive.
+func TestWebOnServers(t *testing.T) {
+	f := newServers(t, false, fillQueue)
+	p := f.servePage("web --servers $BROKER")
+	stranger := webPage{t: t, URL: "http://" + kit.Must(url.Parse(p.URL))(t).Host + "/"}
+	stranger.expect("GET", "?queue=mail", http.StatusForbidden, "token is missing or wrong")
+	p.expect("POST", cancelDeadJobs, http.StatusForbidden, "read-only")
+	p.shows("?queue=mail&state=dead", "cannot send order 2")
+
+	p = f.servePage("web --servers $BROKER --allow-changes")
+	p.proxy = func(r *http.Request) { r.Header.Set("Origin", "http://other.example.com") }
+	p.expect("POST", cancelDeadJobs, http.StatusForbidden, "--trusted-origin")
+	p.proxy = nil
+	p.expect("POST", cancelDeadJobs, http.StatusOK, "Cancelled 3 jobs.")
+	kit.Eq(t, "dead jobs", f.engine.Metrics().Queues["mail"].Dead, 0)
+}

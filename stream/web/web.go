@@ -3,7 +3,7 @@
 //	http.Handle("/runnel/", web.Handler(eng, web.WithPassword(os.Getenv("PAGE_PASSWORD"))))
 //
 // The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a
-// directory without changing a program, run "runnel web DIR".
+// directory without changing a program, run "runnel web DIR". ClientHandler shows the queues of a cluster.
 package web
 
 import (
@@ -70,19 +70,40 @@ type Options struct {
 // takes no header, such as X-Forwarded-User, as proof of a login.
 //
 // If o has no Authenticate, Handler logs one warning: to the engine's Logger, or to slog.Default if that is silent.
-func Handler(eng *stream.Engine, o *Options) http.Handler {
+func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler(eng, o) }
+
+// ClientHandler is Handler for any client: an engine, one from cluster.Connect, or a wrapper of either. It has the same options and
+// guards, and logs to the client's Logger. For any other client, each screen says that it is not supported.
+//
+// Of a cluster it shows all queues that the client may see, with their keepers, workers and jobs, and the schedules. It has no screens
+// for topics and consumer groups. Of a share group it shows only the backlog, and without cluster.Options.FullQueues it sees no other
+// queues. An open page refreshes at least every ten seconds.
+//
+// Looking at a queue on Kafka that has no keeper costs what it does for a cluster.Monitor. A change makes the client its keeper for a
+// minute, as any call of stream.Jobs does.
+func ClientHandler(client stream.Client, o *Options) http.Handler {
 	if o == nil {
 		o = &Options{}
 	}
-	logger := internals.Broker(eng).Logger()
+	logger := loggerOf(client)
 	if o.Authenticate == nil {
 		warnOfNoPassword(logger)
 	}
 	return pages.New(pages.Config{
-		Use: pages.UseClient(eng), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
+		Use: pages.UseClient(client), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
 		AllowRemote: o.AllowRemote, Authenticate: o.Authenticate, TrustedOrigins: o.TrustedOrigins,
 		Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
 	})
+}
+
+func loggerOf(client stream.Client) *slog.Logger {
+	if cluster := internals.ClusterOf(client); cluster != nil {
+		return cluster.Logger()
+	}
+	if broker := internals.Broker(client); broker != nil {
+		return broker.Logger()
+	}
+	return slog.Default()
 }
 
 func warnOfNoPassword(logger *slog.Logger) {

@@ -61,7 +61,7 @@ func TestQueueShowsKafkaClients(t *testing.T) {
 		killJobs(t, eng, "q", "t")
 		remote := member.External{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
 		kit.Must(internals.Broker(eng).Queues().Queue("q").JoinExternal(t.Context(), queue.ExternalJoin{External: remote}))(t)
-		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Kafka clients", "mailer")
+		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Workers", "mailer")
 	})
 }
 

@@ -10,10 +10,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// backend is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster with FullQueues.
+// backend is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster.
 type backend struct {
-	internals.Backend
-	client stream.Client
+	internals.Backend // nil for a cluster without FullQueues
+	client            stream.Client
+	cluster           internals.Cluster // nil for an engine
 
 	// These are nil for a cluster. An operation leaves out what only they know, or returns errNeedsEngine.
 	local  door.Local
@@ -23,12 +24,11 @@ type backend struct {
 var errNeedsEngine = fmt.Errorf("%w: this needs a data directory, or the program that has it open", stream.ErrUnsupported)
 
 func backendOf(c stream.Client) (backend, error) {
-	b := backend{Backend: internals.BackendOf(c), client: c}
-	if b.Backend == nil {
-		return b, fmt.Errorf("%w: the client has no full queues", stream.ErrUnsupported)
+	b := backend{Backend: internals.BackendOf(c), client: c, cluster: internals.ClusterOf(c), engine: internals.EngineOf(c)}
+	if b.engine == nil && b.cluster == nil {
+		return b, fmt.Errorf("%w: the client is neither an engine nor from cluster.Connect", stream.ErrUnsupported)
 	}
 	b.local, _ = b.Backend.(door.Local)
-	b.engine, _ = c.(*stream.Engine)
 	return b, nil
 }
 
@@ -52,7 +52,7 @@ func (b backend) now() time.Time {
 	return time.Now()
 }
 
-// topicUse has only the counts for a cluster, which come with the result of PeekQueue there.
+// topicUse has only the counts for a cluster, which come with the result of describeQueue there.
 func (b backend) topicUse(queue, topic string, peeked *stream.QueueInfo) (use door.TopicUse, _ error) {
 	if b.local != nil {
 		return b.local.TopicUse(queue, topic)

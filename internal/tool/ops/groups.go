@@ -31,6 +31,8 @@ type GroupRequest struct {
 // names returns the selected names, sorted. It opens no log.
 func (req GroupRequest) names(ctx context.Context, b backend) ([]string, error) {
 	switch name := string(req.Group); {
+	case req.Queue && b.cluster != nil:
+		return b.queueNamesOnCluster(ctx, name)
 	case req.Queue && name != "":
 		_, err := b.PeekQueue(ctx, name)
 		return []string{name}, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -21,6 +22,7 @@ type groupDeleter struct{ execute bool }
 
 func (d groupDeleter) run(ctx context.Context, b backend, req GroupRequest, out Out[GroupChanged]) error {
 	name := string(req.Group)
+	ctx = door.OnlyLooking(ctx) // a deletion needs no keeper
 	if _, err := req.names(ctx, b); err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 
 // ResetOffsets moves a group's committed offsets, or a queue's position, atomically. PlanReset only says where to.
 var (
-	PlanReset    = define("groups.plan_reset", ReadAll, offsetResetter{}.run)
-	ResetOffsets = define("groups.reset", Write, offsetResetter{execute: true}.run)
+	PlanReset    = defineOnBackend("groups.plan_reset", ReadAll, offsetResetter{}.run)
+	ResetOffsets = defineOnBackend("groups.reset", Write, offsetResetter{execute: true}.run)
 )
 
 // ResetRequest says which offsets move, and where to. Positions outside a log are clamped to it.
@@ -55,8 +55,14 @@ func (m *OffsetReset) topicPartition() stream.TopicPartition {
 
 type offsetResetter struct{ execute bool }
 
-func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
-	name := string(req.Group)
+func (r offsetResetter) run(ctx context.Context, b backend, req ResetRequest, out Out[OffsetReset]) error {
+	if req.Offset == nil && req.Time == nil && req.Shift == nil {
+		return errors.New("no position to reset to")
+	}
+	if b.cluster != nil {
+		return r.resetOnCluster(ctx, b, req, out)
+	}
+	name, e := string(req.Group), b.engine
 	if req.Queue || internals.Broker(e).Queues().Has(name) {
 		return r.resetQueue(ctx, e, req, out)
 	}
@@ -92,14 +98,14 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 
 // apply sets the offsets if it is to execute, and sends the moves.
 func (r offsetResetter) apply(
-	ctx context.Context, e *stream.Engine, name string, moves []OffsetReset, out Out[OffsetReset],
+	ctx context.Context, c stream.Client, name string, moves []OffsetReset, out Out[OffsetReset],
 ) (err error) {
 	if r.execute {
 		offsets := stream.Offsets{}
 		for _, m := range moves {
 			offsets[m.topicPartition()] = stream.OffsetMetadata{Offset: m.New, LeaderEpoch: -1}
 		}
-		err = e.Admin().SetOffsets(ctx, name, offsets)
+		err = c.Admin().SetOffsets(ctx, name, offsets)
 	}
 	for i := 0; err == nil && i < len(moves); i++ {
 		moves[i].Executed = r.execute
@@ -130,9 +136,6 @@ func (req ResetRequest) plan(
 	ctx context.Context, e *stream.Engine, ps []*broker.Partition, o Observer,
 	oldOffset func(*broker.Partition) (offset int64, ok bool, lost error),
 ) ([]OffsetReset, error) {
-	if req.Offset == nil && req.Time == nil && req.Shift == nil {
-		return nil, errors.New("no position to reset to")
-	}
 	for _, left := range leftOut(ps, req.wholeTopics(internals.Broker(e).Catalog, ps)) {
 		o.Notef("%s is so large that %s get no offset, unless they are named as in %[1]s:0,1",
 			left.topic, count(left.partitions, "unused partition"))
@@ -161,7 +164,8 @@ func (req ResetRequest) plan(
 		if err != nil {
 			return nil, err
 		}
-		if m.New, err = req.newOffset(p, records, old); err != nil {
+		resolve := func(to stream.OffsetSpec) (int64, error) { return resolveOffset(p, to) }
+		if m.New, err = req.newOffset(resolve, records, old); err != nil {
 			return nil, err
 		}
 		if lost == nil {
@@ -202,18 +206,18 @@ func (req ResetRequest) wholeTopics(catalog *broker.Catalog, ps []*broker.Partit
 }
 
 // newOffset returns where the group goes in a partition. old is 0 if it has no offset there.
-func (req ResetRequest) newOffset(p *broker.Partition, records recordCounter, old int64) (int64, error) {
+func (req ResetRequest) newOffset(resolve func(stream.OffsetSpec) (int64, error), records recordCounter, old int64) (int64, error) {
 	switch {
 	case req.Offset != nil:
-		return resolveOffset(p, stream.ToOffset(*req.Offset))
+		return resolve(stream.ToOffset(*req.Offset))
 	case req.Time != nil:
-		return resolveOffset(p, stream.ToTime(time.UnixMilli(*req.Time)))
+		return resolve(stream.ToTime(time.UnixMilli(*req.Time)))
 	}
 	shifted, err := records.shift(old, *req.Shift)
 	if err != nil {
 		return 0, err
 	}
-	return resolveOffset(p, stream.ToOffset(shifted))
+	return resolve(stream.ToOffset(shifted))
 }
 
 // distance counts the records between two offsets: negative if to is the lower one, nil if they cannot be read.

@@ -57,7 +57,7 @@ func (r topicRemover) run(ctx context.Context, b backend, req RemoveTopicRequest
 // surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
 func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backend, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
-	info, err := b.PeekQueue(ctx, name)
+	info, err := b.describeQueue(ctx, name)
 	if err != nil || !slices.Contains(info.Topics, req.Topic) {
 		return nil, cmp.Or(err, notItsTopic(name, req.Topic))
 	}

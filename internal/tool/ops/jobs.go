@@ -16,15 +16,15 @@ import (
 // The operations on the jobs of a queue. Those that change jobs send their result also before an error. The plans
 // only say which jobs would change.
 var (
-	ListJobs           = defineOnBackend("queues.jobs", ReadAll, listJobs)
-	ListHistory        = defineOnBackend("queues.history", ReadAll, listHistory)
-	CancelJobs         = defineOnBackend("queues.cancel", Write, cancellation.execute)
-	PlanCancelJobs     = defineOnBackend("queues.plan_cancel", ReadAll, cancellation.plan)
-	RunJobsNow         = defineOnBackend("queues.run_now", Write, hastening.execute)
-	PlanRunJobsNow     = defineOnBackend("queues.plan_run_now", ReadAll, hastening.plan)
-	RescheduleJobs     = defineOnBackend("queues.reschedule", Write, rescheduling.execute)
-	PlanRescheduleJobs = defineOnBackend("queues.plan_reschedule", ReadAll, rescheduling.plan)
-	PauseQueue         = defineOnBackend("queues.pause", Write, pauseQueue)
+	ListJobs           = defineOnJobs("queues.jobs", ReadAll, listJobs)
+	ListHistory        = defineOnJobs("queues.history", ReadAll, listHistory)
+	CancelJobs         = defineOnJobs("queues.cancel", Write, cancellation.execute)
+	PlanCancelJobs     = defineOnJobs("queues.plan_cancel", ReadAll, cancellation.plan)
+	RunJobsNow         = defineOnJobs("queues.run_now", Write, hastening.execute)
+	PlanRunJobsNow     = defineOnJobs("queues.plan_run_now", ReadAll, hastening.plan)
+	RescheduleJobs     = defineOnJobs("queues.reschedule", Write, rescheduling.execute)
+	PlanRescheduleJobs = defineOnJobs("queues.plan_reschedule", ReadAll, rescheduling.plan)
+	PauseQueue         = defineOnJobs("queues.pause", Write, pauseQueue)
 )
 
 // JobRequest selects jobs of a queue; see stream.JobFilter.

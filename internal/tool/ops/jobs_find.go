@@ -34,7 +34,7 @@ func findJobs(ctx context.Context, b backend, req FindRequest, out Out[FoundJob]
 	if text == "" {
 		return refusal("a search needs an id, the beginning of one, or a key")
 	}
-	queues, err := b.QueueNames(ctx)
+	queues, err := b.queuesWithJobs(ctx, out)
 	if err != nil {
 		return err
 	}

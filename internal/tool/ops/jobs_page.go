@@ -10,9 +10,9 @@ import (
 // Operations on a queue whose cost does not grow with its jobs.
 var (
 	// PageJobs is stream.Jobs.Page. It sends its result also before an error.
-	PageJobs = defineOnBackend("queues.page", ReadAll, pageJobs)
+	PageJobs = defineOnJobs("queues.page", ReadAll, pageJobs)
 	// CountDeadJobs is stream.Jobs.CountDead.
-	CountDeadJobs = defineOnBackend("queues.count_dead", ReadAll, countDeadJobs)
+	CountDeadJobs = defineOnJobs("queues.count_dead", ReadAll, countDeadJobs)
 )
 
 // JobPageRequest has the arguments of PageJobs. CountDeadJobs needs only Group and Limit.

@@ -23,8 +23,8 @@ import (
 // RepairJob changes one job, and PlanRepairJob only says what that would do. A repair that is not possible, or that would change
 // nothing, is stream.ErrInvalidConfig.
 var (
-	RepairJob     = defineOnBackend("queues.repair", Write, repairJob)
-	PlanRepairJob = defineOnBackend("queues.plan_repair", ReadAll, planRepairJob)
+	RepairJob     = defineOnJobs("queues.repair", Write, repairJob)
+	PlanRepairJob = defineOnJobs("queues.plan_repair", ReadAll, planRepairJob)
 )
 
 // Action is what a repair does.

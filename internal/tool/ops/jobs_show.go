@@ -18,9 +18,9 @@ import (
 // The operations on one job.
 var (
 	// ShowJob sends the job, and then its notes, its signals and its children, each in the order of their names.
-	ShowJob = defineOnBackend("queues.show", ReadAll, showJob)
+	ShowJob = defineOnJobs("queues.show", ReadAll, showJob)
 	// SignalJob is stream.Jobs.Signal.
-	SignalJob = defineOnBackend("queues.signal", Write, signalJob)
+	SignalJob = defineOnJobs("queues.signal", Write, signalJob)
 )
 
 // ShowJobRequest names a job, and a part of each of its lists.

@@ -10,7 +10,7 @@ import (
 )
 
 // ShowTimeline says what has happened to a job, and what it waits for.
-var ShowTimeline = defineOnBackend("queues.timeline", ReadAll, showTimeline)
+var ShowTimeline = defineOnJobs("queues.timeline", ReadAll, showTimeline)
 
 // Timeline is the result of ShowTimeline.
 type Timeline struct {

@@ -2,7 +2,7 @@
 // opened, or inside the program that owns the directory: for stream/web, or through the socket of stream/inspect. That program
 // links this package, so nothing here parses flags or prints.
 //
-// The operations on queues, jobs and schedules use package door, and so also run on a client of a cluster (backend.go).
+// The operations on queues, jobs and schedules use package door, and so also run on a client of a cluster (cluster.go).
 //
 // An operation takes one request and sends any number of results. Both cross the socket as JSON:
 //
@@ -17,6 +17,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -125,6 +126,9 @@ func (op Op[Request, Result]) runOn(
 	b, err := backendOf(c)
 	if err != nil {
 		return err
+	}
+	if op.Access < Write {
+		ctx = door.OnlyLooking(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

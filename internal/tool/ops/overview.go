@@ -17,6 +17,8 @@ var ShowOverview = defineOnBackend("overview", ReadLogs, showOverview)
 // as ready.
 type OverviewRequest struct {
 	Queue Text `json:"queue,omitzero"`
+	// Only spares a cluster the calls to all other queues.
+	Only Text `json:"-"`
 }
 
 // Overview is a directory at one moment. Its lists are sorted by name.
@@ -24,6 +26,8 @@ type Overview struct {
 	Now      int64 `json:"now"`       // the engine's wall clock, in ms since 1970
 	Running  bool  `json:"running"`   // the figures are those of a running program
 	LogsOnly bool  `json:"logs_only"` // a program that cannot be asked has the directory, so only topics are known
+	// IsPartial says that the figures of some of a cluster's queues are missing.
+	IsPartial bool `json:"-"`
 
 	Partitions    int   `json:"partitions"`
 	DiskBytes     int64 `json:"disk_bytes"`
@@ -65,6 +69,10 @@ type GroupSummary struct {
 type QueueSummary struct {
 	Queue
 	Accepted int64 `json:"accepted"` // since the program opened the engine
+
+	// These are set only for a cluster.
+	LacksAccepted bool   `json:"-"`
+	Error         string `json:"-"` // why the queue has only its name
 }
 
 // Backlog counts the jobs that are due and neither finished nor dead.
@@ -73,7 +81,7 @@ func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting 
 func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[Overview]) error {
 	e := b.engine
 	if e == nil {
-		return showQueuesOnly(ctx, b, out)
+		return showOverviewOfCluster(ctx, b, req, out)
 	}
 	if _, err := internals.Broker(e).Catalog.Topics(); err != nil { // a closed engine still has metrics
 		return err
@@ -109,7 +117,7 @@ func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[O
 			return err
 		}
 		info.QueueStats = m.Queues[name].QueueStats
-		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), m.Queues[name].Accepted})
+		o.Queues = append(o.Queues, QueueSummary{Queue: queueOf(name, &info), Accepted: m.Queues[name].Accepted})
 	}
 
 	for state, n := range m.PartitionStates {
@@ -122,18 +130,6 @@ func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[O
 		if o.Troubles, err = troubles(ctx, e); err != nil {
 			return err
 		}
-	}
-	return out.Send(o)
-}
-
-func showQueuesOnly(ctx context.Context, b backend, out Out[Overview]) error {
-	queues, err := describeQueues(ctx, b, "")
-	if err != nil {
-		return err
-	}
-	o := Overview{Now: b.now().UnixMilli(), Running: true, Outboxes: outboxesOf(b.client)}
-	for _, q := range queues {
-		o.Queues = append(o.Queues, QueueSummary{Queue: q})
 	}
 	return out.Send(o)
 }

@@ -5,16 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Produce appends records, up to the first invalid one, and syncs them. It sends its result also before an error.
-var Produce = define("produce", Write, produce)
+var Produce = defineOnBackend("produce", Write, produce)
 
 // ProduceRequest holds records whose weights add up to about MaxProduceWeight at most.
 type ProduceRequest struct {
@@ -46,13 +45,17 @@ type Produced struct {
 	Prefix int `json:"prefix"`
 }
 
-func produce(ctx context.Context, e *stream.Engine, req ProduceRequest, out Out[Produced]) error {
-	t, err := internals.Broker(e).Catalog.Topic(req.Topic)
+func produce(ctx context.Context, b backend, req ProduceRequest, out Out[Produced]) error {
+	found, err := b.client.Admin().Topics(ctx, req.Topic)
 	if err != nil || len(req.Records) == 0 {
 		return err
 	}
+	if req.HasJobs && b.cluster != nil {
+		b.noteIgnoredHeaders(ctx, req.Topic, out)
+	}
+	t := Topic{found[0].Name, found[0].Partitions, found[0].Config}
 	rs, invalid := validRecords(t, req.Records)
-	p, err := e.NewProducer(ctx, stream.ProducerConfig{
+	p, err := b.client.NewProducer(ctx, stream.ProducerConfig{
 		Partitioner: givenOrKey{stream.KeyPartitioner()}, Compression: req.Compression,
 		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
 		Linger: time.Second, // full batches; ProduceAll sends the rest at once
@@ -73,19 +76,19 @@ func produce(ctx context.Context, e *stream.Engine, req ProduceRequest, out Out[
 }
 
 // validRecords converts the records before the first that the topic would refuse. A producer would go on after it.
-func validRecords(t *broker.Topic, records []Record) ([]stream.Record, error) {
+func validRecords(t Topic, records []Record) ([]stream.Record, error) {
 	rs := make([]stream.Record, 0, len(records))
 	for _, in := range records {
-		r := in.toStream(t.Name())
+		r := in.toStream(t.Topic)
 		if err := checkSize(&r, t.MaxMessageBytes()); err != nil {
 			return rs, err
 		}
 		switch {
-		case r.Key == nil && t.Compacted():
+		case r.Key == nil && strings.Contains(t.Config["cleanup.policy"], "compact"):
 			return rs, fmt.Errorf("%w: a compacted topic requires a key; see --parse-key or --key-column",
 				stream.ErrInvalidRecord)
-		case int(r.Partition) >= t.PartitionCount():
-			return rs, fmt.Errorf("topic %s has no partition %d; --partition -1 lets the key decide", t.Name(), r.Partition)
+		case int(r.Partition) >= t.Partitions:
+			return rs, fmt.Errorf("topic %s has no partition %d; --partition -1 lets the key decide", t.Topic, r.Partition)
 		}
 		rs = append(rs, r)
 	}

@@ -12,8 +12,8 @@ import (
 // The operations on queues. Redrive sends its result also before an error.
 var (
 	ListQueues  = defineOnBackend("queues.list", ReadAll, listQueues)
-	DeadLetters = defineOnBackend("queues.dead_letters", ReadAll, deadLetters)
-	Redrive     = defineOnBackend("queues.redrive", Write, redrive)
+	DeadLetters = defineOnJobs("queues.dead_letters", ReadAll, deadLetters)
+	Redrive     = defineOnJobs("queues.redrive", Write, redrive)
 )
 
 // Queue describes a queue; see stream.QueueInfo.
@@ -35,6 +35,10 @@ type Queue struct {
 	// Settings is nil if the running program's Runnel is too old to send them.
 	Settings *QueueSettings `json:"settings"`
 	Clients  []QueueClient  `json:"clients,omitzero"`
+
+	// IsShareGroup says that all unfinished jobs count as ready, and that the other counts are not known.
+	IsShareGroup bool    `json:"share_group,omitzero"`
+	Keeper       *Keeper `json:"keeper,omitzero"` // nil unless it is a full queue of a cluster
 }
 
 // QueueClient is a Kafka client that works on a queue; see stream.QueueClient.
@@ -88,26 +92,20 @@ func openJobs(s stream.QueueStats) int64 {
 }
 
 func listQueues(ctx context.Context, b backend, req GroupRequest, out Out[Queue]) error {
-	queues, err := describeQueues(ctx, b, req.Group)
-	for i := 0; err == nil && i < len(queues); i++ {
-		err = out.Send(queues[i])
+	if b.cluster != nil {
+		return listQueuesOfCluster(ctx, b, req.Group, out)
 	}
-	return err
-}
-
-// describeQueues returns the queue with this name, or without a name all.
-func describeQueues(ctx context.Context, b backend, name Text) (queues []Queue, _ error) {
-	names, err := GroupRequest{Group: name, Queue: true}.names(ctx, b)
+	names, err := GroupRequest{Group: req.Group, Queue: true}.names(ctx, b)
 	if err != nil || len(names) == 0 {
-		return nil, err
+		return err
 	}
 	infos, err := b.client.Admin().Groups(ctx, names...)
-	for _, info := range infos {
-		if info.Queue != nil {
-			queues = append(queues, queueOf(info.Group, info.Queue))
+	for i := 0; err == nil && i < len(infos); i++ {
+		if infos[i].Queue != nil {
+			err = out.Send(queueOf(infos[i].Group, infos[i].Queue))
 		}
 	}
-	return queues, err
+	return err
 }
 
 // DeadRequest selects the dead records of a queue that match all the fields that are set.

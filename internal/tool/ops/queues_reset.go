@@ -74,15 +74,29 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 			out.Notef("the jobs of %s cannot be counted: %v", p.TopicPartition(), err) // a reset replaces lost state
 		}
 	}
-	if err := r.apply(ctx, e, name, moves, out); err != nil {
+	if err := r.applyToQueue(ctx, e, name, d.Settings, moves, out); err != nil {
 		return err
 	}
-	noteQueueMoves(out, name, d.Settings, moves)
-	if slices.ContainsFunc(moves, func(m OffsetReset) bool { return m.Old != nil }) {
-		noteHistory(out, name, d.Settings.KeepFinished, " in these partitions")
-	}
 	if withNotes > 0 {
-		out.Notef("with these offsets %s forgets the timelines and any steps of %s", kafka.Printable(name), count(withNotes, "job"))
+		noteTimelines(out, name, count(withNotes, "job"))
+	}
+	return nil
+}
+
+func noteTimelines(o Observer, queue, jobs string) {
+	o.Notef("with these offsets %s forgets the timelines and any steps of %s", kafka.Printable(queue), jobs)
+}
+
+// applyToQueue is apply, and says what the queue forgets.
+func (r offsetResetter) applyToQueue(
+	ctx context.Context, c stream.Client, name string, settings meta.Queue, moves []OffsetReset, out Out[OffsetReset],
+) error {
+	if err := r.apply(ctx, c, name, moves, out); err != nil {
+		return err
+	}
+	noteQueueMoves(out, name, settings, moves)
+	if slices.ContainsFunc(moves, func(m OffsetReset) bool { return m.Old != nil }) {
+		noteHistory(out, name, settings.KeepFinished, " in these partitions")
 	}
 	return nil
 }

@@ -12,7 +12,8 @@ import (
 // recordCounter counts the records of a log. Offsets would not do: markers, aborted transactions and compaction leave
 // offsets without a record.
 type recordCounter struct {
-	log        *broker.LogHandle
+	log        *broker.LogHandle // nil for a cluster
+	backlog    func(from, to int64, committed bool) (records, firstTimestamp int64, _ error)
 	committed  bool  // aborted records do not count
 	start, end int64 // with committed, end is the last stable offset
 }
@@ -22,7 +23,7 @@ func newRecordCounter(p *broker.Partition, committed bool) (recordCounter, error
 	if err != nil {
 		return recordCounter{}, err
 	}
-	c := recordCounter{log: handle, committed: committed}
+	c := recordCounter{log: handle, backlog: handle.Backlog, committed: committed}
 	c.start, c.end, _ = handle.Bounds()
 	if committed {
 		c.end = min(c.end, handle.LastStableOffset())
@@ -34,7 +35,7 @@ func newRecordCounter(p *broker.Partition, committed bool) (recordCounter, error
 func (c recordCounter) between(from, to int64) (records int64, err error) {
 	from, to = max(from, c.start), min(to, c.end)
 	for from < to {
-		n, _, err := c.log.Backlog(from, to, c.committed)
+		n, _, err := c.backlog(from, to, c.committed)
 		records += n
 		damage, ok := errors.AsType[*stream.CorruptError](err)
 		if !ok || damage.To <= from {

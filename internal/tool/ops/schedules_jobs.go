@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -84,7 +85,7 @@ func (req OneSchedule) read(ctx context.Context, b backend, o Observer) (*recurr
 	if err != nil {
 		return nil, err
 	}
-	names, err := b.QueueNames(ctx)
+	names, err := b.queuesWithJobs(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +211,9 @@ func prepareRun(ctx context.Context, b backend, req OneSchedule, o Observer) (ru
 	if r.Scheduler == "" {
 		run.Effects = append(run.Effects, "The job is a copy of the last one, since cron.Run does not store its record.")
 	}
-	if len(r.queues) == 0 {
+	if len(r.queues) == 0 && b.cluster != nil {
+		run.Effects = append(run.Effects, "No full queue reads that topic.")
+	} else if len(r.queues) == 0 {
 		run.Effects = append(run.Effects, "No queue reads that topic.")
 	}
 	return run, record, r.checkRuns(ctx, b, recordOf(&record))
@@ -225,7 +228,7 @@ func planRunSchedule(ctx context.Context, b backend, req OneSchedule, out Out[Sc
 }
 
 func runSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleRun]) error {
-	run, record, err := prepareRun(ctx, b, req, out)
+	run, record, err := prepareRun(door.OnlyLooking(ctx), b, req, out)
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	return t, nil
 }
 
-// InProgram returns a target for the program's own engine, or for its client of a cluster with FullQueues. Do not close it.
+// InProgram returns a target for the program's own engine, or for a client of a cluster. Do not close it.
 func InProgram(c stream.Client, o Observer) *Target {
 	return &Target{client: c, observer: programObserver{o}}
 }
@@ -95,6 +95,9 @@ func (t *Target) Engine() *stream.Engine {
 	engine, _ := t.client.(*stream.Engine)
 	return engine
 }
+
+// IsCluster reports whether the target has only queues, jobs and schedules, since it is a client of a cluster.
+func (t *Target) IsCluster() bool { return t.client != nil && internals.ClusterOf(t.client) != nil }
 
 // Close closes the engine that Open has opened.
 func (t *Target) Close() error {

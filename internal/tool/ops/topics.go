@@ -13,7 +13,7 @@ import (
 
 // The operations on topics.
 var (
-	ListTopics     = define("topics.list", ReadLogs, listTopics)
+	ListTopics     = defineOnBackend("topics.list", ReadLogs, listTopics)
 	DescribeTopics = define("topics.describe", ReadLogs, describeTopics)
 	CreateTopic    = define("topics.create", Create, createTopic)
 	AlterTopic     = define("topics.alter", Write, topicChanger{execute: true}.alter)
@@ -44,10 +44,10 @@ func (t Topic) MaxMessageBytes() int {
 	return broker.DefaultMaxMessageBytes
 }
 
-func listTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Topic]) error {
-	topics, err := e.Admin().Topics(ctx, req.Topics...)
+func listTopics(ctx context.Context, b backend, req TopicsRequest, out Out[Topic]) error {
+	topics, err := b.client.Admin().Topics(ctx, req.Topics...)
 	for _, t := range topics {
-		if internals.Broker(e).LockedByOther() {
+		if b.engine != nil && internals.Broker(b.engine).LockedByOther() {
 			t.Config = nil
 		} else if t.Config == nil {
 			t.Config = map[string]string{}

@@ -178,7 +178,7 @@ func (v *visit) countJobs(
 	queue, err := v.loadQueue()
 	for _, j := range jobStates {
 		if j.state == request.States[0] && j.count != nil {
-			jobs = int(j.count(queue))
+			jobs = int(j.count(queue.Queue))
 		}
 	}
 	return jobs, false, err

@@ -66,7 +66,11 @@ func (v *visit) tablesOf(groups []ops.GroupSummary, queues []ops.QueueSummary, t
 		t.Groups = append(t.Groups, groupRow{g, groupStatus(g, v.overview.Running), trend(g.Group)})
 	}
 	for _, q := range queues {
-		t.Queues = append(t.Queues, queueRow{q, queueStatus(q.Queue, v.overview.Running), trend(q.Group)})
+		row := queueRow{q, queueStatus(q.Queue, v.overview.Running), trend(q.Group)}
+		if q.Error != "" {
+			row.Status = status{"no answer", "bad"}
+		}
+		t.Queues = append(t.Queues, row)
 	}
 	return t
 }
@@ -125,6 +129,9 @@ func (v *visit) showOverview() error {
 		}
 	}
 
+	if v.isCluster() {
+		return v.showCluster(s)
+	}
 	if o.Running {
 		h := &v.site.trends
 		s.Charts = []chart{

@@ -77,7 +77,7 @@ func (v *visit) showQueue() error {
 	if err != nil {
 		return err
 	}
-	s.Queue = queue
+	s.Queue = queue.Queue
 	s.Clients = slices.SortedStableFunc(slices.Values(queue.Clients), func(a, b ops.QueueClient) int {
 		return b.InWork - a.InWork
 	})
@@ -91,7 +91,13 @@ func (v *visit) showQueue() error {
 	}
 	if o.Running {
 		h := &v.site.trends
-		s.Charts = []chart{newChart("Backlog", "jobs", h.backlogOf(name)), newChart("Finished", "jobs/s", h.rateOf(name))}
+		s.Charts = []chart{newChart("Backlog", "jobs", h.backlogOf(name))}
+		if !queue.LacksAccepted {
+			s.Charts = append(s.Charts, newChart("Finished", "jobs/s", h.rateOf(name)))
+		}
+	}
+	if queue.IsShareGroup {
+		return v.renderLive("share-group", s)
 	}
 	v.addTabs(s)
 	if v.invalid != nil {
@@ -106,17 +112,17 @@ func (v *visit) showQueue() error {
 }
 
 // loadQueue returns the figures of the queue that the request names.
-func (v *visit) loadQueue() (ops.Queue, error) {
+func (v *visit) loadQueue() (ops.QueueSummary, error) {
 	o, err := v.loadOverview()
 	if err != nil {
-		return ops.Queue{}, err
+		return ops.QueueSummary{}, err
 	}
 	name := ops.Text(v.name("queue"))
 	i := slices.IndexFunc(o.Queues, func(q ops.QueueSummary) bool { return q.Group == name })
 	if i < 0 {
-		return ops.Queue{}, notFoundError("there is no queue " + printableText(name))
+		return ops.QueueSummary{}, notFoundError("there is no queue " + printableText(name))
 	}
-	return o.Queues[i].Queue, nil
+	return o.Queues[i], nil
 }
 
 // hasHistory follows loadOverview. It takes the name as it is shown.
@@ -233,7 +239,7 @@ type jobRow struct {
 	Error    string
 	Actions  []action
 
-	Page     string // the address of the job, or that of its record if the queue knows no more than the row shows
+	Page     string // the address of the job, or that of its record if the queue knows no more than the row shows; may be ""
 	Kind     string
 	SameKind string // address of a search; "": the kind is too long for one
 	Took     string // the last attempt of a job in the history
@@ -253,6 +259,9 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 		row.Error = ""
 	}
 	row.Page = jobAddress(queue, job.Topic, job.Record.Partition, job.Record.Offset)
+	if v.isCluster() {
+		row.Address = row.Page + recordOfJob
+	}
 	if job.State == stream.JobFinished {
 		v.addEnd(&row, queue, &job)
 	}
@@ -285,5 +294,8 @@ func (v *visit) addEnd(row *jobRow, queue string, job *ops.Job) {
 	}
 	if job.Started == nil && job.Result == nil && !v.hasHistory(queue) {
 		row.Page = row.Address
+		if v.isCluster() { // the queue cannot find it by its offset
+			row.Page = ""
+		}
 	}
 }

@@ -110,6 +110,7 @@ type recordScreen struct {
 	SameKey        string // address of a search; "": the record has no key that a form could hold
 	Download       string
 	Previous, Next string
+	Job            string // the address of the job whose copy this is; "": it is from its topic
 }
 
 // tab is one of several links, of which one is the current.
@@ -131,22 +132,28 @@ func (v *visit) showRecord() error {
 		return nil
 	}
 
-	address, partition := recordAddress(topic, r.Partition, r.Offset), formatInt(r.Partition)
-	s := &recordScreen{
-		frame: frame{Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics"},
-		Topic: topic, Record: r, IsCommitted: v.isCommitted(topic, r), Key: shortened(r.Key, fieldLength),
-		MoreHeaders: max(len(r.Headers)-shownHeaders, 0), Size: int64(len(r.Value)), Download: address + "&download=value",
-		Previous: link("topic", topic, "partition", partition, "previous", formatInt(r.Offset)),
-		Next:     recordAddress(topic, r.Partition, r.Offset+1),
-	}
+	s := v.newRecordScreen(topic, r, recordAddress(topic, r.Partition, r.Offset))
+	s.IsCommitted = v.isCommitted(topic, r)
+	s.Previous = link("topic", topic, "partition", formatInt(r.Partition), "previous", formatInt(r.Offset))
+	s.Next = recordAddress(topic, r.Partition, r.Offset+1)
 	if len(r.Key) <= fieldLength && len(r.Key) > 0 {
 		s.SameKey = link("topic", topic, "search", "records", "key", s.Key)
+	}
+	return v.render(http.StatusOK, "record", s)
+}
+
+// newRecordScreen leaves out the links to other records. r has passed Config.Hide.
+func (v *visit) newRecordScreen(topic string, r ops.Record, address string) *recordScreen {
+	s := &recordScreen{
+		frame: frame{Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics"},
+		Topic: topic, Record: r, Key: shortened(r.Key, fieldLength),
+		MoreHeaders: max(len(r.Headers)-shownHeaders, 0), Size: int64(len(r.Value)), Download: address + "&download=value",
 	}
 	for _, h := range r.Headers[:len(r.Headers)-s.MoreHeaders] {
 		s.Headers = append(s.Headers, setting{shortened(h.Key, fieldLength), shortened(h.Value, fieldLength)})
 	}
 	s.showValue(address, v.query.Get("as"))
-	return v.render(http.StatusOK, "record", s)
+	return s
 }
 
 // findRecord returns the first record from an offset on, or the last before one.

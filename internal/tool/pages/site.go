@@ -1,4 +1,4 @@
-// Package pages renders a directory for the browser, from the operations of package ops. stream/web serves it in a
+// Package pages renders a directory or a cluster for the browser, from the operations of package ops. stream/web serves it in a
 // program, and the runnel command for a directory.
 //
 // A screen is chosen by the query alone, such as "?topic=orders", and each link is only a query. So the pages work
@@ -76,6 +76,9 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	screen, access := v.route()
 	err := s.config.Use(r.Context(), access, v, func(t *ops.Target) error {
 		v.target = t
+		if t.IsCluster() && v.needsEngine() {
+			return errNotOfCluster
+		}
 		return screen()
 	})
 	if err != nil {
@@ -99,6 +102,8 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 		return v.confirmRepair, ops.ReadAll
 	case has("queue") && has("change"):
 		return v.confirmChange, ops.ReadAll
+	case has("queue") && has("job") && has("record"):
+		return v.showRecordOfJob, ops.ReadAll
 	case has("queue") && has("job"):
 		return v.showJob, ops.ReadAll
 	case has("queue") && has("search"):

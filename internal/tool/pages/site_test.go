@@ -61,7 +61,7 @@ func TestQueuesOnEachBackend(t *testing.T) {
 			kit.Eq(t, "history", result(t, v, ops.ListHistory, job).Outcome, stream.JobCancelled)
 			result(t, v, ops.PauseQueue, ops.QueuePause{Group: "mail", Paused: true})
 			kit.Eq(t, "paused", result(t, v, ops.ListQueues, queue).Paused, true)
-			_, err := all(v, ops.ListTopics, ops.TopicsRequest{})
+			_, err := all(v, ops.DescribeTopics, ops.TopicsRequest{})
 			kit.Eq(t, "topics need an engine", errors.Is(err, stream.ErrUnsupported), kind != backend.Engine)
 
 			kit.Check(t, q.Close(ctx))

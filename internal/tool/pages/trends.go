@@ -31,6 +31,8 @@ type sample struct {
 	groups   reading            // of all groups
 	queues   reading            // of all queues
 	byName   map[string]reading // groups and queues share their names
+	// isPartial says that the sums lack some queues.
+	isPartial bool
 }
 
 // reading is the state of groups or queues.
@@ -56,7 +58,7 @@ func (h *trends) add(o *ops.Overview, began, now time.Time) {
 	}
 	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > trendSpan })
 
-	s := sample{at: now, appended: o.Appended, byName: map[string]reading{}}
+	s := sample{at: now, appended: o.Appended, byName: map[string]reading{}, isPartial: o.IsPartial}
 	note := func(total *reading, name ops.Text, r reading) {
 		total.backlog += r.backlog
 		total.accepted += r.accepted
@@ -65,7 +67,9 @@ func (h *trends) add(o *ops.Overview, began, now time.Time) {
 		}
 	}
 	for _, q := range o.Queues {
-		note(&s.queues, q.Group, reading{q.Backlog(), q.Accepted})
+		if q.Error == "" {
+			note(&s.queues, q.Group, reading{q.Backlog(), q.Accepted})
+		}
 	}
 	for _, g := range o.Groups {
 		note(&s.groups, g.Group, reading{backlog: g.Lag})

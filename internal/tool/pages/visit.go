@@ -107,9 +107,9 @@ func (v *visit) tolerate(err error) error {
 // loadOverview returns the directory's figures, and adds them to the charts.
 func (v *visit) loadOverview() (*ops.Overview, error) {
 	if v.overview == nil {
-		var request ops.OverviewRequest
+		request := ops.OverviewRequest{Only: ops.Text(v.name("queue"))}
 		if !v.isRefresh() { // reading ahead again and again would be work for the program
-			request.Queue = ops.Text(v.name("queue"))
+			request.Queue = request.Only
 		}
 		o, _, err := one(v, ops.ShowOverview, request)
 		if err != nil {
@@ -120,6 +120,8 @@ func (v *visit) loadOverview() (*ops.Overview, error) {
 	}
 	return v.overview, nil
 }
+
+func (v *visit) isCluster() bool { return v.target != nil && v.target.IsCluster() }
 
 // isRefresh reports whether the script asks for the live parts of a page that is open. The others can be left out.
 func (v *visit) isRefresh() bool { return v.request.Header.Get(refreshHeader) != "" }
@@ -189,6 +191,7 @@ type frame struct {
 
 	Name          string
 	AllowChanges  bool
+	IsCluster     bool
 	Overview      *ops.Overview // nil if the screen does not need it
 	Notes         []string
 	RefreshMillis int64 // 0: the screen has no live part
@@ -205,6 +208,8 @@ const (
 	shortestRefresh = time.Second
 	// longestFirstWait is for the answer that loads a page. That does more than a refresh, and may have opened logs.
 	longestFirstWait = 3 * time.Second
+	// longestClusterWait applies because such an answer mostly waits for other machines.
+	longestClusterWait = 10 * time.Second
 )
 
 // renderLive is render for a screen with parts that the script keeps up to date.
@@ -213,6 +218,9 @@ func (v *visit) renderLive(name string, data screen) error {
 	wait := max(shortestRefresh, refreshFactor*(time.Since(v.began)+rendering))
 	if !v.isRefresh() {
 		wait = min(wait, longestFirstWait)
+	}
+	if v.isCluster() {
+		wait = min(wait, longestClusterWait)
 	}
 	data.frameOf().RefreshMillis = wait.Milliseconds()
 	return v.render(http.StatusOK, name, data)
@@ -223,6 +231,7 @@ func (v *visit) render(status int, name string, data screen) error {
 	f := data.frameOf()
 	f.Name = v.site.config.Name
 	f.AllowChanges = v.site.config.AllowChanges
+	f.IsCluster = v.isCluster()
 	f.Overview = v.overview
 	f.Notes = v.takeNotes()
 
@@ -263,7 +272,7 @@ func statusOf(err error) int {
 	switch {
 	case isMissing, is(stream.ErrUnknownTopic, stream.ErrUnknownGroup, stream.ErrUnknownJob, stream.ErrOffsetOutOfRange):
 		return http.StatusNotFound
-	case isInput, is(stream.ErrInvalidConfig, stream.ErrInvalidGroup, stream.ErrInvalidTopic, stream.ErrInconsistentProtocol):
+	case isInput, is(ops.ErrShareGroup, stream.ErrInvalidConfig, stream.ErrInvalidGroup, stream.ErrInvalidTopic, stream.ErrInconsistentProtocol):
 		return http.StatusBadRequest
 	case is(errBusy):
 		return http.StatusTooManyRequests

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file lets commands work on a Runnel server or a Kafka cluster, in place of a directory.
+
+// acceptServers adds --servers and its companions to a command of dirCommand or family. With them, the functions of the command and
+// its subcommands get "" as the directory.
+func (a *app) acceptServers(c *cobra.Command) *cobra.Command {
+	a.servers.addServers(c)
+	for _, sub := range append(c.Commands(), c) {
+		sub.Use = strings.Replace(sub.Use, " DIR", " (DIR | --servers HOST:PORT)", 1)
+		checkDirectory, run := sub.Args, sub.RunE
+		sub.Args = func(c *cobra.Command, args []string) error {
+			if !a.usesServers() {
+				return errors.Join(a.servers.checkUnused(c), checkDirectory(c, args))
+			}
+			return takeNameWithServers(c, args)
+		}
+		sub.RunE = func(c *cobra.Command, args []string) error {
+			if a.usesServers() {
+				args = []string{""}
+			}
+			return run(c, args)
+		}
+	}
+	return c
+}
+
+func (a *app) usesServers() bool { return len(a.servers.seeds) > 0 }
+
+// takeNameWithServers is takeBareName for a command line without a directory.
+func takeNameWithServers(c *cobra.Command, args []string) error {
+	switch {
+	case len(args) == 0:
+		return nil
+	case strings.ContainsAny(args[0], `/\`) || ops.CheckDir(args[0], ops.ReadAll) == nil:
+		return usageError(c, "give either the data directory %s or --servers", args[0])
+	case c.HasSubCommands():
+		return usageError(c, "%q is not a command", args[0])
+	}
+	for _, name := range []string{"group", "topic"} {
+		if flag := c.Flag(name); flag != nil && !flag.Changed && len(args) == 1 {
+			return c.Flags().Set(name, args[0])
+		} else if flag != nil {
+			break
+		}
+	}
+	return usageError(c, "unexpected argument %q", args[len(args)-1])
+}
+
+// connectToServers returns a client for all queues that the servers have.
+func (a *app) connectToServers() (stream.Client, error) {
+	a.servers.options.ClientID = "runnel-command"
+	a.servers.options.FullQueues = true
+	client, err := a.servers.connect(a.ctx)
+	if errors.Is(err, stream.ErrUnsupported) {
+		a.out.Notef("the server is an older Runnel, which shows its queues only as share groups")
+		a.servers.options.FullQueues = false
+		client, err = a.servers.connect(a.ctx)
+	}
+	return client, err
+}
+
+// withServers is withTarget for --servers.
+func (a *app) withServers(fn func(*ops.Target) error) error {
+	client, err := a.connectToServers()
+	if err != nil {
+		return err
+	}
+	err = fn(ops.InProgram(client, a.out))
+	if errors.Is(err, stream.ErrTimeout) {
+		err = fmt.Errorf("%w; if the queue's state takes long to read, raise --request-timeout", err)
+	}
+	return errors.Join(err, client.Close())
+}
