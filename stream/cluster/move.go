@@ -11,7 +11,8 @@ import (
 
 var (
 	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has foreign records, has lost
-	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over.
+	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over, but
+	// never delete one that another service uses.
 	// With MoveOptions.FullQueues, it also means that the cluster has another queue of the same name.
 	ErrMoveConflict = move.ErrConflict
 	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
@@ -63,6 +64,9 @@ type MoveInfo struct {
 // Move copies an engine's topics and committed records to a cluster, reads them back and compares checksums. Records
 // keep their partition, order, key, value, headers and timestamp, but not their offset. Jobs keep their Token and their key for the
 // outbox's Once, unless the queues are skipped. client comes from Connect.
+//
+// The services of a cluster share the topics of the outbox and of package cron. The switch adds the last record of each key to them, and
+// changes neither their settings nor the keys of other services. MoveInfo does not count them.
 //
 // Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
 // up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes

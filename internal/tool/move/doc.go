@@ -22,4 +22,6 @@
 //
 // A queue becomes a share group, which gets only its start (queues.go), or it moves whole (fullqueues.go). Either way, a record
 // of its topics that gets another offset names its first one in a header (origin.go).
+//
+// The topics of the outbox and of package cron are shared with other services, and these rules do not apply to them (shared.go).
 package move

@@ -75,7 +75,8 @@ func (r *run) checkQueueName(ctx context.Context, q *QueueTopics) error {
 	imported := r.journal.imports[string(q.Name)]
 	isOwn := slices.ContainsFunc(q.Topics, func(name string) bool { return slices.Contains(imported, name) })
 	if err == nil && exists && !isOwn {
-		return fmt.Errorf("%w: the cluster has another queue of this name; delete it there if nothing needs it", ErrConflict)
+		return fmt.Errorf("%w: the cluster has another queue of this name; if it is another service's, rename this one, and "+
+			"otherwise delete it there", ErrConflict)
 	}
 	return err
 }

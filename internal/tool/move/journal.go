@@ -171,8 +171,7 @@ type journal struct {
 
 // openJournal fences earlier runs and reads what they wrote.
 func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journal, error) {
-	config := stream.TopicConfig{Config: target.Limits().stagedSettings(nil, 0)}
-	if _, err := admin.EnsureTopic(ctx, JournalTopic, config); err != nil {
+	if err := ensureJournal(ctx, admin, target.Limits()); err != nil {
 		return nil, err
 	}
 	if err := target.Fence(ctx, []stream.TopicPartition{journalPartition}); err != nil {
@@ -198,6 +197,16 @@ func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journ
 		}
 		return it.Err()
 	})
+}
+
+// ensureJournal leaves the settings as they are once a move has used the topic, since all services share it.
+func ensureJournal(ctx context.Context, admin stream.Admin, limits Limits) error {
+	ends, err := admin.EndOffsets(ctx, journalPartition)
+	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) || ends[journalPartition].Offset > 0 {
+		return err
+	}
+	_, err = admin.EnsureTopic(ctx, JournalTopic, stream.TopicConfig{Config: limits.stagedSettings(nil, 0)})
+	return err
 }
 
 // replay applies a stored entry, unless it is void; see entry.At.

@@ -23,8 +23,14 @@ var (
 
 // conflictf returns an ErrConflict that says how to start over.
 func conflictf(format string, args ...any) error {
-	return fmt.Errorf("%w: %s; to start this topic over, delete it on the cluster if nothing there needs it",
+	return fmt.Errorf("%w: %s; to start this topic over, delete it on the cluster, unless another service uses it",
 		ErrConflict, fmt.Sprintf(format, args...))
+}
+
+// takenf returns an ErrConflict for a topic on the cluster that this source has not copied.
+func takenf(format string, args ...any) error {
+	return fmt.Errorf("%w: %s; if it is another service's, do not delete it, but move only the others with MoveOptions.Topics; "+
+		"if it is left from a rehearsal of this service, delete it on the cluster", ErrConflict, fmt.Sprintf(format, args...))
 }
 
 // about names the subject of an error, which may be nil.
@@ -191,7 +197,10 @@ func (r *run) resume(ctx context.Context) (err error) {
 // catchUp copies in passes, until one is short or the source is no longer being caught up with.
 func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
 	for previous := int64(math.MaxInt64); ; previous = r.info.Behind {
-		topics, err := r.prepare(ctx, snapshot)
+		topics, shared, err := r.prepare(ctx, snapshot)
+		if err == nil && previous == math.MaxInt64 { // the switch adds their records, but a clash of names should show earlier
+			err = r.planShared(ctx, shared)
+		}
 		if err != nil {
 			return err
 		}
@@ -229,7 +238,7 @@ func (r *run) summarize(snapshot Snapshot) {
 	info.Records = 0
 	info.Behind = 0
 	for _, t := range snapshot.Topics {
-		if isReserved(t.Name) {
+		if isReserved(t.Name) || sharingOf(&t) != nil {
 			continue
 		}
 		info.Topics++

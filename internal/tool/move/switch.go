@@ -17,7 +17,10 @@ import (
 // switchOver copies the rest of a source that is at rest, and hands the topics to the program. Every step can be
 // repeated until the last entry is in the journal.
 func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) error {
-	topics, err := r.prepare(ctx, snapshot)
+	topics, shared, err := r.prepare(ctx, snapshot)
+	if err == nil {
+		err = r.planShared(ctx, shared)
+	}
 	if err != nil {
 		return err
 	}
@@ -39,13 +42,17 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	if err != nil {
 		return err
 	}
+	named, err := source.withSharedSequences(at.sequences, shared)
+	if err != nil {
+		return err
+	}
 	r.markQueueTopics(topics, source.queueTopics()) // at may have a queue that is newer than the snapshot
 	if len(at.queues) > 0 {
 		if err := r.target.CheckQueues(ctx); err != nil {
 			return about("the queues cannot become share groups, but can be skipped or moved with MoveOptions.FullQueues", err)
 		}
 	}
-	if len(at.sequences) > 0 {
+	if len(named) > 0 {
 		if err := r.target.CheckSequences(ctx); err != nil {
 			return about("named producers", err)
 		}
@@ -61,11 +68,15 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 		func() error { return r.seal(ctx, parts) },
 		func() error { return r.trim(ctx, parts) },
 		func() error { return r.setPositions(ctx, at, byName) },
+		func() error { return r.setSequences(ctx, named) },
 		func() error { return r.importQueues(ctx, fullQueues, topics) },
 		func() error { return checkQueuesUnchanged(fullQueues) },
 		func() error { return r.checkUnchanged(ctx, source, snapshot, at, byName) },
 		func() error { return r.markTopics(ctx, topics, opFinalSettings) },
 		func() error { return eachTopic(ctx, topics, r.applyFinalSettings) },
+		// A scheduler of another service acts on these records at once, so they come when nothing else can fail the switch.
+		func() error { return r.addAllShared(ctx, shared) },
+		func() error { return r.markShared(ctx, shared) },
 		func() error { return r.markTopics(ctx, topics, opSwitched) },
 	}
 	for _, step := range steps {
@@ -80,7 +91,7 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	r.summarize(snapshot)
 	r.info.Groups = len(at.groups)
 	r.info.Queues = len(at.queues) + len(fullQueues)
-	r.info.Producers = len(at.sequences)
+	r.info.Producers = len(named)
 	return nil
 }
 
@@ -121,7 +132,7 @@ func (r *run) trim(ctx context.Context, parts []*partition) error {
 	return r.admin.DeleteRecords(ctx, before)
 }
 
-// setPositions gives groups, queues and named producers their positions on the target.
+// setPositions gives groups and queues their positions on the target.
 func (r *run) setPositions(ctx context.Context, at positions, byName map[stream.TopicPartition]*partition) error {
 	translate := func(source stream.Offsets) stream.Offsets {
 		out := stream.Offsets{}
@@ -151,11 +162,14 @@ func (r *run) setPositions(ctx context.Context, at positions, byName map[stream.
 			return about("queue "+kafka.Printable(name), err)
 		}
 	}
+	return nil
+}
 
-	if len(at.sequences) == 0 {
+func (r *run) setSequences(ctx context.Context, named sequences) error {
+	if len(named) == 0 {
 		return nil
 	}
-	return about("named producers", r.target.SetSequences(ctx, at.sequences))
+	return about("named producers", r.target.SetSequences(ctx, named))
 }
 
 // checkUnchanged returns ErrBusy unless the source is still as it was. Retention and compaction do not count.
@@ -205,7 +219,21 @@ func (r *run) markTopics(ctx context.Context, topics []*topic, op string) error 
 type positions struct {
 	groups    map[string]stream.Offsets
 	queues    map[string]queuePosition
-	sequences map[string]map[stream.TopicPartition]int64
+	sequences sequences
+}
+
+// sequences are the last ones of named producers.
+type sequences map[string]map[stream.TopicPartition]int64
+
+func (s sequences) set(name string, tp stream.TopicPartition, sequence int64) {
+	if s[name] == nil {
+		s[name] = map[stream.TopicPartition]int64{}
+	}
+	s[name][tp] = sequence
+}
+
+func errOpenTxn(tp stream.TopicPartition, offset int64) error {
+	return fmt.Errorf("%w: %s has new records or an open transaction at offset %d; see 'runnel txns'", ErrBusy, tp, offset)
 }
 
 type queuePosition struct {
@@ -221,7 +249,7 @@ func (s Local) positions(
 	at := positions{
 		groups:    map[string]stream.Offsets{},
 		queues:    map[string]queuePosition{},
-		sequences: map[string]map[stream.TopicPartition]int64{},
+		sequences: sequences{},
 	}
 
 	for tp, p := range byName {
@@ -234,14 +262,10 @@ func (s Local) positions(
 			return at, about(tp.String(), err)
 		}
 		if p.source.Stable < p.source.End {
-			return at, fmt.Errorf("%w: %s has new records or an open transaction at offset %d; see 'runnel txns'",
-				ErrBusy, tp, p.source.Stable)
+			return at, errOpenTxn(tp, p.source.Stable)
 		}
 		for name, sequence := range last {
-			if at.sequences[name] == nil {
-				at.sequences[name] = map[stream.TopicPartition]int64{}
-			}
-			at.sequences[name][tp] = sequence
+			at.sequences.set(name, tp, sequence)
 		}
 	}
 

@@ -112,20 +112,24 @@ func (r *run) checkFinalSettings(ctx context.Context, t *topic) error {
 		r.target.CheckAlter(ctx, t.Name, set, t.settingsBeyond(set)))
 }
 
-// prepare returns the topics that are still to be moved, ready for records. It checks all before it changes any.
-func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) {
+// prepare returns the topics that are still to be moved, ready for records, and the shared ones that are to be added to. It checks
+// all before it changes any.
+func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*sharedTopic, error) {
 	var topics []*topic
 	for _, source := range snapshot.Topics {
 		if isReserved(source.Name) {
 			r.notef("topic %s is not moved: its name is reserved on the cluster", source.Name)
 			continue
 		}
+		if sharingOf(&source) != nil {
+			continue
+		}
 		config, err := broker.ParseConfig(source.Config)
 		if err != nil {
-			return nil, fmt.Errorf("topic %s: %w", source.Name, err)
+			return nil, nil, fmt.Errorf("topic %s: %w", source.Name, err)
 		}
 		if snapshot.Cleans && config.Compact && config.DeleteRetention == 0 {
-			return nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
+			return nil, nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
 				stream.ErrInvalidConfig, source.Name)
 		}
 		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
@@ -140,7 +144,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 		topics = append(topics, t)
 	}
 	if err := eachTopic(ctx, topics, r.inspect); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	all := len(topics)
@@ -148,8 +152,12 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 	if len(topics) < all {
 		r.notef("topics that have been switched are left as they are")
 	}
+	shared, err := r.inspectShared(ctx, snapshot, all > 0 && len(topics) == all)
+	if err != nil {
+		return nil, nil, err
+	}
 	if err := eachTopic(ctx, topics, r.stage); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	for _, t := range topics {
@@ -160,9 +168,9 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 		}
 	}
 	if err := eachTopic(ctx, topics, r.checkFinalSettings); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return topics, nil
+	return topics, shared, nil
 }
 
 // eachTopic calls fn for all topics, concurrently. An error names its topic.
@@ -186,18 +194,15 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 	dedicated := state != nil && state.targetID == info.ID
 	switch policy := info.Config["cleanup.policy"]; {
 	case info.ID == t.ID:
-		return fmt.Errorf("%w: the cluster serves the source's own topic", stream.ErrInvalidConfig)
+		return errOwnTopic
 	case dedicated && state.sourceID != t.ID:
-		return conflictf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
+		return takenf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
 	case dedicated && state.switched:
-		for n, p := range t.Partitions {
-			if next := state.partition(int32(n)).nextOffset(); p.End > next {
-				return fmt.Errorf("%w: the source was written to after the switch; partition %d from offset %d is not moved",
-					ErrConflict, n, next)
-			}
+		if err := checkUnwritten(&t.Topic, state); err != nil {
+			return err
 		}
 	case info.Partitions > len(t.Partitions):
-		return conflictf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
+		return takenf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
 	case !dedicated:
 		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
 	case !state.hasFinalSettings && policy != "" && policy != "delete":
@@ -207,12 +212,25 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 	return nil
 }
 
+var errOwnTopic = fmt.Errorf("%w: the cluster serves the source's own topic", stream.ErrInvalidConfig)
+
+// checkUnwritten refuses a source topic that has grown since its switch.
+func checkUnwritten(t *Topic, state *topicState) error {
+	for n, p := range t.Partitions {
+		if next := state.partition(int32(n)).nextOffset(); p.End > next {
+			return fmt.Errorf("%w: the source was written to after the switch; partition %d from offset %d is not moved",
+				ErrConflict, n, next)
+		}
+	}
+	return nil
+}
+
 // checkEmpty refuses partitions of the target that have records. Markers, as from a fence, do not count.
 func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error {
 	starts, ends, err := r.bounds(ctx, tps)
 	for i := 0; err == nil && i < len(tps); i++ {
 		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(batch.Batch) error {
-			return conflictf("it already has records on the cluster")
+			return takenf("it already has records on the cluster")
 		})
 	}
 	return err

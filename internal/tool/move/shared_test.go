@@ -1,0 +1,212 @@
+package move
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+const outboxTopic = "_runnel_outbox"
+
+var keyed = stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 4 << 20}
+
+// put writes records of the form key=value. One without a value is a tombstone.
+func (p *pair) put(e *stream.Engine, topic string, records ...string) {
+	p.Helper()
+	if err := e.Admin().CreateTopic(p.ctx, topic, keyed); !errors.Is(err, stream.ErrTopicExists) {
+		kit.Check(p, err)
+	}
+	producer := kit.Must(e.NewProducer(p.ctx, stream.ProducerConfig{}))(p)
+	defer producer.Close(p.ctx)
+	for _, text := range records {
+		key, value, hasValue := strings.Cut(text, "=")
+		r := stream.Record{Topic: topic, Key: []byte(key)}
+		if hasValue {
+			r.Value = []byte(value)
+		}
+		kit.Must(producer.ProduceSync(p.ctx, &r))(p)
+	}
+}
+
+// held returns the last record of each key on the cluster, in the order of the log.
+func (p *pair) held(topic string) (records []string) {
+	for _, r := range readFrom(p.T, p.dst.Engine, stream.TopicPartition{Topic: topic}, 0, stream.ReadCommitted) {
+		records = slices.DeleteFunc(records, func(text string) bool { return strings.HasPrefix(text, string(r.Key)+"=") })
+		if r.Value != nil {
+			records = append(records, fmt.Sprintf("%s=%s", r.Key, r.Value))
+		}
+	}
+	return records
+}
+
+func (p *pair) settings(topic string) map[string]string {
+	return maps.Clone(kit.Must(p.dst.Engine.Admin().Topics(p.ctx, topic))(p)[0].Config)
+}
+
+// The lists of a second service join those of the first, which keeps writing. No setting changes, whichever call fails.
+func TestSecondServiceAddsToASharedTopic(t *testing.T) {
+	for failing := 1; ; failing++ {
+		calls := 0
+		withPair(t, func(p *pair) {
+			p.write("a")
+			p.put(p.src, outboxTopic, "shop/1=first", "shop/2=retired", "shop/3=x", "shop/1=newest", "shop/2")
+			p.put(p.dst.Engine, outboxTopic, "bank/7=old")
+			kit.Check(p, p.dst.Admin().AlterTopic(p.ctx, outboxTopic, map[string]string{"segment.bytes": "9000000"}))
+			before := p.settings(outboxTopic)
+			kit.Eq(p, "notes", len(p.copy().Notes), 0)
+			kit.Eq(p, "before the switch", p.held(outboxTopic), []string{"bank/7=old"})
+			p.put(p.dst.Engine, outboxTopic, "bank/7=new")
+
+			p.dst.hook = func(string) error {
+				kit.Eq(p, "settings", p.settings(outboxTopic), before)
+				if calls++; calls == failing {
+					return errInjected
+				}
+				return nil
+			}
+			if _, err := p.move(Options{Switch: true}); err != nil {
+				p.finish()
+			}
+			p.dst.deliver()
+			kit.Eq(p, "records", p.held(outboxTopic), []string{"bank/7=new", "shop/3=x", "shop/1=newest"})
+		})
+		if calls < failing {
+			return
+		}
+	}
+}
+
+// A repeated switch leaves what the program has done on the cluster. One that follows a rehearsal adds again.
+func TestSharedTopicAfterASwitch(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("a")
+		p.put(p.src, outboxTopic, "shop/1=a", "shop/2=b")
+		p.finish()
+		kit.Eq(p, "policy of a new topic", p.settings(outboxTopic)["cleanup.policy"], "compact")
+		p.put(p.dst.Engine, outboxTopic, "shop/1", "shop/9=rehearsal")
+		journal := p.settings(JournalTopic)
+		journal["max.message.bytes"] = "2000000"
+		kit.Check(p, p.dst.Admin().AlterTopic(p.ctx, JournalTopic, journal))
+		p.finish()
+		kit.Eq(p, "after a repeat", p.held(outboxTopic), []string{"shop/2=b", "shop/9=rehearsal"})
+		kit.Eq(p, "settings of the journal", p.settings(JournalTopic), journal)
+
+		p.put(p.src, outboxTopic, "shop/2=later")
+		_, err := p.move(Options{Switch: true})
+		kit.Eq(p, "new records are not lost in silence", errors.Is(err, ErrConflict), true)
+		kit.Check(p, p.dst.Admin().DeleteTopic(p.ctx, "t"))
+		kit.Eq(p, "notes", len(p.finish().Notes), 0)
+		kit.Eq(p, "after starting over", p.held(outboxTopic), []string{"shop/9=rehearsal", "shop/1=a", "shop/2=later"})
+	})
+}
+
+// A service that has moved its other topics by name can still add its lists.
+func TestSharedTopicMovesLast(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("a")
+		p.put(p.src, outboxTopic, "shop/1=a")
+		kit.Must(p.move(Options{Switch: true, Topics: []string{"t"}}))(p)
+		p.finish()
+		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=a"})
+	})
+}
+
+// Each run names an outbox that another service has too. The other's keys stay.
+func TestOutboxesOfOneName(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.put(p.src, outboxTopic, "box/1=mine", "box=my retired lists")
+		p.put(p.dst.Engine, outboxTopic, "box/7=theirs", "box=their retired lists")
+		kit.Contains(p, fmt.Sprint(p.copy().Notes), "an outbox named box too")
+		p.finish()
+		kit.Eq(p, "records", p.held(outboxTopic), []string{"box/7=theirs", "box=their retired lists", "box/1=mine"})
+	})
+}
+
+// The jobs of two services' default schedulers end up in one table, and a name that both have stays the first one's.
+func TestSchedulersOfTwoServices(t *testing.T) {
+	withPair(t, func(p *pair) {
+		set := func(e *stream.Engine, topic string, names ...string) {
+			s := kit.Must(cron.Open(p.ctx, e, cron.SchedulerConfig{}))(p)
+			for _, name := range names {
+				kit.Check(p, s.Set(p.ctx, cron.Job{Name: name, Schedule: "@daily", Topic: topic}))
+			}
+			kit.Check(p, s.Close(p.ctx))
+		}
+		set(p.dst.Engine, "theirs", "report", "sweep")
+		set(p.src, "t", "invoice", "sweep")
+		notes := fmt.Sprint(p.finish().Notes)
+		kit.Contains(p, notes, "another job sweep")
+		kit.Eq(p, "a note on the other job", strings.Contains(notes, "invoice"), false)
+		var jobs []string
+		for status, err := range cron.List(p.ctx, p.dst.Engine) {
+			if status.Name != "marker" { // see isMarker
+				kit.Check(p, err)
+				jobs = append(jobs, status.Name+" "+status.Topic)
+			}
+		}
+		kit.Eq(p, "jobs", jobs, []string{"invoice t", "report theirs", "sweep theirs"})
+	})
+}
+
+// The jobs of cron.Run keep their first start, which is a sequence, except where another service has the name.
+func TestCronJobsOfTwoServices(t *testing.T) {
+	withPair(t, func(p *pair) {
+		start := func(e *stream.Engine, topic string, names ...string) {
+			var jobs []cron.Job
+			for _, name := range names {
+				jobs = append(jobs, cron.Job{Name: name, Schedule: "@daily", Topic: topic})
+			}
+			stop := streamtest.Go(p, func(ctx context.Context) error { return cron.Run(ctx, e, cron.Config{Jobs: jobs}) })
+			time.Sleep(time.Second)
+			stop()
+		}
+		streamtest.CreateTopic(p, p.dst.Engine, "theirs", 1)
+		start(p.dst.Engine, "theirs", "sweep")
+		start(p.src, "t", "invoice", "sweep")
+		kit.Contains(p, fmt.Sprint(p.finish().Notes), "another job sweep of cron.Run")
+		starts := stream.TopicPartition{Topic: "_runnel_cron"}
+		kit.Eq(p, "sequences", []bool{p.dst.sequences["cron.invoice"][starts] > 0, p.dst.sequences["cron.sweep"][starts] > 0}, []bool{true, false})
+		kit.Eq(p, "marks", p.held(starts.Topic), []string{"sweep=@daily (UTC) to theirs-0", "invoice=@daily (UTC) to t-0"})
+	})
+}
+
+// A shared topic that the program could not use is neither changed, nor is its deletion advised.
+func TestUnfitSharedTopic(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.put(p.src, outboxTopic, "shop/1=a")
+		streamtest.CreateTopic(p, p.dst.Engine, outboxTopic, 1)
+		_, err := p.move(Options{})
+		kit.Eq(p, "refused", errors.Is(err, ErrConflict), true)
+		kit.Eq(p, "advice to delete", strings.Contains(err.Error(), "delete it"), false)
+		kit.Eq(p, "settings", len(p.settings(outboxTopic)), 0)
+	})
+}
+
+// An earlier release has begun to copy the topic, and has turned its compaction off. The switch turns that on again.
+func TestSharedTopicOfAnEarlierRun(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("a")
+		p.put(p.src, outboxTopic, "shop/1=a", "shop/1=b")
+		streamtest.CreateTopic(p, p.dst.Engine, outboxTopic, 1)
+		p.put(p.dst.Engine, outboxTopic, "shop/1=a")
+		idOf := func(e *stream.Engine) [16]byte { return kit.Must(e.Admin().Topics(p.ctx, outboxTopic))(p)[0].ID }
+		target := kit.Must(p.dst.Admin().(Opener).OpenMove(p.ctx, 0))(p)
+		j := kit.Must(openJournal(p.ctx, p.dst.Admin(), target))(p)
+		kit.Check(p, j.write(p.ctx, entry{Op: opDedicate, Topic: outboxTopic, SourceID: idOf(p.src), TargetID: idOf(p.dst.Engine)}))
+
+		p.finish()
+		p.finish()
+		kit.Eq(p, "policy", p.settings(outboxTopic)["cleanup.policy"], "compact")
+		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=b"})
+	})
+}
