@@ -108,8 +108,10 @@ func TestRelaysKeepTheirLeaseWhileTheyDoze(t *testing.T) {
 		a := w.join(w.eng)
 		w.deliver("1")
 		time.Sleep(5 * time.Hour)
+		w.config.Keep = 20 * time.Minute // so it looks far more often than the leader
 		b := w.join(w.newEngine())
-		time.Sleep(10 * time.Hour)
+		time.Sleep(90 * time.Minute)
+		kit.Eq(w.t, "the lease has moved", strings.Contains(w.log.String(), "has taken the lease"), false)
 		b.want()
 		a.kill()
 		w.atMost("the takeover", w.deliver("2"), takeover)

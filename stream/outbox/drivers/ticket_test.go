@@ -25,8 +25,11 @@ var echo = typed.Kind[string]{Name: "echo"}
 func (w *world) openQueue(client stream.Client, config stream.QueueConfig) *typed.Queue {
 	q := kit.Must(typed.Open(w.t.Context(), client, typed.Config{Name: "echoes", Queue: config, Logger: discard}))(w.t)
 	echo.Handle(q, func(ctx context.Context, j *typed.Job[string]) error {
-		if j.Args == "bad" {
+		switch j.Args {
+		case "bad":
 			return stream.Reject(errInjected)
+		case "slow":
+			time.Sleep(time.Minute)
 		}
 		return j.Finish(ctx, j.Args)
 	})
@@ -129,6 +132,22 @@ func TestTicketOfAReplacedJob(t *testing.T) {
 		first := w.enqueue(w.box(), q, "first", replace...)
 		w.enqueue(w.box(), q, "second", replace...)
 		w.wantResult(first, "second")
+	})
+}
+
+// No id leads to a job that is replaced while its handler runs.
+func TestTicketOfAJobThatIsReplacedInWork(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		q := w.openQueue(w.eng, stream.QueueConfig{})
+		w.start()
+		replace := []stream.Header{stream.JobID("x"), stream.Replace(0)}
+		first := w.enqueue(w.box(), q, "slow", replace...)
+		time.Sleep(5 * time.Second)
+		w.enqueue(w.box(), q, "second", replace...)
+		time.Sleep(5 * time.Second)
+		kit.Eq(w.t, "is a duplicate", kit.Must(first.Job(w.t.Context()))(w.t).Duplicate, false)
+		w.wantResult(first, "second")
+		time.Sleep(time.Minute)
 	})
 }
 

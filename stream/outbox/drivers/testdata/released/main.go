@@ -48,7 +48,7 @@ func run(ctx context.Context, driver, source, server string) error {
 	if _, err := db.ExecContext(ctx, box.Schema()); err != nil {
 		return err
 	}
-	client, err := cluster.Connect(ctx, []string{server}, nil)
+	client, err := cluster.Connect(ctx, []string{server}, &cluster.Options{FullQueues: true})
 	if err != nil {
 		return err
 	}
