@@ -40,8 +40,8 @@ func (a admin) PeekQueue(ctx context.Context, name string) (QueueInfo, error) {
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	settings, members := q.Use()
-	return newQueueInfo(&settings, members, q.ExternalMembers()), nil
+	settings, _ := q.Use()
+	return newQueueInfo(&settings, q.Members()), nil
 }
 
 func (a admin) PauseJobs(ctx context.Context, name string, paused bool) error {

@@ -140,4 +140,7 @@ func (a *engineAttempt) Children(names []string) ([]ChildJob, error) {
 	return children, err
 }
 
-func (a *engineAttempt) Now() time.Time { return admin{a.queue.engine}.WallClock() }
+func (a *engineAttempt) Now() (earliest, latest time.Time) {
+	now := admin{a.queue.engine}.WallClock()
+	return now, now
+}

@@ -167,13 +167,15 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 	return children[0], true, nil
 }
 
-// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster without
-// FullQueues it is time.Now.
+// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. A worker in another
+// process knows that clock only as well as its last call allows. It returns the latest time that it can be, so no wait that is
+// counted from Now ends early. On a cluster without FullQueues it is time.Now.
 func (d *Delivery) Now() time.Time {
 	if d.attempt() == nil {
 		return time.Now()
 	}
-	return d.attempt().Now()
+	_, latest := d.attempt().Now()
+	return latest
 }
 
 // Suspend returns the error with which a handler of Queue.Run has its job wait without a worker: until that time by

@@ -103,6 +103,9 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 		member.Leave()
 		return nil, err
 	}
+	if opening.Opened != nil {
+		opening.Opened(member.Declare)
+	}
 	return q, nil
 }
 

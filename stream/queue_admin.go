@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -51,6 +52,9 @@ type QueueInfo struct {
 	KeepFinished time.Duration
 	KeepValues   bool
 	RatePerKey   float64
+	// Kinds has the sorted kinds of each worker of package job that is running, by its MemberID among Clients. Those of the workers in the
+	// queue's own process stand together under "". A worker without an entry takes jobs of all kinds. It is nil if there is none.
+	Kinds map[string][]string
 }
 
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.
@@ -198,21 +202,31 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 }
 
 // newQueueInfo leaves out the counts.
-func newQueueInfo(settings *meta.Queue, members int, clients []member.Description) QueueInfo {
-	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: members, Paused: settings.Paused}
+func newQueueInfo(settings *meta.Queue, members []member.Description) QueueInfo {
+	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: len(members), Paused: settings.Paused}
 	meta.CopyQueueSettings(&info, settings)
-	for _, m := range clients {
-		info.Clients = append(info.Clients, QueueClient{m.External.ID, m.External.ClientID, m.External.Host, m.InWork})
+	for _, m := range members {
+		id := m.External.ID
+		if id != "" {
+			info.Clients = append(info.Clients, QueueClient{id, m.External.ClientID, m.External.Host, m.InWork})
+		}
+		if len(m.Kinds) == 0 {
+			continue
+		}
+		if info.Kinds == nil {
+			info.Kinds = map[string][]string{}
+		}
+		info.Kinds[id] = ledger.SortedSet(info.Kinds[id], m.Kinds)
 	}
 	return info
 }
 
 func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 	g := GroupInfo{Group: name, State: group.Empty.String(), Offsets: Offsets{}, Lag: map[TopicPartition]Lag{}}
-	if d.Members > 0 {
+	if len(d.Members) > 0 {
 		g.State = group.Stable.String()
 	}
-	g.Queue = new(newQueueInfo(&d.Settings, d.Members, d.ExternalMembers))
+	g.Queue = new(newQueueInfo(&d.Settings, d.Members))
 	g.Queue.QueueStats = a.e.queueStats(d.Partitions...)
 	g.Queue.Partitions = map[TopicPartition]QueueStats{}
 	for _, p := range d.Partitions {
@@ -276,8 +290,12 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 		say("later jobs wait while the new PerKey is applied to the open ones")
 	case q.Alone && s.due() > 0:
 		say("a record that was in work at a crash runs alone")
+	case len(d.MissingKinds) > 0:
+		say("no worker runs the kinds %q, whose jobs wait an hour for one, and then fail", d.MissingKinds)
 	case s.Ready > 0 && d.Requests == 0:
 		say("no worker is free")
+	case len(d.BusyKinds) > 0 && d.Paced == 0:
+		say("no worker that runs the kinds %q is free", d.BusyKinds)
 	case s.Ready > 0 && d.Paced == d.Requests:
 		say("jobs start no faster than QueueConfig.Rate")
 	case d.PoisonCandidates > 0:
@@ -303,7 +321,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
-	if text := explainExternalMembers(q.ExternalMembers, d.Topic); text != "" {
+	if text := explainExternalMembers(q.Members, d.Topic); text != "" {
 		say("%s", text)
 	}
 	return strings.Join(parts, "; ")
@@ -314,7 +332,7 @@ func explainExternalMembers(members []member.Description, topic string) string {
 	var busiest member.Description
 	count := 0
 	for _, m := range members {
-		if !slices.Contains(m.Topics, topic) {
+		if m.External.ID == "" || !slices.Contains(m.Topics, topic) {
 			continue
 		}
 		if count == 0 || m.InWork > busiest.InWork {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
@@ -86,7 +87,7 @@ func (e *Engine) measureQueues(m *Metrics) (err error) {
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
-			Clients: len(d.ExternalMembers), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
+			Clients: len(member.ExternalAmong(d.Members)), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
 		}
 		m.addKinds(q.Name(), d.Kinds)
 	}

@@ -23,7 +23,7 @@ func queueOffsets(q *queue.Queue) (map[TopicPartition]int64, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.Members > 0 {
+	if len(d.Members) > 0 {
 		return nil, kafka.QueueIsOpen(q.Name())
 	}
 	floors := map[TopicPartition]int64{}

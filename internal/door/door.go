@@ -136,7 +136,8 @@ type Attempt[Record, ChildJob any] interface {
 	PeekMessage(box string) (client.Arrival, error)
 	Children(names []string) ([]ChildJob, error)
 	BeginStep(step client.RunningStep)
-	Now() time.Time
+	// Now returns the times between which the queue's clock is. They differ by what a call to another process has taken.
+	Now() (earliest, latest time.Time)
 }
 
 // Local is what a Backend knows only if it runs the queues in this process.

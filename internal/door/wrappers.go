@@ -3,6 +3,8 @@ package door
 import (
 	"context"
 	"log/slog"
+
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 )
 
 // The packages job and cron get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may build
@@ -14,6 +16,9 @@ type Opening struct {
 	DefersSettings bool
 	// Drops, unless nil, is told what the queue drops, if that runs in this process and its client has no logger.
 	Drops *slog.Logger
+	// Opened, unless nil, is called before NewQueue succeeds. From then on, declare says which kinds the new value runs; see package
+	// kinds. declare does not wait, and keeps its argument. Its calls must not overlap.
+	Opened func(declare func([]kinds.Kind))
 }
 
 type openingKey struct{}

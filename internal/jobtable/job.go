@@ -138,7 +138,7 @@ type Job struct {
 	Key        int64 // a hash of the record's key; 0: it has none, or the queue has not needed it
 	NotBefore  int64 // 0: none
 	Since      int64 // when it became due: the later of its timestamp and NotBefore
-	ReadyBatch int64 // jobs that became ready together share this number
+	ReadyBatch int64 // jobs that became ready together share this number, as do those that are set aside for one kind
 	RetryAt    int64 // by Summary.Steady
 	// Time is that of its last failure. Before the first attempt of a job that has replaced others, it is when the first
 	// of those was due. For a Cancelled job, it is when it got that flag.

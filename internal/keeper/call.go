@@ -47,6 +47,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](), reflect.TypeFor[sendCall](),
 	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
 	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](), reflect.TypeFor[paceCall](),
+	reflect.TypeFor[declareCall](), reflect.TypeFor[openWithKindsCall](), reflect.TypeFor[describeWithKindsCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

@@ -10,7 +10,7 @@ import (
 
 // DescribeQueue is stream.Admin.Groups for one queue.
 func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupInfo, error) {
-	var d describeCall
+	var d describeWithKindsCall
 	if err := c.read(ctx, queue, &d); err != nil {
 		return stream.GroupInfo{}, err
 	}

@@ -34,6 +34,8 @@ type takeCall struct {
 	now   int64         // the keeper's wall clock in ms
 	// isProvisional says that a standby may not know of the leases until they are renewed.
 	isProvisional bool
+	// waited is the time from the call's arrival to now. Only takeWithMemoryCall sends it.
+	waited *time.Duration
 }
 
 type takenJob struct {
@@ -97,6 +99,7 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 		return nil, err // the worker gives the number back
 	}
 
+	t.waited = new(time.Since(in.arrived))
 	t.now = in.broker.NowMillis()
 	t.jobs = make([]takenJob, len(leases))
 	for i, l := range leases {

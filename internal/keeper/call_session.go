@@ -94,6 +94,10 @@ func (o *openCall) arguments(c *codec) {
 }
 
 func (o *openCall) serve(ctx context.Context, in *incoming) error {
+	return o.open(ctx, in, declaration{})
+}
+
+func (o *openCall) open(ctx context.Context, in *incoming, declared declaration) error {
 	switch {
 	case o.worker == "" || len(o.worker) > maxWorkerID:
 		return errMalformed
@@ -117,7 +121,7 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 		return err
 	}
 	member.Queue().Intake.ExpectExternalProducers()
-	return in.addSession(sessionKey{in.queueName, o.worker}, member)
+	return in.addSession(sessionKey{in.queueName, o.worker}, member, declared)
 }
 
 // adoptCall makes a session's deferred settings the queue's. A take would do so too, but its reply may never come.

@@ -80,13 +80,14 @@ func (c *codec) memory(m *client.Memory) {
 	c.flag(&m.WasInterrupted)
 }
 
-// takeWithMemoryCall also brings what the handlers of package job would ask for first.
+// takeWithMemoryCall also brings what the handlers of package job would ask for first, and how long the keeper has had the call.
 type takeWithMemoryCall struct{ takeCall }
 
 func (t *takeWithMemoryCall) older() call { return &t.takeCall }
 
 func (t *takeWithMemoryCall) results(c *codec) {
 	t.takeCall.results(c)
+	optional(c, &t.waited, number)
 	for i := range t.jobs {
 		optional(c, &t.jobs[i].memory, (*codec).memory)
 	}
@@ -98,7 +99,7 @@ func (t *takeWithMemoryCall) serve(ctx context.Context, in *incoming) error {
 	for i, l := range leases {
 		job := &t.jobs[i]
 		hasKind := slices.ContainsFunc(job.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
-		if !hasKind || size >= maxReplyBytes {
+		if !hasKind || t.needsWholeLease || size >= maxReplyBytes {
 			continue
 		}
 		if memory, err := l.RecallAtStart(); err == nil { // or else the handler asks, and gets the error

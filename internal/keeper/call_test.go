@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
@@ -112,6 +113,9 @@ func sampleCalls() []call {
 		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
 		&checkDeadlinesCall{},
 		&paceCall{door.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
+		&declareCall{worker: "w", declared: declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
+		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
+		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},
 	}
 }
 

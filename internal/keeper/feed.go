@@ -46,6 +46,8 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	switch r := request.(type) {
 	case *openCall:
 		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
+	case *openWithKindsCall:
+		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
 	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall, *sendCall, *repairCall, *timelineCall,
 		*noteCall:
 		err = in.feed.CatchUp(ctx)
@@ -57,13 +59,17 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		if r.serial == 0 {
 			err = in.feed.CatchUp(ctx)
 		}
+	case *prefixListCall:
+		if r.serial == 0 {
+			err = in.feed.CatchUp(ctx)
+		}
 	case *waitCall, *waitForTicketCall:
 		if err = in.feed.CatchUp(ctx); errors.Is(err, kafka.ErrTimeout) {
 			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
 		}
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
-	case *describeCall, *explainCall, *paceCall:
+	case *describeCall, *describeWithKindsCall, *explainCall, *paceCall:
 		brief, cancel := context.WithTimeout(ctx, briefCatchUp)
 		defer cancel()
 		in.lagging = in.feed.CatchUp(brief)

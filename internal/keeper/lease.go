@@ -24,8 +24,8 @@ type heldJob struct {
 	isTrial     bool
 	delivery    *stream.Delivery // until takeDelivery
 	handler     client.HandlerContext
-	// The keeper's wall clock showed wall when this process's showed takenAt.
-	wall, takenAt time.Time
+	// The keeper's wall clock showed wall at some moment from repliedAfter to takenAt, by this process's clock.
+	wall, repliedAfter, takenAt time.Time
 	// isResent says that ack may have reached the keeper before. Only sendAcks uses it.
 	isResent bool
 
@@ -46,13 +46,14 @@ type heldJob struct {
 // addLeases follows a take that was sent at the given time. It needs mu.
 func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	now := time.Now()
+	repliedAfter := now.Add(-w.travelTime(take, now.Sub(sent)))
 	leases := make([]*heldJob, len(take.jobs))
 	for i, j := range take.jobs {
 		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
 		l := &heldJob{
 			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial, memory: j.memory,
 			id:   lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
-			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
+			wall: time.UnixMilli(take.now), repliedAfter: repliedAfter, takenAt: now, until: sent.Add(take.grant),
 		}
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
 		hidden.Of(l.delivery).Bind(l.delivery, w.config.Group, l)
@@ -64,6 +65,18 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 		w.mu.renewal.ringBy(now.Add(provisionalTime))
 	}
 	return leases
+}
+
+// travelTime returns the part of a take's whole time that the call and its reply have been under way.
+func (w *Worker) travelTime(take *takeCall, whole time.Duration) time.Duration {
+	waited := whole
+	switch {
+	case take.waited != nil:
+		waited = *take.waited
+	case !take.isProvisional: // a keeper of 9c9eeab6 tells that only by what it adds to the lease
+		waited = take.grant - w.config.Lease
+	}
+	return whole - min(max(waited, 0), whole)
 }
 
 // takeDelivery returns the delivery, once. From then on the lease does not keep the record in memory.
@@ -234,6 +247,7 @@ func (l *heldJob) Saved(name string) (value []byte, ok bool, err error) {
 }
 
 // Now follows the keeper's clock, which decides when a suspended job wakes.
-func (l *heldJob) Now() time.Time {
-	return l.wall.Add(time.Since(l.takenAt)).Truncate(time.Millisecond)
+func (l *heldJob) Now() (earliest, latest time.Time) {
+	now := time.Now()
+	return l.wall.Add(now.Sub(l.takenAt)).Truncate(time.Millisecond), l.wall.Add(now.Sub(l.repliedAfter)).Truncate(time.Millisecond)
 }

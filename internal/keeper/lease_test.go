@@ -1,12 +1,15 @@
 package keeper_test
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
 // restartWithout restarts the server while the instance is cut off.
@@ -106,4 +109,38 @@ func TestLeaseInADeletedTopic(t *testing.T) {
 		kit.Check(s, q.Accept(ctx, old...))
 		s.wantJob("new", stream.JobInWork, 1)
 	})
+}
+
+// The reply with the job is 5 s under way, after the call has waited at the keeper for 20 s. That wait must not count.
+func TestLateDeliveryShortensNoWait(t *testing.T) {
+	const wait = 6 * time.Second
+	waits := map[string]func(context.Context) error{
+		"Sleep": func(ctx context.Context) error { return job.Sleep(ctx, "wait", wait) },
+		"Await": func(ctx context.Context) error {
+			if _, err := job.Await[int](ctx, "wait", wait); !errors.Is(err, job.ErrNoSignal) {
+				return err
+			}
+			return nil
+		},
+	}
+	for name, await := range waits {
+		onSite(t, func(s *site) {
+			in := s.connect()
+			q, producer := in.openJobs(), s.connect().openJobs()
+			var began, ended time.Time
+			mail.Handle(q, func(ctx context.Context, _ *job.Job[int]) error {
+				began = cmp.Or(began, time.Now())
+				defer func() { ended = time.Now() }()
+				return await(ctx)
+			})
+			go q.Run(s.Context())
+			kit.Advance(20 * time.Second)
+			go in.freeze(5 * time.Second)
+			kit.Advance(0)
+			kit.Must(mail.Enqueue(s.Context(), producer, 0, stream.JobID("a")))(s)
+			kit.Advance(time.Minute)
+			s.wantJob("a", stream.JobFinished, 1)
+			kit.Eq(s, name, ended.Sub(began).Round(100*time.Millisecond), wait)
+		})
+	}
 }

@@ -103,6 +103,11 @@ type session struct {
 	// interrupted signals that a job of the worker has been cancelled, and interrupt is what its leases call for that.
 	interrupted chan struct{}
 	interrupt   context.CancelCauseFunc
+
+	declared struct {
+		sync.Mutex
+		version int64 // see declaration
+	}
 }
 
 func (s *session) end() {
@@ -111,15 +116,17 @@ func (s *session) end() {
 }
 
 // addSession takes over the member.
-func (s *Server) addSession(key sessionKey, member *queue.Member) error {
+func (s *Server) addSession(key sessionKey, member *queue.Member, declared declaration) error {
 	added := &session{member: member, interrupted: make(chan struct{}, 1)}
+	added.declare(declared) // before a take can find the session
 	added.interrupt = func(cause error) {
 		if cause == kafka.ErrJobCancelled { // a worker learns of a fence by its renewals, which fail
 			chans.Signal(added.interrupted)
 		}
 	}
 	s.mu.Lock()
-	isRepeated := s.mu.sessions[key] != nil
+	earlier := s.mu.sessions[key]
+	isRepeated := earlier != nil
 	isFull := len(s.mu.sessions) >= maxSessions
 	if !isRepeated && !isFull {
 		added.expiry = time.AfterFunc(s.slowed(sessionTimeout), func() { s.removeSession(key) })
@@ -127,6 +134,9 @@ func (s *Server) addSession(key sessionKey, member *queue.Member) error {
 	}
 	s.mu.Unlock()
 
+	if isRepeated {
+		earlier.declare(declared)
+	}
 	if isRepeated || isFull {
 		member.Leave()
 	}

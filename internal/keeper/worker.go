@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Worker implements stream.Queue on a keeper. Its three goroutines watch the session, renew leases (worker_renew.go) and send
-// acknowledgements (worker_ack.go). Each call of Run has one more, which takes its jobs (worker_run.go).
+// Worker implements stream.Queue on a keeper. Its four goroutines watch the session, renew leases (worker_renew.go), send
+// acknowledgements (worker_ack.go) and declare its kinds (call_kinds.go). Each call of Run has one more, which takes its jobs (worker_run.go).
 type Worker struct {
 	client  *Client
 	id      string
@@ -38,6 +38,7 @@ type Worker struct {
 	closed     chan struct{}
 	renewNow   chan struct{}
 	sendNow    chan struct{}
+	declareNow chan struct{}
 	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
 	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
 	rejoins    atomic.Int64   // how often it has opened its session again
@@ -54,6 +55,8 @@ type Worker struct {
 		takes       int                   // calls of take that are running
 		changed     chans.Change          // see awaitState
 		interrupts  int                   // counts the keeper's notices of cancelled jobs
+		declared    declaration
+		keeperHas   int64 // the last version of that which a keeper has confirmed
 		renewal     alarm
 		expiry      alarm
 	}
@@ -75,6 +78,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 		client: c, id: newWorkerID(), config: config, life: client.NewQueueLife(),
 		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
 		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
+		declareNow: make(chan struct{}, 1),
 	}
 	w.defersSettings.Store(opening.DefersSettings)
 	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
@@ -89,6 +93,10 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	w.goroutines.Go(w.watch)
 	w.goroutines.Go(func() { w.whenSignalled(w.renewNow, w.renewLeases) })
 	w.goroutines.Go(func() { w.whenSignalled(w.sendNow, w.sendAcks) })
+	w.goroutines.Go(func() { w.whenSignalled(w.declareNow, func() error { return w.sendKinds(w.ctx) }) })
+	if opening.Opened != nil {
+		opening.Opened(w.declare)
+	}
 	return w, nil
 }
 
@@ -106,7 +114,7 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
 		return err
 	}
-	err := w.client.read(ctx, w.config.Group, w.openCall(true))
+	err := w.client.read(ctx, w.config.Group, w.rejoinCall())
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		// A new queue would run all records of its topics again.
 		w.giveUp(fmt.Errorf("%w; it was deleted, or the server has lost its data", err))
@@ -234,17 +242,16 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 		}
 		w.defersSettings.Store(false)
 	}
+	if err := w.sendKinds(ctx); err != nil {
+		return nil, err
+	}
 
 	w.mu.Lock()
 	interrupts := w.mu.interrupts
 	w.mu.Unlock()
 	take := takeWithMemoryCall{takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}}
-	request := call(&take)
-	if r == nil { // package job uses only Run
-		request = take.older()
-	}
 	sent := time.Now()
-	err := w.tryInSession(ctx, request)
+	err := w.tryInSession(ctx, &take)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -79,6 +79,10 @@ func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	switch job.State {
 	case jobtable.Fresh, jobtable.Ready:
 		p.activate()
+		p.endRefusal()
+		if rules.IsAside(job) {
+			q.kinds.Follow(p.Partition, job)
+		}
 	case jobtable.Unclassified:
 		p.activate()
 		p.needsClassifying()

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 )
@@ -28,13 +29,13 @@ func (q *Queue) assign() (hasAttempts bool) {
 func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUndecided bool) {
 	t := q.rotations[topic]
 	for {
-		i := slices.IndexFunc(t.active, func(p *partition) bool { return r.Wants(p.Partition) })
+		i := slices.IndexFunc(t.active, func(p *partition) bool { return r.Wants(p.Partition) && !p.hasNothingFor(r.Kinds()) })
 		if i < 0 {
 			return false, t.undecidedIn == q.ledger.Turn
 		}
 		t.active[0], t.active[i] = t.active[i], t.active[0]
 		p := t.active[0]
-		c, result := p.nextJob()
+		c, result := p.nextJob(r.Kinds())
 		if result == undecided {
 			t.undecidedIn = q.ledger.Turn
 			q.isUndecided = true
@@ -45,6 +46,7 @@ func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUnde
 		if result == foundNone {
 			t.active = t.active[1:]
 			p.park()
+			p.stayForOthers(r.Kinds())
 			continue
 		}
 
@@ -62,6 +64,31 @@ func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUnde
 	}
 }
 
+// refusal is a worker for which a partition had no job in a turn, although some wait for other workers.
+type refusal struct {
+	turn  int64
+	kinds *kinds.Set
+}
+
+func (p *partition) hasNothingFor(of *kinds.Set) bool { return p.refusal == refusal{p.Queue.Turn, of} }
+
+// stayForOthers follows park. Nothing wakes a partition when a worker of other kinds asks, so it keeps its turns while jobs wait.
+func (p *partition) stayForOthers(of *kinds.Set) {
+	if of == nil || p.active || !p.IsRecovered || p.Table.Spans(jobtable.Ready.Index())+p.Table.Spans(jobtable.Fresh.Index()) == 0 {
+		return
+	}
+	p.activate()
+	p.refusal = refusal{p.Queue.Turn, of}
+}
+
+// endRefusal follows a change that may give a job to the worker that the partition has refused.
+func (p *partition) endRefusal() {
+	if p.refusal.turn == p.Queue.Turn {
+		p.refusal = refusal{}
+		p.queue.members.WakeForRequests()
+	}
+}
+
 // assignCandidates leases the poison candidates that may start now.
 func (q *Queue) assignCandidates() {
 	q.poison.IsBlocked = false
@@ -76,12 +103,12 @@ func (q *Queue) assignCandidates() {
 		if !mayStart || !isReady || p.parts.grouping.HoldsBack(&job) {
 			continue
 		}
-		r := q.members.RequestFor(p.Partition)
+		r := q.members.RequestFor(p.Partition, func(of *kinds.Set) bool { return p.mayGiveCandidate(&job, of) })
 		if r == nil {
 			continue
 		}
 
-		alone := isOnlyOne && p.Rules().IsExhausted(job.Attempts+1)
+		alone := isOnlyOne && p.Rules().ForKind(q.kinds.MaxAttemptsAt(p.Partition, job.Offset)).IsExhausted(job.Attempts+1)
 		if alone && q.leases.Len() > 0 {
 			q.poison.IsBlocked = q.leases.HasOneThatEnds()
 			if q.poison.IsBlocked {
@@ -94,6 +121,22 @@ func (q *Queue) assignCandidates() {
 			return
 		}
 	}
+}
+
+// mayGiveCandidate reports whether a poison candidate may go to a worker with these kinds. Candidates are few, and need no line.
+func (p *partition) mayGiveCandidate(job *jobtable.Job, of *kinds.Set) bool {
+	if of == nil {
+		return true
+	}
+	rec, ok := p.KnownRecordAt(job.Offset)
+	if !ok {
+		return true // prepareStart deals with that
+	}
+	end := p.queue.kinds.WaitOf(of, job, &rec)
+	if end > 0 {
+		p.WakeAt(end)
+	}
+	return end == 0
 }
 
 // startCandidate leases a poison candidate to the request, and reports whether it could.

@@ -33,6 +33,7 @@
 //	mail        the messages of ids
 //	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
 //	keys        what a key allows: its slots, its rate, and the line for them
+//	kinds       which worker runs which kinds, and the lines of jobs that wait for theirs
 //	notes       what an unfinished job remembers: steps, signals and children
 //	timeline    the events of a job
 //	history     what is kept of finished jobs, and its room on the disk
@@ -94,7 +95,9 @@
 //   - A key has held jobs only while all its slots are taken, or its rate is used up.
 //   - No descendant of a job starts once that has been cancelled with its tree. An undo is enqueued once.
 //   - At most one open job has a given id, and the id leads to it.
-//   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone.
+//   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone. It takes
+//     three crashes, of this process or of workers of Run.
+//   - A worker that names kinds gets a job of another kind only if no worker has named that for kinds.Patience.
 //   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
 //     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
 //     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.

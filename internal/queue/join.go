@@ -111,6 +111,3 @@ func (q *Queue) Members() []member.Description {
 	defer q.ledger.Mu.Unlock()
 	return q.members.Describe()
 }
-
-// ExternalMembers is Members without those in this process.
-func (q *Queue) ExternalMembers() []member.Description { return member.ExternalAmong(q.Members()) }

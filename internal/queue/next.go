@@ -6,6 +6,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/query"
@@ -31,14 +32,17 @@ const (
 	changedJob
 )
 
-// nextJob finds the job that the partition delivers next.
-func (p *partition) nextJob() (candidate, finding) {
+// nextJob finds the job that the partition delivers next to a worker with these kinds.
+func (p *partition) nextJob(of *kinds.Set) (candidate, finding) {
 	if !p.isReady() {
 		return candidate{}, foundNone
 	}
 	defer p.reportRemoved()
 	for {
-		c, result, err := p.findJob()
+		c, result, err := p.findJob(of)
+		if result == foundJob && p.queue.kinds.WaitOf(of, &c.span, &c.record) > 0 {
+			result, err = p.setAside(&c)
+		}
 		switch {
 		case err != nil:
 			p.FailTable(err)
@@ -51,6 +55,15 @@ func (p *partition) nextJob() (candidate, finding) {
 		}
 		return c, result
 	}
+}
+
+// setAside leaves a job for another worker. That takes room in the store, so without any the asking worker waits instead.
+func (p *partition) setAside(c *candidate) (finding, error) {
+	if q := p.Queue; q.Space() == ledger.SpaceExhausted {
+		p.WakeAt(q.Now.Elapsed + ledger.SpaceCheckInterval.Milliseconds())
+		return foundNone, nil
+	}
+	return changedJob, p.queue.kinds.SetAside(p.Partition, c.span, &c.record)
 }
 
 // isReady reports whether the partition can be used. Its tasks are done once in a turn.
@@ -66,12 +79,21 @@ func (p *partition) isReady() bool {
 }
 
 // findJob is one step of nextJob.
-func (p *partition) findJob() (_ candidate, _ finding, err error) {
+func (p *partition) findJob(of *kinds.Set) (_ candidate, _ finding, err error) {
+	// A job that is set aside has had its turn already.
+	aside, ok, err := p.queue.kinds.First(p.Partition, of)
+	if err != nil {
+		return candidate{}, foundNone, err
+	}
+	if ok && !p.parts.grouping.HoldsBack(&aside) {
+		return p.prepareStart(aside)
+	}
+
 	// New records are read only now if they have just become deliverable, or if the round's budget has not reached them.
 	if p.Table.Spans(jobtable.Fresh.Index()) == 0 && p.classifiedIn != p.Queue.Turn {
 		p.classifyForWorker()
 	}
-	span, ok, err := p.firstWaiting()
+	span, ok, err := p.firstWaiting(of)
 	if err != nil {
 		return candidate{}, foundNone, err
 	}
@@ -125,7 +147,7 @@ const maxFreshInARow = 16
 
 // firstWaiting returns the span whose first job starts next. Jobs that have not waited go in the order of the log. Those
 // that have take turns with them, so that neither starve the others.
-func (p *partition) firstWaiting() (_ jobtable.Job, ok bool, err error) {
+func (p *partition) firstWaiting(of *kinds.Set) (_ jobtable.Job, ok bool, err error) {
 	fresh, hasFresh, err := p.Table.First(jobtable.Fresh.Index())
 	if err != nil {
 		return fresh, false, err
@@ -136,7 +158,7 @@ func (p *partition) firstWaiting() (_ jobtable.Job, ok bool, err error) {
 	}
 
 	ready, hasReady, err := p.Table.First(jobtable.Ready.Index())
-	hasReady = hasReady && !p.parts.grouping.HoldsBack(&ready)
+	hasReady = hasReady && !p.parts.grouping.HoldsBack(&ready) && (of == nil || !rules.IsAside(&ready))
 	isFreshEarlier := fresh.Offset < ready.Offset && p.freshInARow < maxFreshInARow
 	if hasReady && (!hasFresh || !isFreshEarlier && !(p.waitedLast && ready.Is(jobtable.Waited))) {
 		return ready, true, nil
@@ -155,6 +177,7 @@ func (p *partition) start(r *member.Request, c *candidate, alone bool) {
 		p.readyBatch = readyBatch{}
 	}
 	r.Lease(p.Partition, &c.span, &c.record, alone)
+	p.endRefusal()
 	if err := keys.CountStart(p.Partition, c.span.Key); err != nil {
 		p.FailTable(err)
 	}
@@ -180,7 +203,7 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if mayStart, err := q.unwinder.Gate(p.Partition, &span); !mayStart {
 		return candidate{}, changedJob, err
 	}
-	if r.HasNoAttemptLeft(&span) && span.Crashes < rules.CandidateAfter {
+	if r.HasNoAttemptLeft(&span) && span.Crashes == 0 {
 		return instead(span.First(), rules.Event{Kind: rules.AttemptsLowered})
 	}
 	switch turn, err := keys.TurnOf(p.Partition, &span); {

@@ -35,7 +35,8 @@ type partition struct {
 
 	// Delivering; see choose.go and next.go.
 	rotation    *rotation // of its topic
-	waitedLast  bool      // the last delivery was of a job that had waited
+	refusal     refusal
+	waitedLast  bool // the last delivery was of a job that had waited
 	freshInARow int
 	readyBatch  readyBatch
 	readAhead   readAhead

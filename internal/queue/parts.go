@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/intake"
 	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -24,12 +25,13 @@ import (
 func (q *Queue) addParts() {
 	c := q.coordinator
 	q.ids = ids.New(q.ledger, core{q}, idsOf)
+	q.kinds = kinds.New(q.ledger, kindsOf)
 	q.history = history.New(q.ledger, c.options.HistoryGrew, historyOf)
 	q.notes = notes.New(&q.leases, &q.unwinder, q.history, notesOf)
 	q.unwinder.Init(q.ledger, unwind.Parts{Leases: &q.leases, Notes: q.notes, IDs: q.ids, Produce: c.produceUndo}, unwindOf)
 	q.copier = deadletter.New(q.ledger, c.options.Host.Copy, copierOf)
-	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Poison: &q.poison, Totals: &q.totals})
-	q.members = member.NewSet(q.ledger, core{q}, &q.leases, &q.poison)
+	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Kinds: q.kinds, Poison: &q.poison, Totals: &q.totals})
+	q.members = member.NewSet(q.ledger, core{q}, &q.leases, q.kinds, &q.poison)
 	q.throttle = intake.NewThrottle(q.wake, func() int64 { return c.limits().Credit })
 
 	q.Reader = query.New(q.ledger, core{q}, q.ids, q.copier)
@@ -43,6 +45,7 @@ func (q *Queue) addParts() {
 // partitionParts is what the parts know of one partition.
 type partitionParts struct {
 	ids      ids.Partition
+	kinds    kinds.Partition
 	notes    notes.Partition
 	unwind   unwind.Partition
 	history  history.Partition
@@ -53,6 +56,7 @@ type partitionParts struct {
 }
 
 func idsOf(p *ledger.Partition) *ids.Partition           { return &own(p).parts.ids }
+func kindsOf(p *ledger.Partition) *kinds.Partition       { return &own(p).parts.kinds }
 func notesOf(p *ledger.Partition) *notes.Partition       { return &own(p).parts.notes }
 func unwindOf(p *ledger.Partition) *unwind.Partition     { return &own(p).parts.unwind }
 func historyOf(p *ledger.Partition) *history.Partition   { return &own(p).parts.history }

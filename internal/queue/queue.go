@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/intake"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -40,6 +41,7 @@ type Queue struct {
 	members  *member.Set
 	leases   lease.Set
 	ids      *ids.Registry
+	kinds    *kinds.Registry
 	notes    *notes.Book
 	unwinder unwind.Unwinder
 	history  *history.History

@@ -12,15 +12,14 @@ import (
 
 // Stats is a queue at one moment.
 type Stats struct {
-	Settings        meta.Queue
-	Counts          stats.Counts
-	Times           stats.Times
-	Kinds           map[string]stats.KindCounts // nil: no job has had one
-	Members         int
-	ExternalMembers []member.Description // among the members
-	Alone           bool                 // a job runs alone, or waits to
-	Missing         []string             // topics of members that do not exist
-	Partitions      []stats.Partition
+	Settings   meta.Queue
+	Counts     stats.Counts
+	Times      stats.Times
+	Kinds      map[string]stats.KindCounts // nil: no job has had one
+	Members    []member.Description
+	Alone      bool     // a job runs alone, or waits to
+	Missing    []string // topics of members that do not exist
+	Partitions []stats.Partition
 }
 
 // Stats counts the queue's jobs. If the queue has stopped, only its totals are set. With stats.FromStore, an error may also
@@ -48,8 +47,8 @@ func (q *Queue) statsOfTables(source stats.Source) (s Stats, first error) {
 		q.endDueWaits()
 	}
 	s = Stats{
-		Settings: q.ledger.Settings, Counts: q.totals.Counts, Times: q.totals.Times, Kinds: q.totals.Kinds(), Members: q.members.Count(),
-		ExternalMembers: member.ExternalAmong(q.members.Describe()), Alone: q.poison.IsExclusive(),
+		Settings: q.ledger.Settings, Counts: q.totals.Counts, Times: q.totals.Times, Kinds: q.totals.Kinds(),
+		Members: q.members.Describe(), Alone: q.poison.IsExclusive(),
 	}
 
 	overruns := q.leases.Overruns()
@@ -84,6 +83,9 @@ func (q *Queue) statsOfTables(source stats.Source) (s Stats, first error) {
 func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 	d, err := stats.Read(p.Partition, source, p.parts.holdEnds)
 	d.Regrouping = d.HasTable() && !p.parts.grouping.IsCurrent()
+	if d.HasTable() && source == stats.FromLogs {
+		d.BusyKinds, d.MissingKinds = p.queue.kinds.Awaited(p.Partition)
+	}
 	d.Err = cmp.Or(p.obstacle(), err, p.Queue.StoreFailure.Err)
 	if d.CopiesOwed > 0 {
 		d.CopyErr = p.queue.copier.Err(p.Partition)

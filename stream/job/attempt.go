@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -78,6 +79,16 @@ func attemptOf(ctx context.Context) (*attempt, error) {
 	return nil, invalid("the context is not that of a handler of package job")
 }
 
+// now returns a time that the queue's clock has surely reached. Deadlines are compared with it, and counted from Delivery.Now.
+func (a *attempt) now() time.Time {
+	door := hidden.Of(a.delivery).Attempt
+	if door == nil {
+		return a.delivery.Now()
+	}
+	earliest, _ := door.Now()
+	return earliest
+}
+
 // decision returns the error with which the attempt ends, or nil if that is still up to the handler.
 func (a *attempt) decision() error {
 	a.mu.Lock()
@@ -92,7 +103,7 @@ func (a *attempt) errorOf(p *pause) error {
 	if !p.keepsSlot {
 		return stream.Suspend(p.until)
 	}
-	delay := max(p.until.Sub(a.delivery.Now()), 0)
+	delay := max(p.until.Sub(a.now()), 0)
 	if p.cause != nil {
 		return &kafka.Delayed{IsSpared: true, Delay: delay, Err: p.cause}
 	}
@@ -116,11 +127,11 @@ const upgradeDelay = 30 * time.Second
 // fail decides the attempt. Otherwise a handler could take a step that was not saved for one that has not happened.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
-		return a.wait(pause{until: a.delivery.Now().Add(noRoomDelay), keepsSlot: true, cause: err})
+		return a.wait(pause{until: a.now().Add(noRoomDelay), keepsSlot: true, cause: err})
 	}
 
 	if errors.Is(err, client.ErrOlderKeeper) {
-		return a.wait(pause{until: a.delivery.Now().Add(upgradeDelay), keepsSlot: true, cause: err})
+		return a.wait(pause{until: a.now().Add(upgradeDelay), keepsSlot: true, cause: err})
 	}
 	err = rejectIfFinal(err)
 	a.mu.Lock()

@@ -21,9 +21,9 @@ type Kind[A any] struct {
 	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
 	// the job's id is its key, so that a job and the one that replaces it stay in order.
 	Key func(args A) string
-	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, but the
-	// job is dead only after an attempt that fails, or if it keeps crashing the process. On a cluster without FullQueues it can
-	// only be lower than the queue's.
+	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, against
+	// the lower of the two limits. But crashes make a job dead only if it has run alone, and not before the third. On a cluster
+	// without FullQueues it can only be lower than the queue's.
 	MaxAttempts int
 	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: that of the queue.
 	Timeout time.Duration
@@ -141,6 +141,7 @@ func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error)
 			return k.run(ctx, q, d, w, fn)
 		}
 		if _, isTaken := q.handlers.LoadOrStore(k.Name, run); !isTaken {
+			q.addKind(k.Name, k.MaxAttempts)
 			return
 		}
 		err = invalid("kind %q has two handlers", k.Name)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -95,6 +97,9 @@ type Queue struct {
 		sync.Mutex
 		mistakes []error // of Handle
 		warnings map[[2]string]bool
+		kinds    []kinds.Kind       // that have handlers
+		runs     int                // calls of Run that have not returned
+		declare  func([]kinds.Kind) // see door.Opening; nil on a share group
 	}
 }
 
@@ -143,7 +148,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	opening := door.Opening{DefersSettings: true, Drops: logger}
+	opening := door.Opening{DefersSettings: true, Drops: logger, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
 	if q.queue, err = newQueue(door.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
 	}
@@ -198,7 +203,8 @@ func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
 // Producer returns the producer of Enqueue, for example to send many records of Kind.Record in one call. Close closes it.
 func (q *Queue) Producer() stream.Producer { return q.producer }
 
-// Run calls the handlers until ctx ends or the queue is closed, and stops as stream.Queue.Run does.
+// Run calls the handlers until ctx ends or the queue is closed, and stops as stream.Queue.Run does. It gets only jobs of the kinds that
+// have handlers here; see ErrUnknownKind.
 //
 // It returns stream.ErrInvalidConfig at once if there is no handler, or if a call of Kind.Handle was wrong.
 func (q *Queue) Run(ctx context.Context) error {
@@ -209,11 +215,41 @@ func (q *Queue) Run(ctx context.Context) error {
 		return err
 	}
 	for range q.handlers.Range {
+		q.countRuns(1)
+		defer q.countRuns(-1)
 		return q.queue.Run(ctx, q.dispatch)
 	}
 	err = invalid("queue %q has no handler; call Kind.Handle before Run", q.config.Group)
 	q.logger.Error("job queue does not run", "queue", q.config.Group, "error", err) // go q.Run(ctx) drops the error
 	return err
+}
+
+func (q *Queue) countRuns(change int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.runs += change
+	q.declareKinds()
+}
+
+// addKind follows the adding of a handler.
+func (q *Queue) addKind(name string, maxAttempts int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.kinds = append(q.mu.kinds, kinds.Kind{Name: name, MaxAttempts: int32(min(maxAttempts, math.MaxInt32))})
+	if q.mu.runs > 0 {
+		q.declareKinds()
+	}
+}
+
+// declareKinds tells the queue which kinds this value runs. Without a Run there are none, so no job waits for it. It needs mu.
+func (q *Queue) declareKinds() {
+	switch {
+	case q.mu.declare == nil:
+	case q.mu.runs > 0:
+		q.mu.declare(q.mu.kinds)
+	default:
+		q.mu.declare(nil)
+	}
 }
 
 func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {

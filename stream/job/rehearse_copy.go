@@ -79,4 +79,4 @@ func (j *jobCopy) Children(names []string) (children []stream.ChildJob, _ error)
 
 func (j *jobCopy) BeginStep(client.RunningStep) {}
 
-func (j *jobCopy) Now() time.Time { return j.now() }
+func (j *jobCopy) Now() (earliest, latest time.Time) { return j.now(), j.now() }

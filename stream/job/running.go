@@ -25,7 +25,7 @@ func (c *call) enterStep() error {
 		if c.isInStep = usercode.CalledBy(stepFunction); c.isInStep { // it has not been given the context of that step
 			return nil
 		}
-		return c.pauseAfterSteps(pause{until: c.delivery.Now(), keepsSlot: true, isStop: true})
+		return c.pauseAfterSteps(pause{until: c.now(), keepsSlot: true, isStop: true})
 	}
 
 	c.mu.Lock()
@@ -43,7 +43,7 @@ func (c *call) enterStep() error {
 // callStep calls the function of a step.
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
 	ctx = context.WithValue(ctx, stepKey{}, c.attempt)
-	c.began = c.delivery.Now().UnixMilli()
+	c.began = c.now().UnixMilli()
 	c.past.door.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
 	if c.watcher != nil {
 		return c.watcher.runStep(c, func() error { return fn(ctx) })

@@ -54,7 +54,7 @@ func (c *call) look(
 	if c.delivery.ID == "" {
 		return client.Arrival{}, fmt.Errorf("%w: no signal or message can reach a job without a stream.JobID", stream.ErrInvalidRecord)
 	}
-	now := c.delivery.Now() // what the lookup misses has come after this
+	now := c.now() // what the lookup misses has come after this
 	arrival, err := peek(name)
 	if err != nil {
 		return client.Arrival{}, err

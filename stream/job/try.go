@@ -109,7 +109,7 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 			t.mayHaveBeenCut() // no earlier attempt has got beyond this step
 		}
 		return t.failure()
-	case t.past.memory.HurriedAt <= t.state.RunNow && t.delivery.Now().Before(t.state.Until):
+	case t.past.memory.HurriedAt <= t.state.RunNow && t.now().Before(t.state.Until):
 		return t.pauseAfterSteps(pause{until: t.state.Until, keepsSlot: true})
 	}
 	if err := t.enterStep(); err != nil {

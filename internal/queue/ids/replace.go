@@ -90,8 +90,8 @@ func (r *Registry) takeFrom(
 		limit, _, _ := rules.ReplaceLimitOf(&rec.Record) // rules.JobOf has checked it
 		e.IsOverdue = rules.Debounce(&heir, &old, limit, rec.Timestamp, p.Queue.Now.Wall)
 	}
-	if other != p {
-		heir.ReadyBatch = 0 // each partition has a line of its own
+	if other != p || heir.ReadyBatch >= rules.FirstLine {
+		heir.ReadyBatch = 0 // each partition has a line of its own, and the heir may have another kind
 	}
 	if _, err := other.Apply(old, old, e); err != nil {
 		return false, err

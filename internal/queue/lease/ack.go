@@ -45,11 +45,12 @@ type Ack struct {
 	// IsAbortion says that a Reject cancels the job with its descendants.
 	IsAbortion bool
 
-	isSilent    bool          // it is the queue's own, for a holder that has said nothing
-	given       time.Duration // since Clock.Began, if it is applied later; else 0
-	spared      bool          // a Release does not use up the last attempt
-	result      []byte        // of an Accept
-	isCommitted bool          // see rules.Event
+	isSilent     bool          // it is the queue's own, for a holder that has said nothing
+	kindAttempts int32         // with isSilent
+	given        time.Duration // since Clock.Began, if it is applied later; else 0
+	spared       bool          // a Release does not use up the last attempt
+	result       []byte        // of an Accept
+	isCommitted  bool          // see rules.Event
 }
 
 var ackTypes = [...]AckType{
@@ -188,7 +189,8 @@ func (l *Lease) eventOf(a Ack) rules.Event {
 	e := rules.Event{
 		Kind: kinds[a.Type], Reason: a.Reason, IsSpared: a.spared, IsExtended: a.Extends, Before: l.before, StartedAt: l.startedAt,
 		RecordTime: l.recordTime, Result: a.result, IsCommitted: a.isCommitted, Worker: l.holder.Name,
-		RetryAt: q.Clock.ElapsedAfter(q.Now, a.Delay) + l.partition.SteadyShift,
+		RetryAt:  q.Clock.ElapsedAfter(q.Now, a.Delay) + l.partition.SteadyShift,
+		IsSilent: a.isSilent && l.number != 0, KindAttempts: a.kindAttempts,
 	}
 	switch {
 	case a.Type == Reject && a.IsAbortion:

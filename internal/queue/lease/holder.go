@@ -11,7 +11,7 @@ import (
 
 // A holder in another process fetches jobs in sets, ahead of its work. So if it leaves jobs without an acknowledgement, each
 // has used an attempt, though at most one is to blame. The last attempt is a trial, which the holder has alone. Only a job that
-// was alone dies of silence.
+// was alone dies of silence, and with a worker of Run only at the third.
 
 // Holder is what the leases of one member have in common. The queue's lock guards it.
 type Holder struct {
@@ -37,11 +37,20 @@ func (l *Lease) NoteOrder(isStanding bool) {
 	if l.number == 0 { // a crash of this process must not count against the job
 		l.apply(rules.Event{Kind: rules.DrainBegan})
 	}
-	if rules.WasSilent(&l.job) && l.partition.Rules().IsExhausted(l.Attempt) {
+	isSuspect := rules.WasSilentTwice(&l.job) || rules.WasSilent(&l.job) && !isStanding
+	if isSuspect && l.partition.Rules().ForKind(l.kindAttempts()).IsExhausted(l.Attempt) {
 		l.holder.trial = l
 		l.isTrial = true
 	}
 	l.isBlameless = isStanding && !l.isTrial
+}
+
+// kindAttempts returns the limit of the job's kind, for rules.Rules.ForKind. A Kafka client knows only that of the queue.
+func (l *Lease) kindAttempts() int32 {
+	if l.number == 0 {
+		return 0
+	}
+	return l.set.kinds.MaxAttemptsAt(l.partition, l.Offset)
 }
 
 // IsTrial reports whether the job becomes dead if its holder falls silent while it has no other job. The holder should run
@@ -140,7 +149,7 @@ func (s *Set) Abandon(h *Holder) {
 func (l *Lease) endSilently(reason string) {
 	spared := l.sharesBlame()
 	l.holder.silences++
-	l.End(Ack{Type: Release, Reason: reason, spared: spared, isSilent: true})
+	l.End(Ack{Type: Release, Reason: reason, spared: spared, isSilent: true, kindAttempts: l.kindAttempts()})
 }
 
 // sharesBlame reports whether another job of the holder may be why this one has no acknowledgement: one of the same set,

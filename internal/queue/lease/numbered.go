@@ -67,7 +67,7 @@ func (s *Set) Resume(p *ledger.Partition, job jobtable.Job) {
 		set: s, holder: &s.absent, partition: p, job: job, id: job.ID,
 		before:    rules.WaitingStatus{State: before.State, Flags: before.Flags, Attempts: job.Attempts - 1},
 		handedOut: true, started: q.Now.Sub(q.Clock.Began),
-		isBlameless: !rules.WasSilent(&job), // on Kafka, a job that kills its worker may take the keeper along each time
+		isBlameless: !rules.WasSilentTwice(&job), // on Kafka, a job that kills its worker may take the keeper along each time
 		isWoken:     job.Is(jobtable.Woken),
 		lacksFacts:  true, hasReadNotes: true,
 	}

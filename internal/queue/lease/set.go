@@ -21,6 +21,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/poison"
@@ -42,6 +43,7 @@ type Parts struct {
 	Core   Core
 	Notes  *notes.Book
 	IDs    *ids.Registry
+	Kinds  *kinds.Registry
 	Poison *poison.Candidates
 	Totals *stats.Totals
 }
@@ -52,6 +54,7 @@ type Set struct {
 	core   Core
 	notes  *notes.Book
 	ids    *ids.Registry
+	kinds  *kinds.Registry
 	poison *poison.Candidates
 	totals *stats.Totals
 
@@ -71,7 +74,7 @@ type Set struct {
 // Init precedes all other calls.
 func (s *Set) Init(q *ledger.Queue, parts Parts) {
 	*s = Set{
-		queue: q, core: parts.Core, notes: parts.Notes, ids: parts.IDs, poison: parts.Poison, totals: parts.Totals,
+		queue: q, core: parts.Core, notes: parts.Notes, ids: parts.IDs, kinds: parts.Kinds, poison: parts.Poison, totals: parts.Totals,
 		byKey:       map[ledger.Key]*Lease{},
 		overdue:     map[string]*Lease{},
 		orphans:     map[orphanKey]*Lease{},

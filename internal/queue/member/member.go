@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -43,8 +44,9 @@ type Member struct {
 	prioritize bool
 	pacer      client.Pacer
 	paceTimer  wheel.Timer
-	paceAt     time.Time // when that fires
-	draining   bool      // it acquires no more
+	paceAt     time.Time  // when that fires
+	kinds      *kinds.Set // nil: it takes all
+	draining   bool       // it acquires no more
 
 	deferred  *deferredSettings // nil once they are applied
 	external  *External         // nil for a session, and for a member in this process
@@ -74,6 +76,24 @@ func (m *Member) SetEpoch(epoch int32) {
 	m.set.queue.Mu.Lock()
 	defer m.set.queue.Mu.Unlock()
 	m.external.Epoch = epoch
+}
+
+// Declare says which kinds the member runs from now on. Without any, it takes all jobs.
+func (m *Member) Declare(list []kinds.Kind) {
+	set := kinds.NewSet(list)
+	q := m.set.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	if !m.draining {
+		q.Begin()
+		m.setKinds(set)
+		m.set.WakeForRequests()
+	}
+}
+
+func (m *Member) setKinds(set *kinds.Set) {
+	m.set.kinds.Change(m.kinds, set)
+	m.kinds = set
 }
 
 // Acquire waits for up to max jobs and returns their leases, once their attempts are durable. It waits through storage
@@ -136,6 +156,7 @@ func (m *Member) StopAcquiring() {
 
 func (m *Member) stopAcquiring() {
 	m.draining = true
+	m.setKinds(nil)
 	m.set.cancelRequests(func(r *Request) bool { return r.member == m })
 	m.set.queue.Clock.Cancel(&m.paceTimer)
 }

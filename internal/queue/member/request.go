@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
@@ -169,6 +170,9 @@ func (r *Request) wantsMore() bool {
 func (r *Request) Wants(p *ledger.Partition) bool {
 	return !r.member.isSession() || r.order.Partitions[p.ID.Topic][p.TP.Partition]
 }
+
+// Kinds returns those of the request's member.
+func (r *Request) Kinds() *kinds.Set { return r.member.kinds }
 
 // Lease puts the first job of a span into work for the request. rec is its record.
 func (r *Request) Lease(p *ledger.Partition, span *jobtable.Job, rec *records.Record, isAlone bool) {

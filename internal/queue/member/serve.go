@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
@@ -28,10 +29,10 @@ func (s *Set) WakeForRequests() {
 	}
 }
 
-// RequestFor returns the oldest request that can take a job of the partition now, or nil.
-func (s *Set) RequestFor(p *ledger.Partition) *Request {
+// RequestFor returns the oldest request that can take a job of the partition now, and whose kinds fit, or nil.
+func (s *Set) RequestFor(p *ledger.Partition, fits func(*kinds.Set) bool) *Request {
 	for _, r := range s.requests {
-		if r.wantsMore() && r.member.worksOn(p.Topic) && r.Wants(p) {
+		if r.wantsMore() && r.member.worksOn(p.Topic) && r.Wants(p) && fits(r.Kinds()) {
 			return r
 		}
 	}

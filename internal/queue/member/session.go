@@ -172,7 +172,7 @@ func (r *Request) MakeRoomFor(p *ledger.Partition, job *jobtable.Job) bool {
 		return true
 	}
 	limit := max(firstRetrySet>>(2*max(min(job.Attempts, 8)-1, 0)), 1)
-	if p.Rules().IsExhausted(job.Attempts + 1) {
+	if p.Rules().ForKind(r.member.set.kinds.MaxAttemptsAt(p, job.Offset)).IsExhausted(job.Attempts + 1) {
 		limit = 1
 	}
 	if len(r.leases) >= limit {

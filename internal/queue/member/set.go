@@ -20,6 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/poison"
@@ -41,6 +42,7 @@ type Set struct {
 	queue  *ledger.Queue
 	core   Core
 	leases *lease.Set
+	kinds  *kinds.Registry
 	poison *poison.Candidates
 
 	members  map[*Member]struct{}
@@ -54,8 +56,8 @@ type Set struct {
 }
 
 // NewSet returns a set without members.
-func NewSet(q *ledger.Queue, core Core, leases *lease.Set, candidates *poison.Candidates) *Set {
-	s := &Set{queue: q, core: core, leases: leases, poison: candidates, members: map[*Member]struct{}{}}
+func NewSet(q *ledger.Queue, core Core, leases *lease.Set, registry *kinds.Registry, candidates *poison.Candidates) *Set {
+	s := &Set{queue: q, core: core, leases: leases, kinds: registry, poison: candidates, members: map[*Member]struct{}{}}
 	s.gatherer.waiter = gather.NewWaiter()
 	return s
 }
@@ -129,6 +131,7 @@ type Description struct {
 	External External // zero for a member in this process
 	Topics   []string // must not be changed
 	InWork   int      // jobs that it holds
+	Kinds    []string // that it has named, sorted
 }
 
 // External describes a worker in another process.
@@ -149,9 +152,9 @@ func (s *Set) Describe() (all []Description) {
 		switch {
 		case m.isSession():
 		case m.external != nil:
-			all = append(all, Description{*m.external, m.topicNames, m.holder.InWork() + inSessions[m.external.ID]})
+			all = append(all, Description{*m.external, m.topicNames, m.holder.InWork() + inSessions[m.external.ID], m.kinds.Names()})
 		default:
-			all = append(all, Description{Topics: m.topicNames, InWork: m.holder.InWork()})
+			all = append(all, Description{Topics: m.topicNames, InWork: m.holder.InWork(), Kinds: m.kinds.Names()})
 		}
 	}
 	slices.SortFunc(all, func(a, b Description) int {

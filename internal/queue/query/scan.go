@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
 // ScanOrder is the order in which Scan yields jobs.
@@ -135,8 +136,9 @@ type cursor struct {
 	accepted jobtable.Entry
 
 	// For wasHeld.
-	beganAt    int64 // wall clock in ms
-	readyBatch int64 // if not 0, later ones have begun during the scan
+	beganAt     int64 // wall clock in ms
+	beganSteady int64 // the same time by the steady clock
+	readyBatch  int64 // if not 0, later ones have begun during the scan
 
 	isChanging bool // the caller changes the jobs that it gets
 	hasBegun   bool
@@ -200,6 +202,7 @@ func (c *cursor) noteBeginning() {
 		c.catchUp.reader.round.EndReadyBatch(p)
 		c.readyBatch = p.Table.Sequence()
 		c.beganAt = p.Queue.Now.Wall
+		c.beganSteady = p.Steady()
 	}
 }
 
@@ -207,6 +210,9 @@ func (c *cursor) noteBeginning() {
 // to all its held ones.
 func (c *cursor) wasHeld(job *jobtable.Job) bool {
 	isNewlyReady := c.readyBatch != 0 && job.State == jobtable.Ready && job.ReadyBatch > c.readyBatch
+	if rules.IsAside(job) {
+		isNewlyReady = isNewlyReady && job.RetryAt > c.beganSteady
+	}
 	return isNewlyReady && job.Is(jobtable.HasSlot) && !job.Is(jobtable.Started) && job.NotBefore <= c.beganAt
 }
 

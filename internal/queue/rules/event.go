@@ -28,6 +28,10 @@ const (
 	Postponed    // its id is not its own yet or not any more, or its key has used up its rate
 	Detained     // the last job of its id is being undone
 	FoundDamaged // also in Unclassified
+	SetAside     // the worker that asks does not run its kind
+
+	// In a Ready job that is set aside: no worker of its kind has come.
+	TakenFromLine
 
 	// In a Scheduled job that is suspended: a signal has come, or its last child has ended.
 	Woken
@@ -97,6 +101,7 @@ type Event struct {
 	WasHeld      bool // GotSlot: it has really waited for the slot
 	IsAlone      bool // Started: no other job of the queue runs beside it
 	IsSpared     bool // Released: this does not use up its last attempt
+	IsSilent     bool // Released: a worker in another process has let its numbered lease run out
 	IsExtended   bool // Released: the job gets another attempt, whatever the queue's limit
 	IsCommitted  bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
 	IsOverdue    bool // Replaced: the limit of its debounce has run out
@@ -113,7 +118,9 @@ type Event struct {
 	Result     []byte            // Accepted
 	Voucher    *jobtable.Voucher // Accepted: it has happened in the last process
 
-	LeaseNumber int64 // Started; 0: the lease ends with this process
+	LeaseNumber  int64 // Started; 0: the lease ends with this process
+	Line         int64 // SetAside
+	KindAttempts int32 // Released in silence; see Rules.ForKind
 
 	RetryAt int64 // Released, Snoozed, Postponed, FoundDamaged, CopyFailed; by the steady clock
 	// Reason is the error of Classified, Released, Rejected, Snoozed and Crashed, a note to the reason for Copied, and the

@@ -38,6 +38,10 @@ func WasSilent(job *jobtable.Job) bool {
 	return job.Reason == ReasonExpired || job.Reason == ReasonGone
 }
 
+// WasSilentTwice reports whether it has also failed by silence before that. Only a third silence shows that a job kills its workers.
+// Crashes stays below CandidateAfter, since the other workers need not stop for such a job.
+func WasSilentTwice(job *jobtable.Job) bool { return WasSilent(job) && job.Crashes > 0 }
+
 // maxCodeLength is the length up to which a word with a digit is more likely a code, such as 503, than an id.
 const maxCodeLength = 3
 

@@ -98,11 +98,15 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.State = jobtable.Retrying
 		job.RetryAt = e.RetryAt
 		job.Set(jobtable.Unreadable)
+	case SetAside:
+		r.setAside(&job, e.Line)
+	case TakenFromLine:
+		job.ReadyBatch = 0
 
 	case Accepted, Dismissed:
 		job.State = jobtable.Finished
 	case Released, Rejected, Snoozed:
-		r.endAttempt(&job, e)
+		r.ForKind(e.KindAttempts).endAttempt(&job, e)
 	case Aborted:
 		job.State = jobtable.Finished
 		job.Reason = kafka.Shorten(e.Reason, MaxReason)
@@ -213,7 +217,16 @@ func (r Rules) IsExhausted(attempts int32) bool {
 	return r.MaxAttempts > 0 && attempts >= r.MaxAttempts
 }
 
-// HasNoAttemptLeft is IsExhausted for a job whose handler may have a higher limit. Crashes count against the queue's.
+// ForKind returns the rules by which crashes count against a job whose kind has that many attempts; 0: those of the queue. The lower
+// limit holds. All other failures are the handler's to count.
+func (r Rules) ForKind(maxAttempts int32) Rules {
+	if maxAttempts > 0 && !r.IsExhausted(maxAttempts) {
+		r.MaxAttempts = maxAttempts
+	}
+	return r
+}
+
+// HasNoAttemptLeft is IsExhausted for a job whose handler may have a higher limit.
 func (r Rules) HasNoAttemptLeft(job *jobtable.Job) bool {
 	return r.IsExhausted(job.Attempts) && !job.Is(jobtable.Extended)
 }
@@ -281,6 +294,9 @@ func (r Rules) endWait(job *jobtable.Job, e *Event) {
 // endAttempt has a job that has not succeeded wait for its next attempt, or gives it up.
 func (r Rules) endAttempt(job *jobtable.Job, e *Event) {
 	job.Crashes = 0
+	if e.IsSilent && WasSilent(job) {
+		job.Crashes = 1 // see WasSilentTwice
+	}
 	job.Clear(jobtable.Alone | jobtable.Draining)
 	if e.Kind == Snoozed {
 		job.Attempts--
@@ -325,14 +341,11 @@ func (r Rules) afterCrash(job *jobtable.Job, e *Event) {
 	switch {
 	case wasDraining:
 		job.Attempts--
-	case wasAlone && r.IsExhausted(job.Attempts):
+	case wasAlone: // only a last attempt runs alone
 		r.giveUp(job, e.Reason)
 		return
-	default:
+	default: // it gets further attempts beyond its limit, since another job may have been the cause
 		job.Crashes = min(job.Crashes+1, maxCrashes)
-		if r.IsExhausted(job.Attempts) { // it gets further attempts, since another job may have been the cause
-			job.Crashes = max(job.Crashes, CandidateAfter)
-		}
 	}
 	r.makeReady(job)
 }

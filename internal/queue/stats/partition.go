@@ -33,9 +33,11 @@ type Partition struct {
 	Overruns          []Overrun // the longest first
 	Members, Requests int       // for its topic
 	Paced             int       // of those requests, the ones that wait for their member's rate
-	Regrouping        bool      // a new PerKey is being applied
-	Err               error     // what holds jobs back
-	CopyErr           error     // why dead jobs lack their copies
+	// Jobs of these kinds are set aside. Workers that are busy run the first, and none runs the second. Only FromLogs has them.
+	BusyKinds, MissingKinds []string
+	Regrouping              bool  // a new PerKey is being applied
+	Err                     error // what holds jobs back
+	CopyErr                 error // why dead jobs lack their copies
 
 	// For addCounted, which runs without the lock.
 	partition    *ledger.Partition
@@ -248,7 +250,7 @@ func findReadySince(p *ledger.Partition, d *Partition, holdEnds HoldEnds) error 
 			continue
 		}
 		at := p.DueTime(&job)
-		if state == jobtable.Ready && job.Is(jobtable.Waited) {
+		if state == jobtable.Ready && job.Is(jobtable.Waited) && !rules.IsAside(&job) {
 			at = max(at, holdEnds.before(job.ReadyBatch))
 		}
 		if job.Is(jobtable.Undated) {

@@ -30,7 +30,7 @@ func summarize(ctx context.Context, r *relatives, job *tracedJob, now int64) Sen
 func (s summarizer) describe(ctx context.Context, job *tracedJob) Sentence {
 	switch job.State {
 	case stream.JobReady:
-		return s.ready()
+		return s.ready(job)
 	case stream.JobInWork:
 		return s.running(job)
 	case stream.JobRetrying:
@@ -85,14 +85,25 @@ func (s summarizer) ahead(ms *int64) string {
 	return s.when(ms)
 }
 
-func (s summarizer) ready() Sentence {
+func (s summarizer) ready(job *tracedJob) Sentence {
 	switch {
 	case s.info.Paused:
 		return say("is ready, but its queue is paused")
 	case s.info.Open == 0:
 		return say("is ready, but its queue has no workers")
+	case job.Kind != "" && len(s.info.Kinds) > 0 && !s.hasWorkerOf(string(job.Kind)):
+		return say("waits for a worker that runs its kind ").name(job.Kind).words("; none does, so it fails after an hour")
 	}
 	return say("waits for a free worker")
+}
+
+func (s summarizer) hasWorkerOf(kind string) bool {
+	for _, kinds := range s.info.Kinds {
+		if slices.Contains(kinds, kind) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s summarizer) running(job *tracedJob) Sentence {

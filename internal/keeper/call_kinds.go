@@ -1,0 +1,133 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/kinds"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// maxKinds limits what a worker can make the keeper remember. A worker with more kinds names none, and so gets all jobs.
+const maxKinds = 10_000
+
+// declaration is the kinds that a worker runs. Calls overtake each other, so the highest version counts.
+type declaration struct {
+	version int64
+	kinds   []kinds.Kind
+}
+
+func (c *codec) declaration(d *declaration) {
+	number(c, &d.version)
+	list(c, &d.kinds, func(c *codec, kind *kinds.Kind) {
+		c.text(&kind.Name)
+		number(c, &kind.MaxAttempts)
+		c.require(len(kind.Name) <= rules.MaxKindName)
+	})
+	c.require(len(d.kinds) <= maxKinds)
+}
+
+func (s *session) declare(d declaration) {
+	s.declared.Lock()
+	defer s.declared.Unlock()
+	if d.version > s.declared.version {
+		s.declared.version = d.version
+		s.member.Declare(d.kinds)
+	}
+}
+
+// declare is that of door.Opening.
+func (w *Worker) declare(list []kinds.Kind) {
+	if len(list) > maxKinds {
+		list = nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.declared = declaration{w.mu.declared.version + 1, list}
+	chans.Signal(w.declareNow)
+}
+
+// sendKinds returns once the session has the worker's kinds. A keeper of 9c9eeab6 gives all jobs to all workers.
+func (w *Worker) sendKinds(ctx context.Context) error {
+	w.mu.Lock()
+	request := declareCall{worker: w.id, declared: w.mu.declared}
+	isKnown := w.mu.keeperHas == w.mu.declared.version
+	w.mu.Unlock()
+	if isKnown {
+		return nil
+	}
+	if err := w.tryInSession(ctx, &request); err != nil && !errors.Is(err, kafka.ErrUnsupported) {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.keeperHas = max(w.mu.keeperHas, request.declared.version)
+	return nil
+}
+
+// declareCall changes the kinds of a session.
+type declareCall struct {
+	worker   string
+	declared declaration
+	noResults
+}
+
+func (d *declareCall) arguments(c *codec) {
+	c.text(&d.worker)
+	c.declaration(&d.declared)
+}
+
+func (d *declareCall) serve(_ context.Context, in *incoming) error {
+	session, err := in.session(d.worker)
+	if err == nil {
+		session.declare(d.declared)
+	}
+	return err
+}
+
+// rejoinCall returns the call that opens the worker's session again.
+func (w *Worker) rejoinCall() call {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return &openWithKindsCall{*w.openCall(true), w.mu.declared}
+}
+
+// openWithKindsCall leaves no moment at which a take would find the session without its kinds.
+type openWithKindsCall struct {
+	openCall
+	declared declaration
+}
+
+func (o *openWithKindsCall) older() call { return &o.openCall }
+
+func (o *openWithKindsCall) arguments(c *codec) {
+	o.openCall.arguments(c)
+	c.declaration(&o.declared)
+}
+
+func (o *openWithKindsCall) serve(ctx context.Context, in *incoming) error {
+	return o.open(ctx, in, o.declared)
+}
+
+// describeWithKindsCall adds stream.QueueInfo.Kinds.
+type describeWithKindsCall struct{ describeCall }
+
+func (d *describeWithKindsCall) older() call { return &d.describeCall }
+
+func (d *describeWithKindsCall) results(c *codec) {
+	d.describeCall.results(c)
+	workers := slices.Sorted(maps.Keys(d.info.Kinds))
+	list(c, &workers, (*codec).text)
+	if c.isReading && len(workers) > 0 {
+		d.info.Kinds = map[string][]string{}
+	}
+	for _, worker := range workers {
+		names := d.info.Kinds[worker]
+		list(c, &names, (*codec).text)
+		d.info.Kinds[worker] = names
+	}
+}

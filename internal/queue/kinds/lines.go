@@ -1,0 +1,152 @@
+package kinds
+
+import (
+	"bytes"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own, and to a worker that
+// names no kinds, or to a keeper of 9c9eeab6, their jobs are ready ones that go last.
+
+// Partition is what memory has of a partition's lines. With the zero value, the next Release finds out whether there are any.
+type Partition struct {
+	// from has an offset for the lines that workers have looked into, below which the line has no job. Without it each look would pass
+	// the tombstones of all jobs that have left the line.
+	from map[int64]int64
+	// A sweep looks at the first job of each line, for those whose wait is over.
+	isSweeping bool
+	sweepAt    jobtable.Entry
+	nextSweep  int64 // by Clock.Elapsed; ledger.Never: there is no line
+}
+
+// firstFrom returns the first span of a line from a position on, or else that of a later line.
+func firstFrom(p *ledger.Partition, from jobtable.Entry) (_ jobtable.Job, ok bool, _ error) {
+	spans, err := p.Table.Scan(jobtable.Ready.Index(), from, 1)
+	if len(spans) == 0 {
+		return jobtable.Job{}, false, err
+	}
+	return spans[0], true, nil
+}
+
+// First returns the earliest span in the lines of a worker's kinds.
+func (r *Registry) First(p *ledger.Partition, s *Set) (first jobtable.Job, ok bool, err error) {
+	lines := r.of(p)
+	if s == nil || !lines.isSweeping && lines.nextSweep == ledger.Never || p.Table.Spans(jobtable.Ready.Index()) == 0 {
+		return first, false, nil
+	}
+	if lines.from == nil {
+		lines.from = map[int64]int64{}
+	}
+	for _, line := range s.lines {
+		from := lines.from[line]
+		if from == ledger.Never || ok && from > first.Offset {
+			continue
+		}
+		span, isFound, err := firstFrom(p, jobtable.Entry{At: line, Offset: from})
+		switch {
+		case err != nil:
+			return first, false, err
+		case !isFound || span.ReadyBatch != line:
+			lines.from[line] = ledger.Never
+		case ok && first.Offset < span.Offset:
+			lines.from[line] = span.Offset
+		default:
+			lines.from[line] = span.Offset
+			first, ok = span, true
+		}
+	}
+	return first, ok, nil
+}
+
+// SetAside puts the first job of a span, which has this record, into the line of its kind. The next jobs of that kind go with it.
+func (r *Registry) SetAside(p *ledger.Partition, span jobtable.Job, rec *records.Record) error {
+	kind := bytes.Clone(kindOf(rec))
+	r.warnIfUnclaimed(kind)
+	end := span.Offset + 1
+	for end < span.End() && p.Queue.HasBudget() {
+		p.Queue.Spend(ledger.RecordCost)
+		if next, ok := p.KnownRecordAt(end); !ok || !bytes.Equal(kindOf(&next), kind) {
+			break
+		}
+		end++
+	}
+	_, err := p.Apply(span, span.Cut(span.Offset, end), rules.Event{Kind: rules.SetAside, Line: rules.LineOf(kind)})
+	return err
+}
+
+// Follow follows a change that leaves a job in a line.
+func (r *Registry) Follow(p *ledger.Partition, job *jobtable.Job) {
+	lines := r.of(p)
+	if from, ok := lines.from[job.ReadyBatch]; ok {
+		lines.from[job.ReadyBatch] = min(from, job.Offset)
+	}
+	if end := r.endOfWait(job.ReadyBatch, job.Since); end < lines.nextSweep {
+		lines.nextSweep = end
+		p.NeedsMaintenance() // for its timer
+	}
+}
+
+// Release is one step of a sweep. It takes a job whose wait is over out of its line, so that any worker gets it.
+func (r *Registry) Release(p *ledger.Partition) (worked bool, err error) {
+	q := r.queue
+	lines := r.of(p)
+	if !lines.isSweeping {
+		if !q.IsOpen || q.Now.Elapsed < lines.nextSweep {
+			return false, nil
+		}
+		*lines = Partition{isSweeping: true, sweepAt: jobtable.Entry{At: rules.FirstLine}, nextSweep: ledger.Never}
+	}
+	span, ok, err := firstFrom(p, lines.sweepAt)
+	if !ok {
+		lines.isSweeping = err != nil
+		return false, err
+	}
+
+	q.Spend(ledger.JobCost)
+	due := span.Since
+	if rec, ok := p.KnownRecordAt(span.Offset); ok {
+		due = max(due, rec.Timestamp)
+	}
+	if end := r.endOfWait(span.ReadyBatch, due); end > q.Now.Elapsed {
+		lines.nextSweep = min(lines.nextSweep, end)
+		lines.sweepAt = jobtable.Entry{At: span.ReadyBatch + 1}
+		return true, nil
+	}
+	lines.sweepAt = span.Entry()
+	_, err = p.Apply(span, span.First(), rules.Event{Kind: rules.TakenFromLine})
+	return err == nil, err
+}
+
+// NextTask returns when Release has something to do, by Clock.Elapsed.
+func (r *Registry) NextTask(p *ledger.Partition) int64 {
+	if p.Table.Spans(jobtable.Ready.Index()) == 0 {
+		return ledger.Never
+	}
+	return max(r.of(p).nextSweep, r.queue.Now.Elapsed+1)
+}
+
+// maxDescribed is how many lines Awaited looks at.
+const maxDescribed = 10
+
+// Awaited returns kinds whose jobs are set aside in a partition. It lists those that no worker runs in unclaimed.
+func (r *Registry) Awaited(p *ledger.Partition) (claimed, unclaimed []string) {
+	from := jobtable.Entry{At: rules.FirstLine}
+	for range maxDescribed {
+		span, ok, _ := firstFrom(p, from) // the partition's figures have the error
+		if !ok {
+			break
+		}
+		from = jobtable.Entry{At: span.ReadyBatch + 1}
+		switch rec, ok := p.KnownRecordAt(span.Offset); {
+		case ok && r.hasWorker(span.ReadyBatch):
+			claimed = append(claimed, string(kindOf(&rec)))
+		case ok:
+			unclaimed = append(unclaimed, string(kindOf(&rec)))
+		}
+	}
+	return claimed, unclaimed
+}
