@@ -79,7 +79,8 @@ func checkDoor(t *testing.T, r *queueRig) {
 	kit.Eq(t, "open job", fmt.Sprint(name, " ", state, " ", err), "q ready <nil>")
 
 	attempt := hidden.Of(r.receive(q, 1, "new#1")[0]).Attempt
-	kit.Eq(t, "time", attempt.Now().UnixMilli(), time.Now().UnixMilli())
+	earliest, latest := attempt.Now()
+	kit.Eq(t, "times", []int64{earliest.UnixMilli(), latest.UnixMilli()}, []int64{time.Now().UnixMilli(), time.Now().UnixMilli()})
 	for _, name := range []string{"a", "b"} {
 		child := stream.Record{Topic: "jobs", Value: []byte(name), Headers: []stream.Header{stream.Child(name)}}
 		r.ok(attempt.Save(ctx, client.Note{Name: name, Value: []byte("1")}, []stream.Record{child}))

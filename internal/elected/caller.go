@@ -51,7 +51,11 @@ func (c *caller) isOpen() bool {
 // run connects, and returns when the connection has ended. All connections of a link share the producer, so that no call
 // overtakes one of an earlier connection.
 func (c *caller) run(producer stream.Producer, onEstablished func()) error {
-	partition := rand.Int32N(replyPartitions)
+	found, err := c.Cluster.Topics(c.Ctx, []string{c.replies})
+	if err != nil {
+		return err
+	}
+	partition := rand.Int32N(int32(min(max(len(found[c.replies].Leaders), 1), replyPartitions)))
 	c.id = connID(partition)<<connPartitionShift | connID(rand.Int64N(1<<connPartitionShift))
 	replies, err := c.newTailAtEnd(c.Ctx, stream.TopicPartition{Topic: c.replies, Partition: partition})
 	if err != nil {

@@ -209,7 +209,8 @@ const (
 	anyTopic     = "*"
 )
 
-// publishTopics commits an offset whose metadata lists the queue's topics, for Queues.MayWorkOn. The offset also keeps the group
+// publishTopics commits an offset whose metadata lists the queue's topics, for Queues.MayWorkOn, and how far it has copied
+// them, for the deleteCopied of other queues. The offset also keeps the group
 // alive while it has no members, so that no share group takes the name and runs all jobs again.
 func (c *candidate) publishTopics(ctx context.Context) {
 	if !c.term.isServing() {
@@ -218,6 +219,10 @@ func (c *candidate) publishTopics(ctx context.Context) {
 	list := strings.Join(c.term.topics(), ",")
 	if len(list) > maxTopicList {
 		list = anyTopic
+	} else if ends := c.term.copiedEnds.Load(); ends != nil {
+		if longer := strings.Join(append([]string{list}, *ends...), ","); len(longer) <= maxTopicList {
+			list = longer
+		}
 	}
 	offsets := stream.Offsets{firstOf(c.link.calls): {LeaderEpoch: -1, Metadata: list}}
 	if list != c.published && c.member.Commit(ctx, offsets) == nil {

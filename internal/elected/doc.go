@@ -20,5 +20,5 @@
 //   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew.
 //   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
 //
-// Not guaranteed: a record counts as arrived when the keeper has copied it, and not when Kafka has stored it.
+// Not guaranteed: a record behind an open transaction counts as arrived only when that has ended.
 package elected

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/statelog"
 )
@@ -38,16 +39,28 @@ func (qs *Queues) CheckImport(ctx context.Context, queue string, checkCreate fun
 	s := qs.site(queue)
 	topics := []string{s.state, s.calls, s.replies}
 	// Has would not do. It takes a queue that the client may not see for none, and Import would then overwrite its state.
-	if found, err := s.Cluster.Topics(ctx, topics); len(found) > 0 || err != nil {
-		return len(found) > 0, err
+	found, err := s.Cluster.Topics(ctx, topics)
+	if err != nil {
+		return false, err
+	}
+	if len(found) > 0 {
+		if isUnused, err := s.isUnused(ctx, found); !isUnused {
+			return err == nil, err
+		}
 	}
 	if err := s.checkName(ctx, ""); err != nil {
 		return false, err
 	}
 	for _, topic := range topics {
+		if found[topic].Leaders != nil {
+			continue
+		}
 		if err := checkCreate(topic); err != nil {
 			return false, err
 		}
+	}
+	if found[s.state].Leaders != nil {
+		return false, s.checkSettings(ctx, kafka.ErrInvalidConfig)
 	}
 	return false, nil
 }

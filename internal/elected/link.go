@@ -207,7 +207,12 @@ func (l *link) checkExists(ctx context.Context) error {
 	hasState, hidden := l.hasTopic(ctx, l.state) // a client that only calls needs no right on it
 	verdict := l.unknown(hasState)
 	switch {
-	case exists && (hasState || hidden != nil):
+	case exists && hidden != nil:
+		return nil
+	case exists && hasState:
+		if isCreated, err := l.isCreated(ctx); !isCreated && err == nil {
+			return l.unknown(false)
+		}
 		return nil
 	case exists:
 		return l.checkState(ctx)

@@ -212,10 +212,12 @@ func (qs *Queues) Has(ctx context.Context, queue string) (bool, error) {
 }
 
 // Names returns those of the queues that the client may see, sorted.
-func (qs *Queues) Names(ctx context.Context) (names []string, err error) {
-	topics, err := qs.options.Cluster.Topics(ctx, nil)
+func (qs *Queues) Names(ctx context.Context) ([]string, error) { return queueNames(ctx, &qs.options) }
+
+func queueNames(ctx context.Context, o *Options) (names []string, err error) {
+	topics, err := o.Cluster.Topics(ctx, nil)
 	for topic := range topics {
-		if queue := QueueOfTopic(topic); queue != "" && topic == qs.site(queue).calls {
+		if queue := QueueOfTopic(topic); queue != "" && topic == newSite(o, queue).calls {
 			names = append(names, queue)
 		}
 	}

@@ -51,6 +51,7 @@ type term struct {
 	needsTrim    chan struct{} // capacity 1; signals a rewrite by reclaim
 	isShedding   atomic.Bool   // see boundHistory
 	rewriting    chans.Mutex
+	copiedEnds   atomic.Pointer[[]string] // see deleteCopied
 
 	cleanups []func()
 	users    sync.WaitGroup // of the engine
@@ -83,6 +84,7 @@ func (t *term) run(onServing func()) {
 	t.spawn(func() { t.end(t.server.receive()) })
 	t.spawn(func() { t.end(t.server.send()) })
 	t.spawn(t.boundHistory)
+	t.spawn(t.deleteFinished)
 	t.maintain()
 }
 
@@ -169,7 +171,8 @@ func (t *term) startQueue() (err error) {
 	// What has arrived without a keeper may replace a job, or repeat its id. So it is copied before any job starts or ends.
 	ctx, cancel := context.WithTimeout(t.ctx, firstCatchUp)
 	defer cancel()
-	_ = t.feed.CatchUp(ctx) // a large backlog, or a partition without a leader, must not hold up all jobs
+	_ = t.feed.CatchUp(ctx)    // a large backlog, or a partition without a leader, must not hold up all jobs
+	t.feed.NoteArrivals(t.ctx) // or the queue would drop the marks of records that the last keeper had not copied
 	if err := t.loadQueue(); err != nil {
 		return err
 	}

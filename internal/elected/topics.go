@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"unicode/utf8"
@@ -19,7 +20,7 @@ import (
 
 const (
 	topicPrefix = "_runnel."
-	// replyPartitions divides the replies among the clients, each of which reads one partition.
+	// replyPartitions divides the replies among the clients, each of which reads one partition. An operator may have made fewer.
 	replyPartitions = 8
 )
 
@@ -72,6 +73,32 @@ func (s *site) hasTopic(ctx context.Context, name string) (bool, error) {
 
 func (s *site) exists(ctx context.Context) (bool, error) { return s.hasTopic(ctx, s.calls) }
 
+// isCreated is exists, but false for topics that an operator has made ahead. It needs the rights of a keeper.
+func (s *site) isCreated(ctx context.Context) (bool, error) {
+	found, err := s.Cluster.Topics(ctx, []string{s.state, s.calls, s.replies})
+	if found[s.calls].Leaders == nil || err != nil {
+		return false, err
+	}
+	isUnused, err := s.isUnused(ctx, found)
+	return !isUnused, err
+}
+
+// isUnused reports whether none of the queue's topics that were found has ever had a record. Each keeper writes to that of the replies,
+// so a queue whose state has been deleted is not taken for a new one. Its offset in the group tells that too, for a week.
+func (s *site) isUnused(ctx context.Context, found map[string]Topic) (bool, error) {
+	for _, topic := range []string{s.state, s.replies, s.calls} {
+		if found[topic].Leaders == nil {
+			continue
+		}
+		if ends, err := s.Cluster.Ends(ctx, stream.ReadUncommitted, firstOf(topic)); ends[firstOf(topic)].Offset > 0 || err != nil {
+			return false, err
+		}
+	}
+	g, err := s.Cluster.Group(ctx, s.queue)
+	_, hasRun := g.Offsets[firstOf(s.calls)]
+	return !hasRun && err == nil, err
+}
+
 // confirmMissing returns verdict if all brokers agree that there is no such topic. One of them may be behind the others.
 func (s *site) confirmMissing(ctx context.Context, topic string, verdict error) error {
 	if s.Cluster.IsDeleted(ctx, topic, meta.TopicID{}) {
@@ -115,11 +142,11 @@ func (s *site) checkName(ctx context.Context, fromGroup string) error {
 
 // ensure creates the queue's topics unless it exists. Other instances may do so at the same time.
 func (s *site) ensure(ctx context.Context, fromGroup string) error {
-	if exists, err := s.exists(ctx); exists || err != nil {
+	if isCreated, err := s.isCreated(ctx); isCreated || err != nil {
 		return err
 	}
 	if refusal := s.checkName(ctx, fromGroup); refusal != nil {
-		if exists, _ := s.exists(ctx); exists { // the group is that of a quicker instance
+		if isCreated, _ := s.isCreated(ctx); isCreated { // the group is that of a quicker instance
 			return nil
 		}
 		return refusal
@@ -141,9 +168,15 @@ func (s *site) ensure(ctx context.Context, fromGroup string) error {
 // keepsAll has the settings without which Kafka would remove parts of the state.
 var keepsAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 
+// createState creates the state topic, or checks one that is there. A leader that has been out of sync would take the queue back in time.
 func (s *site) createState(ctx context.Context) error {
-	settings := s.unlessGiven(map[string]string{"segment.bytes": "67108864", "segment.ms": "86400000"})
+	settings := s.unlessGiven(map[string]string{
+		"segment.bytes": "67108864", "segment.ms": "86400000", "unclean.leader.election.enable": "false",
+	})
 	maps.Copy(settings, keepsAll)
+	if exists, _ := s.hasTopic(ctx, s.state); exists { // createTopic gets the same error
+		return s.checkSettings(ctx, kafka.ErrInvalidConfig)
+	}
 	return s.createTopic(ctx, s.state, 1, settings)
 }
 
@@ -172,7 +205,10 @@ func (s *site) unlessGiven(settings map[string]string) map[string]string {
 }
 
 func (s *site) createTopic(ctx context.Context, name string, partitions int, settings map[string]string) error {
-	err := s.Cluster.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: partitions, Config: settings})
+	if exists, err := s.hasTopic(ctx, name); exists || err != nil { // without the right to create, Kafka would not say so
+		return err
+	}
+	err := s.Cluster.CreateTopic(ctx, name, partitions, settings)
 	if errors.Is(err, kafka.ErrTopicExists) {
 		err = s.Cluster.AwaitTopic(ctx, name)
 	}
@@ -195,12 +231,22 @@ func (s *site) checkState(ctx context.Context) error {
 	case found[s.state].ID == meta.TopicID{}:
 		return fmt.Errorf("%w: the cluster has no topic ids; FullQueues needs Kafka 3.5 or later", kafka.ErrUnsupported)
 	}
+	return s.checkSettings(ctx, kafka.ErrCorrupt)
+}
+
+// checkSettings returns an error of this kind if the state topic is set to lose records.
+func (s *site) checkSettings(ctx context.Context, kind error) error {
 	settings, err := s.Cluster.Settings(ctx, s.state)
-	for name, want := range keepsAll {
-		if got, isShown := settings[name]; isShown && got != want {
-			return fmt.Errorf("%w: %s has %s=%.40q, but must be neither compacted nor cut; set %s=%s", kafka.ErrCorrupt,
-				s.state, name, got, name, want)
+	var has, needs []string
+	for _, name := range slices.Sorted(maps.Keys(keepsAll)) {
+		if got, isShown := settings[name]; isShown && got != keepsAll[name] {
+			has = append(has, fmt.Sprintf("%s=%.40q", name, got))
+			needs = append(needs, name+"="+keepsAll[name])
 		}
+	}
+	if len(has) > 0 {
+		return fmt.Errorf("%w: %s has %s, but must be neither compacted nor cut; set %s", kind, s.state, strings.Join(has, " and "),
+			strings.Join(needs, " and "))
 	}
 	return err
 }

@@ -7,9 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // K3
@@ -181,12 +183,56 @@ func TestInstancesCreateAQueueTogether(t *testing.T) {
 func TestDeleteFinishedBecomesARetention(t *testing.T) {
 	withRig(t, func(r *rig) {
 		admin := r.connect().Admin()
-		for retention, want := range map[time.Duration]string{0: "604800000", time.Hour: "3600000"} {
+		for retention, want := range map[time.Duration]string{0: elected.FinishedRetention, time.Hour: "3600000"} {
 			r.ok(admin.CreateTopic(r.ctx, want, stream.TopicConfig{DeleteFinished: true, Retention: retention}))
 			r.ok(admin.AlterTopic(r.ctx, want, map[string]string{"runnel.delete.finished": "true"}))
 			kit.Must(admin.EnsureTopic(r.ctx, want, stream.TopicConfig{DeleteFinished: true}))(r)
 			settings := kit.Must(r.kafka.Admin().Topics(r.ctx, want))(r)[0].Config
 			kit.Eq(r, "settings", settings["retention.ms"]+settings["runnel.delete.finished"], want)
 		}
+		for topic, want := range map[string]string{elected.FinishedRetention: "-1", "3600000": "3600000"} {
+			r.ok(admin.AlterTopic(r.ctx, topic, nil, "runnel.delete.finished"))
+			kit.Eq(r, "without it", kit.Must(r.kafka.Admin().Topics(r.ctx, topic))(r)[0].Config["retention.ms"], want)
+		}
+	})
+}
+
+func (r *rig) createTopicsAhead(state stream.TopicConfig) {
+	r.ok(r.kafka.Admin().CreateTopic(r.ctx, stateTopic, state))
+	for _, topic := range []string{"_runnel.q.calls", "_runnel.q.replies"} {
+		r.ok(r.kafka.Admin().CreateTopic(r.ctx, topic, stream.TopicConfig{}))
+	}
+}
+
+func TestTopicsThatAnOperatorHasCreated(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.createTopicsAhead(stream.TopicConfig{Retention: time.Hour, RetentionBytes: 1 << 30})
+		in := r.connect()
+		kit.Is(r, in.jobs.Pause(r.ctx), stream.ErrUnknownGroup)
+		kit.Says(r, in.tryOpen(plain), stream.ErrInvalidConfig, "set retention.bytes=-1 and retention.ms=-1")
+		r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{"retention.bytes": "-1", "retention.ms": "-1"}))
+
+		r.ok(in.tryOpen(plain))
+		for range 4 { // each finds the only partition of the replies
+			r.produce(job("a"))
+			r.open(plain).accept("a#1")
+		}
+		kit.Eq(r, "failures", strings.Contains(r.log.String(), "will retry"), false)
+	})
+}
+
+func TestMoveIntoTopicsThatAnOperatorHasCreated(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.createTopicsAhead(stream.TopicConfig{})
+		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "jobs"))
+		before := kit.Must(r.kafka.Admin().Topics(r.ctx, stateTopic))(r)[0].ID
+		source := streamtest.New(r.T)
+		r.ok(source.Admin().CreateTopic(r.ctx, "jobs", stream.TopicConfig{}))
+		q := kit.Must(source.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}))(r)
+		kit.Must(kit.Must(source.NewProducer(r.ctx, stream.ProducerConfig{}))(r).ProduceSync(r.ctx, new(job("a", nextYear()))))(r)
+		r.ok(q.Close(r.ctx))
+		kit.Must(cluster.Move(r.ctx, source, r.connect().Client, cluster.MoveOptions{Switch: true, FullQueues: true}))(r)
+		r.open(plain).wantJobs("a scheduled")
+		kit.Eq(r, "the topic", kit.Must(r.kafka.Admin().Topics(r.ctx, stateTopic))(r)[0].ID, before)
 	})
 }

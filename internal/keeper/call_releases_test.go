@@ -42,7 +42,7 @@ func (r fixedReply) Call(context.Context, []byte) ([]byte, error) { return r, ni
 // An older worker passes over the settings and the kinds of errors that only a newer keeper knows.
 func TestKeeperOfANewerRelease(t *testing.T) {
 	clientOf := func(reply fixedReply) *Client { return NewClient(reply, slog.New(slog.DiscardHandler), time.Minute) }
-	description := encodeReply(&describeCall{settings: []setting{{name: "Future", number: 1}, {name: "PerKey", number: 2}}}, nil)
+	description := encodeReply(&describeWithKindsCall{describeCall{settings: []setting{{name: "Future", number: 1}, {name: "PerKey", number: 2}}}}, nil)
 	kit.Eq(t, "PerKey", kit.Must(clientOf(description).DescribeQueue(t.Context(), "q"))(t).Queue.PerKey, 2)
 
 	const knownKind = 2

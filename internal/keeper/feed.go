@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -21,6 +22,8 @@ type Feed interface {
 	// Errors: kafka.ErrTimeout if the copy stands still.
 	CatchUp(ctx context.Context) error
 	Reach(ctx context.Context, record ledger.Place) error
+	// NoteArrivals tells the queue how far the logs reach, without waiting for their records. It gives up after a moment.
+	NoteArrivals(ctx context.Context)
 	// SetOffsets and RemoveTopics are those of queue.Queue.
 	SetOffsets(ctx context.Context, q *queue.Queue, starts []ledger.Place) error
 	RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error
@@ -67,6 +70,12 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		if err = in.feed.CatchUp(ctx); errors.Is(err, kafka.ErrTimeout) {
 			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
 		}
+	case *ackCall:
+		in.precedeEnds(ctx, r.reports...)
+	case *detailedAckCall:
+		in.precedeEnds(ctx, r.reports...)
+	case *finishCall:
+		in.precedeEnds(ctx, lease.Report{ID: r.lease})
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
 	case *describeCall, *describeWithKindsCall, *explainCall, *paceCall:
@@ -85,6 +94,23 @@ func (in *incoming) catchUpFor(ctx context.Context, change door.Change) error {
 		return nil
 	}
 	return in.feed.CatchUp(ctx)
+}
+
+// precedeEnds lets the queue know which records have arrived, if one of the acknowledgements may free an id.
+func (in *incoming) precedeEnds(ctx context.Context, reports ...lease.Report) {
+	q, err := in.queue()
+	if err != nil {
+		return // the call gets the same error
+	}
+	for _, r := range reports {
+		if r.Type != lease.Accept && r.Type != lease.Release && r.Type != lease.Reject {
+			continue
+		}
+		if l, _, _ := q.FindLease(r.ID); l != nil && l.JobID() != "" {
+			in.feed.NoteArrivals(ctx)
+			return
+		}
+	}
 }
 
 // awaitReplacements precedes the Finish of a job that enqueues its own id. That record would replace one that has replaced the

@@ -330,14 +330,21 @@ func TestRestartWithOtherSettings(t *testing.T) {
 	})
 }
 
-// A job that was handed to an instance that was dead already gets another attempt. That is its trial, and a trial that hangs
+// addDeadInstances adds two instances that have asked for jobs, and will not get them.
+func (s *site) addDeadInstances(config stream.QueueConfig) {
+	for range 2 {
+		dead := s.connect()
+		dead.run(config)
+		dead.isCutOff.Store(true)
+	}
+}
+
+// A job that was handed to instances that were dead already gets another attempt. That is its trial, and a trial that hangs
 // stops no other job for good (G6, G12).
 func TestJobOfADeadInstance(t *testing.T) {
 	onSite(t, func(s *site) {
 		config := stream.QueueConfig{MaxAttempts: 1, Workers: 2, MaxRunTime: time.Minute}
-		dead := s.connect()
-		dead.run(config)
-		dead.isCutOff.Store(true)
+		s.addDeadInstances(config)
 		s.enqueue("hangs", "")
 		started := make(chan string, 2)
 		go s.connect().queue(config).Run(s.Context(), func(_ context.Context, d *stream.Delivery) error {
@@ -488,11 +495,9 @@ func TestLateAcceptSparesTheNextAttempt(t *testing.T) {
 func TestTrialWaitsForOtherJobs(t *testing.T) {
 	onSite(t, func(s *site) {
 		config := stream.QueueConfig{MaxAttempts: 1, Workers: 2, Lease: 5 * time.Second}
-		dead := s.connect()
-		dead.run(config)
-		dead.isCutOff.Store(true)
+		s.addDeadInstances(config)
 		s.enqueue("suspect", "")
-		kit.Advance(time.Second)
+		kit.Advance(config.Lease + 2*time.Second)
 		s.enqueue("other", "")
 		attempts := s.connect().run(config)
 		other := next(s, attempts)

@@ -23,6 +23,7 @@ type Partition struct {
 		sync.Mutex
 		at        meta.MirrorPosition
 		openedAt  int64 // see Mirror.MarkOpened
+		arrived   int64 // see NoteArrived
 		isRemoved bool
 		restarts  int
 		watcher   *reader       // nil: none
@@ -72,6 +73,18 @@ func (p *Partition) End() (offset int64, epoch int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.at.End, p.mu.at.Epoch
+}
+
+// NoteArrived says that the cluster has all records below an offset, which may lie beyond End.
+func (p *Partition) NoteArrived(end int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if end > max(p.mu.arrived, p.mu.at.End) {
+		p.mu.arrived = end
+		if p.mu.watcher != nil {
+			p.mu.watcher.wake()
+		}
+	}
 }
 
 // Behind returns nil if the copy has reached an offset, or has been removed. Otherwise the channel is closed at its next step.

@@ -33,6 +33,7 @@ func (r *reader) Bounds() (ledger.Bounds, error) {
 	at := r.mu.at
 	return ledger.Bounds{
 		Start: at.Start, Durable: at.End, Stable: at.End, End: at.End, OpenedAt: min(r.mu.openedAt, at.End), Epoch: max(at.Epoch, 0),
+		Uncopied: max(r.mu.arrived-at.End, 0),
 	}, r.check()
 }
 

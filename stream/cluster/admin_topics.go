@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -84,18 +85,19 @@ func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map
 	return m
 }
 
-// finishedRetention stands for DeleteFinished on Kafka. A full queue has its own copies of the jobs that take longer.
-const finishedRetention = 7 * 24 * time.Hour
-
-// translateDeleteFinished replaces a setting that Kafka does not know. Without FullQueues it is off; see checkConfig. A
-// retention that the topic had before stays.
+// translateDeleteFinished replaces a setting that Kafka does not know by elected.FinishedRetention. Without FullQueues it is off; see
+// checkConfig. A retention that the topic had before stays, and so does one that the program leaves to the cluster.
 func (a admin) translateDeleteFinished(settings, before map[string]string) {
 	if a.client.keeperLink.Load() != nil {
 		return
 	}
 	given, _ := broker.ParseConfig(map[string]string{broker.DeleteFinished: settings[broker.DeleteFinished]})
-	if given.DeleteFinished && settings["retention.ms"] == "" && cmp.Or(before["retention.ms"], "-1") == "-1" {
-		settings["retention.ms"] = strconv.FormatInt(finishedRetention.Milliseconds(), 10)
+	switch {
+	case settings["retention.ms"] != "":
+	case given.DeleteFinished && cmp.Or(before["retention.ms"], "-1") == "-1" && !a.client.options.leftToCluster["retention.ms"]:
+		settings["retention.ms"] = elected.FinishedRetention
+	case !given.DeleteFinished && settings[broker.DeleteFinished] != "" && before["retention.ms"] == elected.FinishedRetention:
+		settings["retention.ms"] = "-1"
 	}
 	delete(settings, broker.DeleteFinished)
 }
@@ -109,20 +111,49 @@ func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfi
 	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
+	return a.createChecked(ctx, name, c, mode)
+}
+
+func (a admin) createChecked(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
 	partitions := max(c.Partitions, 1)
 	settings := maps.Clone(a.client.options.TopicDefaults)
 	maps.Copy(settings, a.namedSettings(c, settings))
+	optional := a.optionalSettings(name, settings)
 	err := a.requestTopic(ctx, name, partitions, settings, mode)
 
-	// Only the controller can tell whether it knows the setting: during an upgrade, it may be older than the brokers.
-	if errors.Is(err, kerr.InvalidConfig) && settings[maxAheadSetting] == engineDefaults[maxAheadSetting] {
-		delete(settings, maxAheadSetting)
+	// Only the controller can tell which settings it takes: it may have a policy, or during an upgrade be older than the brokers.
+	for isAny(err, kerr.InvalidConfig, kerr.PolicyViolation) && len(optional) > 0 {
+		i := max(slices.IndexFunc(optional, func(setting string) bool { return strings.Contains(err.Error(), setting) }), 0)
+		delete(settings, optional[i])
+		optional = slices.Delete(optional, i, i+1)
 		err = a.requestTopic(ctx, name, partitions, settings, mode)
 	}
 	if err != nil || mode == validate {
 		return err
 	}
 	return a.awaitPartitions(ctx, name, partitions)
+}
+
+// tuningSettings are those of Runnel's own topics that it can do without.
+var tuningSettings = []string{"segment.ms", "segment.bytes", "unclean.leader.election.enable"}
+
+// optionalSettings returns those of a new topic that give way if the cluster refuses them, the least important first. It removes those
+// that the program leaves to the cluster.
+func (a admin) optionalSettings(topic string, settings map[string]string) (optional []string) {
+	if settings[maxAheadSetting] == engineDefaults[maxAheadSetting] {
+		optional = append(optional, maxAheadSetting)
+	}
+	if !strings.HasPrefix(topic, "_runnel") {
+		return optional
+	}
+	for _, name := range tuningSettings {
+		if o := &a.client.options; o.leftToCluster[name] {
+			delete(settings, name)
+		} else if settings[name] != "" && settings[name] != o.TopicDefaults[name] {
+			optional = append(optional, name)
+		}
+	}
+	return optional
 }
 
 // requestTopic sends CreateTopics.
@@ -358,6 +389,11 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	ctx = usercode.OrBackground(ctx)
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
+	}
+	if a.client.elected != nil && slices.Contains(unset, broker.DeleteFinished) && set[broker.DeleteFinished] == "" {
+		unset = slices.DeleteFunc(slices.Clone(unset), func(name string) bool { return name == broker.DeleteFinished })
+		set = maps.Collect(maps.All(set))
+		set[broker.DeleteFinished] = "false"
 	}
 	if a.client.elected != nil && set[broker.DeleteFinished] != "" && a.checkConfig(stream.TopicConfig{Config: set}) == nil {
 		before, _, err := a.conn.settings(ctx, topicResource(topic))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -165,4 +167,27 @@ func TestEmptyTopicDefault(t *testing.T) {
 		o.TopicDefaults = map[string]string{"retention.bytes": ""}
 		create(t, connect(t, k.ListenAddrs(), o), "t", 1)
 	})
+}
+
+// MSK Serverless takes only a few settings. Runnel's own topics do without the others, whether the program knows that or not.
+func TestPolicyThatRefusesSegments(t *testing.T) {
+	for _, defaults := range []map[string]string{nil, {"segment.bytes": "", "segment.ms": ""}} {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+			var refusals atomic.Int64
+			refuseTopics(k, kerr.PolicyViolation, func(name, _ string) bool {
+				if strings.HasPrefix(name, "segment.") {
+					refusals.Add(1)
+				}
+				return strings.HasPrefix(name, "segment.")
+			})
+			c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, FullQueues: true, CacheDir: t.TempDir(), TopicDefaults: defaults})
+			q := kit.Must(job.Open(t.Context(), c, job.Config{Name: "q"}))(t)
+			kit.Check(t, q.Close(t.Context()))
+			newProducer(t, c, stream.ProducerConfig{Name: "n"})
+			kit.Eq(t, "has sent them", refusals.Load() > 0, defaults == nil)
+			state := kit.Must(c.Admin().Topics(t.Context(), "_runnel.q.state"))(t)[0].Config
+			kit.Eq(t, "unclean elections", state["unclean.leader.election.enable"], "false")
+			kit.Is(t, c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{SegmentBytes: 1 << 20}), stream.ErrUnsupported)
+		})
+	}
 }

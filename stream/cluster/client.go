@@ -69,6 +69,7 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 // newClient returns a client that still needs its conn.
 func newClient(seeds []string, o Options) *clusterClient {
 	c := &clusterClient{options: o, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
+	c.throttling.options = &c.options
 	c.mu.open = map[child]struct{}{}
 	c.mu.producers = map[string]stream.ProducerMetrics{}
 	c.mu.queues = map[string]stream.QueueMetrics{}
@@ -101,7 +102,8 @@ func (o *Options) connectError(err error) error {
 type clusterClient struct {
 	options     Options
 	seeds       []string
-	connOptions []kgo.Opt      // only tests have any
+	connOptions []kgo.Opt // only tests have any
+	throttling  throttleLog
 	conn        *conn          // for requests that a broker answers without waiting
 	logs        usercode.Queue // runs the calls of Options.Logger
 

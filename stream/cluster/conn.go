@@ -49,7 +49,7 @@ var versions = sync.OnceValue(func() *kversion.Versions {
 func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
 		kgo.MaxVersions(versions()), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
-		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30)}
+		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30), kgo.WithHooks(&c.throttling)}
 	if m := c.options.SASL.mechanism; m != nil {
 		all = append(all, kgo.SASL(m))
 	}

@@ -47,6 +47,10 @@ func (c electedCluster) Topics(ctx context.Context, names []string) (map[string]
 	return topics, err
 }
 
+func (c electedCluster) CreateTopic(ctx context.Context, name string, partitions int, settings map[string]string) error {
+	return c.admin().createChecked(ctx, name, stream.TopicConfig{Partitions: partitions, Config: settings}, apply)
+}
+
 func (c electedCluster) AwaitTopic(ctx context.Context, name string) error {
 	return c.admin().awaitPartitions(ctx, name, 1)
 }

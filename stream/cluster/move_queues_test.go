@@ -100,7 +100,7 @@ func requireMovedQueue(t *testing.T, c stream.Client) {
 // expireMovedRecords does at once what the topic's new retention is about to do.
 func expireMovedRecords(t *testing.T, c stream.Client) {
 	ctx, at := t.Context(), tp("whole", 0)
-	kit.Eq(t, "retention", kit.Must(c.Admin().Topics(ctx, at.Topic))(t)[0].Config["retention.ms"], "604800000")
+	kit.Eq(t, "retention", kit.Must(c.Admin().Topics(ctx, at.Topic))(t)[0].Config["retention.ms"], elected.FinishedRetention)
 	end := kit.Must(c.Admin().EndOffsets(ctx, at))(t)[at].Offset
 	kit.Check(t, c.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{at: end}))
 }

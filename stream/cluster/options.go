@@ -49,7 +49,7 @@ type Options struct {
 	ReplicationFactor int
 	// TopicDefaults are settings of new topics, by Kafka's names. They may include those that stream.TopicConfig does
 	// not know, such as min.insync.replicas. A topic's own settings win. An empty value leaves a setting to the cluster,
-	// also one that the client would otherwise send, such as retention.ms=-1.
+	// also one that the client would otherwise send, such as retention.ms=-1, or segment.bytes for a topic of its own.
 	TopicDefaults map[string]string
 
 	// MaxRequestBytes limits a request with records (max.request.size), and so ProducerConfig.BatchSize. It is from
@@ -72,6 +72,8 @@ type Options struct {
 	MetadataMaxAge time.Duration
 	// Logger receives the errors that no call can return. Default: they are discarded.
 	Logger *slog.Logger
+
+	leftToCluster map[string]bool // the settings that are empty in TopicDefaults
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	tuningPart
@@ -146,7 +148,13 @@ func (o *Options) withDefaults() (Options, error) {
 	// The program's defaults win over those that make a topic behave as on the engine.
 	defaults := maps.Clone(engineDefaults)
 	maps.Copy(defaults, d.TopicDefaults)
-	maps.DeleteFunc(defaults, func(_, value string) bool { return value == "" })
+	d.leftToCluster = map[string]bool{}
+	for name, value := range defaults {
+		if value == "" {
+			d.leftToCluster[name] = true
+			delete(defaults, name)
+		}
+	}
 	d.TopicDefaults = defaults
 	return d, errors.Join(errs...)
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -105,11 +104,7 @@ func (s *sequences) load(ctx context.Context) error {
 func (a admin) createSequencesTopic(ctx context.Context, mode changeMode) error {
 	c := stream.TopicConfig{Cleanup: stream.CleanupCompact}
 	if a.client.options.TopicDefaults["segment.bytes"] == "" {
-		small := c
-		small.SegmentBytes = 4 << 20
-		if err := a.createTopic(ctx, sequencesTopic, small, mode); !isAny(err, kerr.PolicyViolation, kerr.InvalidConfig) {
-			return err
-		}
+		c.SegmentBytes = 4 << 20
 	}
 	return a.createTopic(ctx, sequencesTopic, c, mode)
 }

@@ -102,7 +102,7 @@ func TestUnknownKindOutlastsARollback(t *testing.T) {
 		r.run(succeed)
 		ticket := kit.Must(newer.Enqueue(r.Context(), r.q, "", stream.JobID("a")))(r)
 		streamtest.ProduceRecords(r, r.client, "jobs", stream.Record{Headers: []stream.Header{stream.JobID("plain")}})
-		r.wantJob("a", stream.JobRetrying, 1, `no handler for "newer"`)
+		r.wantJob("a", stream.JobReady, 0, "")
 		r.wantJob("plain", stream.JobRetrying, 1, "no header runnel.kind")
 		newer.Handle(r.q, succeed)
 		kit.Check(r, ticket.Wait(r.Context()))

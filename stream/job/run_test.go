@@ -40,7 +40,7 @@ func TestKindHasItsOwnLimitsHoweverItsHandlerEnds(t *testing.T) {
 }
 
 func TestOtherKindsKeepTheLimitOfTheQueue(t *testing.T) {
-	withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 2}}, func(r *rig) {
+	withDaysRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 2}}, func(r *rig) {
 		job.Kind[int]{Name: "patient", MaxAttempts: 25}.Handle(r.q, func(ctxType, *job.Job[int]) error { return nil })
 		r.run(func(ctxType, *textJob) error { return errBroken })
 		r.enqueue("a")
@@ -48,6 +48,7 @@ func TestOtherKindsKeepTheLimitOfTheQueue(t *testing.T) {
 		kit.Advance(2 * time.Minute)
 		r.wantJob("a", stream.JobDead, 2, "broken")
 		r.wantLog(1, "job is dead", "id=a", "attempt=2")
+		kit.Advance(time.Hour)
 		r.wantLog(1, "job is dead", "kind=unknown", "no handler")
 	})
 }

@@ -130,11 +130,14 @@ func (r *Registry) noteArrival(p *ledger.Partition) {
 		r.arrivals.seal()
 	}
 	last := r.of(p).lastMark
-	if unread >= b.End || b.End == last.End && b.Epoch == last.Epoch {
+	mark := jobtable.Arrival{End: b.End + b.Uncopied, Epoch: b.Epoch, From: q.Now.Wall, To: q.Now.Wall}
+	if b.Uncopied > 0 {
+		mark.Epoch = math.MaxInt32 // those records may be of later leaders
+	}
+	if unread >= mark.End || mark.End == last.End && (mark.Epoch == last.Epoch || last.Epoch == math.MaxInt32) {
 		return
 	}
 
-	mark := jobtable.Arrival{End: b.End, Epoch: b.Epoch, From: q.Now.Wall, To: q.Now.Wall}
 	if b.Stable < b.End {
 		mark.OpenTxns = p.Log.OpenTxns()
 	}
@@ -182,7 +185,7 @@ func (r *Registry) DropArrivals(p *ledger.Partition) error {
 	for {
 		// The end of a mark lies beyond that of the log if records have been lost.
 		first, ok, err := p.Table.FirstEntry(jobtable.Arrivals)
-		if !ok || unread < min(first.Offset, p.Bounds.End) {
+		if !ok || unread < min(first.Offset, p.Bounds.End+p.Bounds.Uncopied) {
 			return err
 		}
 		p.Table.RemoveArrival(first)

@@ -32,6 +32,8 @@ type Bounds struct {
 	Start, Durable, Stable, End int64 // Stable is the last stable offset
 	OpenedAt                    int64 // the end when this process first opened the log
 	Epoch                       int32 // the leader epoch of the records that are appended now
+	// Uncopied is the number of offsets from End on that have arrived in a cluster, and that its copy still lacks.
+	Uncopied int64
 }
 
 // Log is a queue's view of one partition. Sync and Count may run at the same time as other calls.

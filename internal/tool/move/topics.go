@@ -135,7 +135,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*shar
 		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
 		t := &topic{Topic: source, config: config, limit: limit}
 		if r.gainsRetention(t) {
-			r.notef("topic %s: %s becomes a retention of 7 days; queues keep their older jobs, but consumer groups lose them",
+			r.notef("topic %s: with %s, the queues delete its records after 7 days; they keep their jobs, but consumer groups lose them",
 				source.Name, broker.DeleteFinished)
 		} else if config.DeleteFinished {
 			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",

@@ -91,8 +91,8 @@ func (s summarizer) ready(job *tracedJob) Sentence {
 		return say("is ready, but its queue is paused")
 	case s.info.Open == 0:
 		return say("is ready, but its queue has no workers")
-	case job.Kind != "" && len(s.info.Kinds) > 0 && !s.hasWorkerOf(string(job.Kind)):
-		return say("waits for a worker that runs its kind ").name(job.Kind).words("; none does, so it fails after an hour")
+	case len(job.Kind()) > 0 && len(s.info.Kinds) > 0 && !s.hasWorkerOf(string(job.Kind())):
+		return say("waits for a worker that runs its kind ").name(Text(job.Kind())).words("; none does, so it fails after an hour")
 	}
 	return say("waits for a free worker")
 }

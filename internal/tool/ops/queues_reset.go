@@ -39,7 +39,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 	if err != nil {
 		return err
 	}
-	if d.Members > 0 {
+	if len(d.Members) > 0 {
 		return kafka.QueueIsOpen(name)
 	}
 
