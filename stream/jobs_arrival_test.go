@@ -423,7 +423,7 @@ func TestReasonOfAJobThatKills(t *testing.T) {
 		t.Run(fmt.Sprint("other queue ", hasOtherQueue), func(t *testing.T) {
 			withEngineRig(t, crashesWithTheEngine, 1, func(t *testing.T, r *queueRig) {
 				c := stream.QueueConfig{MaxAttempts: 1}
-				for attempt := 1; attempt <= 2; attempt++ { // the second is the one that it has alone
+				for attempt := 1; attempt <= 3; attempt++ { // the third is the one that it has alone
 					if hasOtherQueue {
 						other := r.queue(stream.QueueConfig{Group: "other", MaxAttempts: -1})
 						r.receive(other, 0, fmt.Sprint("0#", attempt))

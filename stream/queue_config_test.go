@@ -59,7 +59,7 @@ func TestQueueOutlastsTwoKills(t *testing.T) {
 
 // A job that kills the process becomes dead and its neighbours do not, however few attempts there are.
 func TestQueueIsolatesJobThatKills(t *testing.T) {
-	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 2}, {3, 2, 5}, {40, 1, 6}, {40, 10, 10}} {
+	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 3}, {3, 2, 5}, {40, 1, 7}, {40, 10, 10}} {
 		withQueueRig(t, 100, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{Workers: c.workers, MaxAttempts: c.attempts}
 			kills := -1

@@ -120,7 +120,15 @@ func (l *Lease) expire() {
 	q.Mu.Lock()
 	defer q.Unlock()
 	q.Begin()
-	l.endIfLate()
+	if l.ended || l.holder != &l.set.absent || !l.hasRunOut() {
+		l.endIfLate()
+		return
+	}
+	// The leases of the last process end together. Otherwise a job could kill this process too while the others are still in work, and
+	// would share the blame with them each time.
+	for _, other := range l.set.handedOut(func(other *Lease) bool { return other.holder == l.holder }) {
+		other.endIfLate()
+	}
 }
 
 // endIfLate fails the attempt if the lease has run out.

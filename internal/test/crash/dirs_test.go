@@ -124,6 +124,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithRecovery {
 			t.Run(version+"/"+oldRecovery, func(t *testing.T) { openOldRecovery(t, filepath.Join(home, oldRecovery)) })
 		}
+		if numberOfArchive(t, version) >= firstWithKinds {
+			t.Run(version+"/"+oldKinds, func(t *testing.T) { openOldKinds(t, filepath.Join(home, oldKinds)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -297,6 +300,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldLeaseDirs(t, filepath.Join(home, oldLeases))
 	makeOldSuccessionDir(t, filepath.Join(home, oldSuccession))
 	makeOldRecoveryDir(t, filepath.Join(home, oldRecovery))
+	makeOldKindsDir(t, filepath.Join(home, oldKinds))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
