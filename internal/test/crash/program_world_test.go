@@ -2,6 +2,7 @@ package crash
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -64,6 +65,7 @@ type flowProcess struct {
 	server atomic.Pointer[wire.Server] // the one that its client reaches, if it has one
 	client stream.Client
 	queue  *job.Queue
+	narrow *job.Queue // runs only one kind, so that the others are set aside; may be nil
 
 	hasLostServer bool // so a call may find its connection broken
 	isKilled      bool
@@ -142,11 +144,20 @@ func (w *flowWorld) start() {
 	}
 	w.process = p
 	w.leftovers.Go(func() { _ = p.queue.Run(p.ctx) })
+	if w.seed%3 == 0 {
+		p.narrow = kit.Must(job.Open(p.ctx, p.client, w.config))(w)
+		w.kind(flowKinds[0]).Handle(p.narrow, p.handle)
+		w.leftovers.Go(func() { _ = p.narrow.Run(p.ctx) })
+	}
 }
 
 // close is an orderly stop, unless the process has been killed.
 func (p *flowProcess) close() error {
-	err := p.queue.Close(context.Background())
+	var err error
+	if p.narrow != nil { // its handlers use the other
+		err = p.narrow.Close(context.Background())
+	}
+	err = errors.Join(err, p.queue.Close(context.Background()))
 	p.cancel()
 	if server := p.server.Load(); server != nil {
 		_ = p.client.Close()
