@@ -29,7 +29,7 @@ const (
 
 // deleteFinished runs until the term ends. It says once in a term why a topic can lose jobs, or keeps its records.
 func (t *term) deleteFinished() {
-	warned := map[string]bool{}
+	warned, hasFailed := map[string]bool{}, map[string]bool{}
 	for pause := t.slowed(maintenanceInterval); chans.Sleep(t.ctx, pause); pause = max(pause, deletionInterval) {
 		var ends []string
 		for _, topic := range t.mirror.Topics() {
@@ -41,7 +41,8 @@ func (t *term) deleteFinished() {
 				warning = "the topic keeps records for 7 days, so jobs are lost if no instance runs for that long; set retention.ms=" +
 					FinishedRetention + " to have the queue delete them instead"
 			case FinishedRetention:
-				if err = t.deleteCopied(topic, &ends); err != nil {
+				err = t.deleteCopied(topic, &ends)
+				if err != nil && hasFailed[topic] { // at first, another queue may have yet to tell its ends
 					warning = "cannot delete the old records of the topic, so it grows; will retry"
 				}
 			}
@@ -49,6 +50,7 @@ func (t *term) deleteFinished() {
 				t.Logger.Warn(warning, "queue", t.queue, "topic", topic, "error", err)
 			}
 			warned[topic] = warning != ""
+			hasFailed[topic] = err != nil
 		}
 		t.copiedEnds.Store(&ends)
 	}
@@ -108,6 +110,9 @@ func (t *term) lowerToOtherQueues(ctx context.Context, topic string, offsets map
 		}
 		list := strings.Split(g.Offsets[firstOf(newSite(nil, queue).calls)].Metadata, ",")
 		if list[0] != "" && list[0] != anyTopic && !slices.Contains(list, topic) {
+			continue
+		}
+		if isCreated, err := newSite(t.Options, queue).isCreated(ctx); !isCreated && err == nil {
 			continue
 		}
 		ends := copiedEndsIn(list, t.copiedPrefix(topic))

@@ -83,10 +83,10 @@ func (s *site) isCreated(ctx context.Context) (bool, error) {
 	return !isUnused, err
 }
 
-// isUnused reports whether none of the queue's topics that were found has ever had a record. Each keeper writes to that of the replies,
+// isUnused reports whether the queue's topics, as far as they were found, have never had a keeper. Each writes to that of the replies,
 // so a queue whose state has been deleted is not taken for a new one. Its offset in the group tells that too, for a week.
 func (s *site) isUnused(ctx context.Context, found map[string]Topic) (bool, error) {
-	for _, topic := range []string{s.state, s.replies, s.calls} {
+	for _, topic := range []string{s.state, s.replies} { // a client that only calls may have tried
 		if found[topic].Leaders == nil {
 			continue
 		}

@@ -130,7 +130,7 @@ type Job struct {
 	Followers int64 // how many of the next offsets have the same status; 0 for a job with an id or a slot
 
 	State    State
-	Crashes  uint8 // in a row at which it was in work
+	Crashes  uint8 // in a row at which it was in work; 1 also after its workers have fallen silent twice
 	Flags    Flags
 	Attempts int32
 

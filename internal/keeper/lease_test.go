@@ -130,6 +130,9 @@ func TestLateDeliveryShortensNoWait(t *testing.T) {
 			var began, ended time.Time
 			mail.Handle(q, func(ctx context.Context, _ *job.Job[int]) error {
 				began = cmp.Or(began, time.Now())
+				if err := job.Sleep(ctx, "none", 0); err != nil {
+					t.Errorf("a sleep without a time: %v", err)
+				}
 				defer func() { ended = time.Now() }()
 				return await(ctx)
 			})

@@ -27,7 +27,7 @@ func (q *Queue) listTasks() {
 	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry, keys.EndWindow})
 	all := slices.Concat(ofScan, []task{
 		q.notes.PassOnReport, q.notes.CheckLink, q.notes.CheckParent, q.ids.ForgetExpired, history.ForgetExpired,
-		history.ForgetTimeline, mail.Tidy, q.kinds.Release, indexKeys,
+		history.ForgetTimeline, mail.Tidy, q.kinds.Sweep, indexKeys,
 		func(p *ledger.Partition) (bool, error) { return own(p).checkCompacted() },
 	})
 	q.tasks = [...][]task{query.TasksOfGet: ofGet, query.TasksOfScan: ofScan, query.AllTasks: all}

@@ -45,7 +45,7 @@ func (p *partition) spanOfRun(from int64, run *meta.QueueRun) jobtable.Job {
 		span.State = jobtable.CopyPending
 	case meta.InWork:
 		span.State = jobtable.InWork
-		if run.Crashes >= rules.CandidateAfter { // such a release ran every poison candidate alone
+		if run.Crashes >= rules.CandidateAfter && p.Rules().IsExhausted(run.Attempts) { // such a release ran every poison candidate alone
 			span.Set(jobtable.Alone)
 		}
 	default:

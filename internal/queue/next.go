@@ -57,9 +57,9 @@ func (p *partition) nextJob(of *kinds.Set) (candidate, finding) {
 	}
 }
 
-// setAside leaves a job for another worker. That takes room in the store, so without any the asking worker waits instead.
+// setAside leaves a job for another worker. That takes room in the store, so on a full disk the asking worker soon waits instead.
 func (p *partition) setAside(c *candidate) (finding, error) {
-	if q := p.Queue; q.Space() == ledger.SpaceExhausted {
+	if q := p.Queue; p.Table.Spans(jobtable.Ready.Index()) >= smallTable && q.Space() != ledger.SpaceAmple {
 		p.WakeAt(q.Now.Elapsed + ledger.SpaceCheckInterval.Milliseconds())
 		return foundNone, nil
 	}

@@ -51,7 +51,7 @@ var (
 	ErrNoSignal = errors.New("no signal has come")
 	// ErrUnknownKind fails the attempt of a job that has no handler. The job is tried again like any other. Before that it waits, without
 	// using an attempt, while any running worker has its kind, and for an hour after. That hour counts from when the job is due, and begins
-	// anew when the queue has had no worker at all. A cluster without FullQueues does not wait.
+	// anew when the queue has had no worker at all, or the process that runs it has changed. A cluster without FullQueues does not wait.
 	ErrUnknownKind = errors.New("unknown kind of job")
 	// ErrWrongType: a stored step, result, signal, message or progress does not fit the type that was asked for. That includes a
 	// field that the type lacks, unless it is zero; see also Try. json.RawMessage fits every value, and struct{} every result.

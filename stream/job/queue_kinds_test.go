@@ -234,3 +234,39 @@ func TestJobThatKillsItsProcessCostsTheAttemptsOfItsKind(t *testing.T) {
 		})
 	}
 }
+
+func TestJobWithoutAWorkerLeavesTheRateToItsKey(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{RatePerKey: 1}}, func(r *rig) {
+		r.enqueueKind(newKind, "a1", "a2")
+		r.enqueueKind(oldKind, "a3")
+		r.worker(oldKind)
+		kit.Advance(time.Minute)
+		r.wantEvents("a3")
+		r.worker(newKind)
+		kit.Advance(time.Minute)
+		r.wantEvents("a3 a1 a2")
+	})
+}
+
+func TestJobThatIsSetAsideCountsForOldestReady(t *testing.T) {
+	withDiskRig(t, job.Config{}, func(r *rig) {
+		r.enqueueKind(newKind, "waits")
+		r.worker(oldKind)
+		kit.Advance(time.Minute)
+		kit.Must(oldKind.Enqueue(r.Context(), r.q, "runs"))(r)
+		kit.Must(oldKind.Enqueue(r.Context(), r.q, "is ready", stream.NotBefore(time.Now().Add(time.Second/4))))(r)
+		kit.Advance(time.Second / 2)
+		kit.Eq(r, "oldest", r.eng.Metrics().Queues["jobs"].OldestReady.Truncate(time.Minute), time.Minute)
+	})
+}
+
+func TestJobIsSetAsideOnAFullDisk(t *testing.T) {
+	withDiskRig(t, job.Config{}, func(r *rig) {
+		r.enqueueKind(newKind, "a")
+		r.enqueueKind(oldKind, "b")
+		streamtest.FillDisk(r, r.eng)
+		r.worker(oldKind)
+		kit.Advance(time.Minute)
+		r.wantEvents("b")
+	})
+}

@@ -64,7 +64,7 @@ func Sleep(ctx context.Context, name string, d time.Duration) (err error) {
 		note.Until = c.after(d)
 	}
 	// The end is saved too, or a clock that is set back would put a job to sleep that has gone on.
-	if !c.now().Before(note.Until) {
+	if !c.now().Before(note.Until) || c.saved == nil && d <= 0 {
 		note.Outcome = callnote.TimedOut
 	}
 	if c.saved == nil || note.Outcome != "" {

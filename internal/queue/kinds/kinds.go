@@ -123,7 +123,10 @@ func (r *Registry) hasWorker(line int64) bool {
 // the wall clock. The time without any worker does not count, since the first to come may be one of the old release.
 func (r *Registry) endOfWait(line, due int64) int64 {
 	now := r.queue.Now
-	began := max(r.since, now.Elapsed-max(kafka.Elapsed(due, now.Wall), 0).Milliseconds())
+	began := r.since
+	if waited := kafka.Elapsed(due, now.Wall); waited > -Patience { // a timestamp far in the future would keep the whole line waiting
+		began = max(began, now.Elapsed-waited.Milliseconds())
+	}
 	if c := r.claims[line]; c != nil {
 		began = max(began, c.leftAt)
 	}

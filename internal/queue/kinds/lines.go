@@ -12,7 +12,7 @@ import (
 // A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own, and to a worker that
 // names no kinds, or to a keeper of 9c9eeab6, their jobs are ready ones that go last.
 
-// Partition is what memory has of a partition's lines. With the zero value, the next Release finds out whether there are any.
+// Partition is what memory has of a partition's lines. With the zero value, the next Sweep finds out whether there are any.
 type Partition struct {
 	// from has an offset for the lines that workers have looked into, below which the line has no job. Without it each look would pass
 	// the tombstones of all jobs that have left the line.
@@ -74,7 +74,8 @@ func (r *Registry) SetAside(p *ledger.Partition, span jobtable.Job, rec *records
 		}
 		end++
 	}
-	_, err := p.Apply(span, span.Cut(span.Offset, end), rules.Event{Kind: rules.SetAside, Line: rules.LineOf(kind)})
+	line := rules.LineOf(kind)
+	_, err := p.Apply(span, span.Cut(span.Offset, end), rules.Event{Kind: rules.SetAside, Line: line, IsUnclaimed: !r.hasWorker(line)})
 	return err
 }
 
@@ -90,19 +91,22 @@ func (r *Registry) Follow(p *ledger.Partition, job *jobtable.Job) {
 	}
 }
 
-// Release is one step of a sweep. It takes a job whose wait is over out of its line, so that any worker gets it.
-func (r *Registry) Release(p *ledger.Partition) (worked bool, err error) {
+// Sweep makes one step. It takes a job whose wait is over out of its line, so that any worker gets it.
+func (r *Registry) Sweep(p *ledger.Partition) (worked bool, err error) {
 	q := r.queue
 	lines := r.of(p)
 	if !lines.isSweeping {
 		if !q.IsOpen || q.Now.Elapsed < lines.nextSweep {
 			return false, nil
 		}
-		*lines = Partition{isSweeping: true, sweepAt: jobtable.Entry{At: rules.FirstLine}, nextSweep: ledger.Never}
+		*lines = Partition{from: lines.from, isSweeping: true, sweepAt: jobtable.Entry{At: rules.FirstLine}, nextSweep: ledger.Never}
 	}
 	span, ok, err := firstFrom(p, lines.sweepAt)
 	if !ok {
 		lines.isSweeping = err != nil
+		if lines.nextSweep == ledger.Never {
+			lines.from = nil
+		}
 		return false, err
 	}
 
@@ -121,7 +125,7 @@ func (r *Registry) Release(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
-// NextTask returns when Release has something to do, by Clock.Elapsed.
+// NextTask returns when Sweep has something to do, by Clock.Elapsed.
 func (r *Registry) NextTask(p *ledger.Partition) int64 {
 	if p.Table.Spans(jobtable.Ready.Index()) == 0 {
 		return ledger.Never

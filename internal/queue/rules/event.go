@@ -99,6 +99,7 @@ type Event struct {
 	IsSuperseded bool // Classified, RanNow: a later record has replaced it already
 	IsBehindTxn  bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
 	WasHeld      bool // GotSlot: it has really waited for the slot
+	IsUnclaimed  bool // SetAside: no worker runs its kind
 	IsAlone      bool // Started: no other job of the queue runs beside it
 	IsSpared     bool // Released: this does not use up its last attempt
 	IsSilent     bool // Released: a worker in another process has let its numbered lease run out

@@ -23,11 +23,16 @@ func IsAside(job *jobtable.Job) bool {
 
 // setAside puts a job that waits for a worker into a line. A job that may have been held notes the time in place of its ReadyBatch, which
 // told when it had got its slot.
-func (r Rules) setAside(job *jobtable.Job, line int64) {
+func (r Rules) setAside(job *jobtable.Job, e *Event) {
 	if job.State == jobtable.Ready && job.Is(jobtable.HasSlot) && !job.Is(jobtable.Started) {
 		job.RetryAt = r.Steady
 	}
 	job.State = jobtable.Ready
-	job.ReadyBatch = line
+	job.ReadyBatch = e.Line
+	// A slot that is only for the rate must not rest for an hour. With a worker it stays, or all held jobs of the key would follow this
+	// one into the line, and be held again.
+	if r.IsRateOnly && e.IsUnclaimed {
+		job.Clear(jobtable.HasSlot)
+	}
 	job.Set(jobtable.Waited)
 }

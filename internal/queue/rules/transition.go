@@ -99,7 +99,7 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.RetryAt = e.RetryAt
 		job.Set(jobtable.Unreadable)
 	case SetAside:
-		r.setAside(&job, e.Line)
+		r.setAside(&job, e)
 	case TakenFromLine:
 		job.ReadyBatch = 0
 

@@ -253,13 +253,35 @@ func findReadySince(p *ledger.Partition, d *Partition, holdEnds HoldEnds) error 
 		if state == jobtable.Ready && job.Is(jobtable.Waited) && !rules.IsAside(&job) {
 			at = max(at, holdEnds.before(job.ReadyBatch))
 		}
-		if job.Is(jobtable.Undated) {
-			d.undatedReady = append(d.undatedReady, undated{true, job.Offset, at})
-		} else if at != kafka.NoTimestamp {
-			d.ReadySince = min(d.ReadySince, at)
+		d.noteReady(&job, at)
+	}
+	return findReadyInLines(p, d)
+}
+
+// maxLinesRead bounds the work of findReadyInLines, since producers choose the kinds.
+const maxLinesRead = 16
+
+// findReadyInLines adds the first job of each kind that is set aside. Those stand behind all other ready jobs, however old they are.
+func findReadyInLines(p *ledger.Partition, d *Partition) error {
+	from := jobtable.Entry{At: rules.FirstLine}
+	for range maxLinesRead {
+		spans, err := p.Table.Scan(jobtable.Ready.Index(), from, 1)
+		if len(spans) == 0 {
+			return err
 		}
+		job := &spans[0]
+		from = jobtable.Entry{At: job.ReadyBatch + 1}
+		d.noteReady(job, p.DueTime(job))
 	}
 	return nil
+}
+
+func (d *Partition) noteReady(job *jobtable.Job, at int64) {
+	if job.Is(jobtable.Undated) {
+		d.undatedReady = append(d.undatedReady, undated{true, job.Offset, at})
+	} else if at != kafka.NoTimestamp {
+		d.ReadySince = min(d.ReadySince, at)
+	}
 }
 
 // AddFromLog adds the records that are not classified, and what else only the log knows. It needs no lock. The error says that an
