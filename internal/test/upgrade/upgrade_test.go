@@ -24,6 +24,7 @@ var scenarios = []struct {
 	{"state", releaseReadsNewState},
 	{"announcement", releaseReadsAnnouncement},
 	{"features", newFeaturesMeetReleasedKeeper},
+	{"tools", toolsMeetReleasedKeeper},
 	{"lookup", func(s *site) { savedValueCrossesVersions(s, "lookup") }},
 	{"relay", func(s *site) { savedValueCrossesVersions(s, "relay") }},
 }

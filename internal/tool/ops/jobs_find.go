@@ -2,7 +2,9 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -50,7 +52,7 @@ func findJobs(ctx context.Context, b backend, req FindRequest, out Out[FoundJob]
 	var failed failures
 	for _, pass := range passes {
 		for _, queue := range queues {
-			for job, err := range b.ListJobs(ctx, queue, pass.filter) {
+			for job, err := range b.listByPrefix(ctx, queue, pass.filter) {
 				if err != nil {
 					failed.add(fmt.Errorf("queue %s: %w", kafka.Printable(queue), err))
 				} else if pass.isNew(job.ID) {
@@ -63,4 +65,27 @@ func findJobs(ctx context.Context, b backend, req FindRequest, out Out[FoundJob]
 		}
 	}
 	return failed.err()
+}
+
+// listByPrefix is ListJobs. If the keeper is too old for JobFilter.IDPrefix, it fetches all jobs and selects them itself.
+func (b backend) listByPrefix(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
+	return func(yield func(stream.Job, error) bool) {
+		isRefused := false
+		for job, err := range b.ListJobs(ctx, queue, f) {
+			if isRefused = f.IDPrefix != "" && errors.Is(err, stream.ErrUnsupported); isRefused {
+				break
+			}
+			if !yield(job, err) {
+				return
+			}
+		}
+		if !isRefused {
+			return
+		}
+		for job, err := range b.ListJobs(ctx, queue, stream.JobFilter{States: f.States}) {
+			if (err != nil || strings.HasPrefix(job.ID, f.IDPrefix)) && !yield(job, err) {
+				return
+			}
+		}
+	}
 }

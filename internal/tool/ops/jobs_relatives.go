@@ -115,6 +115,7 @@ type relatives struct {
 	known        map[ledger.Place]*tracedJob // nil: it could not be read
 	isFailing    map[ledger.Place]bool       // the children in which the summary has found a failure
 	isIncomplete bool                        // a limit or an error has kept a job from being read
+	hasNoEvents  bool                        // see errOlderKeeper
 }
 
 // trace reads one job, and prepares the reading of its relatives.
@@ -139,6 +140,11 @@ func (r *relatives) read(ctx context.Context, req OneJob) (*tracedJob, error) {
 		job.events = append(job.events, eventOf(&entries[i]))
 	}
 	if errors.Is(err, stream.ErrUnknownJob) { // it has just ended, and the queue has no history
+		err = nil
+	}
+	if errors.Is(err, stream.ErrUnsupported) {
+		r.hasNoEvents = true
+		r.isIncomplete = true
 		err = nil
 	}
 	return job, err

@@ -110,6 +110,8 @@ func prepareRepair(ctx context.Context, b backend, req RepairRequest) (Repaired,
 	switch {
 	case err != nil:
 		return Repaired{}, nil, err
+	case relatives.hasNoEvents && !req.suitsOlderKeeper():
+		return Repaired{}, nil, errOlderKeeper
 	case job.State == stream.JobFinished:
 		return Repaired{}, nil, refusal("the job is finished")
 	case req.State != 0 && req.State != job.State:
@@ -118,6 +120,10 @@ func prepareRepair(ctx context.Context, b backend, req RepairRequest) (Repaired,
 	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
 	apply, err := prepare(r, ctx)
 	return r.result, apply, err
+}
+
+func (req RepairRequest) suitsOlderKeeper() bool {
+	return req.Action == ActionRun || req.Action == ActionSignal || req.Action == ActionCancel && !req.SkipsUndo
 }
 
 func planRepairJob(ctx context.Context, b backend, req RepairRequest, out Out[Repaired]) error {

@@ -89,7 +89,7 @@ func namesOf(events []*Event) (names []Text) {
 // openChildren also counts those that the timeline leaves out.
 func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 	open := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting))
-	if job.leftOut(jobtable.EventChild) == 0 {
+	if job.leftOut(jobtable.EventChild) == 0 && !r.hasNoEvents {
 		return open
 	}
 	_, counted, err := r.CountChildren(ctx, string(r.queue), job.Ref().place())
@@ -132,6 +132,10 @@ func (r *repair) describeCasualties(c casualties) {
 }
 
 func (r *repair) describeUndos(undos []Text) {
+	if r.hasNoEvents {
+		r.effectf("No undo runs, since the process that runs the queue is of an older release.")
+		return
+	}
 	r.result.HasUndos = len(undos) > 0 || r.isIncomplete
 	switch {
 	case len(undos) == 0 && !r.isIncomplete:

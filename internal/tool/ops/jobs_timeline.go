@@ -55,6 +55,9 @@ func showTimeline(ctx context.Context, b backend, req OneJob, out Out[Timeline])
 	if err != nil {
 		return err
 	}
+	if r.hasNoEvents {
+		return errOlderKeeper
+	}
 	ctx, cancel := context.WithTimeout(ctx, relativesTime)
 	defer cancel()
 
