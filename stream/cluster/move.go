@@ -37,8 +37,9 @@ type MoveOptions struct {
 	// Progress, if set, is called after each batch, one call at a time, on an unspecified goroutine. It counts the
 	// engine's offsets. total grows while the engine is written to.
 	Progress func(done, total int64)
-	// AcceptQueueLoss switches even if a queue is paused, remembers ids, has scheduled, retrying or held jobs, or has
-	// finished or dead jobs behind an open one. On the cluster, every job from the first open one on runs at once.
+	// AcceptQueueLoss switches even if a queue is paused, remembers ids, has scheduled, retrying or held jobs, has
+	// finished or dead jobs behind an open one, has pending undos, or has open jobs with steps, signals, messages, relatives,
+	// Replace or NotAfter. On the cluster, every job from the first open one on runs at once.
 	AcceptQueueLoss bool
 	// FullQueues has the switch move each queue whole: its settings, each job in its state, the ids and the history. The client
 	// needs Options.FullQueues, and so does the program afterwards. All topics of a queue must switch together. It excludes
@@ -71,6 +72,30 @@ type MoveInfo struct {
 // Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
 // up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes
 // no record twice. The state is in the cluster's topic _runnel_move. See docs/operating/move.md.
+//
+// # Edge cases
+//
+//   - At the switch no transaction may be open, and the groups must have no members on the cluster. Their offsets replace those that the
+//     cluster had in these topics. Transactional ids do not move.
+//   - segment.bytes is raised if it is below 1 MiB or max.message.bytes. DeleteFinished is left out, with a note. With FullQueues it
+//     becomes a retention of 7 days, unless the topic sets retention.ms. The queue first copies its jobs' records, but consumer groups
+//     lose those that are older.
+//   - A topic that is deleted during the move stays on the cluster. One with a delete.retention.ms of 0 is refused while the engine
+//     compacts it. If the cluster refuses old or future timestamps, the error names the settings to raise.
+//   - A partition is copied again if earlier calls have left out the header runnel.origin, because they skipped the queues, knew of none
+//     or were of an earlier release. So call Move once before the switch. A running program of 4e8685a cannot say which topics have
+//     queues. The same follows a failed switch after which the cluster's retention has removed records of a full queue.
+//   - A Delivery that the program makes from a consumer's record does not keep its keys. A new job gets a moved one's key only if it has
+//     that job's first offset and also its timestamp. If the target is a Runnel, that engine's own consumers see runnel.origin.
+//
+// In a full queue, a retrying job is due at the same time by the wall clock, and a remembered id lasts for the rest of its DedupWindow.
+// A remote worker's job stays in work for one Lease, with the slot of its key. A finished job whose record was deleted before the copy
+// has an offset of 2⁶⁰ or more. The offsets in the headers of dead letters stay as they are. A repeated switch begins each queue anew.
+// It is refused with stream.ErrInvalidConfig if only some topics of a queue would switch, with stream.ErrInconsistentProtocol if the
+// name is a group's on the cluster, and with stream.ErrUnsupported if the target is a Runnel.
+//
+// For share groups, first remove the program's NotBefore, JobID, PerKey, DedupWindow, KeepDead, KeepFinished and Prioritize, and its use
+// of Replace, Finish, steps, signals and children. Records keep the headers runnel.due and runnel.id, which a cluster ignores.
 //
 // Errors: ErrMoveConflict; ErrMoveBusy; ErrMoveQueueLoss; stream.ErrFenced if another move to the cluster has started;
 // stream.ErrCorrupt for damage in the engine; stream.ErrUnsupported, also before the copy if a policy of the cluster
