@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -72,6 +73,9 @@ func (a admin) SurveyQueues(ctx context.Context, names ...string) (_ []internals
 	for i, name := range names {
 		requests.Go(func() {
 			s, err := a.surveyQueue(ctx, name)
+			if errors.Is(err, context.DeadlineExceeded) {
+				err = fmt.Errorf("no answer in time: %w", err)
+			}
 			if err != nil {
 				s = internals.Survey{Err: err}
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -15,7 +16,10 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 // Chromium drives the real page. The scenarios share it, since its start takes longer than most of them.
@@ -39,6 +43,7 @@ func TestBrowser(t *testing.T) {
 		{"RefusesFrames", refusesFrames},
 		{"WorksByKeyboard", worksByKeyboard},
 		{"FitsAPhone", fitsAPhone},
+		{"ShowsACluster", showsACluster},
 	} {
 		t.Run(scenario.name, func(t *testing.T) {
 			s := newScene(t, *shared)
@@ -473,6 +478,42 @@ func fitsAPhone(s *scene) {
 			})
 		})
 	}
+}
+
+// On a phone, an operator finds the worker and the dead job of a server's queue, and cancels that. Long names with markup wrap as text.
+func showsACluster(s *scene) {
+	ctx := s.t.Context()
+	options := &cluster.Options{Dial: wire.Dialer(s.engine), FullQueues: true, ClientID: "<b>shop" + strings.Repeat("W", 80)}
+	client := kit.Must(cluster.Connect(ctx, []string{"runnel:9092"}, options))(s.t)
+	defer client.Close()
+	q := kit.Must(job.Open(ctx, client, job.Config{Name: "mail", Logger: slog.New(slog.DiscardHandler)}))(s.t)
+	welcome := job.Kind[string]{Name: "<i>welcome" + strings.Repeat("W", 80)}
+	welcome.Handle(q, func(context.Context, *job.Job[string]) error { return stream.Reject(errors.New("no ink")) })
+	defer streamtest.Go(s.t, q.Run)()
+	kit.Must(welcome.Enqueue(ctx, q, "ann", stream.JobID("welcome-17")))(s.t)
+
+	s.resize(390, 844)
+	s.mux.Handle("/", ClientHandler(client, &Options{AllowChanges: true}))
+	fits := func() {
+		s.t.Helper()
+		kit.Eq(s.t, "width of "+s.eval("location.search"), s.eval("document.documentElement.scrollWidth"), "390")
+	}
+	s.open(s.origin)
+	s.see("a.bad", "1")
+	fits()
+	s.follow("a.bad", "1")
+	s.see("#keeper", "the server")
+	s.see("#workers", "<i>welcome")
+	s.awaitRefresh()
+	fits()
+	s.follow("#jobs a", "welcome-17")
+	s.follow("a", "Record")
+	s.see("main", "runnel.kind")
+	fits()
+	s.follow(".crumbs a", "Job")
+	s.follow(".title a", "Cancel")
+	s.follow("button", "Cancel")
+	s.see("h1", "cancelled")
 }
 
 // The search finds a recent record, and then hangs in Hide at an old one.

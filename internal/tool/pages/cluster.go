@@ -42,9 +42,10 @@ func (v *visit) showCluster(overview *overviewScreen) error {
 	}
 	h := &v.site.trends
 	s.Charts = []chart{newChart("Backlog of queues", "jobs", h.levels(func(s *sample) (int64, bool) { return s.queues.backlog, !s.isPartial }))}
-	if !slices.ContainsFunc(queues, func(q ops.QueueSummary) bool { return q.LacksAccepted }) {
+	hasOlderKeeper := func(q ops.QueueSummary) bool { return q.LacksAccepted && q.Keeper != nil }
+	if s.WithJobs > 0 && !slices.ContainsFunc(queues, hasOlderKeeper) {
 		s.Charts = append(s.Charts,
-			newChart("Finished", "jobs/s", h.rates(func(s *sample) (int64, bool) { return s.queues.accepted, !s.isPartial })))
+			newChart("Finished in full queues", "jobs/s", h.rates(func(s *sample) (int64, bool) { return s.queues.accepted, !s.isPartial })))
 	}
 	return v.renderLive("cluster-overview", s)
 }

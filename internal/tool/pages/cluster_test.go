@@ -82,7 +82,7 @@ func TestScreensOfShareGroups(t *testing.T) {
 
 		s := pageOf(t, c, nil)
 		s.sees("?", "mail no workers", "Dead jobs – in 0 full queues")
-		s.sees("?queue=mail", "This queue is a share group")
+		s.sees("?queue=mail", "This queue is a share group", "Unfinished")
 		s.sees("?list=schedules", "nightly")
 		s.sees("?schedule=nightly", "this leaves out mail")
 		s.sees("?find=order", "this leaves out mail")
