@@ -112,6 +112,24 @@ func TestMonitorAfterTheLastWorkerIsKilled(t *testing.T) {
 	})
 }
 
+// The group loses its last member after the monitor has decided to ask that, and before it connects.
+func TestMonitorFindsTheGroupEmpty(t *testing.T) {
+	withRig(t, func(r *rig) {
+		worker, in := r.open(plain), r.connect()
+		worker.kill()
+		var looks atomic.Int64
+		in.watch(func(request []byte) {
+			if kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.OffsetFetch && looks.Add(1) == 1 {
+				time.Sleep(4 * time.Second) // the answer on the members has come
+			}
+		})
+		time.Sleep(7 * time.Second)
+		cluster.NewMonitor(in.Client).Metrics()
+		time.Sleep(10 * time.Second)
+		kit.Eq(r, "the monitor has become the keeper", r.keeper.Load() == in, false)
+	})
+}
+
 // Jobs that die or pass their deadline in a view leave no trace, and the keeper deals with them later.
 func TestViewWritesNothing(t *testing.T) {
 	withRig(t, func(r *rig) {
