@@ -15,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/hidden"
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
@@ -137,11 +136,11 @@ func checkDoor(t *testing.T, r *queueRig) {
 	if isLocal {
 		checkOptionalParts(r, local, host)
 	} else {
-		checkCluster(r, backend.(internals.Cluster))
+		checkCluster(r, backend.(door.Cluster[stream.QueueInfo]))
 	}
 }
 
-func checkCluster(r *queueRig, cluster internals.Cluster) {
+func checkCluster(r *queueRig, cluster door.Cluster[stream.QueueInfo]) {
 	t, ctx := r.t, r.ctx
 	kit.Eq(t, "all names", kit.Must(cluster.AllQueueNames(ctx))(t), []string{"q"})
 	kit.Eq(t, "share group", kit.Must(cluster.IsShareGroup(ctx, "q"))(t), false)

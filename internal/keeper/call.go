@@ -124,12 +124,9 @@ func IsPatient(request []byte) bool {
 // OnlyReads reports whether a Client's request leaves the jobs as they are, so that a copy of the queue can answer it.
 func OnlyReads(request []byte) bool {
 	_, decoded, _ := decodeRequest(request)
-	if refined, ok := decoded.(refinement); ok {
-		decoded = refined.older()
-	}
 	switch decoded.(type) {
-	case *describeCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall, *countDeadCall, *findOpenCall,
-		*notesCall, *noteCall, *timelineCall:
+	case *describeCall, *describeWithKindsCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall,
+		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall:
 		return true
 	}
 	repair, isRepair := decoded.(*repairCall)

@@ -14,6 +14,11 @@ func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupI
 	if err := c.read(ctx, queue, &d); err != nil {
 		return stream.GroupInfo{}, err
 	}
+	return d.group(queue), nil
+}
+
+// group returns the results.
+func (d *describeCall) group(queue string) stream.GroupInfo {
 	_ = applySettings(&d.info, d.settings) // those of a later release cannot be shown
 	d.info.Partitions = map[stream.TopicPartition]stream.QueueStats{}
 	g := stream.GroupInfo{
@@ -24,7 +29,7 @@ func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupI
 		g.Offsets[p.name] = stream.OffsetMetadata{Offset: p.floor, LeaderEpoch: -1}
 		g.Lag[p.name] = p.lag
 	}
-	return g, nil
+	return g
 }
 
 // PeekQueue implements door.Backend.

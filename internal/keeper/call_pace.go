@@ -5,34 +5,48 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/stream"
 )
 
-// QueuePace returns the figures that DescribeQueue lacks. Errors: kafka.ErrUnsupported if the keeper is of 9c9eeab6.
-func (c *Client) QueuePace(ctx context.Context, queue string) (door.Pace, error) {
+// MeasureQueue is PeekQueue with the figures that a description lacks. Those are nil if the keeper is of 9c9eeab6.
+func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *door.Pace, error) {
 	var request paceCall
-	err := c.read(ctx, queue, &request)
-	return request.pace, err
+	if err := c.read(ctx, queue, &request); err != nil {
+		return stream.QueueInfo{}, nil, err
+	}
+	return *request.group(queue).Queue, request.pace, nil
 }
 
-type paceCall struct{ pace door.Pace }
+// paceCall also describes the queue, since a second call to a busy keeper could make a scrape late.
+type paceCall struct {
+	describeWithKindsCall
+	pace *door.Pace
+}
 
-func (p *paceCall) arguments(*codec) {}
+func (p *paceCall) older() call { return &p.describeWithKindsCall }
 
 func (p *paceCall) results(c *codec) {
-	number(c, &p.pace.OldestReady)
-	number(c, &p.pace.Accepted)
-	c.text(&p.pace.Lagging)
+	p.describeWithKindsCall.results(c)
+	optional(c, &p.pace, func(c *codec, pace *door.Pace) {
+		number(c, &pace.OldestReady)
+		number(c, &pace.Accepted)
+		c.text(&pace.Lagging)
+	})
 }
 
 // readAheadTime is how long a paceCall has a queue read its new records. The next call goes on from there.
 const readAheadTime = time.Second
 
-func (p *paceCall) serve(ctx context.Context, in *incoming) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, readAheadTime)
+func (p *paceCall) serve(ctx context.Context, in *incoming) error {
+	brief, cancel := context.WithTimeout(ctx, readAheadTime)
 	defer cancel()
-	p.pace, err = in.host.Pace(ctx, in.queueName)
-	if in.lagging != nil {
-		p.pace.Lagging = in.lagging.Error()
+	pace, err := in.host.Pace(brief, in.queueName)
+	if err != nil {
+		return err
 	}
-	return err
+	if in.lagging != nil {
+		pace.Lagging = in.lagging.Error()
+	}
+	p.pace = &pace
+	return p.describeCall.serve(ctx, in)
 }

@@ -114,7 +114,7 @@ func sampleCalls() []call {
 		&wideChangeCall{changeCall{change: door.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
 		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
 		&checkDeadlinesCall{},
-		&paceCall{door.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
+		&paceCall{pace: &door.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
 		&declareCall{worker: "w", declared: declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},

@@ -77,9 +77,9 @@ type MoveInfo struct {
 //
 //   - At the switch no transaction may be open, and the groups must have no members on the cluster. Their offsets replace those that the
 //     cluster had in these topics. Transactional ids do not move.
-//   - segment.bytes is raised if it is below 1 MiB or max.message.bytes. DeleteFinished is left out, with a note. With FullQueues it
-//     becomes a retention of 7 days, unless the topic sets retention.ms. The queue first copies its jobs' records, but consumer groups
-//     lose those that are older.
+//   - segment.bytes is raised if it is below 1 MiB or max.message.bytes. DeleteFinished is left out, with a note. With FullQueues the
+//     queues delete the topic's records after 7 days instead, unless it sets retention.ms. They keep their jobs, but consumer groups
+//     lose those records.
 //   - A topic that is deleted during the move stays on the cluster. One with a delete.retention.ms of 0 is refused while the engine
 //     compacts it. If the cluster refuses old or future timestamps, the error names the settings to raise.
 //   - A partition is copied again if earlier calls have left out the header runnel.origin, because they skipped the queues, knew of none

@@ -89,33 +89,20 @@ func (a admin) SurveyQueues(ctx context.Context, names ...string) (_ []internals
 }
 
 func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey, err error) {
-	var g stream.GroupInfo
 	switch s.IsShareGroup, err = a.IsShareGroup(ctx, name); {
 	case err != nil:
 	case s.IsShareGroup:
-		g, err = a.groupInfo(ctx, name)
+		var g stream.GroupInfo
+		if g, err = a.groupInfo(ctx, name); g.Queue != nil {
+			s.Info = *g.Queue
+		}
 	case a.client.keeper == nil:
 		err = kafka.UnknownQueue(name)
 	default:
-		// The pace comes first, since that call has the queue read its new records.
-		if s.Pace, err = a.paceOf(ctx, name); err == nil {
-			g, err = a.client.keeper.DescribeQueue(ctx, name)
-			s.Keeper = a.keeperOf(ctx, name)
-		}
-	}
-	if g.Queue != nil {
-		s.Info = *g.Queue
+		s.Keeper = a.keeperOf(ctx, name)
+		s.Info, s.Pace, err = a.client.keeper.MeasureQueue(ctx, name)
 	}
 	return s, err
-}
-
-// paceOf returns nil if the keeper's release cannot tell.
-func (a admin) paceOf(ctx context.Context, queue string) (*door.Pace, error) {
-	pace, err := a.client.keeper.QueuePace(ctx, queue)
-	if errors.Is(err, kafka.ErrUnsupported) {
-		return nil, nil
-	}
-	return &pace, err
 }
 
 // keeperOf asks the group and not the keeper, so it works with every release.
