@@ -100,7 +100,23 @@ func describeClient(c ops.QueueClient) string {
 	if c.Host != "" {
 		text += " at " + string(c.Host)
 	}
-	return fmt.Sprintf("%s, member %s, %d in work", text, c.ID, c.InWork)
+	text = fmt.Sprintf("%s, member %s, %d in work", text, c.ID, c.InWork)
+	if len(c.Kinds) > 0 {
+		text += ", kinds " + listKinds(c.Kinds)
+	}
+	return text
+}
+
+// listKinds returns them in the form that --kind reads.
+func listKinds(kinds []ops.Text) string {
+	var list []byte
+	for i, kind := range kinds {
+		if i > 0 {
+			list = append(list, ',')
+		}
+		list = appendField(list, []byte(kind), ",")
+	}
+	return string(list)
 }
 
 func (a *app) printQueue(q ops.Queue) error {
@@ -115,6 +131,9 @@ func (a *app) printQueue(q ops.Queue) error {
 	if q.Keeper != nil {
 		line("keeper", q.Keeper)
 		member = "worker"
+	}
+	if len(q.OwnKinds) > 0 {
+		line("own kinds", listKinds(q.OwnKinds))
 	}
 	for _, c := range q.Clients {
 		line(member, describeClient(c))

@@ -18,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -141,6 +142,34 @@ func TestServersWithWorkers(t *testing.T) {
 		kit.Contains(t, f.record("queues delete --servers $BROKER hooks", ""), "queue hooks is open")
 		kit.Contains(t, f.record("queues cancel --servers $BROKER hooks --state in-work", ""), "1 job cancelled")
 		kit.Eq(t, "the handler is told", errors.Is(<-cause, stream.ErrJobCancelled), true)
+	})
+}
+
+// The kinds of each worker are shown as text, also those of the server's own program.
+func TestServersNameTheKinds(t *testing.T) {
+	onEachServer(t, func(t *testing.T, isKafka bool) {
+		f := newServers(t, isKafka, nil)
+		work := func(c stream.Client, kinds ...string) (stop func()) {
+			q := kit.Must(job.Open(t.Context(), c, job.Config{Name: "mail"}))(t)
+			for _, kind := range kinds {
+				job.Kind[int]{Name: kind}.Handle(q, func(context.Context, *job.Job[int]) error { return nil })
+			}
+			return streamtest.Go(t, q.Run)
+		}
+		defer work(f.connect("old", true), "welcome")()
+		defer work(f.connect("new", true), "welcome", "digest\x1b[2J")()
+		if !isKafka {
+			defer work(f.engine, "sweep")()
+		}
+		time.Sleep(5 * time.Second)
+		text := f.record("queues describe --servers $BROKER mail", "")
+		for _, want := range []string{`worker +old.*, kinds welcome\n`, `worker +new.*, kinds \$'digest\\x1b\[2J',welcome\n`} {
+			if !regexp.MustCompile(want).MatchString(text) {
+				t.Errorf("%s is missing from:\n%s", want, text)
+			}
+		}
+		kit.Eq(t, "the server's own", strings.Contains(text, "own kinds    sweep"), !isKafka)
+		kit.Contains(t, f.record("queues --servers $BROKER --json", ""), `"kinds":["welcome"]`)
 	})
 }
 

@@ -35,18 +35,22 @@ type Queue struct {
 	// Settings is nil if the running program's Runnel is too old to send them.
 	Settings *QueueSettings `json:"settings"`
 	Clients  []QueueClient  `json:"clients,omitzero"`
+	// OwnKinds are those that the workers in the queue's own process run.
+	OwnKinds []Text `json:"own_kinds,omitzero"`
 
 	// IsShareGroup says that all unfinished jobs count as ready, and that the other counts are not known.
 	IsShareGroup bool    `json:"share_group,omitzero"`
 	Keeper       *Keeper `json:"keeper,omitzero"` // nil unless it is a full queue of a cluster
 }
 
-// QueueClient is a Kafka client that works on a queue; see stream.QueueClient.
+// QueueClient is a worker in another process or a Kafka client that works on a queue; see stream.QueueClient.
 type QueueClient struct {
 	ID       Text `json:"member"`
 	ClientID Text `json:"client_id"`
 	Host     Text `json:"host"`
 	InWork   int  `json:"in_work"`
+	// Kinds is empty if it takes all jobs, or none.
+	Kinds []Text `json:"kinds,omitzero"`
 }
 
 // QueueSettings are those that belong to a queue's name; see meta.QueueSettings.
@@ -66,16 +70,23 @@ type QueueSettings struct {
 func queueOf(name string, q *stream.QueueInfo) Queue {
 	var clients []QueueClient
 	for _, c := range q.Clients {
-		clients = append(clients, QueueClient{Text(c.MemberID), Text(c.ClientID), Text(c.Host), c.InWork})
+		clients = append(clients, QueueClient{Text(c.MemberID), Text(c.ClientID), Text(c.Host), c.InWork, textsOf(q.Kinds[c.MemberID])})
 	}
 	settings := new(QueueSettings)
 	meta.CopyQueueSettings(settings, q)
 	return Queue{
-		Clients: clients, Settings: settings,
+		Clients: clients, OwnKinds: textsOf(q.Kinds[""]), Settings: settings,
 		Group: Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
 		Waiting: q.Waiting, Dead: q.Dead, OldestMillis: q.Oldest.Milliseconds(), Scheduled: q.Scheduled,
 		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused, Dying: q.Dying,
 	}
+}
+
+func textsOf(names []string) (texts []Text) {
+	for _, name := range names {
+		texts = append(texts, Text(name))
+	}
+	return texts
 }
 
 // optionalMillis returns the ms since 1970, or nil for the zero time.

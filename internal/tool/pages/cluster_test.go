@@ -90,3 +90,13 @@ func TestScreensOfShareGroups(t *testing.T) {
 		kit.Eq(t, "status of a job", s.request(http.MethodGet, jobAddress("mail", "jobs", 0, 0), nil).Code, http.StatusBadRequest)
 	})
 }
+
+// A queue's screen names the kinds of its workers, wherever those run.
+func TestKindsOfWorkers(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		settle()
+		_, workers, _ := strings.Cut(s.get("?queue=q"), `id="workers"`)
+		workers, _, _ = strings.Cut(workers, "</section>")
+		kit.Contains(s.t, textOf(workers), "Kinds", "script")
+	})
+}
