@@ -1,7 +1,9 @@
 package elected_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"net"
@@ -101,6 +103,19 @@ func (r *rig) read(topic string) (all []stream.Record) {
 // cut removes all records of a topic.
 func (r *rig) cut(topic string) {
 	r.ok(r.kafka.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{{Topic: topic}: -1}))
+}
+
+// fetchesStartOfState reports whether a request is a fetch from the first offset of the state topic. In its bytes, the topic's id
+// is followed by the number of partitions, and then by a partition, its leader epoch and the offset.
+func (r *rig) fetchesStartOfState(request []byte) bool {
+	if !hasKey(request, keyFetch) {
+		return false
+	}
+	id := kit.Must(r.kafka.Admin().Topics(r.ctx, stateTopic))(r)[0].ID
+	state := stream.TopicPartition{Topic: stateTopic}
+	start := kit.Must(r.kafka.Admin().StartOffsets(r.ctx, state))(r)[state].Offset
+	_, rest, found := bytes.Cut(request, id[:])
+	return found && int64(binary.BigEndian.Uint64(rest[1+4+4:])) == start
 }
 
 // instance is a program on another machine.

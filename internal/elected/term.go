@@ -33,16 +33,17 @@ type term struct {
 	claims  sync.Once     // decides between the claim and withdraw
 	serving chan struct{} // closed when all fields are set
 
-	claim  statelog.Term
-	log    *stateLog
-	writer *statelog.Writer
-	engine *stream.Engine
-	store  *meta.Store
-	mirror mirror.Mirror
-	feed   *feed
-	output *output
-	keeper *keeper.Server
-	server *server
+	claim     statelog.Term
+	claimedAt statelog.Position
+	log       *stateLog
+	writer    *statelog.Writer
+	engine    *stream.Engine
+	store     *meta.Store
+	mirror    mirror.Mirror
+	feed      *feed
+	output    *output
+	keeper    *keeper.Server
+	server    *server
 
 	storedTopics []string // of the queue, until that is loaded
 	isImport     bool
@@ -85,6 +86,7 @@ func (t *term) run(onServing func()) {
 	t.spawn(func() { t.end(t.server.send()) })
 	t.spawn(t.boundHistory)
 	t.spawn(t.deleteFinished)
+	t.spawn(t.writeExtracts)
 	t.maintain()
 }
 
@@ -138,6 +140,7 @@ func (t *term) openEngine() (err error) {
 // rebuild reads first and claims then, so that the last keeper can serve for most of the time.
 func (t *term) rebuild() (err error) {
 	reader := statelog.NewReader(t.log, t.store)
+	reader.SkipHistory()
 	if err := reader.CatchUp(t.ctx); err != nil {
 		return t.stateError(err)
 	}
@@ -146,11 +149,17 @@ func (t *term) rebuild() (err error) {
 		return err
 	}
 	t.spawn(t.output.endEarlierTransaction)
-	at, err := reader.Finish(t.ctx, t.claim)
-	if err != nil {
+	if t.claimedAt, err = reader.Finish(t.ctx, t.claim); err != nil {
 		return t.stateError(err)
 	}
-	t.writer.Start(t.store, t.claim, at)
+	hasLoss, err := mirror.HasLoss(t.store)
+	if hasLoss && t.claimedAt.LacksHistory() { // the lost jobs must leave the history before others get their offsets
+		t.claimedAt, err = t.readHistory()
+	}
+	if err != nil {
+		return err
+	}
+	t.writer.Start(t.store, t.claim, t.claimedAt)
 	t.spawn(t.writer.Run)
 	return nil
 }
@@ -176,6 +185,9 @@ func (t *term) startQueue() (err error) {
 	if err := t.loadQueue(); err != nil {
 		return err
 	}
+	if t.claimedAt.LacksHistory() {
+		t.beginBackfill()
+	}
 	t.keeper = keeper.NewFedServer(t.engine, t.feed, t.slowed)
 	t.onClose(t.keeper.Close)
 	return nil
@@ -200,7 +212,7 @@ func (t *term) startFeed() error {
 
 func (t *term) loadQueue() error {
 	t.mirror.MarkOpened()
-	if err := t.coordinator().StartFilled(); err != nil {
+	if err := t.coordinator().StartFilled(t.claimedAt.LacksHistory()); err != nil {
 		return err
 	}
 	if q := t.coordinator().Queue(t.queue); q != nil {

@@ -18,6 +18,9 @@ func (t *term) maintain() {
 			return
 		}
 		if t.rewriteIf(t.isCut) || t.rewriteIf(t.writer.NeedsRewrite) || needsTrim {
+			if t.writer.Extract(t.surveyRecords) != nil {
+				return
+			}
 			err := t.writer.Trim()
 			needsTrim = err != nil
 			if needsTrim && t.ctx.Err() == nil {

@@ -387,6 +387,27 @@ func (t *Table) HistoryKeys(until int64) []KeyRange {
 	}
 }
 
+// historyPrefixes has the beginnings of all keys that only finished jobs have.
+var historyPrefixes = [...]string{
+	string(rune(History)), string(rune(HistoryByAge)), string(rune(HistoryByOffset)), string(rune(kindHistoryID)),
+	noteKey(tableNotes, timelineAgeList, ""), noteKey(tableNotes, timelineNote, ""),
+}
+
+// EndOfHistory returns "" unless a key belongs to the history, and otherwise the first key after those of its kind. Both lack the
+// prefix of their table.
+func EndOfHistory(key []byte) string {
+	for _, prefix := range historyPrefixes {
+		if len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix {
+			return prefixEnd(prefix)
+		}
+	}
+	return ""
+}
+
+// NoteHistoryArrived says that the store has got those keys only after the table was opened. Until then the table must not be asked
+// for its oldest job or timeline, since it would remember the answer.
+func (t *Table) NoteHistoryArrived() { t.lists[timelineAgeList-firstTableList] = list{} }
+
 // ForgetFrom removes the jobs from an offset up to NoRecord from the history, and those that have ended together with them.
 func (t *Table) ForgetFrom(offset int64) error {
 	for {

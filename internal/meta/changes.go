@@ -57,6 +57,11 @@ func (s *Store) applyNoWait(db *pebble.DB, b *Batch, sync bool) error {
 	if recorder := s.o.Recorder; recorder != nil {
 		s.order.Lock()
 		defer s.order.Unlock()
+		if s.backfill != nil && !b.b.Empty() {
+			if err := s.backfill.note(b.Changes()); err != nil {
+				return err
+			}
+		}
 		if b.recording != notRecorded && !b.b.Empty() {
 			recorder.Record(b.Changes(), b.recording == recordedAsMinor)
 		}

@@ -142,7 +142,8 @@ func (s *Store) ClearQueues() error {
 
 // ExportQueues gives emit the changes that set about limit bytes of those keys. It begins at from, which is nil at first, and
 // returns where to go on, or nil at the end. No batch is recorded or applied between the reads and the return of emit.
-func (s *Store) ExportQueues(from []byte, limit int, emit func(changes []byte)) (next []byte, err error) {
+// Unless needed is nil, it leaves out the history, and the copies without a needed record.
+func (s *Store) ExportQueues(from []byte, limit int, needed NeededRecords, emit func(changes []byte)) (next []byte, err error) {
 	if from == nil {
 		from = queueKeys.From
 	}
@@ -154,9 +155,16 @@ func (s *Store) ExportQueues(from []byte, limit int, emit func(changes []byte)) 
 			return readError(err)
 		}
 		var changes []byte
-		for it.First(); it.Valid() && len(changes) < limit; it.Next() {
+		for it.First(); it.Valid() && len(changes) < limit; {
+			if needed != nil {
+				if later := skipHistory(it.Key(), it.Value(), needed); later != nil {
+					it.SeekGE(later)
+					continue
+				}
+			}
 			changes = appendString(append(changes, changeSet), it.Key())
 			changes = appendString(changes, it.Value())
+			it.Next()
 		}
 		if it.Valid() {
 			next = bytes.Clone(it.Key())

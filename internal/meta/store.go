@@ -64,6 +64,7 @@ type Store struct {
 	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
 	writes    sync.RWMutex
 	order     sync.Mutex                 // held to record and apply a batch, if there is a Recorder; taken after writes
+	backfill  *backfill                  // guarded by order; nil: none is under way
 	damage    atomic.Pointer[damageList] // changed with writes locked
 	reported  sync.Map                   // places that Options.Corrupt has been told of
 	metDamage atomic.Bool                // a compaction has met damage that Recover has to isolate

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"math"
 	"sort"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -71,9 +72,33 @@ func (p *Partition) addRemovals(b *meta.Batch, needed *query.Unfinished, from in
 	return copies[len(copies)-1].LastOffset() + 1, nil
 }
 
-func covers(sorted []meta.Range, offset int64) bool {
-	i := sort.Search(len(sorted), func(i int) bool { return sorted[i].To > offset })
-	return i < len(sorted) && sorted[i].From <= offset
+func covers(sorted []meta.Range, offset int64) bool { return firstCovered(sorted, offset) == offset }
+
+// firstCovered returns the first offset from a given one on that is in a range, or math.MaxInt64.
+func firstCovered(sorted []meta.Range, from int64) int64 {
+	i := sort.Search(len(sorted), func(i int) bool { return sorted[i].To > from })
+	if i == len(sorted) {
+		return math.MaxInt64
+	}
+	return max(sorted[i].From, from)
+}
+
+// Survey finds the records that the queue needs apart from its history. The store has the ends of all other jobs when it returns.
+func (m *Mirror) Survey(ctx context.Context, q *queue.Queue) (meta.NeededRecords, error) {
+	byID := map[meta.PartitionID]query.Unfinished{} // all records of a missing partition are needed
+	for _, p := range m.All() {
+		switch unfinished, err := q.Reader.Unfinished(p.TopicPartition); {
+		case err == nil:
+			byID[p.id] = unfinished
+		case !errors.Is(err, kafka.ErrUnknownTopic):
+			return nil, err
+		}
+	}
+	needed := func(p meta.PartitionID, from int64) int64 {
+		u := byID[p]
+		return min(firstCovered(u.Open, from), firstCovered(u.Dead, from), max(u.Next, from))
+	}
+	return needed, q.Flush(ctx)
 }
 
 // commitUnlessRestarted keeps the copies of jobs that SetOffsets has brought back meanwhile.

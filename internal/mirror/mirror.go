@@ -56,6 +56,19 @@ func (m *Mirror) Load(store *meta.Store) error {
 	return store.DropStrayQueueState(func(id meta.TopicID) bool { return m.withID(id) != nil })
 }
 
+// HasLoss reports whether Load would drop jobs.
+func HasLoss(store *meta.Store) (bool, error) {
+	topics, err := store.MirroredTopics()
+	for _, t := range topics {
+		for n := range int32(t.Partitions) {
+			if at, err := store.MirrorPosition(meta.PartitionID{Topic: t.ID, Partition: n}); at.LostFrom != nil || err != nil {
+				return err == nil, err
+			}
+		}
+	}
+	return false, err
+}
+
 // MarkOpened precedes the loading of the queue. That dates the records so far by their timestamps, as an engine does after a restart.
 func (m *Mirror) MarkOpened() {
 	for _, p := range m.All() {

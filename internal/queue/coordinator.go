@@ -56,6 +56,8 @@ type Options struct {
 
 // Coordinator holds the queues of an engine. All methods are safe for concurrent use.
 type Coordinator struct {
+	historyArrived chan struct{} // see ledger.Config
+
 	options Options
 	clock   *clock.Clock
 	beganAt int64 // wall clock in ms
@@ -89,14 +91,37 @@ func (c *Coordinator) Start() {
 	c.forEachWithWindow(func(q *Queue) { q.setWatch(true) })
 }
 
-// StartFilled is Start for a store that has been filled since New. No call may have come before it.
-func (c *Coordinator) StartFilled() error {
+// StartFilled is Start for a store that has been filled since New. No call may have come before it. If the store lacks
+// the history, NoteHistoryArrived must follow.
+func (c *Coordinator) StartFilled(lacksHistory bool) error {
+	if lacksHistory {
+		c.historyArrived = make(chan struct{})
+	}
 	c.beganAt = c.options.Now()
 	if err := c.loadQueues(); err != nil {
 		return err
 	}
 	c.Start()
 	return nil
+}
+
+// NoteHistoryArrived says that the store has the history that it has lacked at StartFilled.
+func (c *Coordinator) NoteHistoryArrived() {
+	queues := c.Queues()
+	for _, q := range queues { // no turn may see both states
+		q.ledger.Mu.Lock()
+		defer q.ledger.Mu.Unlock()
+	}
+	close(c.historyArrived)
+	for _, q := range queues {
+		for _, p := range q.partitions() {
+			if p.Table != nil {
+				p.Table.NoteHistoryArrived()
+				p.needsMaintenance()
+			}
+		}
+		q.wake()
+	}
 }
 
 // MarkArrivals follows Start if a transaction of the last process may still commit. After that commit, nothing would say

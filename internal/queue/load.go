@@ -224,6 +224,9 @@ func (p *partition) dropJobsFrom(end int64) error {
 		p.Table.SetNext(end)
 		p.MarkUnsaved()
 	}
+	if p.Queue.IsHistoryPending() { // a keeper whose logs have lost their ends reads the history first
+		return nil
+	}
 
 	chunks := p.Table.Spans(jobtable.History)
 	err := p.Table.ForgetFrom(end)

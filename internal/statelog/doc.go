@@ -8,9 +8,14 @@
 // Changes take effect in the store at once, and the log follows. So a caller that acts on the store's contents calls Writer.Confirm
 // first. The log is kept short by rewrites, which repeat the whole state in pieces between the changes, and then trim the rest.
 //
+// Most of a state can be its history, which no job needs. So the writer also appends extracts, which are rewrites without the history,
+// and each entry names the last one. A reader begins there, and ReadHistory adds the rest while the next writer is at work.
+//
 // # Invariants
 //
 //   - A reader's store equals the writer's after some batch. It has all batches that were recorded before a successful Confirm.
+//     If it has begun at an extract, that holds for the history only after ReadHistory.
+//   - No range of keys is deleted between the base of an extract and its begin.
 //   - Confirm succeeds only if no other writer had claimed the log when it was called.
 //   - A decision counts exactly if its transaction commits. It lies before the next claim, so the next writer waits for that.
 //   - Entries are numbered across all terms, and each names the last confirmed one. So a reader notices one that is missing

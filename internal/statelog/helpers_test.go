@@ -97,10 +97,11 @@ type keeper struct {
 	testing.TB
 	*Writer
 	store *meta.Store
+	at    Position
 	close func()
 }
 
-func tryTakeOver(t testing.TB, log Log) (*keeper, error) {
+func tryTakeOver(t testing.TB, log Log, options ...func(*Reader)) (*keeper, error) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	k := &keeper{TB: t, Writer: NewWriter(ctx, stop, log, 1000)}
 	k.store = kit.Must(meta.Open(meta.Options{
@@ -115,12 +116,16 @@ func tryTakeOver(t testing.TB, log Log) (*keeper, error) {
 	t.Cleanup(k.close)
 
 	reader := NewReader(log, k.store)
+	for _, apply := range options {
+		apply(reader)
+	}
 	if err := reader.CatchUp(ctx); err != nil {
 		k.close()
 		return nil, err
 	}
 	term := kit.Must(Claim(ctx, log))(t)
 	at, err := reader.Finish(ctx, term)
+	k.at = at
 	k.Start(k.store, term, at)
 	running.Go(k.Run)
 	return k, err

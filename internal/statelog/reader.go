@@ -21,24 +21,41 @@ type base struct {
 	time        time.Time
 	stateBytes  int64 // of the rewrite's pieces
 	changeBytes int64 // of all else since
+
+	barsExtracts bool // see Writer.appendExtract
 }
 
 // Position is what a writer has to know of the log before it. The zero value is that of a log without a state.
 type Position struct {
 	serial int64 // of the last entry
 	base   base
+
+	extract  extract // at which the reader has begun
+	lastDrop int64   // the offset of the last entry that deletes a range of keys
 }
+
+// scope is the part of the state that a reader brings.
+type scope int8
+
+const (
+	wholeState     scope = iota
+	withoutHistory       // it begins at an extract
+	onlyHistory
+)
 
 // Reader fills a store from a log. It is not safe for concurrent use.
 type Reader struct {
-	log   Log
-	store *meta.Store
+	log     Log
+	store   *meta.Store
+	maySkip bool
+	scope   scope
 
+	hasBegun    bool
 	start, next int64 // offsets
 	term        Term
 	at          Position
-	isWhole     bool  // the store has the whole state
-	rewrite     *base // that has begun in this term, and has not ended
+	isWhole     bool  // the store has all of the scope
+	rewrite     *base // that has begun in this term, and has not ended; withoutHistory, the extract stands for it
 
 	// orphans has the first entry of each writer that has not fitted. That is normal for its last append, and damage otherwise.
 	orphans         map[Term]int64
@@ -50,6 +67,9 @@ type Reader struct {
 func NewReader(log Log, store *meta.Store) *Reader {
 	return &Reader{log: log, store: store, orphans: map[Term]int64{}}
 }
+
+// SkipHistory lets CatchUp begin at an extract, if the log has one. See Position.LacksHistory.
+func (r *Reader) SkipHistory() { r.maySkip = true }
 
 // A writer that is still at work keeps a reader from ever reaching the end. What is left is read while the queue stands still.
 const (
@@ -63,6 +83,7 @@ func (r *Reader) CatchUp(ctx context.Context) error {
 		began := time.Now()
 		err := r.readToEnd(ctx, stream.ReadCommitted)
 		if err == nil && !r.isWhole { // an open transaction may hide the end of a rewrite
+			r.hasBegun = r.scope == wholeState // or else the extract was not where the hint had it
 			err = r.readToEnd(ctx, stream.ReadUncommitted)
 		}
 		switch {
@@ -80,12 +101,37 @@ func (r *Reader) readToEnd(ctx context.Context, visibleTo stream.Isolation) erro
 	if err != nil {
 		return err
 	}
-	if start > r.next { // the writer has trimmed the log after a rewrite
-		*r = *NewReader(r.log, r.store)
-		r.start = start
-		r.next = start
+	isTrimmed := start > r.next || r.scope == withoutHistory && start > r.at.extract.base // by the writer, after a rewrite
+	if !r.hasBegun || isTrimmed {
+		var hint extract
+		if r.maySkip && visibleTo == stream.ReadCommitted { // so no open transaction hides a part of the extract
+			if hint, err = findExtract(ctx, r.log, start, end); err != nil {
+				return err
+			}
+		}
+		if err := r.beginAt(start, hint); err != nil {
+			return err
+		}
 	}
 	return r.readUpTo(ctx, end)
+}
+
+// beginAt starts over: at the extract if the log still has its history, and otherwise at the log start.
+func (r *Reader) beginAt(start int64, e extract) error {
+	r.store.EndBackfill()
+	if r.next > r.start {
+		if err := r.store.ClearQueues(); err != nil {
+			return err
+		}
+	}
+	*r = Reader{log: r.log, store: r.store, maySkip: r.maySkip, hasBegun: true, start: start, next: start, orphans: map[Term]int64{}}
+	if start <= e.base && e.base < e.offset {
+		r.scope = withoutHistory
+		r.at.extract = e
+		r.next = e.offset
+		r.store.BeginBackfill()
+	}
+	return nil
 }
 
 // Finish reads up to the claim of a term. It follows a successful CatchUp, and has its errors.
@@ -94,6 +140,9 @@ func (r *Reader) Finish(ctx context.Context, term Term) (Position, error) {
 		return Position{}, errEndLost
 	}
 	err := r.readUpTo(ctx, term.Number)
+	if r.scope == withoutHistory {
+		r.at.base = baseOf(r.at.extract)
+	}
 	return r.at, err
 }
 
@@ -127,13 +176,35 @@ func (r *Reader) readUpTo(ctx context.Context, end int64) error {
 				return err
 			}
 		}
-		if err := r.store.Replay(bytes.NewReader(r.unapplied)); err != nil {
+		if err := r.apply(); err != nil {
 			return err
 		}
 		r.unapplied = r.unapplied[:0]
 		r.next = min(next, end)
 	}
 	return nil
+}
+
+func (r *Reader) apply() error {
+	if r.scope == onlyHistory {
+		return r.store.Backfill(r.unapplied)
+	}
+	return r.store.Replay(bytes.NewReader(r.unapplied))
+}
+
+// isBegin reports whether all of the scope follows an entry.
+func (r *Reader) isBegin(h *header, offset int64) bool {
+	if r.scope == withoutHistory {
+		return h.kind == kindExtractBegin && offset == r.at.extract.offset
+	}
+	return h.kind == kindBegin
+}
+
+func (r *Reader) isEnd(h *header) bool {
+	if r.scope == withoutHistory {
+		return h.kind == kindExtractEnd
+	}
+	return h.kind == kindEnd
 }
 
 func (r *Reader) add(record *stream.Record) error {
@@ -157,13 +228,15 @@ func (r *Reader) add(record *stream.Record) error {
 	}
 
 	if !r.isWhole && r.rewrite == nil {
-		if h.kind != kindBegin {
+		if !r.isBegin(&h, record.Offset) {
 			return nil // a broker that has crashed may show trimmed records again
 		}
 		r.at.serial = h.serial - 1
 		r.unapplied = nil
-		if err := r.store.ClearQueues(); err != nil {
-			return err
+		if r.scope == wholeState { // an earlier term may have left a rewrite unfinished
+			if err := r.store.ClearQueues(); err != nil {
+				return err
+			}
 		}
 	}
 	if h.term != r.term || h.kind != kindDecision && h.serial > r.at.serial+1 {
@@ -215,12 +288,15 @@ func (r *Reader) addPart(h *header, record *stream.Record) {
 	}
 
 	r.at.serial++
+	if h.kind == kindChanges && meta.DeletesRange(r.entry.payload) {
+		r.at.lastDrop = record.Offset
+	}
 	switch {
 	case h.kind == kindChanges, h.kind == kindPiece && !r.isWhole:
 		r.unapplied = append(r.unapplied, r.entry.payload...)
-	case h.kind == kindBegin:
+	case r.isBegin(h, record.Offset):
 		r.rewrite = &base{offset: record.Offset, time: record.Timestamp}
-	case h.kind == kindEnd && r.rewrite != nil:
+	case r.isEnd(h) && r.rewrite != nil:
 		r.at.base = *r.rewrite
 		r.rewrite = nil
 		r.isWhole = true

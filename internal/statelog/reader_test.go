@@ -198,14 +198,14 @@ func TestLaterFormat(t *testing.T) {
 
 // Whatever record follows a state, a reader either refuses the log, or leaves one that the next reader agrees on.
 func FuzzRecord(f *testing.F) {
-	for k := range kindEnd + 2 {
+	for k := range kindExtractEnd + 2 {
 		f.Add((&header{kind: k, term: Term{1, 2}, serial: 1, parts: 1}).encode(), []byte("\x01\x02\x08a\x02{}"))
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		log := newLog(t)
 		kit.Must(log.Append(t.Context(), Term{1, 2}.claim()))(t)
 		kit.Must(log.Append(t.Context(), []stream.Record{{Key: key, Value: value}}))(t)
-		if k, err := tryTakeOver(t, log); err == nil {
+		if k, err := tryTakeOver(t, log, (*Reader).SkipHistory); err == nil {
 			k.commit("b", 1)
 			kit.Eq(t, "store", takeOver(t, log).state(), k.state())
 		}

@@ -45,6 +45,9 @@ const (
 	kindBegin   kind = 5 // of a rewrite
 	kindPiece   kind = 6
 	kindEnd     kind = 7
+	// 9c9eeab6 knows no further kind. So a key has these as kindChanges, and their numbers in a field that it does not read.
+	kindExtractBegin kind = 8
+	kindExtractEnd   kind = 9
 )
 
 // Term is the time of one writer.
@@ -64,16 +67,32 @@ type header struct {
 	serial      int64 // random for a creation and a decision
 	part, parts int64
 	confirmed   int64 // the last entry that the writer knew to be in the log
+	extract     extract
 }
 
 func (h *header) fields() [7]*int64 {
 	return [...]*int64{(*int64)(&h.kind), &h.term.Number, &h.term.writer, &h.serial, &h.part, &h.parts, &h.confirmed}
 }
 
-func (h *header) encode() []byte {
+// laterFields follow the others, unless the key ends there.
+func (h *header) laterFields(laterKind *kind) [3]*int64 {
+	return [...]*int64{(*int64)(laterKind), &h.extract.offset, &h.extract.base}
+}
+
+func (h header) encode() []byte {
+	var laterKind kind
+	if h.kind > kindEnd {
+		laterKind = h.kind
+		h.kind = kindChanges
+	}
 	key := append([]byte(magic), format)
 	for _, field := range h.fields() {
 		key = binary.AppendVarint(key, *field)
+	}
+	if laterKind != 0 || h.extract != (extract{}) {
+		for _, field := range h.laterFields(&laterKind) {
+			key = binary.AppendVarint(key, *field)
+		}
 	}
 	return key
 }
@@ -89,14 +108,26 @@ func headerOf(r *stream.Record) (h header, err error) {
 			kafka.ErrUnsupported, r.Offset, rest[0], format)
 	}
 	rest = rest[1:]
-	for _, field := range h.fields() {
+	read := func(field *int64) {
 		value, size := binary.Varint(rest)
 		ok = ok && size > 0 && value >= 0
 		*field = value
 		rest = rest[max(size, 0):]
 	}
+	for _, field := range h.fields() {
+		read(field)
+	}
+	var laterKind kind
+	if len(rest) > 0 {
+		for _, field := range h.laterFields(&laterKind) {
+			read(field)
+		}
+	}
 	if !ok || h.kind < kindCreation || h.kind > kindEnd || h.part >= h.parts {
 		return header{}, fmt.Errorf("%w: the key at offset %d is not valid", kafka.ErrCorrupt, r.Offset)
+	}
+	if h.kind == kindChanges && (laterKind == kindExtractBegin || laterKind == kindExtractEnd) {
+		h.kind = laterKind
 	}
 	return h, nil
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,9 +15,13 @@ const (
 	maxBaseAge = 24 * time.Hour
 )
 
-func (w *Writer) noteGrowth(changeBytes int64) {
+func (w *Writer) noteGrowth(changeBytes, pieceBytes int64) {
 	w.mu.Lock()
 	w.mu.base.changeBytes += changeBytes
+	w.mu.untilExtract -= changeBytes + pieceBytes
+	if w.needsExtract() {
+		chans.Signal(w.extractDue)
+	}
 	w.mu.Unlock()
 	if w.NeedsRewrite() {
 		chans.Signal(w.grown)
@@ -26,10 +31,11 @@ func (w *Writer) noteGrowth(changeBytes int64) {
 // Grown signals that NeedsRewrite may have become true.
 func (w *Writer) Grown() <-chan struct{} { return w.grown }
 
-// NeedsRewrite reports whether the log has twice the size of the state, or has not been rewritten for a day.
+// NeedsRewrite reports whether the log has twice the size of the state, has not been rewritten for a day, or can get no
+// extract without that.
 func (w *Writer) NeedsRewrite() bool {
 	b := w.base()
-	return b.changeBytes > max(b.stateBytes, w.minBytes) || time.Since(b.time) > maxBaseAge
+	return b.changeBytes > max(b.stateBytes, w.minBytes) || time.Since(b.time) > maxBaseAge || b.barsExtracts
 }
 
 func (w *Writer) base() base {
@@ -49,17 +55,14 @@ func (w *Writer) IsCut() bool {
 // Each piece has the values of the moment of its place in the log. So a reader that begins here with an empty store has a part of
 // the true state at each step, and all of it at the end.
 func (w *Writer) Rewrite() error {
-	w.deciding <- struct{}{}
-	begin := w.add(kindBegin, nil)
-	err := w.await(w.ctx, begin)
-	<-w.deciding
+	begin, err := w.appendBegin(kindBegin)
 	if err != nil {
 		return err
 	}
 
-	next := base{offset: begin.beginOffset, time: time.Now()}
+	next := base{offset: begin, time: time.Now()}
 	changesBefore := w.base().changeBytes
-	if next.stateBytes, err = w.appendPieces(); err != nil {
+	if next.stateBytes, err = w.appendPieces(nil); err != nil {
 		w.stop(err)
 		return err
 	}
@@ -71,14 +74,27 @@ func (w *Writer) Rewrite() error {
 	defer w.mu.Unlock()
 	next.changeBytes = w.mu.base.changeBytes - changesBefore
 	w.mu.base = next
+	w.mu.untilExtract = 0
 	return nil
 }
 
-func (w *Writer) appendPieces() (size int64, err error) {
+// appendBegin returns the offset of the entry.
+func (w *Writer) appendBegin(k kind) (offset int64, _ error) {
+	w.deciding <- struct{}{}
+	defer func() { <-w.deciding }()
+	begin := w.add(k, nil)
+	if err := w.await(w.ctx, begin); err != nil {
+		return 0, err
+	}
+	return begin.beginOffset, nil
+}
+
+// appendPieces leaves out the history unless needed is nil.
+func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error) {
 	var from []byte
 	for {
 		var c *commit
-		from, err = w.store.ExportQueues(from, pieceBytes, func(changes []byte) {
+		from, err = w.store.ExportQueues(from, pieceBytes, needed, func(changes []byte) {
 			c = w.add(kindPiece, changes)
 			size += int64(len(changes))
 		})
@@ -91,5 +107,5 @@ func (w *Writer) appendPieces() (size int64, err error) {
 	}
 }
 
-// Trim removes the records before the last rewrite. The writer goes on after an error.
+// Trim removes the records before the last rewrite. Extract should precede it. The writer goes on after an error.
 func (w *Writer) Trim() error { return w.log.Trim(w.ctx, w.base().offset) }

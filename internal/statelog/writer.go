@@ -41,10 +41,13 @@ type Writer struct {
 	term  Term
 
 	hasChanges, isUrgent chan struct{} // capacity 1
-	// deciding is a lock that keeps a rewrite from beginning while the log has a decision that the store lacks.
+	// deciding is a lock that keeps a rewrite or an extract from beginning while the log has a decision that the store lacks.
 	deciding chan struct{}
 	grown    chan struct{} // capacity 1; see Grown
 	minBytes int64         // of changes that are worth a rewrite
+
+	extracting chans.Mutex
+	extractDue chan struct{} // capacity 1; see ExtractDue
 
 	// Only Run uses these.
 	serial, nextOffset int64
@@ -54,6 +57,10 @@ type Writer struct {
 		sync.Mutex
 		open *commit // nil before Start
 		base base
+
+		extract      extract // the last one
+		untilExtract int64   // bytes of the log after which the next one is due
+		lastDrop     int64   // see Position
 	}
 }
 
@@ -61,7 +68,7 @@ type Writer struct {
 type commit struct {
 	entries     []entry
 	done        chan struct{} // closed when they are confirmed
-	beginOffset int64         // of its entry of kindBegin
+	beginOffset int64         // of its entry of kindBegin or kindExtractBegin
 }
 
 type entry struct {
@@ -74,11 +81,12 @@ func newCommit() *commit { return &commit{done: make(chan struct{})} }
 // NewWriter returns a writer that ignores all changes until Start. It stops when ctx ends, and ends ctx by stop if it fails.
 // minBytes is the least amount of changes between two rewrites.
 func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBytes int64) *Writer {
-	minBytes = max(minBytes, 5*recordOverhead) // or the begin and the end of one rewrite would call for the next
+	minBytes = max(minBytes, 8*recordOverhead) // or the marks of one rewrite and its extract would call for the next
 	return &Writer{
 		ctx: ctx, stop: stop, log: log, minBytes: minBytes,
 		hasChanges: make(chan struct{}, 1), isUrgent: make(chan struct{}, 1),
 		deciding: make(chan struct{}, 1), grown: make(chan struct{}, 1),
+		extracting: make(chans.Mutex, 1), extractDue: make(chan struct{}, 1),
 	}
 }
 
@@ -93,6 +101,8 @@ func (w *Writer) Start(store *meta.Store, term Term, at Position) {
 	defer w.mu.Unlock()
 	w.mu.open = newCommit()
 	w.mu.base = at.base
+	w.mu.extract = at.extract
+	w.mu.lastDrop = at.lastDrop
 }
 
 // Record implements meta.Recorder.
@@ -183,17 +193,26 @@ func (w *Writer) append(c *commit) error {
 		return nil
 	}
 	var records []stream.Record
-	var begin, changeBytes int
-	confirmed := w.serial
+	var begin, changeBytes, pieceBytes int
+	drop := -1
+	w.mu.Lock()
+	h := header{term: w.term, confirmed: w.serial, extract: w.mu.extract}
+	w.mu.Unlock()
 	for _, e := range c.entries {
-		if e.kind == kindBegin {
+		if e.kind == kindBegin || e.kind == kindExtractBegin {
 			begin = len(records)
 		}
-		if e.kind != kindPiece {
+		if e.kind == kindChanges && meta.DeletesRange(e.payload) {
+			drop = len(records)
+		}
+		if e.kind == kindPiece {
+			pieceBytes += len(e.payload)
+		} else {
 			changeBytes += len(e.payload) + recordOverhead
 		}
 		w.serial++
-		h := header{kind: e.kind, term: w.term, serial: w.serial, confirmed: confirmed}
+		h.kind = e.kind
+		h.serial = w.serial
 		records = append(records, h.records(e.payload)...)
 	}
 
@@ -212,7 +231,12 @@ func (w *Writer) append(c *commit) error {
 		w.lastKey = records[i].Key
 	}
 	c.beginOffset = offsets[begin]
-	w.noteGrowth(int64(changeBytes))
+	if drop >= 0 {
+		w.mu.Lock()
+		w.mu.lastDrop = offsets[drop]
+		w.mu.Unlock()
+	}
+	w.noteGrowth(int64(changeBytes), int64(pieceBytes))
 	return nil
 }
 

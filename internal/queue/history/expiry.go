@@ -11,7 +11,7 @@ import (
 // ForgetExpired removes the oldest finished jobs, if their time is over.
 func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 	q := p.Queue
-	oldest, ok, err := p.Table.OldestInHistory()
+	oldest, ok, err := oldestOf(p)
 	if !ok || q.IsKept(oldest, q.Settings.KeepFinished) || q.IsReadOnly {
 		return false, err
 	}
@@ -21,6 +21,9 @@ func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 
 // ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored.
 func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
+	if p.Queue.IsHistoryPending() {
+		return false, nil
+	}
 	stored, ok, err := p.Table.OldestTimeline()
 	if !ok || p.Queue.IsReadOnly {
 		return false, err
@@ -34,6 +37,14 @@ func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	return true, nil
 }
 
+// oldestOf returns when the first job has ended that could leave the history now.
+func oldestOf(p *ledger.Partition) (ended int64, ok bool, err error) {
+	if p.Queue.IsHistoryPending() {
+		return 0, false, nil
+	}
+	return p.Table.OldestInHistory()
+}
+
 func forgetOldest(p *ledger.Partition) (jobtable.Forgotten, error) {
 	gone, err := p.Table.ForgetOldest()
 	p.Queue.Spend(gone.Keys * ledger.JobCost)
@@ -43,7 +54,7 @@ func forgetOldest(p *ledger.Partition) (jobtable.Forgotten, error) {
 
 // NextExpiry returns when ForgetExpired is next worth a commit, by Clock.Elapsed. No reader sees the delay.
 func NextExpiry(p *ledger.Partition) int64 {
-	oldest, ok, _ := p.Table.OldestInHistory()
+	oldest, ok, _ := oldestOf(p)
 	if !ok {
 		return ledger.Never
 	}

@@ -163,7 +163,7 @@ func (h *History) partitions() []*ledger.Partition {
 		if p.Table == nil {
 			return true
 		}
-		_, ok, _ := p.Table.OldestInHistory()
+		_, ok, _ := oldestOf(p)
 		return !ok
 	})
 }

@@ -45,6 +45,8 @@ type Config struct {
 	Logger     *slog.Logger
 	IsReadOnly bool
 	DueEpoch   int32 // see meta.Store.DueEpoch
+	// HistoryArrived is closed once the store has the whole history; nil: it has had that from the start. See pending.go.
+	HistoryArrived <-chan struct{}
 }
 
 // Queue is the ledger of one queue.
@@ -74,6 +76,7 @@ type Queue struct {
 	// LastCommit is the wall clock in ms at the last commit of an earlier process, as far as the loaded tables know it.
 	LastCommit int64
 
+	loadedAt        int64      // by the wall clock, in ms
 	guard           clockGuard // see expiry.go
 	lastSpace       Space
 	spaceHoldsUntil int64 // by Clock.Elapsed
@@ -117,6 +120,7 @@ func New(config Config, settings meta.Queue, limits Limits, cache *records.Cache
 		Records:    records.NewReader(cache),
 		Drops:      client.SparingLogger(config.Logger),
 		LastCommit: math.MinInt64,
+		loadedAt:   config.Clock.Now().Wall,
 		guard:      newClockGuard(config.Clock.Now(), settings.Clock),
 	}
 	q.commitTimer.Init(q.Wake)

@@ -55,7 +55,8 @@ func (job *Job) hasEndedAfter(other *Job) bool {
 	return job.Status.Time > other.Status.Time
 }
 
-// JobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob.
+// JobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob,
+// ledger.ErrHistoryPending.
 func JobAt(p *ledger.Partition, offset int64, id string) (Job, error) {
 	span, err := p.Table.Get(offset)
 	if err != nil {
@@ -76,8 +77,20 @@ func JobAt(p *ledger.Partition, offset int64, id string) (Job, error) {
 	return Job{TopicPartition: p.TP, Status: owner.AcceptedJob(id), Home: p}, nil
 }
 
-// WithPartition calls fn with the lock, once the queue has read the record at a place.
+// WithPartition calls fn with the lock, once the queue has read the record at a place. If fn returns ledger.ErrHistoryPending,
+// it is called again when the history has arrived.
 func (r *Reader) WithPartition(ctx context.Context, at ledger.Place, fn func(*ledger.Partition) error) error {
+	err := r.withPartition(ctx, at, fn)
+	if !errors.Is(err, ledger.ErrHistoryPending) {
+		return err
+	}
+	if err := r.queue.AwaitHistory(ctx); err != nil {
+		return err
+	}
+	return r.withPartition(ctx, at, fn)
+}
+
+func (r *Reader) withPartition(ctx context.Context, at ledger.Place, fn func(*ledger.Partition) error) error {
 	q := r.queue
 	if err := q.LockWithin(ctx); err != nil {
 		return err
@@ -106,6 +119,11 @@ func (r *Reader) WithPartition(ctx context.Context, at ledger.Place, fn func(*le
 
 // WithJob calls fn with the lock and with the job that has an id, if that is open or dead. Errors: kafka.ErrUnknownJob.
 func (r *Reader) WithJob(ctx context.Context, id string, fn func(*ledger.Partition, jobtable.Job) error) error {
+	if r.queue.IsHistoryPending() { // without an open or dead job, the history would only change the words of the error
+		if _, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true, NoHistory: true}); err != nil {
+			return err
+		}
+	}
 	for isDone := false; ; {
 		found, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
 		if err != nil {

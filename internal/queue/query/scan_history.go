@@ -3,18 +3,23 @@ package query
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// inHistory returns the finished job at an offset, without its record.
+// inHistory returns the finished job at an offset, without its record. Errors: ledger.ErrHistoryPending.
 func inHistory(p *ledger.Partition, offset int64) (_ Job, ok bool, err error) {
 	if p.Queue.Settings.KeepFinished == 0 {
 		return Job{}, false, nil
 	}
 	ended, ok, err := p.Table.InHistory(offset)
+	if p.Queue.IsHistoryPending() && !(ok && p.Queue.HasEndedHere(ended.Time)) {
+		return Job{}, false, ledger.ErrHistoryPending
+	}
 	return FinishedJob(p, &ended, jobtable.Finished), ok && p.Queue.IsInHistory(ended.Time), err
 }
 
@@ -25,6 +30,7 @@ type historyCursor struct {
 	from      jobtable.Entry   // of those after them
 	last      *jobtable.Ended  // the last one that was read for an id
 	isOver    bool
+	isPending bool // its further jobs have not arrived; see ledger.ErrHistoryPending
 }
 
 // historyAhead is the most jobs that a cursor holds.
@@ -41,6 +47,7 @@ func (c *historyCursor) fill(f *Filter) (err error) {
 		return p.Failed()
 	}
 
+	before := *c
 	var job jobtable.Ended
 	var ok bool
 	switch {
@@ -55,6 +62,12 @@ func (c *historyCursor) fill(f *Filter) (err error) {
 	}
 	if ok {
 		c.read = []jobtable.Ended{job}
+	}
+	// The jobs of one read have ended at the same time.
+	if p.Queue.IsHistoryPending() && !(len(c.read) > 0 && p.Queue.HasEndedHere(c.read[0].Time)) {
+		*c = before
+		c.isPending = true
+		return nil
 	}
 	if len(c.read) == 0 {
 		c.isOver = true
@@ -86,7 +99,14 @@ func (r *Reader) scanHistory(ctx context.Context, query *Query, partitions []*le
 		}
 		jobs, err := s.step()
 		q.UnlockAndSave()
-		if len(jobs) > 0 && !yield(jobs, nil) || err != nil && !yield(nil, err) {
+		if len(jobs) > 0 && !yield(jobs, nil) {
+			return
+		}
+		if errors.Is(err, ledger.ErrHistoryPending) {
+			err = q.AwaitHistory(ctx)
+			s.isOver = err != nil
+		}
+		if err != nil && !yield(nil, err) {
 			return
 		}
 	}
@@ -104,6 +124,9 @@ func (s *historyScan) step() (selected []Job, err error) {
 				return selected, c.partition.WrapError(err)
 			}
 			continue
+		}
+		if c == nil && slices.ContainsFunc(s.cursors, func(c historyCursor) bool { return c.isPending }) {
+			return selected, ledger.ErrHistoryPending
 		}
 		if c == nil || !q.IsInHistory(c.read[0].Time) {
 			s.isOver = true
@@ -129,8 +152,9 @@ func (s *historyScan) step() (selected []Job, err error) {
 func (s *historyScan) newest() (newest *historyCursor, isFilled bool) {
 	for i := range s.cursors {
 		c := &s.cursors[i]
+		c.isPending = c.isPending && s.queue.IsHistoryPending()
 		switch {
-		case len(c.read) == 0 && !c.isOver:
+		case len(c.read) == 0 && !c.isOver && !c.isPending:
 			return c, false
 		case len(c.read) > 0 && (newest == nil || c.read[0].Time > newest.read[0].Time):
 			newest = c

@@ -46,6 +46,11 @@ func (r *Reader) scanID(
 
 	for i, p := range partitions {
 		jobs, err := r.selectID(ctx, p, query, locked)
+		if errors.Is(err, ledger.ErrHistoryPending) {
+			if err = r.queue.AwaitHistory(ctx); err == nil {
+				jobs, err = r.selectID(ctx, p, query, locked)
+			}
+		}
 		if len(jobs) > 0 && !yield(jobs, nil) {
 			return
 		}
@@ -97,6 +102,9 @@ func (r *Reader) selectID(ctx context.Context, p *ledger.Partition, query *Query
 	}
 
 	jobs, err := jobsWithID(p, query.ID)
+	if errors.Is(err, ledger.ErrHistoryPending) {
+		return nil, err
+	}
 	s := newSelector(p, query)
 	for _, job := range jobs {
 		selected, _ = s.appendSelected(selected, job, job.Offset, job.End())

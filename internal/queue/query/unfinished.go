@@ -157,6 +157,10 @@ func addHistory(p *ledger.Partition, u *Unfinished, from int64) (next int64, err
 	if keep == 0 {
 		return ledger.Never, nil
 	}
+	if q.IsHistoryPending() { // any record may be needed
+		u.Finished = []meta.Range{{From: 0, To: u.Next}}
+		return ledger.Never, nil
+	}
 	recent, ok, err := p.Table.UnreadAfter(q.TrustedNow() - keep.Milliseconds() + 1)
 	if !ok {
 		return ledger.Never, err

@@ -1,0 +1,194 @@
+package elected_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var withHistory = stream.QueueConfig{KeepFinished: 24 * time.Hour, Workers: 2}
+
+const oldJobs = 30
+
+// finishJobs adds the jobs "old0" and so on to the history. Each has a timeline, and its id as its result.
+func (in *instance) finishJobs(n int) {
+	r := in.rig
+	for i := range n {
+		id := fmt.Sprint("old", i)
+		record := job(id)
+		record.Value = make([]byte, 2000)
+		r.produce(record)
+		d := in.receive(id + "#1")[0]
+		r.ok(d.Save(r.ctx, "step", nil))
+		r.ok(d.Finish(r.ctx, []byte(id)))
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// withSlowHistory has a keeper with a history, and one other instance, whose reading of that is held back.
+func withSlowHistory(t *testing.T, fn func(r *rig, keeper, other *instance, arrive func())) {
+	withRig(t, func(r *rig) {
+		r.tuning.RewriteBytes = 32 << 10
+		keeper, other := r.open(withHistory), r.open(withHistory)
+		r.produce(job("later", nextYear()), job("dead"))
+		r.ok(keeper.queue.Reject(r.ctx, nil, keeper.receive("dead#1")...))
+		keeper.finishJobs(oldJobs)
+		fn(r, keeper, other, other.holdBackHistory())
+	})
+}
+
+// holdBackHistory keeps the instance from reading the start of the state topic, and from ending its term, until arrive is called.
+func (in *instance) holdBackHistory() (arrive func()) {
+	arrived := make(chan struct{})
+	release := sync.OnceFunc(func() { close(arrived) })
+	in.rig.Cleanup(release)
+	in.watch(func(request []byte) {
+		if in.rig.fetchesStartOfState(request) {
+			<-arrived
+		}
+	})
+	return func() {
+		release()
+		time.Sleep(time.Second)
+	}
+}
+
+// finished returns the ids of the history, the newest first.
+func (in *instance) finished() (ids []string) {
+	for job, err := range in.jobs.List(in.rig.ctx, stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
+		in.rig.ok(err)
+		ids = append(ids, job.ID)
+	}
+	return ids
+}
+
+func (in *instance) timeline(job stream.Job) (events []stream.JobEvent) {
+	for event, err := range in.jobs.Timeline(in.rig.ctx, job) {
+		in.rig.ok(err)
+		events = append(events, event)
+	}
+	return events
+}
+
+// However long the history takes to read, jobs pause only for the election, and a running one keeps its lease (K5).
+func TestJobsRunBeforeTheHistoryIsRead(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, arrive func()) {
+		starts := make(chan string, 10)
+		go other.queue.Run(r.ctx, func(ctx context.Context, d *stream.Delivery) error {
+			starts <- d.ID
+			if d.ID == "long" && !kit.Pause(ctx, time.Minute) {
+				r.Errorf("the running job has ended with %v", context.Cause(ctx))
+			}
+			return nil
+		})
+		r.produce(job("long"))
+		<-starts
+		time.Sleep(9 * time.Second) // its renewal is nearly due
+
+		keeper.kill()
+		r.produce(job("next"))
+		kit.Eq(r, "job", kit.Receive(r, 15*time.Second, "the next job", starts), "next")
+		time.Sleep(time.Minute)
+		other.wantJobs("later scheduled", "dead dead")
+		kit.Eq(r, "histories read", r.log.Count("the history of the queue has been read"), 0)
+
+		arrive()
+		kit.Eq(r, "attempts", kit.Must(other.jobs.Get(r.ctx, "long"))(r).Attempts, 1)
+		kit.Eq(r, "finished jobs", len(other.finished()), oldJobs+2)
+	})
+}
+
+// Only the calls that need a job from before the takeover wait, and none gets a wrong answer.
+func TestCallsBeforeTheHistoryIsRead(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, arrive func()) {
+		old := kit.Must(keeper.jobs.Get(r.ctx, "old0"))(r)
+		timeline := keeper.timeline(old)
+		want := append([]string{"new"}, keeper.finished()...)
+		r.ok(keeper.Close())
+		time.Sleep(settleTime)
+
+		r.produce(job("new"))
+		r.ok(other.receive("new#1")[0].Finish(r.ctx, []byte("result")))
+		kit.Eq(r, "result of a new job", string(kit.Must(other.jobs.Wait(r.ctx, "new"))(r).Result), "result")
+		kit.Eq(r, "an open job", kit.Must(other.jobs.Get(r.ctx, "later"))(r).State, stream.JobScheduled)
+		r.ok(other.jobs.Signal(r.ctx, "later", "go", nil))
+		kit.Is(r, other.jobs.Signal(r.ctx, "old1", "go", nil), stream.ErrUnknownJob)
+
+		calls := []func(){
+			func() { kit.Eq(r, "an old job", kit.Must(other.jobs.Get(r.ctx, "old0"))(r), old) },
+			func() { kit.Eq(r, "its timeline", other.timeline(old), timeline) },
+			func() { kit.Eq(r, "the list", other.finished(), want) },
+			func() {
+				_, err := other.jobs.Get(r.ctx, "none")
+				kit.Is(r, err, stream.ErrUnknownJob)
+			},
+		}
+		returned := make(chan struct{}, len(calls))
+		for _, call := range calls {
+			go func() {
+				call()
+				returned <- struct{}{}
+			}()
+		}
+		time.Sleep(20 * time.Second)
+		kit.Eq(r, "calls that have not waited", len(returned), 0)
+		arrive()
+		kit.Eq(r, "calls that have returned", len(returned), len(calls))
+	})
+}
+
+// A keeper that lacks the history neither rewrites the state nor lets jobs expire. Both happen once it has arrived.
+func TestHistoryOutlastsKeepersThatLackIt(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, arrive func()) {
+		r.ok(keeper.Close())
+		for range 40 {
+			r.produce(stream.Record{Topic: "jobs", Value: make([]byte, 5000)})
+			other.accept("#1")
+		}
+		other.kill()
+		arrive()
+		third := r.open(withHistory)
+		kit.Eq(r, "finished jobs", len(third.finished()), oldJobs+40)
+
+		fourth := r.open(stream.QueueConfig{KeepFinished: 5 * time.Second})
+		r.ok(third.Close())
+		time.Sleep(time.Minute)
+		for range 100 { // until a rewrite
+			r.produce(stream.Record{Topic: "jobs", Value: make([]byte, 5000)})
+			fourth.accept("#1")
+			time.Sleep(time.Second)
+		}
+		synctest.Wait()
+		for _, record := range r.read(stateTopic) {
+			if bytes.Contains(record.Value, []byte("old1")) || bytes.Contains(record.Value, []byte("step")) {
+				r.Fatalf("offset %d still has a job of the first history", record.Offset)
+			}
+		}
+	})
+}
+
+// The jobs run again, and no record or outcome of their first run comes back with the history.
+func TestSetOffsetsBeforeTheHistoryIsRead(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, _ func()) {
+		r.ok(other.Close())
+		r.ok(keeper.Close())
+		other = r.connect()
+		arrive := other.holdBackHistory()
+		r.ok(other.Admin().SetOffsets(r.ctx, "q", stream.Offsets{{Topic: "jobs"}: {Offset: oldJobs + 1}}))
+		r.ok(other.tryOpen(withHistory))
+		last := fmt.Sprint("old", oldJobs-1)
+		other.accept(last + "#1")
+		kit.Eq(r, "histories read", r.log.Count("the history of the queue has been read"), 0)
+		arrive()
+		kit.Eq(r, "finished jobs", other.finished(), []string{last})
+		r.ok(other.Close())
+		kit.Eq(r, "finished jobs of the next keeper", r.open(withHistory).finished(), []string{last})
+	})
+}
