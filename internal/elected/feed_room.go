@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/stream"
 )
 
 const (
 	roomInterval = 250 * time.Millisecond
+	// countInterval is how often a cache that stays full looks at the backlog that waits in Kafka.
+	countInterval = 5 * time.Second
 	// reclaimInterval is how often a cache that stays full looks for copies to remove, which reads all of it.
 	reclaimInterval = 5 * time.Minute
 )
@@ -18,6 +21,8 @@ const (
 // too.
 func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 	t := f.term
+	chans.Signal(t.historyGrew) // it has to give way to these records too
+	var counted time.Time
 	for reclaimed := (time.Time{}); ctx.Err() == nil; chans.Sleep(ctx, roomInterval) {
 		if t.measureRoom().excess(feedLimit) <= 0 {
 			return
@@ -30,9 +35,25 @@ func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 		if !f.wasShort.Swap(true) {
 			t.Logger.Error("the queue reads its backlog only as its jobs finish", "queue", t.queue, "error", err)
 		}
-		if time.Since(reclaimed) > reclaimInterval && t.isServing() && t.engine.Metrics().Queues[t.queue].Ready == 0 {
+		if time.Since(counted) > t.slowed(countInterval) {
+			counted = time.Now()
+			f.countBacklog(ctx, cursors)
+		}
+		if time.Since(reclaimed) > reclaimInterval && t.isServing() && t.engine.Metrics().Queues[t.queue].Ready <= t.mirror.Uncopied() {
 			reclaimed = time.Now()
 			t.spawn(func() { t.reclaim(feedLimit) })
 		}
+	}
+}
+
+// countBacklog has the queue's figures include the records that are not copied. Otherwise they would show an idle queue.
+func (f *feed) countBacklog(ctx context.Context, cursors []*Cursor) {
+	var tps []stream.TopicPartition
+	for _, c := range cursors {
+		tps = append(tps, c.TopicPartition)
+	}
+	ends, _ := f.term.Cluster.Ends(ctx, stream.ReadCommitted, tps...) // the last figures stay
+	for tp, end := range ends {
+		f.term.mirror.Partition(tp).NoteBacklog(end.Offset)
 	}
 }

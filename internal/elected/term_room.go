@@ -12,6 +12,8 @@ const (
 
 	// These are shares of the room that the cache has. Above feedLimit no further records are copied, so that twice the store's
 	// size stays free for their jobs and for compactions. Results can take it further, up to historyLimit.
+	// Room is made from earlyLimit on, which can take minutes, so that the copying need not stop for it.
+	earlyLimit   = 0.3
 	feedLimit    = 1.0 / 3
 	historyLimit = 0.4
 	// shedTo is the part of a limit down to which the history gives way. Each time costs a rewrite, which must not come too often.
@@ -43,24 +45,33 @@ func (t *term) noteHistoryGrowth() (isShort bool) {
 	return t.isShedding.Load()
 }
 
-// boundHistory keeps results from filling the cache, until the term ends.
+// boundHistory keeps finished jobs from filling the cache, until the term ends.
 func (t *term) boundHistory() {
+	var triedInVain time.Time // when open jobs have last kept the cache above earlyLimit
 	for {
 		select {
 		case <-t.historyGrew:
 		case <-t.ctx.Done():
 			return
 		}
-		if t.measureRoom().excess(historyLimit) <= 0 {
+		limit := earlyLimit
+		if time.Since(triedInVain) < reclaimInterval {
+			limit = historyLimit
+		}
+		if t.measureRoom().excess(limit) <= 0 {
 			continue
 		}
 		t.isShedding.Store(true)
-		t.reclaim(historyLimit)
+		t.reclaim(limit)
 		t.isShedding.Store(false)
 		for _, q := range t.coordinator().AwaitingRoom() {
 			q.GrantRoom()
 		}
-		if t.measureRoom().excess(historyLimit) > 0 {
+		room := t.measureRoom()
+		if room.excess(earlyLimit) > 0 {
+			triedInVain = time.Now()
+		}
+		if room.excess(historyLimit) > 0 {
 			chans.Sleep(t.ctx, shedPause)
 		}
 	}

@@ -47,3 +47,55 @@ func TestHistoryGivesWayInTheCache(t *testing.T) {
 		})
 	}
 }
+
+// Small jobs at a steady rate would fill the cache several times. The history gives way before the queue has to stop reading.
+func TestSteadyJobsNeverFillTheCache(t *testing.T) {
+	kit.LongOnly(t, "it needs many jobs")
+	withRig(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(int64(32<<20 + 64<<20*max(kit.Scale()-0.5, 0)*2)) // 96 MiB at the scale 1
+		r.tuning.FS = disk
+		in := r.open(withHistory)
+		random := rand.NewChaCha8([32]byte{})
+		for second := 0; r.log.Count("left the history") < 2; second++ {
+			records := make([]stream.Record, 100)
+			for i := range records {
+				records[i] = job(fmt.Sprint(second, "-", i))
+				records[i].Value = make([]byte, 1000)
+				kit.Must(random.Read(records[i].Value))(r)
+			}
+			r.produce(records...)
+			began := time.Now()
+			for left := len(records); left > 0; {
+				taken := kit.Must(in.queue.Receive(r.ctx, left))(r)
+				r.ok(in.queue.Accept(r.ctx, taken...))
+				left -= len(taken)
+			}
+			kit.Eq(r, "without a pause", time.Since(began) < time.Second, true)
+			time.Sleep(time.Second)
+		}
+		kit.Eq(r, "times that it has stopped reading", r.log.Count("no room for further jobs"), 0)
+	})
+}
+
+// The records that wait in Kafka count as ready, in the keeper and in the other instances.
+func TestBacklogBeyondTheCacheIsCounted(t *testing.T) {
+	withRig(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(16 << 20)
+		r.tuning.FS = disk
+		keeper, other := r.open(plain), r.open(plain)
+		const jobs = 30
+		random := rand.NewChaCha8([32]byte{})
+		for range jobs {
+			value := make([]byte, 500_000)
+			kit.Must(random.Read(value))(r)
+			r.produce(stream.Record{Topic: "jobs", Value: value})
+		}
+		time.Sleep(time.Minute)
+		kit.Contains(r, r.log.String(), "no room for further jobs")
+		for _, in := range []*instance{keeper, other} {
+			kit.Eq(r, "ready jobs", in.Metrics().Queues["q"].Ready, jobs)
+		}
+	})
+}

@@ -86,11 +86,23 @@ func (m *Mirror) All() (partitions []*Partition) {
 	return partitions
 }
 
+// Uncopied returns how many of the queue's ready jobs are those of Partition.NoteBacklog.
+func (m *Mirror) Uncopied() (records int64) {
+	for _, p := range m.All() {
+		p.mu.Lock()
+		records += max(p.mu.backlogEnd-p.mu.at.End, 0)
+		p.mu.Unlock()
+	}
+	return records
+}
+
 func (m *Mirror) newPartition(topic string, id meta.TopicID, n int32) *Partition {
-	return &Partition{
+	p := &Partition{
 		TopicPartition: kafka.TopicPartition{Topic: topic, Partition: n},
 		id:             meta.PartitionID{Topic: id, Partition: n}, store: m.store,
 	}
+	p.mu.lastTime = kafka.NoTimestamp
+	return p
 }
 
 // Topics returns the names of the topics, sorted.

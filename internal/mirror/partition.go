@@ -21,13 +21,15 @@ type Partition struct {
 	store *meta.Store
 	mu    struct {
 		sync.Mutex
-		at        meta.MirrorPosition
-		openedAt  int64 // see Mirror.MarkOpened
-		arrived   int64 // see NoteArrived
-		isRemoved bool
-		restarts  int
-		watcher   *reader       // nil: none
-		moved     chan struct{} // nil: no call waits
+		at         meta.MirrorPosition
+		openedAt   int64 // see Mirror.MarkOpened
+		arrived    int64 // see NoteArrived
+		backlogEnd int64 // see NoteBacklog
+		lastTime   int64 // the timestamp of the last record of Append, or kafka.NoTimestamp
+		isRemoved  bool
+		restarts   int
+		watcher    *reader       // nil: none
+		moved      chan struct{} // nil: no call waits
 	}
 }
 
@@ -110,7 +112,17 @@ func (p *Partition) Append(records []stream.Record, end int64, epoch int32) (byt
 	at := p.mu.at
 	at.End = end
 	at.Epoch = epoch
+	if len(records) > 0 {
+		p.mu.lastTime = records[len(records)-1].Timestamp.UnixMilli()
+	}
 	return bytes, p.moveTo(b, at)
+}
+
+// NoteBacklog says that the cluster has records up to an offset, which are not copied for now. The queue counts them as ready.
+func (p *Partition) NoteBacklog(end int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.backlogEnd = end
 }
 
 // addCopies puts neighbouring records of one leader epoch into the same copy.

@@ -66,9 +66,20 @@ func (r *reader) Watch(on bool) {
 // maxCounted is the number of steps of copiesPerStep after which Count takes each offset for a record.
 const maxCounted = 4
 
-func (r *reader) Count(from, to int64) (records, first int64, _ error) {
-	end, _ := r.End()
-	to = min(to, end)
+// Count takes each offset of NoteBacklog for a record, which is no older than the last copy.
+func (r *reader) Count(from, to int64) (records, first int64, err error) {
+	r.mu.Lock()
+	end, lastTime := r.mu.at.End, r.mu.lastTime
+	uncopied := max(min(to, r.mu.backlogEnd)-max(from, end), 0)
+	r.mu.Unlock()
+	records, first, err = r.countCopies(from, min(to, end))
+	if records == 0 && uncopied > 0 {
+		first = lastTime
+	}
+	return records + uncopied, first, err
+}
+
+func (r *reader) countCopies(from, to int64) (records, first int64, _ error) {
 	first = kafka.NoTimestamp
 	for steps := 0; from < to && steps < maxCounted; steps++ {
 		copies, err := r.store.Copies(r.id, from, copiesPerStep)
