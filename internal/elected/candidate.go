@@ -43,6 +43,8 @@ type candidate struct {
 	// Only run uses these.
 	member      Member
 	joins       uint32
+	share       share
+	wasWorker   bool  // at its last offer
 	term        *term // nil: none
 	termBegan   time.Time
 	termEnded   time.Time
@@ -52,7 +54,7 @@ type candidate struct {
 }
 
 func newCandidate(l *link) *candidate {
-	c := &candidate{link: l, since: time.Now(), closed: make(chan struct{})}
+	c := &candidate{link: l, since: time.Now(), share: share{load: l.load}, closed: make(chan struct{})}
 	c.lasting, c.giveUp = context.WithCancel(l.ctx)
 	c.standing, c.leave = context.WithCancel(c.lasting)
 	return c
@@ -67,7 +69,8 @@ func (c *candidate) run() {
 		l.noteFailure(err)
 		return
 	}
-	for failures := 0; c.standing.Err() == nil; {
+	c.beginTermIfAlone()
+	for failures := 0; c.standing.Err() == nil || c.joins == 0 && c.term != nil; {
 		if err := c.runGeneration(); err == nil {
 			failures = 0
 		} else if c.standing.Err() == nil {
@@ -77,6 +80,7 @@ func (c *candidate) run() {
 		}
 	}
 
+	c.share.noteElection(false)
 	if t := c.term; t != nil {
 		defer context.AfterFunc(c.lasting, func() { t.end(errResigned) })()
 		t.withdraw()
@@ -93,13 +97,28 @@ func (c *candidate) run() {
 	c.terms.Wait()
 }
 
+// beginTermIfAlone does not wait for the election in an empty group, which Kafka delays by 3 s. If other instances do the same, the state
+// topic fences all but the last, and the election settles the matter.
+func (c *candidate) beginTermIfAlone() {
+	if g, err := c.link.Cluster.Group(c.standing, c.link.queue); err == nil && g.Members == 0 {
+		c.beginTerm()
+	}
+}
+
 // runGeneration joins the group, and returns when it has to do so again.
 func (c *candidate) runGeneration() error {
 	c.forgetEndedTerm()
-	isChosen, err := c.member.Join(c.standing, c.offer(), choose)
+	joining := c.standing
+	if c.joins == 0 && c.term != nil { // even a keeper that leaves at once must have been a member, for publishTopics
+		joining = c.lasting
+	}
+	isChosen, err := c.member.Join(joining, c.offer(), choose)
+	c.share.noteElection(isChosen && err == nil)
 	switch {
 	case err != nil:
 		return err
+	case c.standing.Err() != nil:
+		return nil
 	case isChosen && c.term == nil:
 		c.beginTerm()
 	case !isChosen && c.link.dismissStandIn():
@@ -112,19 +131,33 @@ func (c *candidate) runGeneration() error {
 	if c.term != nil {
 		termEnded = c.term.ctx.Done()
 	}
+	joined := time.Now()
 	for chans.SleepUnless(c.standing, c.link.slowed(heartbeatInterval), termEnded) && !chans.IsClosed(termEnded) {
 		if c.member.Heartbeat(c.standing) != nil {
 			break
 		}
 		c.publishTopics(c.standing)
+		if c.wantsElection(joined) {
+			break
+		}
 	}
 	return nil
 }
 
+// wantsElection reports whether the group may choose otherwise than when this instance has joined.
+func (c *candidate) wantsElection(joined time.Time) bool {
+	if _, isWorker := c.link.role(); isWorker != c.wasWorker {
+		return true
+	}
+	isSettled := c.term.isServing() && time.Since(joined) > c.link.slowed(settleTime)
+	return isSettled && !c.link.KeepsQueues && c.share.tryOffer()
+}
+
 // offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose,
-// as long as the fields keep their places.
+// as long as the first fields keep their places.
 func (c *candidate) offer() []byte {
-	isOpen, isWorker := c.link.role() // a program that only enqueues may be small, or about to exit
+	isOpen, isWorker := c.link.role()
+	c.wasWorker = isWorker
 	var incumbency uint64
 	switch {
 	case c.term.isServing():
@@ -133,13 +166,23 @@ func (c *candidate) offer() []byte {
 		incumbency = 1
 	}
 	// 9c9eeab6 offers at most 1 here. It would drop the undos of a job that it cancels, so it keeps a queue only if no later one can.
-	fitness := oneIf(isOpen) + oneIf(isOpen && (incumbency > 0 || isWorker && c.failedTerms == 0))
+	fitness := oneIf(isOpen)
+	switch {
+	case isWorker && (incumbency > 0 || c.failedTerms == 0):
+		fitness = 3 // a program that only enqueues may be small, or about to exit
+	case isOpen && incumbency > 0:
+		fitness = 2
+	}
+	if c.share.isOffered {
+		incumbency = 0
+	}
 	reliability := uint64(math.MaxInt32 - c.failedTerms)
+	leisure := 2*(math.MaxInt32-c.share.others()) + oneIf(c.share.isOffered)
 	youth := uint64(c.since.UnixNano()) // in a rolling deploy, the youngest instance stays
 	c.joins++                           // the group chooses anew only if an offer has changed
 
 	var offer []byte
-	for _, field := range []uint64{fitness, incumbency, reliability, oneIf(isWorker), youth, uint64(c.joins)} {
+	for _, field := range []uint64{fitness, incumbency, reliability, oneIf(isWorker), leisure, youth, uint64(c.joins)} {
 		offer = binary.BigEndian.AppendUint64(offer, field)
 	}
 	return offer

@@ -42,6 +42,19 @@ func TestWorkersAreElectedFirst(t *testing.T) {
 	})
 }
 
+func TestWorkerTakesOverFromAnEnqueuer(t *testing.T) {
+	withRig(t, func(r *rig) {
+		enqueuer, _ := r.openTyped()
+		worker, q := r.openTyped()
+		kit.Eq(r, "the first stays while neither works", r.keeper.Load() == enqueuer, true)
+		mail := typed.Kind[string]{Name: "mail"}
+		mail.Handle(q, func(context.Context, *typed.Job[string]) error { return nil })
+		go q.Run(r.ctx)
+		time.Sleep(settleTime)
+		kit.Eq(r, "the worker has taken over", r.keeper.Load() == worker, true)
+	})
+}
+
 func TestFailedTermIsForgotten(t *testing.T) {
 	withRig(t, func(r *rig) {
 		first, second := r.open(plain), r.open(plain)

@@ -17,7 +17,8 @@
 //   - Nothing leaves a keeper before statelog.Writer.Confirm: no reply, no dead letter, and no commit of a handler's records. So
 //     a keeper that has been replaced hands out no job, renews no lease, and gives no stale lookup.
 //   - A keeper reads only the calls that follow its claim. So at most one keeper accepts a connection, and runs a call on it.
-//   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew.
+//   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew. Only its first one can
+//     precede the election.
 //   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
 //
 // Not guaranteed: a record behind an open transaction counts as arrived only when that has ended.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -30,13 +31,14 @@ const stateTopic = "_runnel.q.state"
 // rig is an engine that stands in for Kafka, in virtual time. It has the topics "jobs" and "out", and the queue is "q".
 type rig struct {
 	*testing.T
-	ctx    context.Context
-	disk   *vfs.Sim
-	kafka  *stream.Engine
-	server atomic.Pointer[wire.Server]
-	keeper atomic.Pointer[instance] // of the last term
-	log    kit.Log
-	tuning elected.Tuning // of the next instance
+	ctx     context.Context
+	disk    *vfs.Sim
+	kafka   *stream.Engine
+	server  atomic.Pointer[wire.Server]
+	keeper  atomic.Pointer[instance] // of the last term
+	keepers sync.Map                 // the same by queue
+	log     kit.Log
+	tuning  elected.Tuning // of the next instance
 }
 
 func withRig(t *testing.T, fn func(r *rig)) {
@@ -145,7 +147,10 @@ func (r *rig) connect() *instance {
 		return watchedConn{nc, in, alive}, nil
 	}
 	tuning := r.tuning
-	tuning.OnTerm = func(string, *stream.Engine) { r.keeper.Store(in) }
+	tuning.OnTerm = func(queue string, _ *stream.Engine) {
+		r.keeper.Store(in)
+		r.keepers.Store(queue, in)
+	}
 	if tuning.FS == nil {
 		tuning.FS = vfs.NewMemory()
 	}

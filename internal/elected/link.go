@@ -20,6 +20,7 @@ const routeTime = 5 * time.Second
 // link is a client's way to the keeper of one queue, which may be the client itself. It is safe for concurrent use.
 type link struct {
 	*site
+	load    *load           // of the client
 	ctx     context.Context // ends at close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -45,8 +46,8 @@ type link struct {
 	}
 }
 
-func newLink(s *site) *link {
-	l := &link{site: s}
+func newLink(s *site, client *load) *link {
+	l := &link{site: s, load: client}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }

@@ -28,6 +28,7 @@ type Tuning struct {
 	WallClock    func() time.Time // of the keeper
 	Slowdown     int              // multiplies the intervals below, and those of keeper.NewFedServer; up to 180
 	RewriteBytes int64            // see statelog.NewWriter
+	KeepsQueues  bool             // the client gives no queue to one that has fewer
 	// OnNew is called with the client's Queues, whose Open gives a queue a keeper without a worker.
 	OnNew func(*Queues)
 	// OnTerm is called when the client has become a keeper, before the queue is loaded.

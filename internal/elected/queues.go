@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -23,6 +24,7 @@ const idleTime = time.Minute
 // Queues is a client's part in the full queues of a cluster. It implements keeper.Transport, and is safe for concurrent use.
 type Queues struct {
 	options Options
+	load    load
 	closing sync.WaitGroup // links
 	mu      struct {
 		sync.Mutex
@@ -33,6 +35,7 @@ type Queues struct {
 // New returns Queues that need no topic, right or disk until they are used.
 func New(o Options) *Queues {
 	qs := &Queues{options: o}
+	qs.load.sharing = make(chans.Mutex, 1)
 	qs.mu.links = map[string]*link{}
 	if o.OnNew != nil {
 		o.OnNew(qs)
@@ -51,7 +54,7 @@ func (qs *Queues) use(queue string) (*link, error) {
 	}
 	l := qs.mu.links[queue]
 	if l == nil {
-		l = newLink(qs.site(queue))
+		l = newLink(qs.site(queue), &qs.load)
 		l.idle = time.AfterFunc(idleTime, func() { qs.closeIfIdle(l) })
 		qs.mu.links[queue] = l
 	}
@@ -148,7 +151,7 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening d
 }
 
 // NoteWorker says that the client runs jobs of a queue that it has opened. Open assumes so, unless the settings are deferred.
-// The next election prefers such a client.
+// Such a client takes the queue over from one that does not.
 func (qs *Queues) NoteWorker(queue string) {
 	l, err := qs.use(queue)
 	if err != nil {

@@ -42,7 +42,7 @@ func (c *Cluster) newInstance(clientID string) *instance {
 	in.mu.caches = map[string]*stream.Engine{}
 	// Scenarios sleep for hours, so an idle instance should do little.
 	tuning := elected.Tuning{
-		FS: vfs.NewMemory(), WallClock: c.options.WallClock, Slowdown: 180, RewriteBytes: c.RewriteBytes,
+		FS: vfs.NewMemory(), WallClock: c.options.WallClock, Slowdown: 180, RewriteBytes: c.RewriteBytes, KeepsQueues: true,
 		OnNew: func(queues *elected.Queues) { in.queues = queues }, OnTerm: in.noteTerm,
 	}
 	if clientID == workerID {

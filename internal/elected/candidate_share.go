@@ -1,0 +1,52 @@
+package elected
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
+)
+
+// A keeper stays through rebalances, so the first instance of a service would keep all its queues. Instead it puts each of them up for
+// an election in which being the keeper only breaks a tie. An instance that keeps at least two queues fewer wins that.
+
+// settleTime is how long a group must have been stable for that. In a deploy, most instances are about to leave anyway.
+const settleTime = 10 * time.Second
+
+// load is the queues that a client has been chosen for. It is safe for concurrent use.
+type load struct {
+	queues atomic.Int64
+	// sharing is held for one such election. Several at a time would all see the same loads, and all go to the same instance.
+	sharing chans.Mutex
+}
+
+// share is a candidate's part in the load of its client.
+type share struct {
+	*load
+	isCounted bool
+	isOffered bool  // the candidate holds sharing
+	offeredAt int64 // the lowest load since the queue was last offered; 0: the group has changed since
+}
+
+// others returns the load without this queue.
+func (s *share) others() uint64 { return uint64(s.queues.Load()) - oneIf(s.isCounted) }
+
+// noteElection follows each attempt to join, and the candidate's leaving.
+func (s *share) noteElection(isChosen bool) {
+	s.queues.Add(int64(oneIf(isChosen)) - int64(oneIf(s.isCounted)))
+	s.isCounted = isChosen
+	s.offeredAt = 0
+	if s.isOffered {
+		s.offeredAt = s.queues.Load()
+		s.isOffered = false
+		s.sharing.Unlock()
+	}
+}
+
+// tryOffer reports whether the next election is to be one that may give the queue away.
+func (s *share) tryOffer() bool {
+	queues := s.queues.Load()
+	s.offeredAt = min(s.offeredAt, queues)
+	s.isOffered = s.isCounted && queues > max(s.offeredAt, 1) && s.sharing.TryLock()
+	return s.isOffered
+}
