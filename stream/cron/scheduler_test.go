@@ -290,6 +290,56 @@ func TestConcurrentChangesOfTwoInstances(t *testing.T) {
 	})
 }
 
+// abortingClient has the cluster abort transactions just before their commits, as Kafka does when another instance starts.
+type abortingClient struct {
+	stream.Client
+	t      *testing.T
+	aborts *int // that are left
+}
+
+func (c abortingClient) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
+	p, err := c.Client.NewProducer(ctx, config)
+	return abortingProducer{p, c}, err
+}
+
+type abortingProducer struct {
+	stream.Producer
+	client abortingClient
+}
+
+func (p abortingProducer) Begin(ctx context.Context) (stream.Txn, error) {
+	tx, err := p.Producer.Begin(ctx)
+	return abortedTxn{tx, p.client}, err
+}
+
+type abortedTxn struct {
+	stream.Txn
+	client abortingClient
+}
+
+func (tx abortedTxn) Commit(ctx context.Context) error {
+	if c := tx.client; *c.aborts > 0 {
+		*c.aborts--
+		open := kit.Must(c.Admin().Transactions(ctx))(c.t)[0]
+		kit.Check(c.t, c.Admin().AbortTransaction(ctx, open.Partitions[0], open.ProducerID))
+	}
+	return tx.Txn.Commit(ctx)
+}
+
+func TestSetOutlastsAbortedTransactions(t *testing.T) {
+	withRig(t, func(r *rig) {
+		ctx := r.t.Context()
+		aborts := 2
+		r.client = abortingClient{r.client, r.t, &aborts}
+		s := r.open(hourly)
+		kit.Eq(r.t, "aborts left", aborts, 0)
+
+		aborts = 100
+		kit.Is(r.t, s.Set(ctx, nightly), stream.ErrTxnAborted)
+		kit.Eq(r.t, "jobs", describe(s.List(ctx)), "default/hourly 1 01:00 +00")
+	})
+}
+
 func TestInstanceThatDiedInATransaction(t *testing.T) {
 	withRig(t, func(r *rig) {
 		ctx := r.t.Context()

@@ -54,11 +54,18 @@ func (s *Scheduler) view(ctx context.Context, look func()) error {
 	return err
 }
 
+// maxAborts is how often a change is repeated that the cluster has aborted. A producer on Kafka cannot always tell another
+// instance's start from a timeout, but a change that takes too long would do so each time.
+const maxAborts = 5
+
 // update is tryUpdate, and tries again for as long as other instances get in the way.
 func (s *Scheduler) update(ctx context.Context, change func() error) error {
+	aborts := 0
 	for attempt := 1; ; attempt++ {
 		err := s.tryUpdate(ctx, change)
-		if !isRivalry(err) {
+		if isAborted(err) && aborts < maxAborts {
+			aborts++
+		} else if !isRivalry(err) {
 			return err
 		}
 		if !chans.Sleep(ctx, jitter(rivalBackoff.After(attempt))) {
@@ -70,6 +77,11 @@ func (s *Scheduler) update(ctx context.Context, change func() error) error {
 // isRivalry reports whether a call had no effect because of another instance.
 func isRivalry(err error) bool {
 	return isAny(err, stream.ErrFenced, errStalled) && !errors.Is(err, stream.ErrOutcomeUnknown)
+}
+
+// isAborted leaves out a transaction that has failed for a reason that another attempt would meet again.
+func isAborted(err error) bool {
+	return errors.Is(err, stream.ErrTxnAborted) && !isAny(err, stream.ErrOutcomeUnknown, stream.ErrTimeout, stream.ErrRecordTooLarge)
 }
 
 // tryUpdate calls change, which may commit, with a producer and with a table that is up to date.
