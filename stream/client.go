@@ -290,7 +290,10 @@ type Admin interface {
 	// AbortTransaction aborts, in all its partitions, the transaction that a producer has open in tp. To the producer it
 	// looks like a transaction timeout. ReadCommitted consumers that it blocked continue. Errors: ErrNoTxn;
 	// ErrInvalidTxnState if its outcome is already decided.
-	// A cluster returns ErrUnsupported for a transaction that no coordinator knows.
+	//
+	// On Kafka it also ends a hanging transaction, which tp has open and its coordinator does not. That fences the producer, and
+	// takes its rights. If no coordinator knows the producer, it takes Alter on the cluster, and returns ErrUnsupported without
+	// Describe on all transactional ids.
 	AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error
 	// Health returns the last known state of partitions, without opening or reading them. Without tps it lists all
 	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A

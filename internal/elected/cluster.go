@@ -32,6 +32,8 @@ type Cluster interface {
 	CheckGroup(ctx context.Context, name string) error
 	// Ends returns the ends of logs as readers see them.
 	Ends(ctx context.Context, isolation stream.Isolation, tps ...stream.TopicPartition) (stream.Offsets, error)
+	// HangingTxns returns the transactions that partitions have open, and their coordinators do not.
+	HangingTxns(ctx context.Context, tps ...stream.TopicPartition) ([]HangingTxn, error)
 	// Group returns the zero value if there is none of this name.
 	Group(ctx context.Context, name string) (Group, error)
 }
@@ -40,6 +42,12 @@ type Cluster interface {
 type Topic struct {
 	ID              meta.TopicID
 	Leaders, Epochs []int32 // by partition; -1: none
+}
+
+// HangingTxn describes a transaction in one partition.
+type HangingTxn struct {
+	stream.ProducerInfo
+	TransactionalID string // "": no coordinator knows the producer
 }
 
 // Group describes a group.

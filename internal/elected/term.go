@@ -72,6 +72,7 @@ func newTerm(ctx context.Context, s *site) *term {
 func (t *term) run(onServing func()) {
 	began := time.Now()
 	t.Logger.Info("reading the state of the queue, to run it in this instance", "queue", t.queue)
+	t.spawn(t.endHangingTxns)
 	for _, step := range []func() error{t.checkTopics, t.openEngine, t.rebuild, t.startQueue, t.openServer} {
 		if err := step(); err != nil {
 			t.end(err)

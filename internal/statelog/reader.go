@@ -168,8 +168,8 @@ func (r *Reader) readUpTo(ctx context.Context, end int64) error {
 		if next > r.next {
 			moved = time.Now()
 		} else if time.Since(moved) > maxStall {
-			return fmt.Errorf("%w at offset %d of %d: the topic has lost its end, or has a hanging transaction (see "+
-				"Admin.AbortTransaction)", kafka.ErrTimeout, next, end)
+			return fmt.Errorf("%w at offset %d of %d: the topic has lost its end, or has a hanging transaction, "+
+				"whose producer Admin.Producers shows for Admin.AbortTransaction", kafka.ErrTimeout, next, end)
 		}
 		for i := 0; i < len(records) && records[i].Offset < end; i++ {
 			if err := r.add(&records[i]); err != nil {

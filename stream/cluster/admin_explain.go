@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -36,9 +37,14 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	if err != nil {
 		return nil, err
 	}
+	var hanging []elected.HangingTxn
+	if led := append(slices.DeleteFunc(subscribed.partitions(), subscribed.lacksLeader), partitionsOf(g.Lag)...); len(led) > 0 {
+		slices.SortFunc(led, stream.TopicPartition.Compare)
+		hanging, _ = a.hangingTxns(ctx, slices.Compact(led)...) // it takes Read on the topics, and the rest helps without that
+	}
 	texts := map[stream.TopicPartition]string{}
 	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
-		texts[tp] = g.explain(tp) + explainTransactions(txns, tp)
+		texts[tp] = g.explain(tp) + explainTransactions(txns, tp) + explainHanging(hanging, tp)
 	}
 
 	for _, topic := range topics {

@@ -22,10 +22,15 @@ func (a admin) Transactions(ctx context.Context) ([]stream.TxnInfo, error) {
 }
 
 // transactions describes the ids that are in one of the states; without states, all.
-func (a admin) transactions(ctx context.Context, states ...string) (out []stream.TxnInfo, err error) {
-	var ids []string
+func (a admin) transactions(ctx context.Context, states ...string) ([]stream.TxnInfo, error) {
 	list := kmsg.NewPtrListTransactionsRequest()
 	list.StateFilters = states
+	return a.listTransactions(ctx, list)
+}
+
+// listTransactions describes the ids that a request lists.
+func (a admin) listTransactions(ctx context.Context, list *kmsg.ListTransactionsRequest) (out []stream.TxnInfo, err error) {
+	var ids []string
 	err = query(ctx, a.conn, list, func(resp *kmsg.ListTransactionsResponse) error {
 		for _, t := range resp.TransactionStates {
 			ids = append(ids, t.TransactionalID)
@@ -82,7 +87,7 @@ func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) (out
 	all := len(tps) == 0
 	tps, m, err := a.resolve(ctx, tps)
 	if all {
-		tps = slices.DeleteFunc(tps, func(tp stream.TopicPartition) bool { return m.leader(tp) < 0 })
+		tps = slices.DeleteFunc(tps, m.lacksLeader)
 	}
 	if err != nil || len(tps) == 0 {
 		return nil, err
@@ -126,32 +131,35 @@ func toProducerInfo(
 	return info
 }
 
-// AbortTransaction asks the coordinator for a new epoch on the producer's behalf. It never writes a marker itself: if a
-// coordinator that this client cannot see knew the transaction, its commit would succeed without the records.
+// AbortTransaction asks the coordinator for a new epoch on the producer's behalf. It writes a marker itself only if no coordinator can
+// have the transaction, since its commit would succeed without the records.
 func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, id int64) error {
 	ctx = usercode.OrBackground(ctx)
-	ps, err := a.Producers(ctx, tp)
+	open, err := a.openTxns(ctx, tp)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(ps, func(p stream.ProducerInfo) bool { return p.ProducerID == id && p.TxnStart >= 0 }) {
+	i := slices.IndexFunc(open, func(p stream.ProducerInfo) bool { return p.ProducerID == id })
+	if i < 0 {
 		return fmt.Errorf("%w: producer %d in %s", kafka.ErrNoTxn, id, tp)
 	}
 
-	ts, err := a.Transactions(ctx)
+	known, err := a.listTransactions(ctx, &kmsg.ListTransactionsRequest{ProducerIDFilters: []int64{id}, DurationFilterMillis: -1})
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(ts, func(t stream.TxnInfo) bool { return t.ProducerID == id })
-	if i < 0 {
-		return fmt.Errorf("%w: no coordinator lists producer %d; if its transaction hangs, use kafka-transactions.sh abort",
-			kafka.ErrUnsupported, id)
+	t, isKnown := txnOf(known, id)
+	if !isKnown {
+		if err := a.checkSeesAllTxns(ctx); err != nil {
+			return fmt.Errorf("%w: no coordinator lists producer %d, but its transaction may not hang: %w", kafka.ErrUnsupported, id, err)
+		}
 	}
-
-	t := ts[i]
-	if t.State != "Ongoing" || !slices.Contains(t.Partitions, tp) {
-		return fmt.Errorf("%w: the coordinator has no open transaction of %s in %s; its state is %s",
-			kafka.ErrInvalidTxnState, kafka.Printable(t.TransactionalID), tp, t.State)
+	switch {
+	case !isUnderWay(t, tp):
+		return a.abortHanging(ctx, open[i], t)
+	case t.State != "Ongoing":
+		return fmt.Errorf("%w: the outcome of %s is decided; its state is %s",
+			kafka.ErrInvalidTxnState, kafka.Printable(t.TransactionalID), t.State)
 	}
 	_, err = a.conn.initProducerID(ctx, t.TransactionalID, t.Timeout, producerID{id, t.ProducerEpoch})
 	if err != nil && !isStaleProducer(err) { // the abort itself outdates the epoch

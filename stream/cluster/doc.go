@@ -89,7 +89,7 @@
 //   - TopicConfig.Config and AlterTopic refuse the settings that only Kafka has; see Options.TopicDefaults. Topics that
 //     other tools have made usually keep their records for 7 days. Names that differ only in case do not collide.
 //   - If a response is lost, a call can return ErrTopicExists or ErrUnknownTopic for its own change.
-//   - To abort a transaction that the cluster has forgotten, use kafka-transactions.sh abort.
+//   - Explain names a hanging transaction, which a partition has open and its coordinator does not. AbortTransaction ends it.
 //   - Transactions lists those of the whole cluster. Groups omits a classic group's leader and generation.
 //   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
 package cluster

@@ -95,6 +95,10 @@ func (c electedCluster) Ends(ctx context.Context, iso stream.Isolation, tps ...s
 	return c.conn.listOffsets(ctx, atEnd, iso, tps)
 }
 
+func (c electedCluster) HangingTxns(ctx context.Context, tps ...stream.TopicPartition) ([]elected.HangingTxn, error) {
+	return c.admin().hangingTxns(ctx, tps...)
+}
+
 func (c electedCluster) Group(ctx context.Context, name string) (elected.Group, error) {
 	g, err := describeBy(ctx, name, c.conn.describeClassicGroup, c.conn.describeConsumerGroup, c.conn.describeShareGroup)
 	if errors.Is(err, kafka.ErrUnknownGroup) {

@@ -50,6 +50,8 @@ func (m metadata) leader(tp stream.TopicPartition) int32 {
 	return m[tp.Topic].leaders[tp.Partition]
 }
 
+func (m metadata) lacksLeader(tp stream.TopicPartition) bool { return m.leader(tp) < 0 }
+
 // partitions returns all partitions, by topic and number.
 func (m metadata) partitions() (tps []stream.TopicPartition) {
 	for _, name := range slices.Sorted(maps.Keys(m)) {
