@@ -3,8 +3,6 @@
 package fleet
 
 import (
-	"os"
-	"slices"
 	"testing"
 	"time"
 
@@ -65,12 +63,11 @@ func (f *fleet) disturb() string {
 		victim.freeze(f.template.Lease + 2*time.Second)
 		return "freezes of " + role
 	}
-	victim.kill()
 	if victim.IsServer {
+		victim.kill()
 		f.startServer()
 	} else {
-		kit.Check(f, os.RemoveAll(victim.Dir))
-		f.instances[slices.Index(f.instances[:], victim)] = f.startInstance()
+		f.replace(victim)
 	}
 	return "kills of " + role
 }
@@ -89,11 +86,10 @@ func TestRollingDeploys(t *testing.T) {
 			for i, old := range f.instances {
 				if stopsFirst {
 					old.stop()
-				}
-				f.instances[i] = f.startInstance()
-				f.instances[i].awaitReady()
-				if !stopsFirst {
-					old.stop()
+					f.instances[i] = f.startInstance()
+					f.instances[i].awaitReady()
+				} else {
+					f.deploy(old)
 				}
 			}
 			f.awaitWork()

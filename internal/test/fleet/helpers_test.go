@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -75,13 +76,19 @@ func onBoth(t *testing.T, test func(f *fleet)) {
 		test(f)
 		f.server.stop()
 	})
-	t.Run("kafka", func(t *testing.T) {
-		f := newFleet(t)
-		f.kafka = kit.Must(realkafka.Start(t.Context(), realkafka.Options{Version: *kafkaVersion, Brokers: brokers}))(t)
-		t.Cleanup(func() { kit.Check(t, f.kafka.Close()) })
-		f.template = program{Addresses: f.kafka.Addrs, Replicas: brokers}
-		test(f)
-	})
+	t.Run("kafka", func(t *testing.T) { onKafka(t, brokers, nil, test) })
+}
+
+// onKafka gives test a fleet without instances, on brokers with these settings.
+func onKafka(t *testing.T, brokers int, settings []string, test func(f *fleet)) {
+	if !*isWanted {
+		t.Skip("it needs -fleet")
+	}
+	f := newFleet(t)
+	f.kafka = kit.Must(realkafka.Start(t.Context(), realkafka.Options{Version: *kafkaVersion, Brokers: brokers, Settings: settings}))(t)
+	t.Cleanup(func() { kit.Check(t, f.kafka.Close()) })
+	f.template = program{Addresses: f.kafka.Addrs, Replicas: brokers}
+	test(f)
 }
 
 func newFleet(t *testing.T) *fleet {
@@ -147,13 +154,36 @@ func (f *fleet) startInstance() *process {
 func (f *fleet) begin() {
 	client := kit.Must(f.template.connect(f.Context()))(f)
 	defer client.Close()
+	f.createTopics(client)
+	f.startInstances()
+}
+
+func (f *fleet) createTopics(client stream.Client) {
 	streamtest.CreateTopic(f, client, jobTopic, brokers)
 	streamtest.CreateTopic(f, client, outTopic, brokers)
+}
+
+func (f *fleet) startInstances() {
 	for i := range f.instances {
 		f.instances[i] = f.startInstance()
 	}
 	f.awaitWork()
 	f.loadBegan = time.Now()
+}
+
+// replace kills an instance with its disk, and starts another.
+func (f *fleet) replace(victim *process) {
+	victim.kill()
+	kit.Check(f, os.RemoveAll(victim.Dir))
+	f.instances[slices.Index(f.instances[:], victim)] = f.startInstance()
+}
+
+// deploy starts a new instance, and stops an old one when that is ready.
+func (f *fleet) deploy(old *process) {
+	successor := f.startInstance()
+	f.instances[slices.Index(f.instances[:], old)] = successor
+	successor.awaitReady()
+	old.stop()
 }
 
 // drain ends the load, waits until the queue is empty, and stops the instances.

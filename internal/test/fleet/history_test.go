@@ -38,8 +38,9 @@ const (
 	succeeded   eventKind = "succeeded"
 	failed      eventKind = "failed"
 	interrupted eventKind = "interrupted"
-	accepted    eventKind = "accepted" // durably
-	refused     eventKind = "refused"  // its Finish has certainly failed
+	accepted    eventKind = "accepted"   // durably
+	refused     eventKind = "refused"    // its Finish has certainly failed
+	leaseLost   eventKind = "lease lost" // that is why it was interrupted
 )
 
 type event struct {

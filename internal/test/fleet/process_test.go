@@ -24,7 +24,7 @@ type process struct {
 	cmd     *exec.Cmd
 	readers sync.WaitGroup
 
-	isReady, hasNoLoad, hasExited atomic.Bool
+	isReady, hasHistory, hasNoLoad, hasExited atomic.Bool
 }
 
 // start does not wait until the program is ready.
@@ -69,6 +69,9 @@ func (p *process) readLog(from io.Reader) {
 		p.fleet.log.Printf("%s: %s", p.Name, lines.Text())
 		if strings.Contains(lines.Text(), "this instance runs the queue") {
 			p.fleet.noteKeeper(p)
+		}
+		if strings.Contains(lines.Text(), "the history of the queue has been read") {
+			p.hasHistory.Store(true)
 		}
 	}
 }

@@ -31,6 +31,8 @@ const (
 	jobTopic  = "jobs"
 	outTopic  = "out"
 
+	keepFinished = 24 * time.Hour // as job.Open has it
+
 	keys = 128
 	// Each instance has that many handlers and callers of Enqueue.
 	handlers    = 32
@@ -163,7 +165,7 @@ func (in *instance) open(ctx context.Context) (err error) {
 	}
 	in.queue, err = in.client.NewQueue(ctx, stream.QueueConfig{
 		Group: queueName, Topics: []string{jobTopic}, Workers: handlers, Lease: in.Lease,
-		PerKey: 1, MaxAttempts: -1, DedupWindow: 24 * time.Hour,
+		PerKey: 1, MaxAttempts: -1, DedupWindow: 24 * time.Hour, KeepFinished: keepFinished,
 		Backoff:      func(int) time.Duration { return retryPause },
 		Interceptors: []stream.ConsumerInterceptor{in},
 	})
@@ -234,6 +236,9 @@ func (in *instance) handle(ctx context.Context, d *stream.Delivery) error {
 	switch {
 	case !kit.Pause(ctx, j.Work):
 		report(event{Kind: interrupted, Attempt: name})
+		if errors.Is(context.Cause(ctx), stream.ErrLeaseLost) {
+			report(event{Kind: leaseLost, Attempt: name})
+		}
 		return ctx.Err()
 	case j.FailsOnce && d.Attempt == 1:
 		report(event{Kind: failed, Attempt: name})
