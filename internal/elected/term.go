@@ -150,6 +150,15 @@ func (t *term) rebuild() (err error) {
 		return err
 	}
 	t.spawn(t.output.endEarlierTransaction)
+	if err := t.readUpToClaim(reader); err != nil {
+		return err
+	}
+	t.writer.Start(t.store, t.claim, t.claimedAt)
+	t.spawn(t.writer.Run)
+	return nil
+}
+
+func (t *term) readUpToClaim(reader *statelog.Reader) (err error) {
 	if t.claimedAt, err = reader.Finish(t.ctx, t.claim); err != nil {
 		return t.stateError(err)
 	}
@@ -157,12 +166,7 @@ func (t *term) rebuild() (err error) {
 	if hasLoss && t.claimedAt.LacksHistory() { // the lost jobs must leave the history before others get their offsets
 		t.claimedAt, err = t.readHistory()
 	}
-	if err != nil {
-		return err
-	}
-	t.writer.Start(t.store, t.claim, t.claimedAt)
-	t.spawn(t.writer.Run)
-	return nil
+	return err
 }
 
 // withdraw ends a term that has not come to its claim.

@@ -9,8 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 )
 
 var withHistory = stream.QueueConfig{KeepFinished: 24 * time.Hour, Workers: 2}
@@ -144,6 +147,20 @@ func TestCallsBeforeTheHistoryIsRead(t *testing.T) {
 	})
 }
 
+// Without a keeper, the figures of a queue do not wait for its history either.
+func TestViewBeforeTheHistoryIsRead(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, _ func()) {
+		r.ok(other.Close())
+		r.ok(keeper.Close())
+		tool := r.connect()
+		arrive := tool.holdBackHistory()
+		kit.Eq(r, "scheduled jobs", cluster.NewMonitor(tool.Client).Metrics().Queues["q"].Scheduled, 1)
+		arrive()
+		kit.Eq(r, "result", string(kit.Must(tool.jobs.Get(door.OnlyLooking(r.ctx), "old0"))(r).Result), "old0")
+		kit.Eq(r, "it has not become the keeper", r.keeper.Load() != tool, true)
+	})
+}
+
 // A keeper that lacks the history neither rewrites the state nor lets jobs expire. Both happen once it has arrived.
 func TestHistoryOutlastsKeepersThatLackIt(t *testing.T) {
 	withSlowHistory(t, func(r *rig, keeper, other *instance, arrive func()) {
@@ -190,5 +207,25 @@ func TestSetOffsetsBeforeTheHistoryIsRead(t *testing.T) {
 		kit.Eq(r, "finished jobs", other.finished(), []string{last})
 		r.ok(other.Close())
 		kit.Eq(r, "finished jobs of the next keeper", r.open(withHistory).finished(), []string{last})
+	})
+}
+
+// A finished job whose record Kafka has lost leaves the history, also if the keepers begin with extracts.
+func TestLostRecordLeavesTheHistory(t *testing.T) {
+	withSlowHistory(t, func(r *rig, keeper, other *instance, _ func()) {
+		r.ok(other.Close())
+		want := append([]string{"next"}, keeper.finished()...)
+		unsynced := job("lost")
+		unsynced.Acks = stream.AcksWritten
+		r.produce(unsynced)
+		keeper.accept("lost#1")
+		r.ok(keeper.Close())
+
+		r.restartOn(r.disk.Cut(vfs.Cut{}))
+		r.produce(job("next"))
+		in := r.open(withHistory)
+		in.accept("next#1")
+		kit.Contains(r, r.log.String(), "has lost offsets")
+		kit.Eq(r, "finished jobs", in.finished(), want)
 	})
 }

@@ -155,17 +155,15 @@ func (v *view) readState() error {
 		return err
 	}
 	v.onClose(later.fetcher.Close)
-	end := later.cursor.Offset
+	v.claim.Number = later.cursor.Offset
 	v.spawn(func() { v.end(v.awaitKeeper(later)) })
 
 	reader := statelog.NewReader(v.log, v.store)
-	if err = reader.CatchUp(v.ctx); err == nil {
-		_, err = reader.Finish(v.ctx, statelog.Term{Number: end})
-	}
-	if err != nil {
+	reader.SkipHistory()
+	if err := reader.CatchUp(v.ctx); err != nil {
 		return v.stateError(err)
 	}
-	return nil
+	return v.readUpToClaim(reader)
 }
 
 // awaitKeeper returns when the state topic has grown, or cannot be read.
