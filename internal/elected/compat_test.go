@@ -94,6 +94,8 @@ func TestStoredQueues(t *testing.T) {
 			image := kit.Must(gzip.NewReader(bytes.NewReader(kit.Must(os.ReadFile(sample))(r))))(r)
 			r.restartOn(kit.Must(vfs.LoadSim(image))(r))
 			in := r.open(sampleConfig)
+			hasExtract := filepath.Base(sample) == "v4-extracts.gz"
+			kit.Eq(r, "it has begun at an extract", r.log.Count("the history of the queue has been read") > 0, hasExtract)
 			r.produce(job("done"))
 			hasSuccession := filepath.Base(sample) != "v1.gz"
 			if hasSuccession {

@@ -9,7 +9,8 @@
 // queue's name (candidate.go). The one that the group chooses begins a term (term.go): it fills a cache from the state topic,
 // claims that topic, and serves until another instance claims it. The cache is an engine without topics (cache.go). Calls and
 // replies travel on connections, which are sequences of records (packet.go). The keeper's own calls take a shortcut.
-// Without a keeper, the tools read a copy of the queue that writes nothing (view.go).
+// A term reads the history only while it serves (term_history.go), and ends hanging transactions (term_txns.go). A keeper of many
+// queues gives some away (candidate_share.go). Without a keeper, the tools read a copy of the queue that writes nothing (view.go).
 //
 // # Invariants
 //

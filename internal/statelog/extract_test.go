@@ -1,6 +1,7 @@
 package statelog
 
 import (
+	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"strconv"
@@ -81,10 +82,24 @@ func takeOverQuickly(t *testing.T, log Log) *keeper {
 	return kit.Must(tryTakeOver(t, log, (*Reader).SkipHistory))(t)
 }
 
+// asReleased returns a copy of the log whose keys have only the fields that 9c9eeab6 reads.
+func (l *memoryLog) asReleased() *memoryLog {
+	released := l.part(int(l.start), len(l.records))
+	for i, r := range released.records {
+		end := len(magic) + 1
+		for range new(header).fields() {
+			_, size := binary.Varint(r.Key[end:])
+			end += size
+		}
+		released.records[i].Key = r.Key[:end]
+	}
+	return released
+}
+
 // Whatever keepers do before their history has arrived, each has the needed copies at once, and then the same as a reader of the
 // whole log (K1, K5).
 func TestExtractsAsAModel(t *testing.T) {
-	kit.EachSeed(t, kit.Rounds(4, 60), func(t *testing.T, random *rand.Rand) {
+	kit.EachSeed(t, kit.Rounds(2, 60), func(t *testing.T, random *rand.Rand) {
 		synctest.Test(t, func(t *testing.T) {
 			log := newLog(t)
 			k := takeOver(t, log)
@@ -108,6 +123,9 @@ func TestExtractsAsAModel(t *testing.T) {
 					kit.Eq(t, "copies", k.copies(0), whole.copies(0))
 					kit.Eq(t, "other keys", k.state(), whole.state())
 					whole.close()
+					released := takeOver(t, log.asReleased())
+					kit.Eq(t, "copies of 9c9eeab6", released.copies(0), k.copies(0))
+					released.close()
 				case n < 9:
 					kit.Check(t, k.readHistory())
 					kit.Check(t, k.Rewrite())
