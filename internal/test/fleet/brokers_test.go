@@ -65,6 +65,7 @@ func TestKillsOfLeadersAndCoordinators(t *testing.T) {
 		raw := kit.Must(kgo.NewClient(kgo.SeedBrokers(f.kafka.Addrs...)))(f)
 		defer raw.Close()
 		for round := range kit.Rounds(len(roles), 2*len(roles)) {
+			kit.Check(f, f.kafka.Revive(f.Context()))
 			role := roles[round%len(roles)]
 			victim := int32(-1)
 			kit.Await(f, hangTime, role.name, func() bool {
@@ -84,7 +85,6 @@ func TestKillsOfLeadersAndCoordinators(t *testing.T) {
 			})
 			f.awaitWork()
 			f.Logf("%s, with the keeper: %v; work has gone on after %v", role.name, withKeeper, time.Since(killed).Round(time.Second))
-			kit.Check(f, f.kafka.Revive(f.Context()))
 		}
 		f.check(f.drain())
 	})
