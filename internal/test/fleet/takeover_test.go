@@ -71,7 +71,6 @@ func TestTakeovers(t *testing.T) {
 			keeper, terms, began := f.keeper.Load(), f.terms.Load(), time.Now()
 			if name == "kill" { // the others may come while the keeper still reads
 				kit.Await(f, time.Hour, "the history", keeper.hasHistory.Load)
-				f.Logf("the history has been read within %v", time.Since(began).Round(time.Second))
 				began = time.Now()
 			}
 			if name == "deploy" {
