@@ -35,7 +35,11 @@ func leaveHanging(t *testing.T, c stream.Client, name string, at stream.TopicPar
 	verify("false")
 	defer verify("true")
 
-	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: name, TransactionTimeout: 10 * time.Minute})
+	config := stream.ProducerConfig{TransactionalID: name}
+	if name != "" {
+		config.TransactionTimeout = 10 * time.Minute
+	}
+	p := newProducer(t, c, config)
 	t.Cleanup(func() { _ = p.Close(context.Background()) }) // it may have been fenced
 	if name == "" {
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "other"}))(t)
