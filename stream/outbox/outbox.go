@@ -50,8 +50,10 @@ func New(db *sql.DB, c Config) *Outbox {
 // Schema returns the statements that create the tables and their indexes, unless they exist. Execute them in one call,
 // at each start or in a migration. It returns "" if the configuration is invalid.
 //
-// For PostgreSQL it is one DO block, which must not be split at its semicolons. If all tables exist, the block takes no lock and needs
+// No statement contains a semicolon. For PostgreSQL there is only one, a DO block. If all tables exist, it takes no lock and needs
 // no right. Instances may run it at once. If a role may not add the tables of the lease, the block leaves them out; see Run.
+// Without Config.Schema, the tables go into the first schema of the search_path. A role that may not create any there uses those of
+// a later schema.
 func (o *Outbox) Schema() string {
 	if o.invalid != nil {
 		return ""

@@ -58,34 +58,43 @@ var (
 )
 
 // A role that may only use the tables of an earlier release has to get past this block, and then relays without the lease.
-const postgresSchema = `DO $$ BEGIN
+const postgresSchema = `DECLARE prefix text := %s;
+BEGIN
 %sBEGIN
 %sEXCEPTION WHEN insufficient_privilege THEN
 RAISE WARNING 'outbox %s has no lease: %%', SQLERRM;
 END;
-END $$;
-`
+END`
+
+// postgresPrefix says where to look for the tables without Config.Schema. As with a plain CREATE TABLE, a schema gets its own even
+// if a later one of the search_path has some. A role that could not create them there uses those that the search_path leads to.
+const postgresPrefix = `CASE WHEN has_schema_privilege(current_schema(), 'CREATE')
+THEN quote_ident(current_schema()) || '.' ELSE '' END`
+
+// escapeBlock makes a block the content of an escape string. That has no semicolon, since programs split Outbox.Schema at those.
+var escapeBlock = strings.NewReplacer("'", "''", ";", `\x3B`)
 
 // PostgreSQL checks the rights and locks the table before it looks at IF NOT EXISTS, so the catalog is asked first. The lock
 // makes instances that start at once take turns. Its key is "runnel" in ASCII.
-const postgresObject = `IF to_regclass(%s || '.%s') IS NULL THEN
+const postgresObject = `IF to_regclass(prefix || '"%s"') IS NULL THEN
 PERFORM pg_advisory_xact_lock(125848689468780);
 %sEND IF;
 `
 
 // creation returns the statements of Outbox.Schema.
 func (t tables) creation() string {
-	if t.dialect == Postgres {
-		return postgresTypes.Replace(fmt.Sprintf(postgresSchema, t.createAll(rowObjects), t.createAll(leaseObjects), t.name))
+	if t.dialect != Postgres {
+		return sqliteTypes.Replace(t.createAll(rowObjects) + t.createAll(leaseObjects))
 	}
-	return sqliteTypes.Replace(t.createAll(rowObjects) + t.createAll(leaseObjects))
+	prefix := postgresPrefix
+	if t.schema != "" {
+		prefix = `'"` + t.schema + `".'`
+	}
+	block := postgresTypes.Replace(fmt.Sprintf(postgresSchema, prefix, t.createAll(rowObjects), t.createAll(leaseObjects), t.name))
+	return "DO E'" + escapeBlock.Replace(block) + "';\n"
 }
 
 func (t tables) createAll(objects []object) string {
-	schema := "quote_ident(current_schema())"
-	if t.schema != "" {
-		schema = `'"` + t.schema + `"'`
-	}
 	var text strings.Builder
 	for _, o := range objects {
 		subject := "TABLE IF NOT EXISTS " + t.quoted(o.suffix)
@@ -94,7 +103,7 @@ func (t tables) createAll(objects []object) string {
 		}
 		create := t.expand("CREATE " + subject + " " + o.definition + ";\n")
 		if t.dialect == Postgres {
-			create = fmt.Sprintf(postgresObject, schema, t.name+o.suffix, create)
+			create = fmt.Sprintf(postgresObject, t.name+o.suffix, create)
 		}
 		text.WriteString(create)
 	}

@@ -131,3 +131,31 @@ func TestNamedSchema(t *testing.T) {
 	w.want("a")
 	kit.Eq(t, "log", w.warnings(), "")
 }
+
+func TestSchemaIsSplitAtItsSemicolons(t *testing.T) {
+	onBoth(t, func(w *world) {
+		w.dropLease()
+		w.exec("DROP TABLE runnel_outbox; DROP TABLE runnel_outbox_once")
+		for statement := range strings.SplitSeq(w.box().Schema(), ";") {
+			if strings.TrimSpace(statement) != "" {
+				w.exec(statement)
+			}
+		}
+		w.send("a")
+		w.want("a")
+		kit.Eq(w.t, "log", w.warnings(), "")
+	})
+}
+
+func TestTablesLaterInTheSearchPath(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	first := "first_" + w.Place // a schema, and a role that may only use it
+	w.exec("CREATE SCHEMA " + first + "; CREATE ROLE " + first + " LOGIN; GRANT USAGE ON SCHEMA " + first + ", " + w.Place + " TO " + first)
+	tablesAfterSchema := func(role string) int {
+		db := w.connectWith("search_path=", "user="+role+"&search_path="+first+",")
+		kit.Must(db.Exec(w.box().Schema()))(t)
+		return w.countIn("pg_tables WHERE schemaname = '" + first + "'")
+	}
+	kit.Eq(t, "tables of a role that may create none", tablesAfterSchema(first), 0)
+	kit.Eq(t, "tables of an owner, as in release 9c9eeab6", tablesAfterSchema("test"), 4)
+}
