@@ -211,6 +211,9 @@ func (r *relay) leave(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	r.roster.self.beat = 0
+	if !r.isInDoubt { // so the rows of an aborted round need not wait for Config.Grace
+		r.roster.self.session = 0
+	}
 	r.roster.self.lists = r.held.last
 	_ = r.tables.storeMember(ctx, &r.roster.self) // the others then notice the silence
 }

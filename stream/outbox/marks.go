@@ -85,7 +85,11 @@ func (s *session) retireLists(ctx context.Context, marks map[int64]int64) error 
 	if records == nil || time.Now().Before(s.retireAt) {
 		return nil
 	}
-	if err := s.commitAll(ctx, records); err != nil {
+	err := s.transact(ctx, func(tx stream.Txn) error {
+		_, err := tx.ProduceAll(ctx, records, nil)
+		return err
+	})
+	if err != nil {
 		s.retireAt = time.Now().Add(time.Hour) // or each session would end here, before it sends a row
 		if errors.Is(err, stream.ErrFenced) {  // that matters only once there are rows to send
 			return nil
@@ -94,20 +98,6 @@ func (s *session) retireLists(ctx context.Context, marks map[int64]int64) error 
 	}
 	for _, r := range records {
 		_ = s.held.read(r) // they are valid
-	}
-	return nil
-}
-
-func (s *session) commitAll(ctx context.Context, records []stream.Record) error {
-	tx, err := s.producer.Begin(ctx)
-	if err != nil {
-		return err
-	}
-	if _, err = tx.ProduceAll(ctx, records, nil); err == nil {
-		err = tx.Commit(ctx)
-	}
-	if err != nil {
-		return abort(ctx, tx, err)
 	}
 	return nil
 }

@@ -97,6 +97,7 @@ type relay struct {
 	retireAt time.Time     // no lists are deleted before then
 
 	isStarting       bool // it has not yet decided whether the lease is its own
+	isInDoubt        bool // the engine may have a list of the last session that held lacks
 	hasCheckedSync   bool
 	hasWarnedOfLease bool
 }

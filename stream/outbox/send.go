@@ -112,12 +112,8 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	if err := s.confirmLease(ctx, l); err != nil {
 		return err
 	}
-	tx, err := s.producer.Begin(ctx)
-	if err != nil {
+	if err := s.transact(ctx, func(tx stream.Txn) error { return s.produce(ctx, tx, records, l) }); err != nil {
 		return err
-	}
-	if err := s.produceAndCommit(ctx, tx, records, l); err != nil {
-		return abort(ctx, tx, err)
 	}
 	s.held.add(l)
 	s.newest = l.position()
@@ -127,7 +123,7 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	return s.mark(ctx, l)
 }
 
-func (s *session) produceAndCommit(ctx context.Context, tx stream.Txn, records []stream.Record, l list) error {
+func (s *session) produce(ctx context.Context, tx stream.Txn, records []stream.Record, l list) error {
 	results, err := tx.ProduceAll(ctx, records, nil)
 	if slices.ContainsFunc(results, func(r stream.Result) bool { return isAny(r.Err, refusals) }) {
 		return &refusedError{results: results}
@@ -136,7 +132,7 @@ func (s *session) produceAndCommit(ctx context.Context, tx stream.Txn, records [
 		return err
 	}
 	if sabotage.On(sabotage.OutboxListLeftOut) {
-		return tx.Commit(ctx)
+		return nil
 	}
 	// The list follows the records, so that no row is blamed for its failure.
 	record := l.record(s.config.Name)
@@ -149,15 +145,37 @@ func (s *session) produceAndCommit(ctx context.Context, tx stream.Txn, records [
 		return errListsLost
 	}
 	s.nextOffset = receipt.Offset + 1
-	return tx.Commit(ctx)
+	return nil
+}
+
+// transact commits what fill produces.
+func (s *session) transact(ctx context.Context, fill func(stream.Txn) error) error {
+	began := time.Now().Round(0) // the cluster's clock goes on while this machine sleeps
+	tx, err := s.producer.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	if err = fill(tx); err == nil {
+		err = tx.Commit(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+	err = s.abort(ctx, tx, err)
+	// Kafka can report a timeout as a fencing. If there is a rival too, it fences the next session in turn.
+	if timeout := s.config.Producer.TransactionTimeout; errors.Is(err, stream.ErrFenced) && time.Since(began) >= timeout {
+		return fmt.Errorf("%w: it was open for more than %v: %v", stream.ErrTxnAborted, timeout, err)
+	}
+	return err
 }
 
 // abort ends a transaction after an error, because queues wait behind an open one. It returns the error to act on. The
 // next session finds out whether a commit with an unknown outcome took effect.
-func abort(ctx context.Context, tx stream.Txn, cause error) error {
+func (s *session) abort(ctx context.Context, tx stream.Txn, cause error) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	err := tx.Abort(ctx)
+	s.isInDoubt = err != nil
 	if _, refused := errors.AsType[*refusedError](cause); refused && err != nil {
 		return err // the producer cannot go on with the other rows
 	}

@@ -56,6 +56,7 @@ func (s *session) run(ctx context.Context) (err error) {
 	if err := s.loadLists(ctx); err != nil {
 		return err
 	}
+	s.isInDoubt = false
 	s.newest = s.held.newest.position()
 	s.roster.self.session = s.id
 	if err := s.beat(ctx); err != nil {

@@ -5,6 +5,7 @@ package drivers
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
@@ -15,6 +16,7 @@ type faultyClient struct {
 	loseLists    atomic.Bool  // a list gets the offset 0, as on a cluster that has lost the partition's records
 	failAbort    atomic.Bool  // an abort fails without an effect
 	failConsumer atomic.Bool  // NewConsumer fails
+	timeOut      atomic.Bool  // a transaction stalls for its timeout, and is then fenced, as on Kafka 3
 	beforeLookup func() error // is called when the relay asks for the topic of the jobs
 	policy       error        // refuses a new topic with a segment size of its own
 
@@ -89,6 +91,10 @@ type faultyTxn struct {
 }
 
 func (tx faultyTxn) ProduceSync(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
+	if tx.client.timeOut.Swap(false) {
+		time.Sleep(10 * time.Second)
+		return stream.Receipt{}, stream.ErrFenced
+	}
 	receipt, err := tx.Txn.ProduceSync(ctx, r)
 	if tx.client.loseLists.Swap(false) {
 		receipt.Offset = 0

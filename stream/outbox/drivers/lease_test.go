@@ -428,3 +428,30 @@ func TestRandomRestartsOfThreeEngines(t *testing.T) {
 		kit.Eq(w.t, "records of all engines", slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(values)))
 	})
 }
+
+func TestStopInARound(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		time.Sleep(handover)
+		streamtest.SlowRecord(w.t, w.eng, listTopic, 1, 3*time.Second)
+		w.add("aborted")
+		a.box.Notify()
+		time.Sleep(time.Second)
+		a.stop()
+		w.atMost("the handover", w.deliver("next"), handover)
+		a.want()
+		b.want("aborted", "next")
+	})
+	onSQLite(t, func(w *world) {
+		a, b := w.join(w.eng), w.join(w.newEngine())
+		time.Sleep(handover)
+		streamtest.UnknownNextCommit(w.t, w.eng, true)
+		w.add("in doubt")
+		a.box.Notify()
+		time.Sleep(10 * time.Millisecond) // less than the pause before the next session
+		a.stop()
+		w.deliver("next")
+		a.want("in doubt")
+		b.want("next")
+	})
+}

@@ -173,3 +173,13 @@ func (w *world) readAndAdd() error {
 	}
 	return tx.Commit()
 }
+
+func TestTimeoutThatLooksLikeAFencing(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.dropLease()
+		w.withFaults().timeOut.Store(true)
+		w.send("a")
+		w.want("a")
+		w.wantLogged("open for more than 10s")
+	})
+}
