@@ -90,6 +90,17 @@ func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
 	return nil
 }
 
+// withdrawList undoes confirmLease after a refusal. The next list has the same number, and would vouch for the rows of this one.
+func (r *relay) withdrawList(ctx context.Context, l list) error {
+	if !r.status.HasLease {
+		return nil
+	}
+	if err := r.tables.withdrawList(ctx, l); err != nil {
+		return fmt.Errorf("take a list out of the lease: %w", err)
+	}
+	return nil
+}
+
 // awaitLease stands by until this relay holds the lease.
 func (r *relay) awaitLease(ctx context.Context) error {
 	for hasWaited := false; ; hasWaited = true {

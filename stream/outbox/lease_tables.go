@@ -78,6 +78,12 @@ func (t tables) announceList(ctx context.Context, relay int64, l list) (holds bo
 	return changed == 1, err
 }
 
+// withdrawList removes a list of announceList, unless another has taken its place.
+func (t tables) withdrawList(ctx context.Context, l list) error {
+	_, err := t.exec(ctx, `UPDATE {lease} SET sending = NULL WHERE id = 1 AND sending = ?`, string(l.encode()))
+	return err
+}
+
 // announcedList returns the last list of announceList. It is zero if there is none.
 func (t tables) announcedList(ctx context.Context) (list, error) {
 	value, _, err := selectOne(ctx, t, oneColumn[[]byte], `SELECT sending FROM {lease} WHERE id = 1`)

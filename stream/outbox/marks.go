@@ -14,7 +14,7 @@ import (
 // lists are marked, because no session commits a list before the one before it is marked.
 func (s *session) markLastRounds(ctx context.Context) error {
 	if s.held.newest.Number != 0 && !sabotage.On(sabotage.OutboxListIgnored) {
-		if err := s.mark(ctx, s.held.newest); err != nil {
+		if err := s.mark(ctx, s.held.newest, ofCommittedList); err != nil {
 			return err
 		}
 	}
@@ -29,11 +29,11 @@ func (s *session) markLastRounds(ctx context.Context) error {
 	if l.Number == 0 || l.Number > s.roster.claims()[l.Session] {
 		return nil
 	}
-	return s.mark(ctx, l)
+	return s.mark(ctx, l, ofAnnouncedList)
 }
 
-func (s *session) mark(ctx context.Context, l list) error {
-	if err := s.tables.mark(ctx, l); err != nil {
+func (s *session) mark(ctx context.Context, l list, which string) error {
+	if err := s.tables.mark(ctx, l, which); err != nil {
 		return fmt.Errorf("mark the rows that were sent: %w", err)
 	}
 	s.signals.announceMarks()

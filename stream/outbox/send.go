@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,6 +114,9 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 		return err
 	}
 	if err := s.transact(ctx, func(tx stream.Txn) error { return s.produce(ctx, tx, records, l) }); err != nil {
+		if _, refused := errors.AsType[*refusedError](err); refused {
+			return cmp.Or(s.withdrawList(ctx, l), err)
+		}
 		return err
 	}
 	s.held.add(l)
@@ -120,7 +124,7 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	s.status.Sent += int64(len(messages))
 	s.highestID = max(s.highestID, slices.Max(l.IDs))
 	s.usedAt = time.Now().Round(0)
-	return s.mark(ctx, l)
+	return s.mark(ctx, l, ofCommittedList)
 }
 
 func (s *session) produce(ctx context.Context, tx stream.Txn, records []stream.Record, l list) error {

@@ -120,9 +120,15 @@ func (t tables) countFailed(ctx context.Context) (count int64, example failure, 
 	return count, example, err
 }
 
+// The rows of a list that mark may change. A row with an error has been refused, so a list that was only announced does not have it.
+const (
+	ofCommittedList = ""
+	ofAnnouncedList = " AND error IS NULL"
+)
+
 // mark marks the rows of a list, unless they have a mark. The ids only spare the database a scan. The tokens decide,
 // because a restored database gives the same ids to other rows.
-func (t tables) mark(ctx context.Context, l list) error {
+func (t tables) mark(ctx context.Context, l list, which string) error {
 	ids := make([]string, len(l.IDs))
 	for i, id := range l.IDs {
 		ids[i] = strconv.FormatInt(id, 10)
@@ -135,7 +141,7 @@ func (t tables) mark(ctx context.Context, l list) error {
 		listed = `id = ANY ((SELECT string_to_array(?, ','))::bigint[])
 			AND token = ANY ((SELECT string_to_array(?, ','))::text[])`
 	}
-	_, err := t.exec(ctx, `UPDATE {rows} SET session = ?, list = ?, sent_at = ? WHERE session IS NULL AND `+listed,
+	_, err := t.exec(ctx, `UPDATE {rows} SET session = ?, list = ?, sent_at = ? WHERE session IS NULL AND `+listed+which,
 		l.Session, l.Number, time.Now().UnixMilli(), strings.Join(ids, ","), strings.Join(l.Tokens, ","))
 	return err
 }

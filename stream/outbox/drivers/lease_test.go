@@ -455,3 +455,25 @@ func TestStopInARound(t *testing.T) {
 		b.want("next")
 	})
 }
+
+func TestRefusedRowIsNotMarked(t *testing.T) {
+	onBoth(t, func(w *world) {
+		a := w.join(w.eng)
+		w.join(w.newEngine())
+		const announced = "runnel_outbox_lease WHERE sending IS NOT NULL"
+		kit.Await(w.t, hang, "the leader to see the other engine", func() bool {
+			w.deliver("job")
+			return w.countIn(announced) == 1
+		})
+		w.addRecords(stream.Record{Topic: "late"})
+		kit.Await(w.t, hang, "the refusal", func() bool { return w.count("error IS NOT NULL") == 1 })
+		kit.Eq(w.t, "announced lists", w.countIn(announced), 0)
+
+		// A list that is left all the same has a number that the engine vouches for.
+		w.exec(`UPDATE runnel_outbox_lease SET sending = (SELECT '{"session":' || (SELECT max(session) FROM runnel_outbox) ||
+			',"list":1,"ids":[' || id || '],"tokens":["' || token || '"]}' FROM runnel_outbox WHERE topic = 'late')`)
+		a.stop()
+		w.deliver("next")
+		kit.Eq(w.t, "marks of the refused row", w.count("topic = 'late' AND session IS NOT NULL"), 0)
+	})
+}
