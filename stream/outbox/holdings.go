@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
@@ -15,11 +16,12 @@ const maxRetired = 500
 
 // holdings is what an engine has of one outbox, as listTopic tells it.
 type holdings struct {
-	name    string
-	end     int64           // of listTopic when it was read; -1: it has not been read
-	last    map[int64]int64 // by session, the number of its last list
-	newest  list            // zero if there is none
-	retired retired
+	name     string
+	end      int64           // of listTopic when it was read; -1: it has not been read
+	last     map[int64]int64 // by session, the number of its last list
+	newest   list            // zero if there is none
+	newestAt time.Time       // the timestamp of its record
+	retired  retired
 }
 
 // retired has the session and the number of the last lists that were deleted, oldest first. Only a restored database has their marks.
@@ -48,7 +50,7 @@ func (h *holdings) read(r stream.Record) error {
 	}
 	l, err := parseList(r.Value)
 	if err == nil {
-		h.add(l)
+		h.add(l, r.Timestamp)
 	}
 	return err
 }
@@ -65,9 +67,10 @@ func (h *holdings) readRetired(value []byte) error {
 	return nil
 }
 
-func (h *holdings) add(l list) {
+func (h *holdings) add(l list, at time.Time) {
 	h.last[l.Session] = l.Number
 	h.newest = l
+	h.newestAt = at
 }
 
 // lastOf returns the number of the last list of a session, or 0.

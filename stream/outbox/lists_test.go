@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -66,7 +67,7 @@ func FuzzReadHoldings(f *testing.F) {
 		h := newHoldings("box", 0)
 		_ = h.read(stream.Record{Key: key, Value: value})
 		for session := range int64(maxRetired + 2) {
-			h.add(list{Session: sessionLimit - session, Number: sessionLimit})
+			h.add(list{Session: sessionLimit - session, Number: sessionLimit}, time.Time{})
 		}
 		for _, r := range h.retirement(nil) {
 			kit.Check(t, h.read(r))

@@ -45,8 +45,8 @@ func isAny(err error, kinds []error) bool {
 // stream.ErrFenced. With two engines, each keeps sending the other's rows again.
 //
 // Run logs the errors of the database and of storage, and tries again after a pause that grows from 0.1 s to 10 s. It
-// returns stream.ErrFenced when it has rows to send after the relay of another database has started with the same Config.Name. Its
-// other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
+// returns stream.ErrFenced when it has rows to send after the relay of another database has sent some with the same Config.Name.
+// Its other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
 //
 // In the virtual time of testing/synctest, an idle relay looks less and less often, until the process calls Add, Statement or Notify.
 // Call Notify there after you have changed rows with SQL of your own.

@@ -6,21 +6,25 @@ import (
 	"time"
 )
 
-// rivalPatience is how long a row waits for a relay without the lease, before the leader takes over again.
-const rivalPatience = 5 * time.Second
+// rivalPatience is how long a row waits for a relay without the lease, before the leader takes over again. That relay probably has
+// the same Config.Poll. The upper limit is for a program that relies on Notify, whose rows would wait for hours after a deploy.
+func (s *session) rivalPatience() time.Duration {
+	return max(5*time.Second, 2*min(s.config.Poll, time.Minute))
+}
 
 // rival is what is known of a relay that has fenced the holder of the lease.
 type rival int8
 
 const (
-	unknownRival  rival = iota // it has sent nothing
+	unknownRival  rival = iota // it has sent nothing, or only rows that may have been pruned
 	formerLeader               // it has opened its producer late, and stands by now
 	leaselessTwin              // it sends the rows of this table without the lease, as release 9c9eeab6 does
 	otherDatabase
 )
 
-// outlastRival follows the fencing of a session. It returns errRestart when this relay may go on, and fenced if the rival seems
-// to serve another database, since the two would fence each other for ever.
+// outlastRival follows the fencing of a session. It returns errRestart when this relay may go on, and fenced if the rival has
+// sent the rows of another database, since the two would fence each other for ever. If such a rival has sent nothing yet, this relay
+// goes on, and the rival finds its list.
 func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	rival, err := s.identifyRival(ctx)
 	if err == nil && (rival == unknownRival || rival == leaselessTwin) {
@@ -33,7 +37,7 @@ func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	switch {
 	case err != nil:
 		return err
-	case rival == unknownRival || rival == otherDatabase:
+	case rival == otherDatabase:
 		return fenced
 	}
 	return errRestart
@@ -54,6 +58,8 @@ func (s *session) identifyRival(ctx context.Context) (rival, error) {
 			return 0, fmt.Errorf("look for the rows of another relay: %w", err)
 		case isOwnRow:
 			return leaselessTwin, nil
+		case time.Since(s.held.newestAt) > s.config.Keep/2: // the other half allows for the rival's clock
+			return unknownRival, nil
 		}
 		return otherDatabase, nil
 	}
@@ -66,7 +72,7 @@ func (s *session) identifyRival(ctx context.Context) (rival, error) {
 // awaitNeglect keeps the lease, and returns when the same row has been the first pending one for rivalPatience.
 func (s *session) awaitNeglect(ctx context.Context) error {
 	var first row
-	for since := time.Now(); first.token == "" || time.Since(since) < rivalPatience; {
+	for since := time.Now(); first.token == "" || time.Since(since) < s.rivalPatience(); {
 		s.idle(ctx, s.nextBeat(), nil)
 		if err := s.beat(ctx); err != nil {
 			return err

@@ -119,7 +119,7 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 		}
 		return err
 	}
-	s.held.add(l)
+	s.held.add(l, time.Now())
 	s.newest = l.position()
 	s.status.Sent += int64(len(messages))
 	s.highestID = max(s.highestID, slices.Max(l.IDs))

@@ -60,7 +60,7 @@ func TestFailingRelayIsShown(t *testing.T) {
 		m = w.metrics()
 		kit.Eq(w.t, "all is well", m.Err == nil && m.Pending == 0 && m.Oldest == 0, true)
 
-		kit.Must(w.eng.NewProducer(w.t.Context(), stream.ProducerConfig{TransactionalID: "_runnel.outbox.runnel_outbox"}))(w.t)
+		w.fence(unknownList)
 		w.add("c")
 		w.awaitEnd(stream.ErrFenced)
 		kit.Contains(w.t, w.page(), "Outbox failing", "fenced")

@@ -297,7 +297,7 @@ func TestFormerLeaderFencesItsSuccessor(t *testing.T) {
 		connect, _ := w.newServer()
 		w.join(connect())
 		w.join(connect())
-		kit.Must(w.eng.NewProducer(w.t.Context(), stream.ProducerConfig{TransactionalID: "_runnel.outbox.runnel_outbox"}))(w.t)
+		w.fence()
 		w.atMost("the row", w.deliver("1"), handover)
 		w.want("1")
 	})
@@ -334,15 +334,56 @@ func TestRelayOfAnotherDatabaseFences(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			w.add("b")
-			w.awaitEnd(stream.ErrFenced)
-			other.settle()
+			loser, winner := w, other
+			if !otherHasRows { // nothing tells it from a relay of this database that has stopped again
+				w.settle()
+				other.add("other")
+				loser, winner = other, w
+			}
+			loser.awaitEnd(stream.ErrFenced)
+			winner.settle()
+		})
+	}
+}
+
+// fence opens the relay's producer, and commits these records with it.
+func (w *world) fence(records ...stream.Record) {
+	ctx := w.t.Context()
+	p := kit.Must(w.eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "_runnel.outbox.runnel_outbox"}))(w.t)
+	tx := kit.Must(p.Begin(ctx))(w.t)
+	kit.Must(tx.ProduceAll(ctx, records, nil))(w.t)
+	kit.Check(w.t, tx.Commit(ctx))
+}
+
+// unknownList has a row that is in no table.
+var unknownList = stream.Record{
+	Topic: listTopic, Key: []byte("runnel_outbox/7"),
+	Value: []byte(`{"session":7,"list":2,"ids":[41],"tokens":["ABCDEFGHIJKLMNOPQRSTUVWXYZ"]}`),
+}
+
+// A relay of this database has come and gone. It has sent nothing, or rows that have been pruned since.
+func TestRivalThatHasLeftNoRow(t *testing.T) {
+	for _, lists := range [][]stream.Record{nil, {unknownList}} {
+		onSQLite(t, func(w *world) {
+			w.config.Keep = 10 * time.Minute
+			w.send("a")
+			w.fence(lists...)
+			time.Sleep(w.config.Keep)
+			w.send("b")
+			w.want("a", "b")
 		})
 	}
 }
 
 // The relay without a lease does what one of release 9c9eeab6 does. TestBesideTheRelease has the real one.
 func TestLeaderLeavesTheRowsToARelayWithoutALease(t *testing.T) {
+	leaveTheRows(t, time.Second, takeover)
+	leaveTheRows(t, 9*time.Second, 2*takeover)
+}
+
+func leaveTheRows(t *testing.T, poll, patience time.Duration) {
 	onSQLite(t, func(w *world) {
+		w.config.Poll = poll
 		leader := w.join(w.eng)
 		w.exec("ALTER TABLE runnel_outbox_lease RENAME TO hidden")
 		w.start()
@@ -356,7 +397,7 @@ func TestLeaderLeavesTheRowsToARelayWithoutALease(t *testing.T) {
 		}
 		w.stop()
 		w.wantLogged("standing by while it sends")
-		w.atMost("the takeover", w.deliver("last"), takeover)
+		w.atMost("the takeover", w.deliver("last"), patience)
 		w.want(append(values, "last")...)
 	})
 }
