@@ -118,6 +118,8 @@ func (r *relay) doze(ctx context.Context, until time.Time, wake <-chan struct{})
 		select {
 		case <-timer.C:
 			timer.Reset(tick)
+			r.status.At = time.Now() // nothing has stirred, so the figures still hold
+			r.report()
 			if r.hasAwaitedTopic(ctx) {
 				stirs.Add(1)
 			}

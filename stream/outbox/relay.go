@@ -18,7 +18,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-const closeTimeout = 5 * time.Second
+const (
+	closeTimeout = 5 * time.Second
+	// listPatience is how long a read of the lists may go without a record, before it counts as a failure.
+	listPatience = 30 * time.Second
+)
 
 // fatal are the errors that end Run, because a new session would not cure them or would fence another relay.
 var fatal = []error{
@@ -194,7 +198,7 @@ func (r *relay) backOff(ctx context.Context) {
 	}
 	for end := time.Now().Add(r.backoff); time.Now().Before(end) && chans.Sleep(ctx, min(time.Until(end), beatInterval)); {
 		// The next session meets these errors again, and logs them.
-		if r.roster.self.engine != "" {
+		if r.roster.self.engine != "" { // an engine that does not answer is away, and its claim has to run out
 			_ = r.keepAlive(ctx)
 		}
 		_ = r.countRows(ctx)
@@ -207,6 +211,7 @@ func (r *relay) loadLists(ctx context.Context) error {
 	end, err := endOfLists(ctx, r.client)
 	held := newHoldings(r.config.Name, end)
 	if err == nil {
+		lastRecordAt := time.Now()
 		err = readLists(ctx, r.client, 0, end, func(records []stream.Record) error {
 			for _, record := range records {
 				if err := held.read(record); err != nil {
@@ -214,7 +219,10 @@ func (r *relay) loadLists(ctx context.Context) error {
 						"topic", listTopic, "offset", record.Offset, "error", kafka.Printable(err.Error()))
 				}
 			}
-			return r.keepAlive(ctx)
+			if len(records) > 0 {
+				lastRecordAt = time.Now()
+			}
+			return r.outlastWait(ctx, time.Since(lastRecordAt))
 		})
 	}
 	if err != nil {
@@ -222,6 +230,20 @@ func (r *relay) loadLists(ctx context.Context) error {
 	}
 	r.held = held
 	return nil
+}
+
+// outlastWait keeps the claim and the figures fresh while the relay waits for lists, until that has taken too long.
+func (r *relay) outlastWait(ctx context.Context, waited time.Duration) error {
+	if waited >= listPatience {
+		return fmt.Errorf("no record for %v: a transaction is open there, or the engine does not answer", listPatience)
+	}
+	if waited >= beatInterval {
+		if err := r.countRows(ctx); err != nil {
+			return err
+		}
+		r.report()
+	}
+	return r.keepAlive(ctx)
 }
 
 // inSteps repeats a statement that changes up to rowsPerChange rows, until no row is left. It returns their number.

@@ -177,6 +177,12 @@ func (s *session) check(ctx context.Context) error {
 			return errRestart
 		}
 	}
+	// An idle leader would go on claiming the lists of a server that is gone, and keep their rows from another engine.
+	if s.roster.has(s.roster.vouches) {
+		if _, err := endOfLists(ctx, s.client); err != nil {
+			return fmt.Errorf("topic %s: %w", listTopic, err)
+		}
+	}
 	marks, err := s.tables.lastMarks(ctx)
 	if err != nil {
 		return fmt.Errorf("read the marks: %w", err)

@@ -9,8 +9,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// maxOutboxWait is how long a row may be pending before its outbox counts as behind.
-const maxOutboxWait = time.Minute
+const (
+	// maxOutboxWait is how long a row may be pending before its outbox counts as behind.
+	maxOutboxWait = time.Minute
+	// maxOutboxSilence is how old the figures of a relay with a lease may be. It counts its rows at least once a minute, while one
+	// without a lease sleeps for its whole Poll.
+	maxOutboxSilence = 2 * time.Minute
+)
 
 // OutboxSummary is stream.OutboxMetrics.
 type OutboxSummary struct {
@@ -19,6 +24,7 @@ type OutboxSummary struct {
 	HasLease     bool   `json:"has_lease"`
 	Error        string `json:"error,omitzero"`
 	Counted      bool   `json:"counted"` // the fields below are known
+	Stalled      bool   `json:"stalled,omitzero"`
 	Pending      int64  `json:"pending"`
 	Failed       int64  `json:"failed"`
 	OldestMillis int64  `json:"oldest_ms"`
@@ -30,6 +36,8 @@ func (o OutboxSummary) Trouble() string {
 	switch {
 	case o.Error != "":
 		return "failing"
+	case o.Stalled:
+		return "stalled"
 	case o.Failed > 0:
 		return "stuck"
 	case o.OldestMillis > maxOutboxWait.Milliseconds():
@@ -57,6 +65,7 @@ func outboxesOf(c stream.Client) (outboxes []OutboxSummary) {
 			Name: name, Leader: m.Leader, HasLease: m.HasLease, Counted: !m.At.IsZero(),
 			Pending: m.Pending, Failed: m.Failed, OldestMillis: m.Oldest.Milliseconds(), Failure: m.Failure,
 		}
+		o.Stalled = o.Counted && m.HasLease && time.Since(m.At) > maxOutboxSilence
 		if m.Err != nil {
 			o.Error = m.Err.Error()
 		}

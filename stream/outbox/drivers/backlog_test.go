@@ -67,6 +67,27 @@ func TestFailingRelayIsShown(t *testing.T) {
 	})
 }
 
+func TestRelayBehindAnOpenTransactionIsShown(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		ctx := w.t.Context()
+		w.settle()
+		w.stop()
+		p := kit.Must(w.eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "other", TransactionTimeout: 10 * time.Minute}))(w.t)
+		tx := kit.Must(p.Begin(ctx))(w.t)
+		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: listTopic, Key: []byte("other/1")}))(w.t)
+		w.add("a")
+		w.start()
+		time.Sleep(5 * time.Second)
+		kit.Eq(w.t, "pending rows", w.metrics().Pending, 1)
+		time.Sleep(30 * time.Second)
+		kit.Contains(w.t, w.page(), "Outbox failing", "a transaction is open")
+		w.wantLogged("a transaction is open")
+		kit.Check(w.t, tx.Abort(ctx))
+		w.settle()
+		w.want("a")
+	})
+}
+
 // A statement costs about 0.1 ms.
 func TestIdleDaysInVirtualTime(t *testing.T) {
 	onSQLite(t, func(w *world) {
@@ -81,6 +102,7 @@ func TestIdleDaysInVirtualTime(t *testing.T) {
 			w.t.Errorf("%d statements in three idle days", n)
 		}
 		kit.Eq(w.t, "kept rows", w.count("true"), 0)
+		kit.Contains(w.t, w.page(), "Healthy")
 
 		query, args, err := w.relay.Statement(job("b"))
 		kit.Check(w.t, err)

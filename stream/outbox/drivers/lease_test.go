@@ -3,7 +3,9 @@
 package drivers
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/outbox"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -128,6 +131,37 @@ func TestServerOfAStandbyLosesItsLists(t *testing.T) {
 		b.want("2", "1")
 		a.stop()
 	})
+}
+
+func TestServerOfTheLeaderIsGone(t *testing.T) {
+	for _, later := range [][]string{nil, {"new"}} {
+		onSQLite(t, func(w *world) {
+			b := w.newInstance(w.newEngine())
+			broker := streamtest.Kafka(w.t)
+			streamtest.CreateTopic(w.t, broker.Engine, topic, 1)
+			alive, end := context.WithCancel(w.t.Context())
+			dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+				if alive.Err() != nil {
+					return nil, errInjected
+				}
+				conn, err := broker.Dial(ctx, network, address)
+				if err == nil {
+					context.AfterFunc(alive, func() { _ = conn.Close() })
+				}
+				return conn, err
+			}
+			client := kit.Must(cluster.Connect(alive, []string{broker.Addr}, &cluster.Options{Dial: dial, Logger: discard}))(w.t)
+			w.t.Cleanup(func() { _ = client.Close() })
+			w.join(client)
+			b.start()
+			time.Sleep(handover)
+			w.deliver("old")
+			end()
+			w.add(later...)
+			time.Sleep(6 * time.Minute)
+			b.want(append([]string{"old"}, later...)...)
+		})
+	}
 }
 
 // A copy has the id of its original, but the original still runs.
