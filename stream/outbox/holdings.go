@@ -3,6 +3,7 @@ package outbox
 import (
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -84,6 +85,16 @@ func (h *holdings) lastOf(session int64) int64 {
 		}
 	}
 	return 0
+}
+
+// claim returns the number of the last list of each session, also of the retired ones, since a restored database has their marks.
+func (h *holdings) claim() map[int64]int64 {
+	lists := map[int64]int64{}
+	for _, l := range h.retired.Lists {
+		lists[l[0]] = l[1]
+	}
+	maps.Copy(lists, h.last)
+	return lists
 }
 
 // retirement returns the records that delete the lists of some sessions without marks, or nil. The newest list stays, since its

@@ -33,7 +33,7 @@ func (r *relay) beat(ctx context.Context) error {
 	}
 	began := time.Now()
 	r.roster.self.beat++
-	r.roster.self.lists = r.held.last
+	r.roster.self.lists = r.held.claim()
 	if err := r.tables.storeMember(ctx, &r.roster.self); err != nil {
 		return fmt.Errorf("renew the lease: %w", err)
 	}
@@ -225,6 +225,6 @@ func (r *relay) leave(ctx context.Context) {
 	if !r.isInDoubt { // so the rows of an aborted round need not wait for Config.Grace
 		r.roster.self.session = 0
 	}
-	r.roster.self.lists = r.held.last
+	r.roster.self.lists = r.held.claim()
 	_ = r.tables.storeMember(ctx, &r.roster.self) // the others then notice the silence
 }

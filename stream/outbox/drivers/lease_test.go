@@ -552,3 +552,22 @@ func TestRefusedRowIsNotMarked(t *testing.T) {
 		kit.Eq(w.t, "marks of the refused row", w.count("topic = 'late' AND session IS NOT NULL"), 0)
 	})
 }
+
+func TestClaimCoversRetiredLists(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.deliver("1")
+		a.stop()
+		a.start()
+		w.deliver("2")
+		w.exec("CREATE TABLE backup AS SELECT * FROM runnel_outbox; DELETE FROM runnel_outbox")
+		b := w.join(w.newEngine())
+		time.Sleep(90 * time.Second)
+		a.stop()
+		time.Sleep(handover)
+		a.start()
+		w.exec("INSERT INTO runnel_outbox SELECT * FROM backup")
+		time.Sleep(3 * time.Minute)
+		b.want()
+	})
+}
