@@ -36,8 +36,8 @@
 //
 //  1. Every relay, leader or not, stores a claim with each beat: the lists that its engine has. The leader claims all lists of its
 //     session in advance.
-//  2. A mark is lost only if no claim covers it. A claim counts while its relay beats, and for Config.Grace after that. An engine
-//     that is new to the database grants no grace to a relay that it has never seen beat, since it is that one's successor.
+//  2. A mark is lost only if no claim covers it. A claim counts while its relay beats, and for Config.Grace after that. A new
+//     engine that finds only one other in the database, and never sees it beat, is its successor and grants it no grace.
 //  3. While another engine is there, the leader writes each list into the lease before it commits. That fails if it has lost the
 //     lease. Its successor marks those rows, and they lose their marks again if the claim turns out to lack the list.
 //

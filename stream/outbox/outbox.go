@@ -116,7 +116,10 @@ func (o *Outbox) insertArgs(records []stream.Record, newToken func() string) ([]
 
 // Notify makes the relay of this Outbox look for rows at once, instead of at its next poll. Call it after the commit.
 // It never blocks. While the relay stands by, the rows wait for the poll of the leader.
-func (o *Outbox) Notify() { chans.Signal(o.signals.notified) }
+func (o *Outbox) Notify() {
+	stirs.Add(1)
+	chans.Signal(o.signals.notified)
+}
 
 // Once notes the job of d in tx, and reports whether this is the first time. If it is not, an earlier transaction with
 // the job has committed, and the handler should return without its change. If such a transaction is still open, Once

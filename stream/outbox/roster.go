@@ -58,7 +58,7 @@ func (r *roster) update(now time.Time, rows []member) {
 
 	before := r.peers
 	r.peers = map[int64]*peer{}
-	isReturning := false
+	engines := map[string]bool{}
 	for _, m := range rows {
 		if m.relay == r.self.relay {
 			continue
@@ -69,10 +69,11 @@ func (r *roster) update(now time.Time, rows []member) {
 			p.isExpected = last.isExpected
 		}
 		r.peers[m.relay] = p
-		isReturning = isReturning || m.engine == r.self.engine
+		engines[m.engine] = true
 	}
-	// An engine that the table knows is not the successor of the other engines there. All may have been stopped together.
-	if isFirstLook && isReturning {
+	// An engine that the table knows is not the successor of the other engines there. All may have been stopped together. And a new
+	// engine cannot tell which of several it succeeds, if any.
+	if isFirstLook && (engines[r.self.engine] || len(engines) > 1) {
 		for _, p := range r.peers {
 			p.isExpected = p.engine != r.self.engine
 		}

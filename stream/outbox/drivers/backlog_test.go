@@ -111,6 +111,15 @@ func TestIdleDaysInVirtualTime(t *testing.T) {
 		w.want("a", "b")
 		time.Sleep(time.Hour)
 		w.atMost("a row of another Outbox value", w.deliver("c"), 1100*time.Millisecond)
+
+		other := w.box()
+		query, args, err = other.Statement(job("d"))
+		kit.Check(w.t, err)
+		time.Sleep(time.Hour)
+		w.exec(query, args...)
+		other.Notify()
+		kit.Advance(time.Second)
+		w.want("a", "b", "c", "d")
 	})
 }
 

@@ -571,3 +571,17 @@ func TestClaimCoversRetiredLists(t *testing.T) {
 		b.want()
 	})
 }
+
+func TestNewReplicaStartsWhileTheLeaderRestarts(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		a := w.join(w.eng)
+		w.join(w.newEngine())
+		w.deliver("1")
+		a.stop()
+		c := w.join(w.newEngine())
+		w.deliver("2")
+		a.start()
+		time.Sleep(3 * time.Minute)
+		c.want("2")
+	})
+}
