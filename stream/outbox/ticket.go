@@ -129,14 +129,18 @@ func (t Ticket) Job(ctx context.Context) (job.Ticket, error) {
 		return job.Ticket{}, fmt.Errorf("%w: outbox %s has no row %d with this token; it is not committed, or older than Keep",
 			stream.ErrUnknownJob, t.Outbox.config.Name, t.Row)
 	}
-	isHere, err := hasList(ctx, hidden.Of(t.Queue).Client, t.Outbox.config.Name, state.position)
+	listedAt, isHere, err := findList(ctx, hidden.Of(t.Queue).Client, t.Outbox.config.Name, state.position)
 	if err != nil {
 		return job.Ticket{}, fmt.Errorf("outbox: read topic %s: %w", listTopic, err)
 	}
 	if !isHere {
 		return job.Ticket{}, fmt.Errorf("%w: row %d of %s", ErrOtherEngine, t.Row, t.Outbox.config.Name)
 	}
-	return t.findWithoutToken(ctx, time.UnixMilli(state.sentAt))
+	sent := sendTime{earliest: time.UnixMilli(t.UnixMilli), latest: time.UnixMilli(state.sentAt)}
+	if listedAt.After(sent.earliest) {
+		sent.earliest = listedAt
+	}
+	return t.findWithoutToken(ctx, sent)
 }
 
 func (t Ticket) check() error {

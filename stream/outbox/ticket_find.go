@@ -19,6 +19,9 @@ import (
 // recentLists is how many offsets at the end of listTopic are likely to have the session of a row that has just been sent.
 const recentLists = 100
 
+// sendTime is the span in which the record of a row was committed.
+type sendTime struct{ earliest, latest time.Time }
+
 // headerOf returns the value that counts for a queue, or "".
 func headerOf(r stream.Record, key string) string {
 	for _, h := range slices.Backward(r.Headers) {
@@ -59,8 +62,9 @@ func (t Ticket) findOwn(ctx context.Context) (own *stream.Job, others []stream.J
 	return nil, others, nil
 }
 
-// findWithoutToken finds the job of a row that the engine has. Its record has left the log, or another job stands for it.
-func (t Ticket) findWithoutToken(ctx context.Context, sentAt time.Time) (job.Ticket, error) {
+// findWithoutToken finds the job of a row that the engine has. Its record has left the log, or another job stands for it. List
+// also leaves out a job that is replaced or cancelled while its handler runs.
+func (t Ticket) findWithoutToken(ctx context.Context, sent sendTime) (job.Ticket, error) {
 	own, others, err := t.findOwn(ctx) // the list may have been committed since the first look
 	if err != nil || own != nil {
 		return t.ticketOf(own), err
@@ -73,7 +77,7 @@ func (t Ticket) findWithoutToken(ctx context.Context, sentAt time.Time) (job.Tic
 	if err != nil {
 		return job.Ticket{}, err
 	}
-	others = slices.DeleteFunc(others, func(j stream.Job) bool { return !t.mayStandFor(&j, sentAt, &queue) })
+	others = slices.DeleteFunc(others, func(j stream.Job) bool { return !t.mayStandFor(&j, sent, &queue) })
 	slices.SortStableFunc(others, byEnd)
 
 	for _, j := range others {
@@ -95,24 +99,26 @@ func (t Ticket) findWithoutToken(ctx context.Context, sentAt time.Time) (job.Tic
 		return t.ticketOf(&others[len(others)-1]), nil
 	}
 	found := t.ticketOf(&others[0])
-	found.Duplicate = true
+	found.Duplicate = !others[0].Timestamp.After(sent.latest)
 	return found, nil
 }
 
 // mayStandFor reports whether a job can be the row's own, its successor, or the one that blocked its id.
-func (t Ticket) mayStandFor(j *stream.Job, sentAt time.Time, queue *stream.QueueInfo) bool {
+func (t Ticket) mayStandFor(j *stream.Job, sent sendTime, queue *stream.QueueInfo) bool {
 	blockedUntil := j.Ended
 	if j.Outcome == stream.JobAccepted && !t.Replaces {
 		blockedUntil = j.Ended.Add(queue.DedupWindow)
 	}
 	switch {
-	case !j.Ended.IsZero() && blockedUntil.UnixMilli() < t.UnixMilli:
+	case !j.Ended.IsZero() && blockedUntil.Before(sent.earliest):
 		return false
-	case hasRecord(j):
-		return t.Replaces || !j.Timestamp.After(sentAt)
+	case hasRecord(j) && (t.Replaces || !j.Timestamp.After(sent.latest)):
+		return true
+	case hasRecord(j) && headerOf(j.Record, stream.HeaderReplace) == "":
+		return false
 	}
 	// Once the queue may have forgotten the right job, a later one could be taken for it.
-	return time.Since(sentAt) < max(queue.KeepFinished, queue.DedupWindow)
+	return time.Since(sent.latest) < max(queue.KeepFinished, queue.DedupWindow)
 }
 
 // byEnd orders the jobs of an id as they have had it.
@@ -123,29 +129,32 @@ func byEnd(a, b stream.Job) int {
 	return a.Ended.Compare(b.Ended)
 }
 
-// hasList reports whether an engine has a list of an outbox.
-func hasList(ctx context.Context, client stream.Client, name string, p position) (bool, error) {
+// findList reports whether an engine has a list of an outbox, and returns its timestamp. That is zero once the list is compacted.
+func findList(ctx context.Context, client stream.Client, name string, p position) (listedAt time.Time, isHere bool, _ error) {
 	end, err := endOfLists(ctx, client)
 	if errors.Is(err, stream.ErrUnknownTopic) {
-		return false, nil
+		return listedAt, false, nil
 	}
 	if err != nil {
-		return false, err
+		return listedAt, false, err
 	}
 	held := newHoldings(name, end)
 	visit := func(records []stream.Record) error {
 		for _, r := range records {
 			_ = held.read(r) // the relay warns of a record that is no list
+			if held.newest.position() == p {
+				listedAt = held.newestAt
+			}
 		}
 		return nil
 	}
 	for _, from := range slices.Compact([]int64{max(end-recentLists, 0), 0}) {
 		if err := readLists(ctx, client, from, end, visit); err != nil {
-			return false, err
+			return listedAt, false, err
 		}
-		if last := held.lastOf(p.session); last != 0 {
-			return last >= p.number, nil
+		if !listedAt.IsZero() {
+			break
 		}
 	}
-	return false, nil
+	return listedAt, held.lastOf(p.session) >= p.number, nil
 }

@@ -151,6 +151,23 @@ func TestTicketOfAJobThatIsReplacedInWork(t *testing.T) {
 	})
 }
 
+// The earlier job of the id ends while the row waits in the table.
+func TestTicketOfAJobThatIsReplacedAfterAnEarlierOne(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		q := w.openQueue(w.eng, stream.QueueConfig{})
+		kit.Must(echo.Enqueue(w.t.Context(), q, "earlier", stream.JobID("x"), stream.NotBefore(time.Now().Add(time.Second))))(w.t)
+		ticket := w.enqueue(w.box(), q, "slow", stream.JobID("x"))
+		time.Sleep(5 * time.Second)
+		w.start()
+		time.Sleep(5 * time.Second)
+		w.enqueue(w.box(), q, "successor", stream.JobID("x"), stream.Replace(0))
+		time.Sleep(5 * time.Second)
+		w.wantResult(ticket, "successor")
+		kit.Eq(w.t, "is a duplicate", kit.Must(ticket.Job(w.t.Context()))(w.t).Duplicate, false)
+		time.Sleep(time.Minute)
+	})
+}
+
 // The tickets are stored, and used when the records have left the log, and again when the jobs have left the history.
 func TestOldTickets(t *testing.T) {
 	onSQLite(t, func(w *world) {
