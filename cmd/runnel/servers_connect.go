@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -27,10 +28,30 @@ type clusterFlags struct {
 	mechanism, user, secretFile string
 }
 
+// addSeeds leaves the checks to checkSeeds, because the error of a flag shows its value, which may hold a password.
+func (f *clusterFlags) addSeeds(c *cobra.Command, name, usage string) {
+	f.seedsFlag = "--" + name
+	c.Flags().Func(name, usage, func(s string) error {
+		f.seeds = append(f.seeds, strings.Split(s, ",")...)
+		return nil
+	})
+}
+
+func (f *clusterFlags) checkSeeds() error {
+	switch all := strings.Join(f.seeds, ","); {
+	case strings.ContainsAny(all, " /"):
+		return fmt.Errorf("%s takes host:port, without a scheme or spaces", f.seedsFlag)
+	case strings.Contains(all, "@"):
+		return fmt.Errorf("%s takes host:port, without a user or password; use --sasl, --sasl-user and --sasl-password-file", f.seedsFlag)
+	case slices.Contains(f.seeds, ""):
+		return fmt.Errorf("%s has an empty address", f.seedsFlag)
+	}
+	return nil
+}
+
 // addTarget adds the flags of move.
 func (f *clusterFlags) addTarget(c *cobra.Command) {
-	f.seedsFlag = "--to"
-	namesFlag(c, &f.seeds, "to", "`brokers` of the cluster, as host:port,host:port")
+	f.addSeeds(c, "to", "`brokers` of the cluster, as host:port,host:port")
 	require(c, "to")
 	c.Flags().IntVar(&f.options.ReplicationFactor, "replication-factor", 0,
 		"replicas of new topics (default: the cluster's)")
@@ -51,9 +72,8 @@ func (f *clusterFlags) addTarget(c *cobra.Command) {
 
 // addServers adds --servers and its companions to a command and its subcommands.
 func (f *clusterFlags) addServers(c *cobra.Command) {
-	f.seedsFlag = "--servers"
 	own := &cobra.Command{}
-	namesFlag(own, &f.seeds, "servers", "a Runnel server or Kafka `brokers`, as host:port,host:port")
+	f.addSeeds(own, "servers", "a Runnel server or Kafka `brokers`, as host:port,host:port")
 	nameFlag(own, &f.options.CacheDir, "cache-dir", "`directory` for the state of a queue on Kafka that has no keeper (default: the temporary one)")
 	durationFlag(own, &f.options.RequestTimeout, "request-timeout", "wait this `duration` for a server or a keeper (default 30s)")
 	f.addLogin(own)
@@ -89,10 +109,8 @@ func (f *clusterFlags) connect(ctx context.Context) (_ stream.Client, err error)
 	if f.options.SASL, err = f.sasl(); err != nil {
 		return nil, err
 	}
-	for _, seed := range f.seeds {
-		if strings.ContainsAny(seed, " /") {
-			return nil, fmt.Errorf("%s takes host:port, without a scheme or spaces", f.seedsFlag) // a URL may hold a password
-		}
+	if err := f.checkSeeds(); err != nil {
+		return nil, err
 	}
 	return cluster.Connect(ctx, f.seeds, &f.options)
 }
