@@ -168,6 +168,7 @@ var flagsForFields = strings.NewReplacer(
 	"set MoveOptions.AcceptQueueLoss", "add --accept-queue-loss",
 	"set MoveOptions.FullQueues", "add --full-queues",
 	"MoveOptions.FullQueues", "--full-queues",
+	"MoveOptions.RenameOutboxes", "--rename-outbox",
 	"MoveOptions.Topics", "--topic",
 	"MoveOptions.SkipQueues", "--skip-queues",
 	"MaxRequestBytes is", "--max-request-size is",

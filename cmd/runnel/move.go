@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"strings"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
@@ -50,6 +51,15 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 	nameFlag(c, &to.options.CacheDir, "cache-dir", "`directory` in which --full-queues builds each queue (default: the temporary one)")
 	c.Flags().BoolVar(&o.SkipQueues, "skip-queues", false, "do not move the queues' starts, which need share groups")
 	c.Flags().BoolVar(&o.AcceptQueueLoss, "accept-queue-loss", false, "switch even if jobs then run early or twice")
+	o.RenameOutboxes = map[string]string{}
+	c.Flags().Func("rename-outbox", "give an outbox another Config.Name on the cluster, as `old=new`", func(s string) error {
+		old, name, _ := strings.Cut(s, "=")
+		if old == "" || name == "" || o.RenameOutboxes[old] != "" {
+			return errors.New("want old=new, once for each outbox")
+		}
+		o.RenameOutboxes[old] = name
+		return nil
+	})
 	compressionFlag(c, &o.Compression, "compression-codec")
 	return c
 }

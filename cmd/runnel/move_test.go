@@ -34,6 +34,28 @@ func TestMove(t *testing.T) {
 	kit.Eq(t, "records", len(streamtest.ReadAll(t, to.Engine, "orders")), 11)
 }
 
+// The remedies for names that another service has work from the command line.
+func TestMoveWithNamesThatClash(t *testing.T) {
+	kit.LongOnly(t, "needs loopback TCP")
+	t.Setenv(passwordVariable, "")
+	fill := func(session string) func(*testing.T, *stream.Engine) {
+		return func(t *testing.T, e *stream.Engine) {
+			for topic, key := range map[string]string{"_runnel_outbox": "runnel_outbox/" + session, "_runnel_cron": "sweep"} {
+				kit.Check(t, e.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}))
+				streamtest.ProduceRecords(t, e, topic, stream.Record{Key: []byte(key), Value: []byte(session)})
+			}
+		}
+	}
+	f, to := newFixture(t, closed, fill("1")), streamtest.Kafka(t)
+	fill("7")(t, to.Engine)
+	f.broker = to.Addr
+	const move = "move $DIR --to $BROKER --switch"
+	kit.Contains(t, f.record(move, ""), "another name with --rename-outbox", "another job sweep", "[exit status")
+	kit.Contains(t, f.record(move+" --rename-outbox shop", ""), "want old=new")
+	kit.Contains(t, f.record("produce $DIR --topic _runnel_cron --json", `{"key":"sweep","value":null}`+"\n"), `"produced":1`)
+	kit.Contains(t, f.record(move+" --rename-outbox runnel_outbox=shop", ""), "start the program on the cluster")
+}
+
 // A move says what a queue would lose, and switches only when that is accepted.
 func TestMoveQueueLoss(t *testing.T) {
 	kit.LongOnly(t, "needs loopback TCP")

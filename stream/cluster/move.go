@@ -13,6 +13,7 @@ var (
 	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has foreign records, has lost
 	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over, but
 	// never delete one that another service uses.
+	// At the switch, it also means that another service has the name of an outbox or of a recurring job.
 	// With MoveOptions.FullQueues, it also means that the cluster has another queue of the same name.
 	ErrMoveConflict = move.ErrConflict
 	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
@@ -24,7 +25,8 @@ var (
 
 // MoveOptions configures Move. The zero value copies all topics, and does not switch.
 type MoveOptions struct {
-	// Topics limits the move to these topics, and to the offsets and sequences in them. Default: all.
+	// Topics limits the move to these topics, and to the offsets and sequences in them. Default: all. Also name those of
+	// _runnel_outbox, _runnel_cron and _runnel_schedules.<Name> that the engine has; the switch notes each that is left out.
 	Topics []string
 	// Switch ends the move. It copies the rest, sets groups' offsets, queues' starts and named producers' sequences, and
 	// turns on the topics' retention and compaction. Close the engine's producers, consumers and queues first. The engine
@@ -45,6 +47,10 @@ type MoveOptions struct {
 	// needs Options.FullQueues, and so does the program afterwards. All topics of a queue must switch together. It excludes
 	// SkipQueues and AcceptQueueLoss. Without it, the queues become share groups.
 	FullQueues bool
+	// RenameOutboxes maps an outbox's Config.Name to the one that it gets on the cluster, where two services cannot share a name. It
+	// applies when the switch adds _runnel_outbox; a repeat of a successful switch changes nothing. Then rename the outbox's tables, as
+	// docs/operating/move.md shows, and start the program with the new name. No row is sent again.
+	RenameOutboxes map[string]string
 }
 
 // MoveInfo is the result of Move. After an error only Copied, CopiedBytes and Notes are meaningful.
@@ -78,8 +84,8 @@ type MoveInfo struct {
 //   - At the switch no transaction may be open, and the groups must have no members on the cluster. Their offsets replace those that the
 //     cluster had in these topics. Transactional ids do not move.
 //   - segment.bytes is raised if it is below 1 MiB or max.message.bytes. DeleteFinished is left out, with a note. With FullQueues the
-//     queues delete the topic's records after 7 days instead, unless it sets retention.ms. They keep their jobs, but consumer groups
-//     lose those records.
+//     queues delete the records that they have copied after 7 days instead, unless the topic sets retention.ms. They keep their jobs,
+//     but consumer groups lose those records.
 //   - A topic that is deleted during the move stays on the cluster. One with a delete.retention.ms of 0 is refused while the engine
 //     compacts it. If the cluster refuses old or future timestamps, the error names the settings to raise.
 //   - A partition is copied again if earlier calls have left out the header runnel.origin, because they skipped the queues, knew of none
@@ -107,7 +113,7 @@ func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveO
 	}
 	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options{
 		Topics: o.Topics, Switch: o.Switch, SkipQueues: o.SkipQueues, Compression: o.Compression, Progress: o.Progress,
-		AcceptQueueLoss: o.AcceptQueueLoss, FullQueues: o.FullQueues,
+		AcceptQueueLoss: o.AcceptQueueLoss, FullQueues: o.FullQueues, RenameOutboxes: o.RenameOutboxes,
 	})
 	return MoveInfo(info), err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,9 +29,19 @@ func conflictf(format string, args ...any) error {
 }
 
 // takenf returns an ErrConflict for a topic on the cluster that this source has not copied.
-func takenf(format string, args ...any) error {
-	return fmt.Errorf("%w: %s; if it is another service's, do not delete it, but move only the others with MoveOptions.Topics; "+
-		"if it is left from a rehearsal of this service, delete it on the cluster", ErrConflict, fmt.Sprintf(format, args...))
+func (r *run) takenf(format string, args ...any) error {
+	var shared []string
+	for _, t := range r.allTopics {
+		if sharingOf(&t) != nil {
+			shared = append(shared, t.Name)
+		}
+	}
+	including := ""
+	if len(shared) > 0 {
+		including = ", including " + strings.Join(shared, ", ")
+	}
+	return fmt.Errorf("%w: %s; if it is another service's, do not delete it, but move only the others with MoveOptions.Topics%s; "+
+		"if it is left from a rehearsal of this service, delete it on the cluster", ErrConflict, fmt.Sprintf(format, args...), including)
 }
 
 // about names the subject of an error, which may be nil.
@@ -50,11 +61,12 @@ type Options struct {
 	Progress        func(done, total int64)
 	AcceptQueueLoss bool
 	FullQueues      bool
+	RenameOutboxes  map[string]string
 	// Note, if set, gets each of Info.Notes as soon as it is known, one call at a time.
 	Note func(string)
 }
 
-// Validate returns stream.ErrInvalidConfig for options that contradict each other.
+// Validate returns stream.ErrInvalidConfig for options that are invalid, or contradict each other.
 func (o *Options) Validate() error {
 	switch {
 	case o.FullQueues && o.SkipQueues:
@@ -64,7 +76,7 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("%w: with MoveOptions.FullQueues the queues lose nothing, so do not set MoveOptions.AcceptQueueLoss",
 			stream.ErrInvalidConfig)
 	}
-	return nil
+	return checkOutboxNames(o.RenameOutboxes)
 }
 
 // usesShareGroups reports whether the queues become share groups, which get only their starts.
@@ -96,6 +108,8 @@ var resumeBackoff = kafka.Backoff{First: 20 * time.Millisecond, Longest: 2560 * 
 type run struct {
 	options   Options
 	source    Source
+	allTopics []Topic // see listAll
+	client    stream.Client
 	admin     stream.Admin
 	target    Target
 	limits    Limits
@@ -119,7 +133,7 @@ func Run(ctx context.Context, source Source, client stream.Client, o Options) (I
 	if err := o.Validate(); err != nil {
 		return Info{}, err
 	}
-	r := &run{options: o, source: source, admin: client.Admin(), noted: map[string]bool{}}
+	r := &run{options: o, source: source, client: client, admin: client.Admin(), noted: map[string]bool{}}
 	var err error
 	for failures := 0; failures < maxAttempts; failures++ {
 		before := r.info.Copied
@@ -162,6 +176,9 @@ func (r *run) resume(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if r.allTopics, err = r.listAll(ctx, snapshot); err != nil {
+		return err
+	}
 	if r.target, err = opener.OpenMove(ctx, r.options.Compression); err != nil {
 		return err
 	}
@@ -192,6 +209,20 @@ func (r *run) resume(ctx context.Context) (err error) {
 		r.announceQueues(ctx, snapshot)
 	}
 	return r.catchUp(ctx, snapshot)
+}
+
+// listAll returns the source's topics, with those that Options.Topics leaves out, but without settings and offsets. It opens no log, since
+// a topic may be left out for its damage. The socket has no such call, so there it returns those of the snapshot. A switch never uses one.
+func (r *run) listAll(ctx context.Context, snapshot Snapshot) (all []Topic, _ error) {
+	local, ok := r.source.(Local)
+	if !ok {
+		return snapshot.Topics, nil
+	}
+	infos, err := local.Engine.Admin().Topics(ctx)
+	for _, info := range infos {
+		all = append(all, Topic{Name: info.Name, ID: info.ID, Partitions: make([]Partition, info.Partitions)})
+	}
+	return all, err
 }
 
 // catchUp copies in passes, until one is short or the source is no longer being caught up with.

@@ -2,10 +2,12 @@ package move
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,8 +28,10 @@ type sharing struct {
 	owner func(key string) string
 	// trait returns what shows that two records of one name are from the same service, or "".
 	trait func(key string, value []byte) string
-	// clash is the note for a name that another service has too.
+	// clash gives the harm and the remedy for a name that another service has too.
 	clash string
+	// loss is what the program does without the records.
+	loss string
 }
 
 var (
@@ -35,17 +39,21 @@ var (
 		owner: func(key string) string { name, _, _ := strings.Cut(key, "/"); return name },
 		trait: func(key string, _ []byte) string { _, session, _ := strings.Cut(key, "/"); return session },
 		clash: "another service on the cluster seems to have an outbox named %s too, and two relays of one name fence each other; " +
-			"give this one another Config.Name, and run it on the directory once, before the switch",
+			"give this one another name with MoveOptions.RenameOutboxes, and rename its tables as docs/operating/move.md shows",
+		loss: "the relay would send its kept rows again",
 	}
 	cronSharing = &sharing{
 		owner: func(key string) string { return key },
 		trait: func(_ string, value []byte) string { return string(value) },
-		clash: "the cluster has another job %s of cron.Run, which stays as it is; only one of the two would run, so rename this one",
+		clash: "the cluster has another job %s of cron.Run, and only one of the two would run; " +
+			"rename this one in the program, and produce a tombstone with the old name as its key to this topic of the source",
+		loss: "cron.Run could miss a tick",
 	}
 	schedulerSharing = &sharing{
 		owner: func(key string) string { return key },
 		trait: func(_ string, value []byte) string { return string(value[min(len(value), scheduleStateBytes):]) },
-		clash: "the cluster's scheduler of that name has another job %s, which stays in place of this one; rename the job or the scheduler",
+		clash: "the cluster's scheduler of that name has another job %s; at the source, set this one under another name, and remove the old",
+		loss:  "the scheduler would lack its jobs",
 	}
 )
 
@@ -54,7 +62,22 @@ const (
 	scheduleStateBytes = 17
 	// cronProducerPrefix and the name of a job of cron.Run make that of its producer.
 	cronProducerPrefix = "cron."
+	// openTxnPatience outlasts the transaction of a relay or a scheduler that has died, which takes 60 s in earlier releases.
+	openTxnPatience = 2 * time.Minute
 )
+
+// outboxName matches what outbox.Config.Name accepts. Importing that package would link database/sql into each client of a cluster.
+var outboxName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,47}$`)
+
+func checkOutboxNames(renames map[string]string) error {
+	for _, name := range slices.Sorted(maps.Values(renames)) {
+		if !outboxName.MatchString(name) {
+			return fmt.Errorf("%w: MoveOptions.RenameOutboxes: %q is not up to 48 lower-case letters, digits and underscores, "+
+				"or starts with a digit", stream.ErrInvalidConfig, name)
+		}
+	}
+	return nil
+}
 
 // sharingOf returns nil for an ordinary topic.
 func sharingOf(t *Topic) *sharing {
@@ -81,7 +104,8 @@ type sharedTopic struct {
 	isStaged bool
 
 	additions []keyedRecord   // in the order of the source
-	foreign   map[string]bool // the source's names that another service has on the cluster
+	foreign   map[string]bool // the names that other services have on the cluster
+	clashes   []string        // one text for each of those that the source uses too
 }
 
 type keyedRecord struct {
@@ -94,9 +118,57 @@ type keyedRecord struct {
 // they do not move, where a new kind of entry would lock them out of the cluster.
 func (t *sharedTopic) journalName() string { return fmt.Sprintf("%s/%x", t.Name, t.ID) }
 
-// inspectShared returns the shared topics that the switch has to add to. startsOver says that none of the other topics has been
-// switched: an earlier switch then was a rehearsal.
-func (r *run) inspectShared(ctx context.Context, snapshot Snapshot, startsOver bool) (shared []*sharedTopic, _ error) {
+// noteSharedLeftOut names the shared topics that neither this switch nor an earlier one adds to the cluster's.
+func (r *run) noteSharedLeftOut(snapshot Snapshot) {
+	for _, source := range r.allTopics {
+		if sharingOf(&source) == nil || slices.ContainsFunc(snapshot.Topics, func(t Topic) bool { return t.ID == source.ID }) {
+			continue
+		}
+		t := sharedTopic{Topic: source}
+		if r.switchedState(t.journalName(), t.ID) == nil && r.switchedState(t.Name, t.ID) == nil {
+			r.notef("topic %s is left out, so on the cluster %s; switch that topic too before the program starts there",
+				t.Name, sharingOf(&source).loss)
+		}
+	}
+}
+
+// switchedState returns nil unless the journal has a switch of this source topic under the name.
+func (r *run) switchedState(name string, sourceID [16]byte) *topicState {
+	if state := r.journal.topics[name]; state != nil && state.switched && state.sourceID == sourceID {
+		return state
+	}
+	return nil
+}
+
+// hasSwitchedTopic reports whether the cluster still has the switched copy of any ordinary topic of the source.
+func (r *run) hasSwitchedTopic(ctx context.Context) (bool, error) {
+	for _, t := range r.allTopics {
+		state := r.switchedState(t.Name, t.ID)
+		if state == nil || sharingOf(&t) != nil {
+			continue
+		}
+		switch infos, err := r.admin.Topics(ctx, t.Name); {
+		case errors.Is(err, stream.ErrUnknownTopic):
+		case err != nil:
+			return false, about("topic "+t.Name, err)
+		case infos[0].ID == state.targetID:
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// inspectShared returns the shared topics that the switch has to add to. If there are ordinary topics to move, and the cluster has none
+// that was switched, the move starts over: an earlier switch then was a rehearsal.
+func (r *run) inspectShared(ctx context.Context, snapshot Snapshot, hasTopicsToMove bool) (shared []*sharedTopic, _ error) {
+	if !slices.ContainsFunc(snapshot.Topics, func(t Topic) bool { return sharingOf(&t) != nil }) {
+		return nil, nil
+	}
+	isLive, err := r.hasSwitchedTopic(ctx)
+	if err != nil {
+		return nil, err
+	}
+	startsOver := hasTopicsToMove && !isLive
 	for _, source := range snapshot.Topics {
 		t := &sharedTopic{Topic: source, sharing: sharingOf(&source), tp: stream.TopicPartition{Topic: source.Name}}
 		if t.sharing == nil {
@@ -144,8 +216,9 @@ func (r *run) inspectOneShared(ctx context.Context, t *sharedTopic, startsOver b
 	return false, nil
 }
 
-// planShared creates the topics that are missing, and finds out what to add. It notes the names that clash.
+// planShared creates the topics that are missing, and finds out what to add. Names that clash stop a switch, and are noted before it.
 func (r *run) planShared(ctx context.Context, shared []*sharedTopic) error {
+	var clashes []string
 	for _, t := range shared {
 		err := r.ensureShared(ctx, t)
 		if err == nil {
@@ -154,6 +227,13 @@ func (r *run) planShared(ctx context.Context, shared []*sharedTopic) error {
 		if err != nil && !errors.Is(err, errDeleted) {
 			return about("topic "+t.Name, err)
 		}
+		clashes = append(clashes, t.clashes...)
+	}
+	if r.options.Switch && len(clashes) > 0 {
+		return fmt.Errorf("%w: %s", ErrConflict, strings.Join(clashes, "; "))
+	}
+	for _, clash := range clashes {
+		r.notef("the switch will fail: %s", clash)
 	}
 	return nil
 }
@@ -191,7 +271,18 @@ func newHolding(s *sharing) *holding {
 	return &holding{sharing: s, last: map[string]int{}, traits: map[[2]string]bool{}}
 }
 
-func (h *holding) add(b batch.Batch) error {
+func (h *holding) add(record keyedRecord) {
+	if earlier, ok := h.last[record.key]; ok {
+		h.records[earlier] = keyedRecord{}
+	}
+	h.last[record.key] = len(h.records)
+	h.records = append(h.records, record)
+	if trait := h.trait(record.key, record.value); trait != "" {
+		h.traits[[2]string{h.owner(record.key), trait}] = true
+	}
+}
+
+func (h *holding) addBatch(b batch.Batch) error {
 	var r batch.Record
 	it := b.Iter()
 	for it.Next(&r) {
@@ -199,16 +290,37 @@ func (h *holding) add(b batch.Batch) error {
 		for _, header := range r.AppendHeaders(nil) {
 			record.headers = append(record.headers, kafka.Header{Key: strings.Clone(header.Key), Value: bytes.Clone(header.Value)})
 		}
-		if earlier, ok := h.last[record.key]; ok {
-			h.records[earlier] = keyedRecord{}
-		}
-		h.last[record.key] = len(h.records)
-		h.records = append(h.records, record)
-		if trait := h.trait(record.key, record.value); trait != "" {
-			h.traits[[2]string{h.owner(record.key), trait}] = true
-		}
+		h.add(record)
 	}
 	return it.Err()
+}
+
+// renamed returns the holding with new names in its keys. It refuses a name that it lacks, which may be mistyped, and to merge two.
+func (h *holding) renamed(renames map[string]string) (*holding, error) {
+	names := h.names()
+	for _, old := range slices.Sorted(maps.Keys(renames)) {
+		if !names[old] {
+			return nil, fmt.Errorf("%w: MoveOptions.RenameOutboxes: no outbox named %q has sent a row to the source",
+				stream.ErrInvalidConfig, old)
+		}
+	}
+	newName := func(old string) string { return cmp.Or(renames[old], old) }
+	isUsed := map[string]bool{}
+	for old := range names {
+		if isUsed[newName(old)] {
+			return nil, fmt.Errorf("%w: MoveOptions.RenameOutboxes: two outboxes would be named %s", stream.ErrInvalidConfig, newName(old))
+		}
+		isUsed[newName(old)] = true
+	}
+
+	out := newHolding(h.sharing)
+	for _, i := range slices.Sorted(maps.Values(h.last)) {
+		record := h.records[i]
+		old := h.owner(record.key)
+		record.key = newName(old) + record.key[len(old):]
+		out.add(record)
+	}
+	return out, nil
 }
 
 // has reports whether the last record of a key is no tombstone.
@@ -230,14 +342,13 @@ func (h *holding) names() map[string]bool {
 
 func (r *run) planAdditions(ctx context.Context, t *sharedTopic) error {
 	source, err := r.readShared(ctx, t)
+	if err == nil && t.sharing == outboxSharing {
+		source, err = source.renamed(r.options.RenameOutboxes)
+	}
 	if err != nil {
 		return err
 	}
-	target := newHolding(t.sharing)
-	starts, ends, err := r.bounds(ctx, []stream.TopicPartition{t.tp})
-	if err == nil {
-		err = r.target.Scan(ctx, t.tp, starts[t.tp].Offset, ends[t.tp].Offset, target.add)
-	}
+	target, err := r.readSharedTarget(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -250,13 +361,12 @@ func (r *run) planAdditions(ctx context.Context, t *sharedTopic) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(source.names())) {
 		if t.foreign[name] {
-			r.notef("topic %s: "+t.clash, t.Name, kafka.Printable(name))
+			t.clashes = append(t.clashes, fmt.Sprintf("topic %s: "+t.clash, t.Name, kafka.Printable(name)))
 		}
 	}
 	for _, i := range slices.Sorted(maps.Values(source.last)) {
 		record := source.records[i]
-		isTaken := target.has(record.key) && t.foreign[t.owner(record.key)]
-		if !isTaken && (record.value != nil || target.has(record.key)) {
+		if !t.foreign[t.owner(record.key)] && (record.value != nil || target.has(record.key)) {
 			t.additions = append(t.additions, record)
 		}
 	}
@@ -269,13 +379,52 @@ func (r *run) readShared(ctx context.Context, t *sharedTopic) (*holding, error) 
 	for from, end := t.Partitions[0].Start, t.Partitions[0].Stable; from < end; {
 		chunk, err := r.read(ctx, p, from, end)
 		if err == nil && chunk.Count > 0 {
-			err = h.add(chunk.Batch)
+			err = h.addBatch(chunk.Batch)
 		}
 		if err != nil {
 			return nil, err
 		}
 		from = chunk.Next
 		chunk.Free()
+	}
+	return h, nil
+}
+
+// readSharedTarget returns the committed records on the cluster. It waits for open transactions, which hide the records behind them.
+func (r *run) readSharedTarget(ctx context.Context, t *sharedTopic) (*holding, error) {
+	starts, ends, err := r.bounds(ctx, []stream.TopicPartition{t.tp})
+	if err != nil {
+		return nil, err
+	}
+	config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: 100 * time.Millisecond}
+	consumer, err := r.client.NewConsumer(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	defer consumer.Close(ctx) // it has nothing to commit
+	if err := consumer.Assign(t.tp); err != nil {
+		return nil, err
+	}
+
+	h := newHolding(t.sharing)
+	for next, advancedAt := starts[t.tp].Offset, time.Now(); next < ends[t.tp].Offset; {
+		records, err := consumer.Poll(ctx, 0)
+		if err != nil {
+			return nil, err
+		}
+		for _, record := range records {
+			h.add(keyedRecord{key: string(record.Key), value: bytes.Clone(record.Value)})
+		}
+		switch position, err := consumer.Position(t.tp); {
+		case err != nil:
+			return nil, err
+		case position > next:
+			next = position
+			advancedAt = time.Now()
+		case time.Since(advancedAt) > openTxnPatience:
+			return nil, fmt.Errorf("%w: the cluster has given no committed record from offset %d for %v; a transaction may hang there",
+				stream.ErrTimeout, next, openTxnPatience)
+		}
 	}
 	return h, nil
 }

@@ -121,18 +121,99 @@ func TestSharedTopicMovesLast(t *testing.T) {
 	})
 }
 
-// Each run names an outbox that another service has too. The other's keys stay.
+// refusal returns the text of the error of a move.
+func (p *pair) refusal(o Options, want error) string {
+	p.Helper()
+	_, err := p.move(o)
+	if !errors.Is(err, want) {
+		p.Fatalf("got %v, want %v", err, want)
+	}
+	return err.Error()
+}
+
+// An outbox whose name another service has is refused each time, and moves under a new name. The other's keys stay.
 func TestOutboxesOfOneName(t *testing.T) {
 	withPair(t, func(p *pair) {
-		p.put(p.src, outboxTopic, "box/1=mine", "box=my retired lists")
+		p.put(p.src, outboxTopic, "box/1=mine", "box=my retired lists", "box2/3=kept")
 		p.put(p.dst.Engine, outboxTopic, "box/7=theirs", "box=their retired lists")
+		theirs := p.held(outboxTopic)
 		kit.Contains(p, fmt.Sprint(p.copy().Notes), "an outbox named box too")
-		p.finish()
-		kit.Eq(p, "records", p.held(outboxTopic), []string{"box/7=theirs", "box=their retired lists", "box/1=mine"})
+		for range 2 {
+			kit.Contains(p, p.refusal(Options{Switch: true}, ErrConflict), "an outbox named box too", "RenameOutboxes")
+		}
+		rename := func(old, name string) Options {
+			return Options{Switch: true, RenameOutboxes: map[string]string{old: name}}
+		}
+		kit.Contains(p, p.refusal(rename("box", "Shop"), stream.ErrInvalidConfig), "lower-case")
+		kit.Contains(p, p.refusal(rename("bxo", "shop"), stream.ErrInvalidConfig), `no outbox named "bxo"`)
+		kit.Contains(p, p.refusal(rename("box", "box2"), stream.ErrInvalidConfig), "two outboxes")
+		kit.Eq(p, "after the refusals", p.held(outboxTopic), theirs)
+
+		p.dst.hook = func(call string) error { return map[string]error{"append " + outboxTopic + " done": errInjected}[call] }
+		p.refusal(rename("box", "shop"), errInjected)
+		p.dst.hook = func(string) error { return nil }
+		kit.Must(p.move(rename("box", "shop")))(p)
+		kit.Eq(p, "records", p.held(outboxTopic), append(theirs, "shop/1=mine", "shop=my retired lists", "box2/3=kept"))
 	})
 }
 
-// The jobs of two services' default schedulers end up in one table, and a name that both have stays the first one's.
+// Only committed records show that a name is taken, also those behind an open transaction.
+func TestSharedTopicWithTransactions(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.put(p.src, outboxTopic, "shop/1=mine", "box/1=mine")
+		p.put(p.dst.Engine, outboxTopic)
+		config := stream.ProducerConfig{TransactionalID: "other", TransactionTimeout: 3 * time.Minute}
+		producer := kit.Must(p.dst.NewProducer(p.ctx, config))(p)
+		defer producer.Close(p.ctx)
+		tx := kit.Must(producer.Begin(p.ctx))(p)
+		kit.Must(tx.ProduceSync(p.ctx, &stream.Record{Topic: outboxTopic, Key: []byte("shop/7"), Value: []byte("aborted")}))(p)
+		p.put(p.dst.Engine, outboxTopic, "box/7=theirs")
+
+		kit.Contains(p, p.refusal(Options{}, stream.ErrTimeout), "a transaction may hang")
+		notes := p.copy().Notes // the transaction expires meanwhile
+		kit.Eq(p, "notes", len(notes), 1)
+		kit.Contains(p, notes[0], "an outbox named box too")
+	})
+}
+
+// The advice to move only some topics names the shared ones, and a switch without them says what follows.
+func TestSharedTopicsLeftOut(t *testing.T) {
+	withPair(t, func(p *pair) {
+		shared := []string{"_runnel_cron", outboxTopic, "_runnel_schedules.default"}
+		for _, name := range shared {
+			p.put(p.src, name, "shop=a")
+		}
+		p.put(p.src, "taken", "k=mine")
+		p.put(p.dst.Engine, "taken", "k=theirs")
+		kit.Contains(p, p.refusal(Options{}, ErrConflict), "MoveOptions.Topics, including "+strings.Join(shared, ", "))
+
+		leftOut := func(topics ...string) (names []string) {
+			for _, note := range kit.Must(p.move(Options{Switch: true, Topics: topics}))(p).Notes {
+				if name, _, ok := strings.Cut(strings.TrimPrefix(note, "topic "), " is left out"); ok {
+					names = append(names, name)
+				}
+			}
+			return names
+		}
+		kit.Eq(p, "the first switch", leftOut("t"), shared)
+		kit.Eq(p, "with one of them", leftOut(shared[0]), shared[1:])
+		kit.Eq(p, "with the rest", leftOut(shared[1:]...), nil)
+	})
+}
+
+// A switch of further topics does not take the first one for a rehearsal.
+func TestSecondSwitchWithOtherTopics(t *testing.T) {
+	withPair(t, func(p *pair) {
+		streamtest.CreateTopic(p, p.src, "u", 1)
+		p.put(p.src, outboxTopic, "shop/1=old")
+		kit.Must(p.move(Options{Switch: true, Topics: []string{"t", outboxTopic}}))(p)
+		p.put(p.dst.Engine, outboxTopic, "shop/1=live")
+		kit.Must(p.move(Options{Switch: true, Topics: []string{"u", outboxTopic}}))(p)
+		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=live"})
+	})
+}
+
+// The jobs of two services' default schedulers end up in one table, once no name is in both.
 func TestSchedulersOfTwoServices(t *testing.T) {
 	withPair(t, func(p *pair) {
 		set := func(e *stream.Engine, topic string, names ...string) {
@@ -144,9 +225,13 @@ func TestSchedulersOfTwoServices(t *testing.T) {
 		}
 		set(p.dst.Engine, "theirs", "report", "sweep")
 		set(p.src, "t", "invoice", "sweep")
-		notes := fmt.Sprint(p.finish().Notes)
-		kit.Contains(p, notes, "another job sweep")
-		kit.Eq(p, "a note on the other job", strings.Contains(notes, "invoice"), false)
+		text := p.refusal(Options{Switch: true}, ErrConflict)
+		kit.Contains(p, text, "another job sweep")
+		kit.Eq(p, "it names the other job", strings.Contains(text, "invoice"), false)
+		set(p.src, "t", "tidy")
+		s := kit.Must(cron.Open(p.ctx, p.src, cron.SchedulerConfig{}))(p)
+		kit.Check(p, errors.Join(s.Remove(p.ctx, "sweep"), s.Close(p.ctx)))
+		p.finish()
 		var jobs []string
 		for status, err := range cron.List(p.ctx, p.dst.Engine) {
 			if status.Name != "marker" { // see isMarker
@@ -154,7 +239,7 @@ func TestSchedulersOfTwoServices(t *testing.T) {
 				jobs = append(jobs, status.Name+" "+status.Topic)
 			}
 		}
-		kit.Eq(p, "jobs", jobs, []string{"invoice t", "report theirs", "sweep theirs"})
+		kit.Eq(p, "jobs", jobs, []string{"invoice t", "report theirs", "sweep theirs", "tidy t"})
 	})
 }
 
@@ -173,7 +258,9 @@ func TestCronJobsOfTwoServices(t *testing.T) {
 		streamtest.CreateTopic(p, p.dst.Engine, "theirs", 1)
 		start(p.dst.Engine, "theirs", "sweep")
 		start(p.src, "t", "invoice", "sweep")
-		kit.Contains(p, fmt.Sprint(p.finish().Notes), "another job sweep of cron.Run")
+		kit.Contains(p, p.refusal(Options{Switch: true}, ErrConflict), "another job sweep of cron.Run", "tombstone")
+		p.put(p.src, "_runnel_cron", "sweep")
+		p.finish()
 		starts := stream.TopicPartition{Topic: "_runnel_cron"}
 		kit.Eq(p, "sequences", []bool{p.dst.sequences["cron.invoice"][starts] > 0, p.dst.sequences["cron.sweep"][starts] > 0}, []bool{true, false})
 		kit.Eq(p, "marks", p.held(starts.Topic), []string{"sweep=@daily (UTC) to theirs-0", "invoice=@daily (UTC) to t-0"})

@@ -17,6 +17,7 @@ import (
 // switchOver copies the rest of a source that is at rest, and hands the topics to the program. Every step can be
 // repeated until the last entry is in the journal.
 func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) error {
+	r.noteSharedLeftOut(snapshot)
 	topics, shared, err := r.prepare(ctx, snapshot)
 	if err == nil {
 		err = r.planShared(ctx, shared)

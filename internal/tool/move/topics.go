@@ -152,7 +152,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*shar
 	if len(topics) < all {
 		r.notef("topics that have been switched are left as they are")
 	}
-	shared, err := r.inspectShared(ctx, snapshot, all > 0 && len(topics) == all)
+	shared, err := r.inspectShared(ctx, snapshot, len(topics) > 0)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -196,13 +196,13 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 	case info.ID == t.ID:
 		return errOwnTopic
 	case dedicated && state.sourceID != t.ID:
-		return takenf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
+		return r.takenf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
 	case dedicated && state.switched:
 		if err := checkUnwritten(&t.Topic, state); err != nil {
 			return err
 		}
 	case info.Partitions > len(t.Partitions):
-		return takenf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
+		return r.takenf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
 	case !dedicated:
 		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
 	case !state.hasFinalSettings && policy != "" && policy != "delete":
@@ -230,7 +230,7 @@ func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error
 	starts, ends, err := r.bounds(ctx, tps)
 	for i := 0; err == nil && i < len(tps); i++ {
 		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(batch.Batch) error {
-			return takenf("it already has records on the cluster")
+			return r.takenf("it already has records on the cluster")
 		})
 	}
 	return err
