@@ -146,7 +146,7 @@ func (c *candidate) runGeneration() error {
 
 // wantsElection reports whether the group may choose otherwise than when this instance has joined.
 func (c *candidate) wantsElection(joined time.Time) bool {
-	if _, isWorker := c.link.role(); isWorker != c.wasWorker {
+	if _, isWorker := c.link.role(); isWorker != c.wasWorker || c.hasOutdatedFailures() {
 		return true
 	}
 	isSettled := c.term.isServing() && time.Since(joined) > c.link.slowed(settleTime)
@@ -229,8 +229,13 @@ func isFailure(cause error) bool {
 	return cause != errResigned && !errors.Is(cause, statelog.ErrReplaced)
 }
 
+// hasOutdatedFailures reports whether failed terms still count that forgetEndedTerm would forget.
+func (c *candidate) hasOutdatedFailures() bool {
+	return c.failedTerms > 0 && c.term == nil && time.Since(c.termEnded) > failureMemory
+}
+
 func (c *candidate) forgetEndedTerm() {
-	if c.term == nil && time.Since(c.termEnded) > failureMemory {
+	if c.hasOutdatedFailures() {
 		c.failedTerms = 0
 	}
 	if c.term == nil || c.term.ctx.Err() == nil {

@@ -55,17 +55,16 @@ func TestWorkerTakesOverFromAnEnqueuer(t *testing.T) {
 	})
 }
 
+// The only worker gets its queue back, although no instance comes or goes.
 func TestFailedTermIsForgotten(t *testing.T) {
 	withRig(t, func(r *rig) {
-		first, second := r.open(plain), r.open(plain)
+		worker := r.open(plain)
+		enqueuer, _ := r.openTyped()
 		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "_runnel.q.replies"))
-		time.Sleep(15 * time.Minute)
-		kit.Eq(r, "the second has taken over", r.keeper.Load() == second, true)
-
-		r.openTyped()
-		r.ok(second.Close())
-		time.Sleep(settleTime)
-		kit.Eq(r, "the first is back", r.keeper.Load() == first, true)
+		time.Sleep(5 * time.Minute)
+		kit.Eq(r, "the enqueuer has taken over", r.keeper.Load() == enqueuer, true)
+		time.Sleep(10 * time.Minute)
+		kit.Eq(r, "the worker is back", r.keeper.Load() == worker, true)
 	})
 }
 
