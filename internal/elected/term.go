@@ -72,7 +72,6 @@ func newTerm(ctx context.Context, s *site) *term {
 func (t *term) run(onServing func()) {
 	began := time.Now()
 	t.Logger.Info("reading the state of the queue, to run it in this instance", "queue", t.queue)
-	t.spawn(t.endHangingTxns)
 	for _, step := range []func() error{t.checkTopics, t.openEngine, t.rebuild, t.startQueue, t.openServer} {
 		if err := step(); err != nil {
 			t.end(err)
@@ -140,6 +139,7 @@ func (t *term) openEngine() (err error) {
 
 // rebuild reads first and claims then, so that the last keeper can serve for most of the time.
 func (t *term) rebuild() (err error) {
+	t.spawn(t.endHangingTxns)
 	reader := statelog.NewReader(t.log, t.store)
 	reader.SkipHistory()
 	if err := reader.CatchUp(t.ctx); err != nil {

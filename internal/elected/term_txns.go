@@ -53,5 +53,8 @@ func (t *term) abortIfOwn(txn HangingTxn) error {
 	if txn.TransactionalID != t.transactionalID && !isAbandoned {
 		return fmt.Errorf("it is not known to be the queue's; its transactional id is %q", txn.TransactionalID)
 	}
+	if err := t.writer.Confirm(t.ctx); err != nil { // a keeper that has been replaced must not fence its successor
+		return err
+	}
 	return t.Cluster.Admin().AbortTransaction(t.ctx, txn.TopicPartition, txn.ProducerID)
 }
