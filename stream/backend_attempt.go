@@ -43,7 +43,7 @@ func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Rec
 	nextRounds := a.prepareNextRounds(records)
 	if len(nextRounds) > 0 {
 		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
-		_, _ = queue.OfLease(a.lease).Reader.PlaceOf(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
+		_, _ = queue.OfLease(a.lease).Reader.GetUnfinished(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
 		if err := kafka.ContextError(ctx); err != nil {
 			return err
 		}

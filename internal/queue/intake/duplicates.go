@@ -127,7 +127,7 @@ func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (jo
 	}
 
 	in.ExpectExternalProducers()
-	owner, err := in.reader.Get(ctx, id)
+	owner, err := in.reader.GetHolder(ctx, id)
 	if err != nil {
 		return record, err
 	}

@@ -70,7 +70,7 @@ func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n
 			n += changed
 		}
 	}
-	for _, err := range o.reader.Chunks(ctx, &query.Query{Filter: f, NoRecords: true}, apply) {
+	for _, err := range o.reader.Chunks(ctx, &query.Query{Filter: f, NoRecords: true, NoHistory: true}, apply) {
 		first = cmp.Or(first, err)
 	}
 	if n == 0 && first != nil {

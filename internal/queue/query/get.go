@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -117,15 +118,40 @@ func (r *Reader) withPartition(ctx context.Context, at ledger.Place, fn func(*le
 	return fn(p)
 }
 
-// WithJob calls fn with the lock and with the job that has an id, if that is open or dead. Errors: kafka.ErrUnknownJob.
-func (r *Reader) WithJob(ctx context.Context, id string, fn func(*ledger.Partition, jobtable.Job) error) error {
-	if r.queue.IsHistoryPending() { // without an open or dead job, the history would only change the words of the error
-		if _, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true, NoHistory: true}); err != nil {
-			return err
+// GetUnfinished returns the open job with an id, or else the last dead one, without its record. It never waits for the history.
+// Errors: kafka.ErrUnknownJob.
+func (r *Reader) GetUnfinished(ctx context.Context, id string) (Job, error) {
+	filter := Filter{ID: id}
+	filter.NarrowTo(slices.Clone(jobtable.States))
+	return r.GetBy(ctx, Query{Filter: filter, NoRecords: true})
+}
+
+// getUnlessFinished is Get without the record, for a caller to whom a finished job is as good as none. It waits for the history only
+// if it finds a dead job, since a later one with that id may have finished.
+func (r *Reader) getUnlessFinished(ctx context.Context, id string) (Job, error) {
+	if r.queue.IsHistoryPending() {
+		if job, err := r.GetUnfinished(ctx, id); err != nil || !job.Status.State.IsDead() {
+			return job, err
 		}
 	}
+	return r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+}
+
+// GetHolder is Get without the record. It does not wait for the history if the job is open, or its id is remembered.
+func (r *Reader) GetHolder(ctx context.Context, id string) (Job, error) {
+	if r.queue.IsHistoryPending() {
+		job, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true, NoHistory: true})
+		if err == nil && !job.Status.State.IsDead() {
+			return job, nil
+		}
+	}
+	return r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+}
+
+// WithJob calls fn with the lock and with the job that has an id, if that is open or dead. Errors: kafka.ErrUnknownJob.
+func (r *Reader) WithJob(ctx context.Context, id string, fn func(*ledger.Partition, jobtable.Job) error) error {
 	for isDone := false; ; {
-		found, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+		found, err := r.getUnlessFinished(ctx, id)
 		if err != nil {
 			return err
 		}

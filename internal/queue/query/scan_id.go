@@ -101,7 +101,7 @@ func (r *Reader) selectID(ctx context.Context, p *ledger.Partition, query *Query
 		return nil, p.Failed()
 	}
 
-	jobs, err := jobsWithID(p, query.ID)
+	jobs, err := jobsWithID(p, query)
 	if errors.Is(err, ledger.ErrHistoryPending) {
 		return nil, err
 	}
@@ -115,10 +115,10 @@ func (r *Reader) selectID(ctx context.Context, p *ledger.Partition, query *Query
 	return selected, err
 }
 
-// jobsWithID returns the partition's unfinished jobs with an id by offset, and then the accepted one unless the history
-// has that.
-func jobsWithID(p *ledger.Partition, id string) (jobs []jobtable.Job, err error) {
-	q := p.Queue
+// jobsWithID returns the partition's unfinished jobs with the query's id by offset, and then the accepted one unless the
+// query gets that from the history.
+func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err error) {
+	q, id := p.Queue, query.ID
 	if p.Table.Spans(jobtable.ByOffset)+p.Table.Spans(jobtable.AcceptedIDs) == 0 {
 		return nil, nil
 	}
@@ -150,14 +150,15 @@ func jobsWithID(p *ledger.Partition, id string) (jobs []jobtable.Job, err error)
 		}
 	}
 	isAccepted := found && owner.List == jobtable.AcceptedIDs && owner.Partition == p.TP.Partition
-	if !isAccepted || !q.IsInWindow(owner.Time, q.Now.Wall) {
+	if !isAccepted || !q.IsInWindow(owner.Time, q.Now.Wall) || !query.Wants(jobtable.Accepted) {
 		return jobs, nil
 	}
-	_, isInHistory, err := inHistory(p, owner.Offset)
-	if !isInHistory && err == nil {
-		jobs = append(jobs, owner.AcceptedJob(id))
+	if query.hasHistory {
+		if _, isInHistory, err := inHistory(p, owner.Offset); isInHistory || err != nil {
+			return jobs, err
+		}
 	}
-	return jobs, err
+	return append(jobs, owner.AcceptedJob(id)), nil
 }
 
 // currentJob returns a single job. It does not wait for maintenance to reach one whose time has come.
