@@ -207,6 +207,7 @@ func choose(offers [][]byte) (best int) {
 func (c *candidate) beginTerm() {
 	l := c.link
 	t := newTerm(context.Background(), l.site)
+	t.mayDecline = c.failedTerms == 0 // an instance that is chosen despite a failure is the best that is left
 	c.term = t
 	c.termBegan = time.Now()
 	c.published = ""

@@ -73,7 +73,7 @@ func (l *link) noteTerm(t *term) {
 // noteFailure is for the candidate.
 func (l *link) noteFailure(err error) {
 	l.Logger.Error("cannot run the queue in this instance", "queue", l.queue, "error", err)
-	if errors.Is(err, kafka.ErrUnsupported) && l.hasOtherCandidates() { // one of them may be of a later release
+	if errors.Is(err, kafka.ErrUnsupported) && l.hasOtherCandidates(l.ctx) { // one of them may be of a later release
 		err = errors.New(err.Error())
 	}
 	isDismissed := isFinal(err) && l.dismissStandIn()
@@ -85,8 +85,9 @@ func (l *link) noteFailure(err error) {
 	})
 }
 
-func (l *link) hasOtherCandidates() bool {
-	g, _ := l.Cluster.Group(l.ctx, l.queue)
+// hasOtherCandidates is for a client that is a candidate itself.
+func (s *site) hasOtherCandidates(ctx context.Context) bool {
+	g, _ := s.Cluster.Group(ctx, s.queue)
 	return g.Members > 1
 }
 

@@ -48,6 +48,7 @@ type term struct {
 	storedTopics []string // of the queue, until that is loaded
 	isImport     bool
 	isView       bool
+	mayDecline   bool          // it fails before its claim if the history does not fit, and another instance stands for keeper
 	historyGrew  chan struct{} // capacity 1
 	needsTrim    chan struct{} // capacity 1; signals a rewrite by reclaim
 	isShedding   atomic.Bool   // see boundHistory
@@ -145,6 +146,9 @@ func (t *term) rebuild() (err error) {
 	if err := reader.CatchUp(t.ctx); err != nil {
 		return t.stateError(err)
 	}
+	if err := t.checkRoomFor(reader.Position()); err != nil && t.mayDecline && t.hasOtherCandidates(t.ctx) {
+		return err
+	}
 	t.claims.Do(func() {})
 	if t.claim, err = statelog.Claim(t.ctx, t.log); err != nil {
 		return err
@@ -190,7 +194,7 @@ func (t *term) startQueue() (err error) {
 	if err := t.loadQueue(); err != nil {
 		return err
 	}
-	if t.claimedAt.LacksHistory() {
+	if t.claimedAt.LacksHistory() && !t.isView {
 		t.beginBackfill()
 	}
 	t.keeper = keeper.NewFedServer(t.engine, t.feed, t.slowed)

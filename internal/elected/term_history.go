@@ -3,6 +3,7 @@ package elected
 import (
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/statelog"
 )
@@ -36,6 +37,7 @@ func (t *term) beginBackfill() {
 		t.writer.NoteHistory(whole)
 		t.coordinator().NoteHistoryArrived()
 		t.rewriting.Unlock()
+		chans.Signal(t.historyGrew) // the last keeper may have had more room
 		t.Logger.Info("the history of the queue has been read", "queue", t.queue, "took", time.Since(began))
 	})
 }

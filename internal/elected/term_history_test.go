@@ -3,13 +3,17 @@ package elected_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -37,9 +41,13 @@ func (in *instance) finishJobs(n int) {
 
 // withSlowHistory has a keeper with a history, and one other instance, whose reading of that is held back.
 func withSlowHistory(t *testing.T, fn func(r *rig, keeper, other *instance, arrive func())) {
+	withSlowHistoryOf(t, withHistory, fn)
+}
+
+func withSlowHistoryOf(t *testing.T, config stream.QueueConfig, fn func(r *rig, keeper, other *instance, arrive func())) {
 	withRig(t, func(r *rig) {
 		r.tuning.RewriteBytes = 32 << 10
-		keeper, other := r.open(withHistory), r.open(withHistory)
+		keeper, other := r.open(config), r.open(config)
 		r.produce(job("later", nextYear()), job("dead"))
 		r.ok(keeper.queue.Reject(r.ctx, nil, keeper.receive("dead#1")...))
 		keeper.finishJobs(oldJobs)
@@ -147,15 +155,76 @@ func TestCallsBeforeTheHistoryIsRead(t *testing.T) {
 	})
 }
 
-// Without a keeper, the figures of a queue do not wait for its history either.
+// pausingProducer calls afterwards between the storing of a record and its receipt.
+type pausingProducer struct {
+	stream.Producer
+	afterwards func()
+}
+
+func (p pausingProducer) ProduceSync(ctx context.Context, record *stream.Record) (stream.Receipt, error) {
+	defer p.afterwards()
+	return p.Producer.ProduceSync(ctx, record)
+}
+
+// The ids of the window come with the extract, so the calls that run or change jobs need no history for them.
+func TestRememberedIDsBeforeTheHistoryIsRead(t *testing.T) {
+	config := withHistory
+	config.DedupWindow = time.Hour
+	withSlowHistoryOf(t, config, func(r *rig, keeper, other *instance, arrive func()) {
+		promptly := func(what string, want error, call func(ctx context.Context) error) {
+			ctx, cancel := context.WithTimeout(r.ctx, 10*time.Second)
+			defer cancel()
+			if err := call(ctx); !errors.Is(err, want) || ctx.Err() != nil {
+				r.Errorf("%s has returned %v", what, err)
+			}
+		}
+		enqueue := func(p stream.Producer, id string, isDuplicate bool) {
+			promptly("Enqueue of "+id, nil, func(ctx context.Context) error {
+				ticket, err := other.jobs.Enqueue(ctx, p, new(job(id)))
+				if err == nil {
+					kit.Eq(r, id+" is a duplicate", ticket.Duplicate, isDuplicate)
+				}
+				return err
+			})
+		}
+		p := kit.Must(other.NewProducer(r.ctx, stream.ProducerConfig{}))(r)
+		enqueue(pausingProducer{p, func() { // one keeper reads the record, and the next is asked about it
+			time.Sleep(time.Second)
+			kit.Must(keeper.jobs.Get(r.ctx, "old0"))(r)
+			r.ok(keeper.Close())
+			time.Sleep(settleTime)
+		}}, "old0", true)
+		kit.Eq(r, "the other has taken over", r.keeper.Load() == other, true)
+		enqueue(p, "old1", true)
+		enqueue(p, "new", false)
+
+		promptly("Signal", stream.ErrUnknownJob, func(ctx context.Context) error { return other.jobs.Signal(ctx, "old2", "go", nil) })
+		promptly("Send", stream.ErrUnknownJob, func(ctx context.Context) error {
+			return kit.Must(internals.BackendOfJobs(other.jobs))(r).SendMessage(ctx, "q", mail.Letter{ID: "old2", Box: "box"})
+		})
+		promptly("Cancel", nil, func(ctx context.Context) error {
+			cancelled, err := other.jobs.Cancel(ctx, stream.JobFilter{ID: "old2"})
+			kit.Eq(r, "cancelled jobs", cancelled, 0)
+			return err
+		})
+		promptly("Finish", nil, func(ctx context.Context) error { return other.receive("new#1")[0].Finish(ctx, nil, job("new")) })
+		other.accept("new#1")
+		kit.Eq(r, "histories read", r.log.Count("the history of the queue has been read"), 0)
+		arrive()
+	})
+}
+
+// Without a keeper, the figures of a queue need no history. It is read for the first call that does.
 func TestViewBeforeTheHistoryIsRead(t *testing.T) {
 	withSlowHistory(t, func(r *rig, keeper, other *instance, _ func()) {
 		r.ok(other.Close())
 		r.ok(keeper.Close())
 		tool := r.connect()
-		arrive := tool.holdBackHistory()
+		var hasRead atomic.Bool
+		tool.watch(func(request []byte) { hasRead.CompareAndSwap(false, r.fetchesStartOfState(request)) })
 		kit.Eq(r, "scheduled jobs", cluster.NewMonitor(tool.Client).Metrics().Queues["q"].Scheduled, 1)
-		arrive()
+		time.Sleep(time.Second)
+		kit.Eq(r, "the monitor has read the history", hasRead.Load(), false)
 		kit.Eq(r, "result", string(kit.Must(tool.jobs.Get(door.OnlyLooking(r.ctx), "old0"))(r).Result), "old0")
 		kit.Eq(r, "it has not become the keeper", r.keeper.Load() != tool, true)
 	})

@@ -1,9 +1,11 @@
 package elected
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/statelog"
 )
 
 const (
@@ -16,6 +18,8 @@ const (
 	earlyLimit   = 0.3
 	feedLimit    = 1.0 / 3
 	historyLimit = 0.4
+	// backfillLimit is the share that the last keeper's store may take. No history can give way before all of it has been read.
+	backfillLimit = 0.5
 	// shedTo is the part of a limit down to which the history gives way. Each time costs a rewrite, which must not come too often.
 	shedTo = 0.8
 
@@ -37,6 +41,17 @@ func (t *term) measureRoom() cacheRoom {
 		return cacheRoom{}
 	}
 	return cacheRoom{used: float64(used), capacity: float64(used) + float64(free) - unflushedBytes}
+}
+
+// checkRoomFor returns an error if the history that a reader has left out does not fit into the cache.
+func (t *term) checkRoomFor(at statelog.Position) error {
+	room := t.measureRoom()
+	room.used = float64(at.StoreBytes())
+	if room.used == 0 || room.excess(backfillLimit) <= 0 {
+		return nil
+	}
+	return fmt.Errorf("the cache in %s (Options.CacheDir) has too little room for the queue's history; the state takes %d MiB",
+		t.CacheDir, at.StoreBytes()>>20)
 }
 
 // noteHistoryGrowth is queue.Options.HistoryGrew. Measuring waits for the disk, so that is left to boundHistory.

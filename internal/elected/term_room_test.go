@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -46,6 +47,73 @@ func TestHistoryGivesWayInTheCache(t *testing.T) {
 			})
 		})
 	}
+}
+
+const tooLittleRoom = "has too little room for the queue's history"
+
+// finishLargeJobs adds the jobs "0" and so on to the history, each with 500 kB that cannot be compressed.
+func (in *instance) finishLargeJobs(jobs int) {
+	r := in.rig
+	random := rand.NewChaCha8([32]byte{})
+	for n := range jobs {
+		record := job(fmt.Sprint(n))
+		record.Value = make([]byte, 500_000)
+		kit.Must(random.Read(record.Value))(r)
+		r.produce(record)
+		in.accept(fmt.Sprint(n, "#1"))
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// shrinkDisk gives the next instance a disk of its own, with so many free bytes.
+func (r *rig) shrinkDisk(free int64) {
+	disk := vfs.NewSim(1)
+	disk.SetFree(free)
+	r.tuning.FS = disk
+}
+
+// An instance with too little room for the history leaves the queue to one that has more, and takes it only if none is left.
+func TestTakeoverWithLittleRoom(t *testing.T) {
+	kit.LongOnly(t, "it needs a large history")
+	withRig(t, func(r *rig) {
+		r.tuning.RewriteBytes = 4 << 20
+		first := r.open(withHistory)
+		first.finishLargeJobs(32)
+		enqueuer, _ := r.openTyped()
+		r.ok(first.Close())
+		time.Sleep(settleTime)
+
+		for range 2 {
+			r.shrinkDisk(28 << 20)
+			r.open(withHistory)
+		}
+		time.Sleep(settleTime)
+		kit.Eq(r, "the enqueuer has kept the queue", r.keeper.Load() == enqueuer, true)
+		kit.Eq(r, "refusals", r.log.Count(tooLittleRoom), 2)
+
+		r.ok(enqueuer.Close())
+		time.Sleep(settleTime)
+		worker := r.keeper.Load()
+		kit.Eq(r, "a worker has taken it", worker != enqueuer, true)
+		kit.Contains(r, r.log.String(), "left the history")
+		r.produce(job("next"))
+		worker.accept("next#1")
+	})
+}
+
+// A view cannot let the history give way, so it refuses the calls that need one that is too large.
+func TestViewWithLittleRoom(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.tuning.RewriteBytes = 4 << 20
+		in := r.open(withHistory)
+		in.finishLargeJobs(12)
+		r.ok(in.Close())
+
+		r.shrinkDisk(9 << 20)
+		w := r.newWatcher()
+		_, err := w.jobs.Get(door.OnlyLooking(r.ctx), "0")
+		kit.Says(r, err, stream.ErrStorage, tooLittleRoom)
+	})
 }
 
 // Small jobs at a steady rate would fill the cache several times. The history gives way before the queue has to stop reading.

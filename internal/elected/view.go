@@ -145,7 +145,22 @@ func (v *view) run() {
 		}
 	}
 	close(v.ready)
+	v.backfillOnDemand()
 	<-v.ctx.Done()
+}
+
+// backfillOnDemand waits for the first call that needs the history. A monitor never makes one.
+func (v *view) backfillOnDemand() {
+	select {
+	case <-v.coordinator().HistoryWanted():
+	case <-v.ctx.Done():
+		return
+	}
+	if err := v.checkRoomFor(v.claimedAt); err != nil {
+		v.end(kafka.Storage(err))
+		return
+	}
+	v.beginBackfill()
 }
 
 // readState reads up to the present end of the state topic, where the claim of a keeper would be.
@@ -184,17 +199,22 @@ func (v *view) call(ctx context.Context, request []byte) ([]byte, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w; no instance runs the queue, and this process is still reading its state", kafka.ContextError(ctx))
 	}
-	if cause := context.Cause(v.ctx); needsOperator(cause) || errors.Is(cause, kafka.ErrStorage) {
-		return nil, cause
-	}
 	if !chans.IsClosed(v.ready) {
-		return nil, v.away()
+		return nil, v.endError()
 	}
 	reply, err := v.Call(ctx, request)
 	if v.ctx.Err() != nil { // its end may have cut the call short
-		return nil, v.away()
+		return nil, v.endError()
 	}
 	return reply, err
+}
+
+// endError is for the calls of a view that has ended. They are repeated, unless the next view would end in the same way.
+func (v *view) endError() error {
+	if cause := context.Cause(v.ctx); needsOperator(cause) || errors.Is(cause, kafka.ErrStorage) {
+		return cause
+	}
+	return v.away()
 }
 
 // readOnlyCluster keeps a view from writing whatever its queue decides, and above all from fencing the keeper's transactions.

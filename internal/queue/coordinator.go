@@ -56,7 +56,7 @@ type Options struct {
 
 // Coordinator holds the queues of an engine. All methods are safe for concurrent use.
 type Coordinator struct {
-	historyArrived chan struct{} // see ledger.Config
+	historyArrived, historyWanted chan struct{} // see ledger.Config
 
 	options Options
 	clock   *clock.Clock
@@ -96,6 +96,7 @@ func (c *Coordinator) Start() {
 func (c *Coordinator) StartFilled(lacksHistory bool) error {
 	if lacksHistory {
 		c.historyArrived = make(chan struct{})
+		c.historyWanted = make(chan struct{}, 1)
 	}
 	c.beganAt = c.options.Now()
 	if err := c.loadQueues(); err != nil {
@@ -104,6 +105,9 @@ func (c *Coordinator) StartFilled(lacksHistory bool) error {
 	c.Start()
 	return nil
 }
+
+// HistoryWanted signals that a call waits for the history that the store has lacked at StartFilled.
+func (c *Coordinator) HistoryWanted() <-chan struct{} { return c.historyWanted }
 
 // NoteHistoryArrived says that the store has the history that it has lacked at StartFilled.
 func (c *Coordinator) NoteHistoryArrived() {

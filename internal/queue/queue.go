@@ -72,7 +72,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: o.ReadOnly}
 	q.ledger = ledger.New(ledger.Config{
 		QueueCore: core{q}, Name: name, Clock: c.clock, Store: o.Store, Host: o.Host, Fence: o.Fence, Logger: o.Logger,
-		IsReadOnly: o.ReadOnly, DueEpoch: o.DueEpoch, HistoryArrived: c.historyArrived,
+		IsReadOnly: o.ReadOnly, DueEpoch: o.DueEpoch, HistoryArrived: c.historyArrived, HistoryWanted: c.historyWanted,
 	}, settings, c.limits(), c.cache)
 	q.addParts()
 	q.listTasks()

@@ -13,6 +13,8 @@ import (
 type extract struct {
 	offset int64 // of its begin
 	base   int64 // the offset from which the log has the history that it lacks
+	// storeBytes is what the state, with its history, has taken on the writer's disk. 0: little, or not known.
+	storeBytes int64
 }
 
 // ExtractDue signals that Extract may have work to do.
@@ -81,7 +83,20 @@ func (w *Writer) appendExtract(needed meta.NeededRecords) (_ extract, size int64
 	if size, err = w.appendPieces(needed); err != nil {
 		return extract{}, 0, err
 	}
-	return extract{offset: begin, base: from}, size, w.await(w.ctx, w.add(kindExtractEnd, nil))
+	storeBytes, err := w.measureStore()
+	if err != nil {
+		return extract{}, 0, err
+	}
+	return extract{offset: begin, base: from, storeBytes: storeBytes}, size, w.await(w.ctx, w.add(kindExtractEnd, nil))
+}
+
+// measureStore returns extract.storeBytes. The last figure holds until the store has the history.
+func (w *Writer) measureStore() (int64, error) {
+	w.mu.Lock()
+	least := w.mu.expectedBytes
+	w.mu.Unlock()
+	used, _, err := w.store.Room()
+	return max(used, least), err
 }
 
 // maxSearch is how many records at the end of a log are searched for an entry. Only claims and decisions lie after the last.
@@ -116,6 +131,9 @@ func findExtract(ctx context.Context, log Log, start, end int64) (found extract,
 // LacksHistory reports whether the reader has begun at an extract. ReadHistory must follow then.
 func (p Position) LacksHistory() bool { return p.extract != extract{} }
 
+// StoreBytes returns about what the store will take on its disk after ReadHistory, or 0 if that is not known or not needed.
+func (p Position) StoreBytes() int64 { return p.extract.storeBytes }
+
 // ReadHistory gives a store what its reader has left out, while the store is in use. log must not be the writer's. It returns the
 // position of a reader that has read all, and has the errors of Reader.Finish.
 func ReadHistory(ctx context.Context, log Log, store *meta.Store, term Term, at Position) (Position, error) {
@@ -139,6 +157,7 @@ func (w *Writer) NoteHistory(whole Position) {
 	whole.base.changeBytes += w.mu.base.changeBytes
 	whole.base.barsExtracts = w.mu.base.barsExtracts
 	w.mu.base = whole.base
+	w.mu.expectedBytes = 0
 	w.mu.Unlock()
 	w.noteGrowth(0, 0)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // In these tests the history is the copies below firstNeeded.
@@ -94,6 +95,38 @@ func (l *memoryLog) asReleased() *memoryLog {
 		released.records[i].Key = r.Key[:end]
 	}
 	return released
+}
+
+func TestStoredKeysOfExtracts(t *testing.T) {
+	const withoutSize = "runnel.state\x01\x08\x02\x04\x06\x00\x02\x04\x00\x14\x02"
+	for key, storeBytes := range map[string]int64{withoutSize: 0, withoutSize + "\x80\x80\x80\x01": 1 << 20} {
+		h := kit.Must(headerOf(&stream.Record{Key: []byte(key)}))(t)
+		kit.Eq(t, "extract", h.extract == extract{offset: 10, base: 1, storeBytes: storeBytes}, true)
+		kit.Eq(t, "key", string(h.encode()), key)
+	}
+}
+
+// A keeper that lacks the history passes on the size that it was told, since its own store says nothing about that.
+func TestSizeOutlastsKeepersThatLackTheHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := newLog(t)
+		k := takeOver(t, log)
+		takeOverAfterExtract := func() int64 {
+			k.extract()
+			k.close()
+			k = takeOverQuickly(t, log)
+			return k.at.StoreBytes()
+		}
+		random := rand.NewChaCha8([32]byte{})
+		large := make([]byte, 100_000)
+		kit.Must(random.Read(large))(t)
+		k.setCopy(0, string(large))
+		kit.Check(t, k.store.CompactQueues())
+		size := takeOverAfterExtract()
+		kit.Eq(t, "it covers the history", size >= int64(len(large)), true)
+		kit.Eq(t, "the size from a keeper without it", takeOverAfterExtract(), size)
+		k.close()
+	})
 }
 
 // Whatever keepers do before their history has arrived, each has the needed copies at once, and then the same as a reader of the

@@ -134,6 +134,9 @@ func (r *Reader) beginAt(start int64, e extract) error {
 	return nil
 }
 
+// Position returns how far CatchUp has come. Only that of Finish will do for a writer.
+func (r *Reader) Position() Position { return r.at }
+
 // Finish reads up to the claim of a term. It follows a successful CatchUp, and has its errors.
 func (r *Reader) Finish(ctx context.Context, term Term) (Position, error) {
 	if term.Number < r.next {

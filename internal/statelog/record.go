@@ -94,6 +94,9 @@ func (h header) encode() []byte {
 			key = binary.AppendVarint(key, *field)
 		}
 	}
+	if h.extract.storeBytes > 0 {
+		key = binary.AppendVarint(key, h.extract.storeBytes)
+	}
 	return key
 }
 
@@ -122,6 +125,9 @@ func headerOf(r *stream.Record) (h header, err error) {
 		for _, field := range h.laterFields(&laterKind) {
 			read(field)
 		}
+	}
+	if len(rest) > 0 {
+		read(&h.extract.storeBytes)
 	}
 	if !ok || h.kind < kindCreation || h.kind > kindEnd || h.part >= h.parts {
 		return header{}, fmt.Errorf("%w: the key at offset %d is not valid", kafka.ErrCorrupt, r.Offset)

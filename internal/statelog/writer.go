@@ -61,6 +61,8 @@ type Writer struct {
 		extract      extract // the last one
 		untilExtract int64   // bytes of the log after which the next one is due
 		lastDrop     int64   // see Position
+
+		expectedBytes int64 // Position.StoreBytes, until NoteHistory
 	}
 }
 
@@ -103,6 +105,7 @@ func (w *Writer) Start(store *meta.Store, term Term, at Position) {
 	w.mu.base = at.base
 	w.mu.extract = at.extract
 	w.mu.lastDrop = at.lastDrop
+	w.mu.expectedBytes = at.StoreBytes()
 }
 
 // Record implements meta.Recorder.

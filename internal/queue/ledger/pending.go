@@ -26,5 +26,6 @@ func (q *Queue) AwaitHistory(ctx context.Context) error {
 	if !q.IsHistoryPending() {
 		return nil
 	}
+	chans.Signal(q.HistoryWanted)
 	return chans.Await(ctx, q.HistoryArrived)
 }

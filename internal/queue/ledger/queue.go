@@ -47,6 +47,8 @@ type Config struct {
 	DueEpoch   int32 // see meta.Store.DueEpoch
 	// HistoryArrived is closed once the store has the whole history; nil: it has had that from the start. See pending.go.
 	HistoryArrived <-chan struct{}
+	// HistoryWanted has the capacity 1, and is signalled by each call that waits for that.
+	HistoryWanted chan<- struct{}
 }
 
 // Queue is the ledger of one queue.
