@@ -62,6 +62,57 @@
 //     the owner of a partition only for consumers of the same client. For those, it accepts a GroupMetadata from before a
 //     rebalance if the member has kept the partitions.
 //
+// # Group protocols
+//
+// Kafka has two protocols for groups: the classic one, and KIP-848, in which the broker assigns the partitions. A consumer
+// uses KIP-848 where it can, and Groups then shows the assignor uniform. Members of both protocols and of earlier releases
+// can share a group, so they can be deployed and rolled back one at a time. A consumer uses the classic protocol in these cases:
+//
+//   - The cluster has no KIP-848, as Kafka 3, or will not convert the group.
+//   - group.consumer.migration.policy is not bidirectional, which is Kafka's default, or the client lacks DescribeConfigs on
+//     the cluster to read it. After a rollback, a KIP-848 group could then refuse the classic members. This does not apply to
+//     a group that has members of KIP-848 already.
+//   - None of its topics exists yet. The member joins again, under a new id, when one appears.
+//   - Assignors names any but UniformAssignor, even the default, since the broker runs only its own assignors.
+//   - InstanceID is set, since KIP-848 refuses a second instance, and does not fence the first.
+//   - SessionTimeout is set. With KIP-848 the broker decides, and its default is 45 s too.
+//
+// # Lost records
+//
+// A cluster can lose the end of a log, as when a replica that is behind becomes the partition's leader. A consumer then
+// logs a warning, and goes on after the last surviving record. It detects the loss by LeaderEpoch, which rises with each new
+// leader. After a Seek it has no epoch, so it notices a loss only if its position is out of range, and then follows Reset.
+//
+// A program may change the Offset of a committed offset and keep its LeaderEpoch. If the new offset is beyond the end of that
+// epoch's records, the next consumer would take that for a loss, so the commit stores the epoch -1. If a group has such a
+// pair stored anyway, its consumer goes back once, and reads again from the end of that epoch.
+//
+// # Edge cases of full queues
+//
+//   - Records wait for their DeliveryTimeout. Other calls give up with ErrTimeout when the server or the keeper has been away
+//     for RequestTimeout, and those of a running job when its lease ends. Run and Wait go on. Wait needs KeepFinished to find
+//     a job that has ended meanwhile. A restart of the server ends a running List with ErrTimeout.
+//   - A lost reply gives ErrOutcomeUnknown in Cancel, RunNow, Reschedule and Signal, and in a Save with records that leaves its
+//     note as it was. The client repeats all other calls safely.
+//   - If the server comes back without the queue, Run returns ErrUnknownGroup.
+//   - SetOffsets, DeleteOffsets and DeleteGroup wait for the leases of instances that are not connected.
+//   - An instance that is killed during its drain uses an attempt of each job.
+//   - The queue's counters are the server's or the keeper's. A client's Metrics has only the backlog of its open queues.
+//   - With several addresses, Connect waits up to RequestTimeout for a standby's takeover.
+//
+// These apply only on Kafka:
+//
+//   - A record that is stored behind an open transaction arrives only when that has ended. If the job with its id ends in
+//     between, the record is no duplicate. That also holds for a record that the keeper has not copied yet when a partition has
+//     no leader, or when the job ends by its deadline or its lease.
+//   - Lookups, and Enqueue with an id but without Replace, wait for open transactions in the queue's topics, and return
+//     ErrTimeout after RequestTimeout.
+//   - With DeleteFinished, a keeper also deletes the old records that a queue still needs, if its rights hide that queue's
+//     topics from it.
+//   - Without KeepFinished, a finished job soon loses its record, and Get and Wait then show it without that.
+//   - A new topic or partition can take MetadataMaxAge to be noticed.
+//   - The name of a share group is refused. To leave one, drain it, and give the queue a new name and a new topic.
+//
 // # Edge cases of share groups
 //
 //   - NewQueue returns ErrUnsupported if the brokers cannot renew leases. The first job can take several seconds to
@@ -92,4 +143,13 @@
 //   - Explain names a hanging transaction, which a partition has open and its coordinator does not. AbortTransaction ends it.
 //   - Transactions lists those of the whole cluster. Groups omits a classic group's leader and generation.
 //   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
+//
+// # Older brokers
+//
+// Brokers before Kafka 3.5, and other implementations of the protocol, are tested only with a fake broker.
+//
+//   - Without the requests that describe transactions, as in Kafka 2, Transactions and Move return ErrUnsupported, and
+//     Txn.Commit can return a moment before its records are visible.
+//   - Without topic ids, a topic that is deleted and created again can be taken for the old one.
+//   - Without leader epochs, a consumer notices lost records only if its position is out of range.
 package cluster
