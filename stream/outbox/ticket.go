@@ -137,7 +137,8 @@ func (t Ticket) Job(ctx context.Context) (job.Ticket, error) {
 		return job.Ticket{}, fmt.Errorf("%w: row %d of %s", ErrOtherEngine, t.Row, t.Outbox.config.Name)
 	}
 	sent := sendTime{earliest: time.UnixMilli(t.UnixMilli), latest: time.UnixMilli(state.sentAt)}
-	if listedAt.After(sent.earliest) {
+	// A move to a cluster stamps each list with its own time, which says nothing about the send.
+	if listedAt.After(sent.earliest) && !listedAt.After(sent.latest) {
 		sent.earliest = listedAt
 	}
 	return t.findWithoutToken(ctx, sent)

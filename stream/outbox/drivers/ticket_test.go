@@ -234,3 +234,24 @@ func TestTicketsThatLeadToNoJob(t *testing.T) {
 		kit.Says(w.t, broken.Wait(ctx), outbox.ErrRowFailed, "the column record")
 	})
 }
+
+// A move to a cluster writes the lists again, long after their rows were sent.
+func TestTicketAfterAMove(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		ctx := w.t.Context()
+		q := w.openQueue(w.eng, stream.QueueConfig{KeepFinished: time.Hour})
+		w.start()
+		ticket := w.enqueue(w.relay.Outbox, q, "report", stream.JobID("x"))
+		w.wantResult(ticket, "report")
+		w.stop()
+
+		time.Sleep(10 * time.Minute)
+		tp := stream.TopicPartition{Topic: "echoes"}
+		end := kit.Must(w.eng.Admin().EndOffsets(ctx, tp))(w.t)[tp].Offset
+		kit.Check(w.t, w.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp: end}))
+		for _, list := range streamtest.ReadAll(w.t, w.eng, "_runnel_outbox") {
+			streamtest.ProduceRecords(w.t, w.eng, list.Topic, stream.Record{Key: list.Key, Value: list.Value})
+		}
+		w.wantResult(ticket, "report")
+	})
+}
