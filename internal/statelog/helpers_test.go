@@ -99,22 +99,35 @@ type keeper struct {
 	store *meta.Store
 	at    Position
 	close func()
+
+	running sync.WaitGroup
 }
 
-func tryTakeOver(t testing.TB, log Log, options ...func(*Reader)) (*keeper, error) {
+// newKeeper has an empty store, and has not claimed the log.
+func newKeeper(t testing.TB, log Log) *keeper {
 	ctx, stop := context.WithCancelCause(t.Context())
 	k := &keeper{TB: t, Writer: NewWriter(ctx, stop, log, 1000)}
 	k.store = kit.Must(meta.Open(meta.Options{
 		FS: vfs.NewMemory(), Dir: "/meta", Ballast: "/ballast", Create: true, IsCache: true, Recorder: k.Writer,
 	}))(t)
-	var running sync.WaitGroup
 	k.close = sync.OnceFunc(func() {
 		stop(nil)
-		running.Wait()
+		k.running.Wait()
 		_ = k.store.Close()
 	})
 	t.Cleanup(k.close)
+	return k
+}
 
+func (k *keeper) start(term Term, at Position) {
+	k.at = at
+	k.Start(k.store, term, at)
+	k.running.Go(k.Run)
+}
+
+func tryTakeOver(t testing.TB, log Log, options ...func(*Reader)) (*keeper, error) {
+	k := newKeeper(t, log)
+	ctx := k.ctx
 	reader := NewReader(log, k.store)
 	for _, apply := range options {
 		apply(reader)
@@ -125,9 +138,7 @@ func tryTakeOver(t testing.TB, log Log, options ...func(*Reader)) (*keeper, erro
 	}
 	term := kit.Must(Claim(ctx, log))(t)
 	at, err := reader.Finish(ctx, term)
-	k.at = at
-	k.Start(k.store, term, at)
-	running.Go(k.Run)
+	k.start(term, at)
 	return k, err
 }
 

@@ -226,7 +226,7 @@ func (r *Reader) add(record *stream.Record) error {
 		return nil
 	case h.kind <= kindCreation || h.term.Number < r.term.Number:
 		return nil
-	case h.term.Number > r.term.Number && !r.isWhole: // its claim has been trimmed
+	case !r.isWhole && (h.term.Number > r.term.Number || r.term == Term{}): // its claim has been trimmed; that of a move is at 0
 		r.beginTerm(h.term)
 	}
 

@@ -146,6 +146,20 @@ func TestLateCreationStartsNothingOver(t *testing.T) {
 	kit.Says(t, err, ErrIncomplete, "cut")
 }
 
+func TestTrimAfterAMove(t *testing.T) {
+	log := new(memoryLog)
+	mover := newKeeper(t, log)
+	mover.set("a", 1)
+	mover.start(kit.Must(Claim(t.Context(), log))(t), Position{})
+	kit.Check(t, mover.Rewrite())
+
+	first := takeOver(t, log)
+	kit.Check(t, first.Trim())
+	kit.Eq(t, "the start of the log", log.start, 0)
+	kit.Check(t, log.Trim(t.Context(), 1)) // as 9c9eeab6 does
+	kit.Eq(t, "store", takeOver(t, log).state(), mover.state())
+}
+
 func TestTrimDuringARebuild(t *testing.T) {
 	log := newLog(t)
 	k := takeOver(t, log)
