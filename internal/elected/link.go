@@ -212,7 +212,7 @@ func (l *link) checkExists(ctx context.Context) error {
 	case exists && hidden != nil:
 		return nil
 	case exists && hasState:
-		if isCreated, err := l.isCreated(ctx); !isCreated && err == nil {
+		if l.isMadeAhead(ctx) {
 			return l.unknown(false)
 		}
 		return nil

@@ -112,7 +112,7 @@ func (t *term) lowerToOtherQueues(ctx context.Context, topic string, offsets map
 		if list[0] != "" && list[0] != anyTopic && !slices.Contains(list, topic) {
 			continue
 		}
-		if isCreated, err := newSite(t.Options, queue).isCreated(ctx); !isCreated && err == nil {
+		if newSite(t.Options, queue).isMadeAhead(ctx) {
 			continue
 		}
 		ends := copiedEndsIn(list, t.copiedPrefix(topic))

@@ -83,6 +83,17 @@ func (s *site) isCreated(ctx context.Context) (bool, error) {
 	return !isUnused, err
 }
 
+// isMadeAhead reports whether an operator has made the queue's topics, and no instance has used them. It is false in doubt, as when a
+// broker that is behind the others does not show them.
+func (s *site) isMadeAhead(ctx context.Context) bool {
+	found, err := s.Cluster.Topics(ctx, []string{s.state, s.calls, s.replies})
+	if found[s.calls].Leaders == nil || err != nil {
+		return false
+	}
+	isUnused, _ := s.isUnused(ctx, found)
+	return isUnused
+}
+
 // isUnused reports whether the queue's topics, as far as they were found, have never had a keeper. Each writes to that of the replies,
 // so a queue whose state has been deleted is not taken for a new one. Its offset in the group tells that too, for a week.
 func (s *site) isUnused(ctx context.Context, found map[string]Topic) (bool, error) {
