@@ -112,6 +112,7 @@ func TestWritesToPebbleAreKnown(t *testing.T) {
 		}
 	}
 	kit.Eq(t, "writes", found, []string{
+		"backfill.go db.Apply", // only in a cache, whose log has those changes already
 		"changes.go db.Apply", "changes.go db.ApplyNoSyncWait", "changes.go db.Apply",
 		"isolate.go db.IngestAndExcise", // invalidates
 		"partitions.go db.LogData",      // changes no key

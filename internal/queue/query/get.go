@@ -126,7 +126,7 @@ func (r *Reader) GetUnfinished(ctx context.Context, id string) (Job, error) {
 	return r.GetBy(ctx, Query{Filter: filter, NoRecords: true})
 }
 
-// getUnlessFinished is Get without the record, for a caller to whom a finished job is as good as none. It waits for the history only
+// getUnlessFinished is Get without the record, for a caller that takes a finished job for none. It waits for the history only
 // if it finds a dead job, since a later one with that id may have finished.
 func (r *Reader) getUnlessFinished(ctx context.Context, id string) (Job, error) {
 	if r.queue.IsHistoryPending() {
