@@ -1,7 +1,6 @@
 package vfs
 
 import (
-	"bytes"
 	"crypto/rand"
 	"fmt"
 	"os"
@@ -22,8 +21,8 @@ func noteFailedSync(file string) {
 
 // CacheID includes the directory's inode: a copy of a directory that was being written may have holes.
 func (d *disk) CacheID(dir string) string {
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
+	boot := bootID()
+	if boot == "" {
 		return ""
 	}
 	var st unix.Statx_t
@@ -37,7 +36,7 @@ func (d *disk) CacheID(dir string) string {
 		return ""
 	}
 	return fmt.Sprintf("%s %s %d.%d.%d %s",
-		bytes.TrimSpace(boot), mount, st.Ino, st.Btime.Sec, st.Btime.Nsec, failed[:max(n, 0)])
+		boot, mount, st.Ino, st.Btime.Sec, st.Btime.Nsec, failed[:max(n, 0)])
 }
 
 // mountID identifies a mount among all since the boot, "" if nothing does. The plain mount id does not: the next mount

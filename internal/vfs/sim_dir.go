@@ -19,7 +19,8 @@ type simState struct {
 	used   int64      // sum of the sizes of files that are linked or open
 	limit  int64      // what used may grow to, -1 for no limit
 
-	windows bool // see UseWindowsRules
+	windows bool   // see UseWindowsRules
+	machine uint64 // see Snapshot
 }
 
 // simDirOp is one operation on one directory, or a rename between two; all its edits happen, or none.

@@ -23,6 +23,7 @@ func (s *Sim) Cut(c Cut) *Sim {
 		nodes: make(map[*simNode]*simNode)}
 	im.to = &simState{nextID: im.from.nextID, boot: hash(im.from.boot, c.Seed), limit: im.from.limit, owner: new(simOwner)}
 	im.to.windows = im.from.windows
+	im.to.machine = im.from.machine
 	im.cutDirs()
 	im.to.root = im.cut(im.from.root)
 	return newSim(im.to, c.Seed)
@@ -163,6 +164,7 @@ func (s *Sim) Crash() *Sim {
 	im := &image{from: from, nodes: make(map[*simNode]*simNode)}
 	im.to = &simState{nextID: from.nextID, boot: from.boot, limit: from.limit, owner: new(simOwner)}
 	im.to.windows = from.windows
+	im.to.machine = from.machine
 	from.sharePages()
 	im.to.root = im.copy(from.root)
 	for _, op := range from.queue {
@@ -186,6 +188,13 @@ func (s *Sim) Crash() *Sim {
 	rng := *s.mu.rng
 	c := newSim(im.to, 0)
 	c.mu.rng, c.mu.writeBack = &rng, s.mu.writeBack
+	return c
+}
+
+// Snapshot is Crash for a copy of the disk that another machine has mounted.
+func (s *Sim) Snapshot() *Sim {
+	c := s.Crash()
+	c.mu.machine++
 	return c
 }
 
