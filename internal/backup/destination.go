@@ -97,7 +97,7 @@ func (d destination) check(runnel string, update bool) error {
 func (d destination) checkEmpty() error {
 	infos, err := d.FS.List(d.Path)
 	for _, i := range infos {
-		if !slices.Contains([]string{datadir.FileLock, datadir.FileRunnelNew, "lost+found"}, i.Name) {
+		if !slices.Contains([]string{datadir.FileLock, datadir.FileRunnelNew, datadir.FileRank, "lost+found"}, i.Name) {
 			return refuseDestination("is not empty: it holds %q", i.Name)
 		}
 	}

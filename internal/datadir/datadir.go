@@ -24,6 +24,7 @@ const (
 	FileLock      = "LOCK"
 	FileBallast   = "BALLAST"
 	FileBackup    = "BACKUP"
+	FileRank      = "RANK" // see stream.Remote.AutoRank
 
 	Meta       = "meta"
 	Topics     = "topics"

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // keyLineage is never recorded or backed up, since it describes this directory and no copy of it.
@@ -33,6 +34,10 @@ type Lineage struct {
 	Rewound bool `json:"rewound,omitempty"`
 	// Replaced says that the run has ended because another instance took the copy over, or asked for it.
 	Replaced bool `json:"replaced,omitempty"`
+	// Alone says that the run has seen no standby, and has not released the copy.
+	Alone bool `json:"alone,omitempty"`
+	// Place is that of the directory's lock during the run.
+	Place vfs.Place `json:"place,omitzero"`
 }
 
 // Contains reports whether the directory has all that a state of the copy has.
