@@ -39,4 +39,6 @@ type Object struct {
 	Name string
 	Size int64     // bytes that it takes in the store
 	Time time.Time // when it was created, by the store's clock
+	// Archived says that Get would fail until someone has brought the object back, as from Amazon's Glacier.
+	Archived bool
 }

@@ -9,10 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"sync/atomic"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -63,11 +60,16 @@ func (s *store) refusal(err error) error {
 		return fmt.Errorf("%w: %s (%s)", kafka.ErrInvalidConfig, s.regionHint(err), said)
 	case code == "RequestTimeTooSkewed": // Its status is 403, but it passes when the clock is set.
 		return fmt.Errorf("this machine's clock differs too much from the service's (%s)", said)
+	case code == "InvalidObjectState": // Its status is 403 too.
+		return fmt.Errorf("%w: the object is archived, as by a rule for Glacier; remove that rule, and have the service restore the "+
+			"objects of this prefix (%s)", kafka.ErrCorrupt, said)
+	case (code == "ExpiredToken" || code == "TokenRefreshRequired") && s.credentials.discard():
+		return fmt.Errorf("the role's credentials have expired, and will be renewed (%s)", said)
 	case code == "InvalidAccessKeyId" || code == "SignatureDoesNotMatch" || code == "ExpiredToken" || code == "InvalidToken":
 		return fmt.Errorf("%w: the credentials are wrong or have expired (%s)", fs.ErrPermission, said)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return fmt.Errorf("%w: the credentials must allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket (%s)",
-			fs.ErrPermission, said)
+		return fmt.Errorf("%w: the credentials must allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket, and "+
+			"the use of a KMS key if there is one; a policy may also demand ?sse= or ?kms-key= in the URL (%s)", fs.ErrPermission, said)
 	}
 	return errors.New(said)
 }
@@ -110,47 +112,4 @@ func isHangUp(err error) bool {
 func isNoSuchKey(err error) bool {
 	sent, ok := errors.AsType[smithy.APIError](err)
 	return ok && sent.ErrorCode() == "NoSuchKey"
-}
-
-// markedCredentials turns the errors of a provider into a credentialsError.
-type markedCredentials struct {
-	aws.CredentialsProvider
-	hasWorked atomic.Bool
-}
-
-func (m *markedCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
-	credentials, err := m.CredentialsProvider.Retrieve(ctx)
-	if err == nil {
-		m.hasWorked.Store(true)
-		return credentials, nil
-	}
-	failure := &credentialsError{cause: err.Error(), isOutage: m.isOutage(err)}
-	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
-		// The SDK's error repeats what the program has printed, which may be a key.
-		failure.cause = "the profile's credential_process has failed, or its output is invalid"
-	}
-	return aws.Credentials{}, failure
-}
-
-// isOutage reports whether a provider's error may pass by itself. A network error counts only once the provider has
-// worked: on a machine without any credentials, the SDK's search also ends in one.
-func (m *markedCredentials) isOutage(err error) bool {
-	status := statusOf(err)
-	if status == http.StatusUnauthorized || status == http.StatusForbidden {
-		return false
-	}
-	return m.hasWorked.Load() || status == http.StatusTooManyRequests || status >= http.StatusInternalServerError
-}
-
-// credentialsError keeps only the text of its cause, so that a response of another service is not taken for the bucket's.
-type credentialsError struct {
-	cause    string
-	isOutage bool
-}
-
-func (e *credentialsError) Error() string {
-	if e.isOutage {
-		return fmt.Sprintf("cannot fetch credentials (%s)", e.cause)
-	}
-	return fmt.Sprintf("found no credentials; %s (%s)", credentialsHint, e.cause)
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -49,6 +50,7 @@ func TestRefusals(t *testing.T) {
 		{403, "AccessDenied", fs.ErrPermission, "s3:ListBucket"},
 		{403, "InvalidAccessKeyId", fs.ErrPermission, "credentials are wrong"},
 		{400, "ExpiredToken", fs.ErrPermission, "have expired"},
+		{403, "InvalidObjectState", kafka.ErrCorrupt, "is archived"},
 		{403, "RequestTimeTooSkewed", nil, "clock"},
 		{404, "NoSuchBucket", kafka.ErrInvalidConfig, "no bucket runnel"},
 		{404, "", nil, "status 404"},
@@ -98,6 +100,7 @@ func TestLostConnection(t *testing.T) {
 func TestMissingCredentials(t *testing.T) {
 	s := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s %s was requested", r.Method, r.URL) })
 	t.Setenv("AWS_ENDPOINT_URL", s.URL)
+	t.Setenv("AWS_ENDPOINT_URL_STS", s.URL)
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", s.URL)
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
@@ -127,7 +130,7 @@ func TestMissingCredentials(t *testing.T) {
 func TestOutageOfCredentials(t *testing.T) {
 	var failure error
 	fetch := func(context.Context) (aws.Credentials, error) { return aws.Credentials{}, failure }
-	provider := &markedCredentials{CredentialsProvider: aws.CredentialsProviderFunc(fetch)}
+	provider := &renewingCredentials{provider: aws.CredentialsProviderFunc(fetch)}
 	after := func(cause error) error {
 		failure = cause
 		_, err := provider.Retrieve(t.Context())
@@ -139,6 +142,8 @@ func TestOutageOfCredentials(t *testing.T) {
 	unreachable := errors.New("no route")
 
 	wantOnly(t, after(unreachable), fs.ErrPermission, "found no credentials")
+	noMetadataService := &smithy.OperationError{ServiceID: "ec2imds", Err: &smithyhttp.RequestSendError{Err: unreachable}}
+	wantOnly(t, after(noMetadataService), fs.ErrPermission, "found no credentials")
 	wantOnly(t, after(status(503)), nil, "503")
 	kit.Check(t, after(nil))
 	wantOnly(t, after(unreachable), nil, "no route")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/runnelmq/runnel/internal/object"
 	"github.com/runnelmq/runnel/stream/remote"
@@ -20,6 +21,8 @@ func (s *store) List(ctx context.Context, prefix, after string) iter.Seq2[remote
 		if !mayMatch(prefix, after) {
 			return
 		}
+		ctx, cancel := withDeadline(ctx)
+		defer cancel()
 		request := &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: s.key(prefix)}
 		if after != "" && strings.HasPrefix(after, prefix) {
 			request.StartAfter = s.key(after)
@@ -61,7 +64,9 @@ func (s *store) listPages(
 				return fmt.Errorf("the service does not list in the order of names: %s follows %s", name, after)
 			}
 			after = name
-			if !yield(remote.Object{Name: name, Size: aws.ToInt64(entry.Size), Time: aws.ToTime(entry.LastModified)}, nil) {
+			found := remote.Object{Name: name, Size: aws.ToInt64(entry.Size), Time: aws.ToTime(entry.LastModified)}
+			found.Archived = entry.StorageClass == types.ObjectStorageClassGlacier || entry.StorageClass == types.ObjectStorageClassDeepArchive
+			if !yield(found, nil) {
 				return nil
 			}
 		}

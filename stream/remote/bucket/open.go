@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -24,7 +25,7 @@ const (
 	defaultRegion = "us-east-1"
 	// idleConnections leaves room above the 16 requests that an engine makes at once.
 	idleConnections = 32
-	// These two end a request on a dead connection even if its context has no deadline.
+	// These two end a request for credentials on a dead connection. See also withDeadline.
 	responseTimeout = time.Minute
 	requestTimeout  = 10 * time.Minute
 )
@@ -40,15 +41,20 @@ const (
 //	endpoint=URL    a compatible service; default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or else Amazon S3
 //	region=NAME     default: AWS_REGION, the profile's, or else us-east-1
 //	virtual-hosted  puts the bucket's name into the endpoint's host name instead of the path
+//	sse=KIND        asks for encryption by the service, as some policies demand: AES256, aws:kms or aws:kms:dsse
+//	kms-key=ID      the id or the ARN of its key; implies sse=aws:kms
+//	google          speaks Google Cloud Storage's dialect, with its HMAC keys; default: for https://storage.googleapis.com
 //	unfenced        for a service that lacks If-None-Match. Nothing then keeps two processes from overwriting each
 //	                other's objects, so never run a standby or a second engine on such a store
 //
 // Credentials come from where the AWS SDK looks: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the shared files, or the role
-// of the container or instance. A URL with credentials is refused, and no error repeats a refused URL.
+// of the container or instance. Those of a role are renewed before they end. A URL with credentials is refused, and no error
+// repeats a refused URL.
 //
 // Open sends no request to the bucket, and ctx covers only this call. Its errors match stream.ErrInvalidConfig. Those of
 // the store match fs.ErrPermission for missing or refused credentials, and stream.ErrInvalidConfig for a missing bucket, a
-// wrong region or an untrusted certificate. The store does not repeat requests, and needs no closing.
+// wrong region or an untrusted certificate. An archived object gives stream.ErrCorrupt. The store does not repeat
+// requests, and needs no closing.
 func Open(ctx context.Context, url string) (remote.Store, error) {
 	at, err := parseURL(url)
 	if err != nil {
@@ -57,14 +63,14 @@ func Open(ctx context.Context, url string) (remote.Store, error) {
 	if at.dir != "" {
 		return remote.Dir(at.dir), nil
 	}
-	client, err := newClient(ctx, at)
-	if err != nil {
+	s := &store{location: at, credentials: new(renewingCredentials)}
+	if s.client, err = newClient(ctx, at, s.credentials); err != nil {
 		return nil, fmt.Errorf("%w: the AWS settings: %v", kafka.ErrInvalidConfig, err)
 	}
-	return &store{client: client, location: at}, nil
+	return s, nil
 }
 
-func newClient(ctx context.Context, at location) (*s3.Client, error) {
+func newClient(ctx context.Context, at location, credentials *renewingCredentials) (*s3.Client, error) {
 	transport := func(t *http.Transport) {
 		t.MaxIdleConnsPerHost = idleConnections
 		t.ResponseHeaderTimeout = responseTimeout
@@ -82,11 +88,20 @@ func newClient(ctx context.Context, at location) (*s3.Client, error) {
 			o.BaseEndpoint = &endpoint
 			o.UsePathStyle = !at.virtualHosted
 		}
-		o.Credentials = &markedCredentials{CredentialsProvider: o.Credentials}
+		if at.google || strings.TrimSuffix(aws.ToString(o.BaseEndpoint), "/") == googleEndpoint {
+			o.BaseEndpoint = cmp.Or(o.BaseEndpoint, aws.String(googleEndpoint))
+			o.UsePathStyle = !at.virtualHosted
+			o.HTTPSignerV4 = googleSigner{}
+		}
+		credentials.provider = o.Credentials
+		o.Credentials = credentials
+		if client, ok := o.HTTPClient.(*awshttp.BuildableClient); ok {
+			// Over a slow link an object takes longer than any fixed time, and its end waits in buffers long after it was written.
+			o.HTTPClient = client.WithTimeout(0).WithTransportOptions(func(t *http.Transport) { t.ResponseHeaderTimeout = 0 })
+		}
 		// The engine repeats calls. A repeat in the SDK would also turn a lost response into a taken name.
 		o.Retryer = aws.NopRetryer{}
-		// Other services refuse the optional checksums, and objects have their own. So a payload is hashed only for the
-		// signature, and over TLS not at all.
+		// Other services refuse the SDK's newer checksums.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	})

@@ -3,6 +3,9 @@ package bucket
 import (
 	"bytes"
 	"context"
+	"crypto/fips140"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/object"
@@ -18,7 +22,8 @@ import (
 
 type store struct {
 	location
-	client *s3.Client
+	client      *s3.Client
+	credentials *renewingCredentials
 }
 
 func (s *store) String() string { return s.url("") }
@@ -28,11 +33,35 @@ func (s *store) url(name string) string { return "s3://" + s.bucket + "/" + s.pr
 
 func (s *store) key(name string) *string { return aws.String(s.prefix + name) }
 
+// withDeadline ends a request on a dead connection even if its caller has set no deadline. An engine sets one that fits the link.
+func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, requestTimeout)
+}
+
+// newPut returns a request without a condition. A bucket with Object Lock demands a checksum, and all services know this one.
+func (s *store) newPut(name string, data []byte) *s3.PutObjectInput {
+	var sum [md5.Size]byte
+	fips140.WithoutEnforcement(func() { sum = md5.Sum(data) }) // it protects nothing
+	put := &s3.PutObjectInput{
+		Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data),
+		ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])), ServerSideEncryption: types.ServerSideEncryption(s.sse),
+	}
+	if s.kmsKey != "" {
+		put.SSEKMSKeyId = &s.kmsKey
+	}
+	return put
+}
+
 func (s *store) Create(ctx context.Context, name string, data []byte) error {
 	if err := object.CheckNew(name, data); err != nil {
 		return err
 	}
-	put := &s3.PutObjectInput{Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data)}
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	put := s.newPut(name, data)
 	if s.unfenced {
 		return s.createUnfenced(ctx, name, put)
 	}
@@ -67,6 +96,8 @@ func (s *store) Get(ctx context.Context, name string) ([]byte, error) {
 	if err := object.CheckName(name); err != nil {
 		return nil, err
 	}
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
 	got, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.bucket, Key: s.key(name)})
 	if isNoSuchKey(err) {
 		return nil, &fs.PathError{Op: "get", Path: s.url(name), Err: fs.ErrNotExist}
@@ -91,6 +122,8 @@ func (s *store) Delete(ctx context.Context, name string) error {
 	if err := object.CheckName(name); err != nil {
 		return err
 	}
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
 	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: s.key(name)})
 	if isNoSuchKey(err) { // S3 reports success, but not every service does.
 		return nil

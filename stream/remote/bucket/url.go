@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -22,6 +23,8 @@ type location struct {
 	region        string
 	virtualHosted bool
 	unfenced      bool
+	google        bool
+	sse, kmsKey   string
 }
 
 // maxPrefixBytes leaves room for the longest name in S3's keys of 1024 bytes.
@@ -29,6 +32,7 @@ const maxPrefixBytes = 700
 
 var (
 	bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
+	kmsKeyID   = regexp.MustCompile(`^[A-Za-z0-9:/_-]{1,1000}$`)
 	regionName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 )
 
@@ -91,6 +95,12 @@ func parseBucketURL(u *url.URL) (location, error) {
 			return location{}, fmt.Errorf("it has the parameter %s twice", name)
 		}
 	}
+	if at.kmsKey != "" {
+		at.sse = cmp.Or(at.sse, "aws:kms")
+	}
+	if at.kmsKey != "" && at.sse == "AES256" {
+		return location{}, errors.New("sse=AES256 takes no kms-key")
+	}
 	return at, nil
 }
 
@@ -125,8 +135,20 @@ func (l *location) set(name, value string) (err error) {
 		l.virtualHosted, err = parseSwitch(name, value)
 	case "unfenced":
 		l.unfenced, err = parseSwitch(name, value)
+	case "google":
+		l.google, err = parseSwitch(name, value)
+	case "sse":
+		l.sse = value
+		if value != "AES256" && value != "aws:kms" && value != "aws:kms:dsse" {
+			return errors.New("sse must be AES256, aws:kms or aws:kms:dsse")
+		}
+	case "kms-key":
+		l.kmsKey = value
+		if !kmsKeyID.MatchString(value) {
+			return errors.New("kms-key must be the id, the alias or the ARN of a key")
+		}
 	default:
-		return errors.New("it has a parameter other than endpoint, region, virtual-hosted and unfenced; " + credentialsHint)
+		return errors.New("it has a parameter other than endpoint, region, virtual-hosted, sse, kms-key, google and unfenced; " + credentialsHint)
 	}
 	return err
 }
