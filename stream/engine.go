@@ -73,18 +73,22 @@ func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.
 //
 // With Options.Remote, an empty directory is restored from the store. If the last instance that wrote there has not closed,
 // this one follows it as a standby. It takes over when that closes, hands over, or has been silent for its Remote.Lease. A
-// writer that shows life ends the wait after Options.LockTimeout, with ErrLocked, unless its Remote.Rank is lower. A
-// directory that the copy has left behind is moved to superseded/ within it, and replaces the one that was moved there
-// before. If it was closed and the copy has gone on from all of its data, that is discarded instead.
+// writer that shows life ends the wait after Options.LockTimeout, with ErrLocked, unless its Remote.Rank is lower. Only the
+// last writer's own directory, on the same machine, need not wait; a snapshot of it does. Instance does all this in a loop.
 //
-// Without Remote.Sync, the last writer's own directory opens even while the store is down. Since another instance may
-// have taken over, it first tries the store for Options.LockTimeout or three times Remote.Lease, whichever is less, and
-// for at least 2 s.
+// A directory that the copy has left behind gets only what it lacks, and is not changed until all of that has been read. Unless
+// the copy has gone on from all of its data, that is moved to superseded/ within it, and replaces what was moved there before.
+// If there is no room for both, superseded/ gets only the records that the copy lacks. A directory that has all of a damaged
+// copy opens, and mends it.
 //
-// Further errors: ErrInvalidConfig if the store holds another engine's copy, or another copy than the directory was last
-// used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for a damaged or
-// missing object, or a wrong key; ErrUnsupported for a store that cannot keep two instances from writing; ErrDiskFull;
-// the store's errors; ctx's.
+// Without Remote.Sync, the last writer's own directory opens even while the store is down, within seconds. If that writer has
+// released the copy or has had a standby, it first tries the store for Options.LockTimeout or three times Remote.Lease, whichever
+// is less.
+//
+// Further errors: ErrInvalidConfig if the store holds another engine's or another service's copy, or another copy than the
+// directory was last used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for
+// a damaged or missing object, or a wrong key; ErrUnsupported for a store that cannot keep two instances from writing;
+// ErrDiskFull; the store's errors; ctx's.
 func OpenContext(ctx context.Context, dir string, o *Options) (*Engine, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := kafka.ContextError(ctx); err != nil {

@@ -30,7 +30,8 @@ type closer interface {
 //  3. It closes the producers, which get a last CloseTimeout unless the flush has run out of time. Records that are left
 //     fail with ErrClosed, and open transactions are aborted.
 //  4. It makes everything durable and unlocks the directory. With Options.Remote it first sends the last changes, within
-//     another CloseTimeout, which lets a standby take over at once.
+//     another CloseTimeout, which lets a standby take over at once. In an outage it gives up within seconds if the next start
+//     can send them: without Remote.Sync or a standby, and unless Open has restored the directory.
 //
 // Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A deferred
 // Close that runs because its goroutine panics does not commit them; see Consumer.Close.

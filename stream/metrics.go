@@ -47,6 +47,8 @@ type Metrics struct {
 	JobKinds map[string]map[string]KindMetrics
 	// Remote describes the remote copy. It is nil without Options.Remote.
 	Remote *RemoteMetrics
+	// Standby is set by an Instance while it stands by. It then knows no other figure.
+	Standby *StandbyMetrics
 	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
 	Outboxes map[string]OutboxMetrics
 

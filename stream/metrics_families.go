@@ -63,6 +63,10 @@ func (m Metrics) Families() []MetricFamily {
 	if m.Remote != nil {
 		remote.add(*m.Remote)
 	}
+	standby := newMetricTable("runnel_standby_", StandbyMetrics.rows)
+	if m.Standby != nil {
+		standby.add(*m.Standby)
+	}
 
 	topics := newMetricTable("runnel_topic_", TopicMetrics.rows, "topic")
 	topics.addEach(m.ByTopic)
@@ -81,7 +85,7 @@ func (m Metrics) Families() []MetricFamily {
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
 		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families,
-		outboxFamilies(m.Outboxes))
+		standby.families, outboxFamilies(m.Outboxes))
 }
 
 // addKnown fills the tables of which a cluster's client knows only a part.
@@ -212,7 +216,7 @@ func stateRows(partitions int) []metricRow {
 func (m RemoteMetrics) rows() []metricRow {
 	return []metricRow{
 		gauge("lag_seconds", "Time since the last instant of which the remote copy has everything.", m.Lag.Seconds()),
-		gauge("failing", "1 while the remote copy cannot advance or remove its old objects, else 0.", oneIf(m.Err != nil)),
+		gauge("failing", "1 while the remote copy cannot advance, be restored or remove its old objects, else 0.", oneIf(m.Err != nil)),
 		counter("errors_total", "Failed requests to the remote store, and failed readings of the engine.", float64(m.Errors)),
 		counter("create_requests_total", "Requests to create an object.", float64(m.Creates)),
 		counter("get_requests_total", "Requests to read an object.", float64(m.Gets)),
@@ -220,6 +224,16 @@ func (m RemoteMetrics) rows() []metricRow {
 		counter("delete_requests_total", "Requests to delete an object.", float64(m.Deletes)),
 		counter("sent_bytes_total", "Bytes of objects sent to the remote store.", float64(m.SentBytes)),
 		counter("received_bytes_total", "Bytes of objects read from the remote store.", float64(m.ReceivedBytes)),
+		counter("damaged_objects_total", "Objects of the remote copy that were found missing, archived or damaged.", float64(m.Damaged)),
+		gauge("standbys", "Instances that follow the remote copy.", float64(m.Standbys)),
+		gauge("silent_standbys", "Instances that have stopped following the remote copy within the last hour.", float64(m.SilentStandbys)),
+	}
+}
+
+func (m StandbyMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("lag_seconds", "Time since this standby last had all of the remote copy.", m.Lag.Seconds()),
+		gauge("failing", "1 while this standby cannot follow the remote copy, else 0.", oneIf(m.Err != nil)),
 	}
 }
 

@@ -92,7 +92,11 @@ type optionsPart = hidden.Part[optionsInside]
 
 // optionsInside are the options that only the packages of this module can set.
 type optionsInside struct {
-	IsWriterKilled bool // see replica.Settings
+	// These are those of replica.Settings.
+	IsWriterKilled, Rewinds, OutlastsOutages bool
+	ReportStandby                            func(error)
+	// Resign is called when another instance takes over. Before a handover, the program then gets CloseTimeout to call Close.
+	Resign func()
 
 	// Hosting and Commit make the engine the cache of a queue on Kafka.
 	Hosting *broker.Hosting

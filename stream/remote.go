@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/datadir"
@@ -25,6 +26,13 @@ import (
 type Remote struct {
 	// Store holds the copy, and nothing of another engine. It is required. See package remote/bucket for S3.
 	Store remote.Store
+	// Name names the service, in up to 255 bytes. The copy keeps it, and Open refuses an instance with another name or none. With
+	// a name, Open also refuses an empty store if the directory belongs to a copy, as it does after a mistake in the prefix.
+	// Without one it only warns of that.
+	Name string
+	// Move lets a directory that belongs to a copy begin a new one in an empty store. Stop the other instances first, and set it for
+	// one start only.
+	Move bool
 	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is
 	// lost with the machine. While the store is out of reach, those calls wait and jobs stop. Without Sync no call waits,
 	// and the loss of the machine costs the last Interval and one upload.
@@ -43,7 +51,13 @@ type Remote struct {
 	Lease time.Duration
 	// Rank orders instances, for example by the time of their deploy. A standby asks a writer of lower rank to close, once
 	// it has caught up. Instances of equal rank never ask each other.
+	//
+	// For a minute after a handover, the new writer is on probation: if it dies, a standby of lower rank takes over after 5 s. That
+	// rank then waits 2 minutes before it asks again, and four times as long after each further failure.
 	Rank int64
+	// AutoRank sets Rank to the time at which the directory was first opened with it, in seconds since 1970. Use it where each deploy
+	// starts with an empty directory, and a restart keeps its own, as a pod does. The newest instance then takes over.
+	AutoRank bool
 	// MustExist makes Open fail if both the store and the directory are empty, as they are after a mistake in the prefix.
 	MustExist bool
 	// Progress is called often while Open restores the directory, on the caller's goroutine. It may be nil.
@@ -58,12 +72,19 @@ const (
 	minRemoteKeep             = replica.MinKeep
 	defaultRemoteLease        = 30 * time.Second
 	minRemoteLease            = time.Second
+	maxRemoteName             = 255
 )
 
 func (r *Remote) validate() error {
 	errs := []error{notNegative("Remote.Interval", r.Interval)}
 	if r.Store == nil {
 		errs = append(errs, fmt.Errorf("%w: Remote.Store is nil", kafka.ErrInvalidConfig))
+	}
+	if len(r.Name) > maxRemoteName || !utf8.ValidString(r.Name) {
+		errs = append(errs, fmt.Errorf("%w: Remote.Name is not UTF-8 of up to %d bytes", kafka.ErrInvalidConfig, maxRemoteName))
+	}
+	if r.AutoRank && r.Rank != 0 {
+		errs = append(errs, fmt.Errorf("%w: Remote.Rank and Remote.AutoRank are both set", kafka.ErrInvalidConfig))
 	}
 	if r.Keep != 0 && r.Keep < minRemoteKeep {
 		errs = append(errs, fmt.Errorf("%w: Remote.Keep is less than %v", kafka.ErrInvalidConfig, minRemoteKeep))
@@ -81,8 +102,11 @@ func (o *Options) remoteSettings() *replica.Settings {
 	if r == nil {
 		return nil
 	}
+	inside := hidden.Of(o)
 	s := &replica.Settings{
-		Store: r.Store, Sync: r.Sync, Rank: r.Rank, MustExist: r.MustExist, IsWriterKilled: hidden.Of(o).IsWriterKilled,
+		Store: r.Store, Name: r.Name, Move: r.Move, Sync: r.Sync, Rank: r.Rank, AutoRank: r.AutoRank, MustExist: r.MustExist,
+		IsWriterKilled: inside.IsWriterKilled, Rewinds: inside.Rewinds, OutlastsOutages: inside.OutlastsOutages,
+		Report:   inside.ReportStandby,
 		Interval: cmp.Or(r.Interval, defaultRemoteInterval),
 		Keep:     cmp.Or(r.Keep, defaultRemoteKeep),
 		Lease:    cmp.Or(r.Lease, defaultRemoteLease),
@@ -103,13 +127,19 @@ type RemoteMetrics struct {
 	// Lag is the time since the last instant of which the store is known to have everything. While all is well it stays
 	// below Remote.Interval and one upload, also in an idle engine.
 	Lag time.Duration
-	// Err is why the copy does not advance, or why its old objects are not removed. It is nil once that works again.
+	// Err is why the copy does not advance, why it cannot be restored, or why its old objects are not removed. It is nil once that
+	// works again.
 	Err error
 	// Errors counts the requests and the readings of the engine that have failed.
 	Errors int64
 	// The calls of each method of the Store, and the bytes of the objects in them.
 	Creates, Gets, Lists, Deletes int64
 	SentBytes, ReceivedBytes      int64
+	// Damaged counts the objects of the copy that were found missing, archived or damaged. The engine sends their contents again.
+	Damaged int64
+	// Standbys is the number of instances that follow the copy. SilentStandbys counts those that have not been heard for three times
+	// Remote.Lease, for an hour. Standbys of 9c9eeab6 are in neither.
+	Standbys, SilentStandbys int
 }
 
 func (e *Engine) remoteMetrics() *RemoteMetrics {
@@ -167,6 +197,12 @@ func (e *Engine) confirmClose(ctx context.Context, err error) error {
 	return e.confirm(ctx, err)
 }
 
+// isReplaced reports whether another instance has claimed the copy, or has asked for it. Calls may fail before isTakenOver is set.
+func (e *Engine) isReplaced() bool {
+	writer := e.b.Remote.Writer()
+	return writer != nil && writer.IsReplaced()
+}
+
 // errIfUnreleased returns an error if the engine has closed itself for an instance that may lack its last changes.
 func (e *Engine) errIfUnreleased() error {
 	if e.isTakenOver.Load() && !e.b.Remote.Writer().HasReleased() {
@@ -184,6 +220,14 @@ func (e *Engine) closeWhenTakenOver(writer *replica.Writer) {
 	case <-writer.Fenced():
 	}
 	e.isTakenOver.Store(true)
+	if resign := hidden.Of(&e.o).Resign; resign != nil {
+		resign()
+		select {
+		case <-e.closing:
+		case <-writer.Fenced():
+		case <-time.After(e.o.CloseTimeout):
+		}
+	}
 	closed := make(chan error, 1)
 	go func() { closed <- e.Close() }()
 
@@ -217,10 +261,11 @@ func (e *Engine) stopHandlers() {
 // missing, empty, or left by an interrupted restore. Of the options it uses Rate and Progress. Each byte is compared with
 // the checksum that the engine gave it.
 //
-// The result is like a restored backup. To go on from an earlier time with a remote copy, give it an empty prefix.
+// The result is like a restored backup. Only its owner can read it, unless dir has existed and keeps other users out itself.
+// To go on from an earlier time with a remote copy, give it an empty prefix, or run 'runnel remote rewind' instead.
 //
 // Errors: ErrInvalidConfig if dir holds something else, the store is empty, or the time lies before its history;
-// ErrCorrupt for a damaged or missing object, or a wrong key; ErrUnsupported for a newer format; ErrLocked if dir is in
+// ErrCorrupt for a damaged, archived or missing object, or a wrong key; ErrUnsupported for a newer format; ErrLocked if dir is in
 // use; ErrDiskFull; ErrStorage with the store's error; ctx's.
 func RestoreRemote(
 	ctx context.Context, store remote.Store, dir string, at time.Time, o BackupOptions,

@@ -127,6 +127,30 @@ groups:
         annotations:
           summary: 'The remote copy keeps failing'
 
+      # The writer mends its copy within seconds, also right after a start, where increase does not see the count.
+      - alert: RunnelRemoteDamaged
+        expr: |
+          increase(runnel_remote_damaged_objects_total[1h]) > 0
+          or (max_over_time(runnel_remote_damaged_objects_total[55m]) > 0
+            unless last_over_time(runnel_remote_damaged_objects_total[5m] offset 55m))
+        labels: {severity: critical}
+        annotations:
+          summary: 'Objects of the remote copy have been deleted, archived or damaged'
+
+      - alert: RunnelStandbyBehind
+        expr: runnel_standby_lag_seconds > 120
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The standby has not had the whole copy for {{ $value | humanizeDuration }}'
+
+      - alert: RunnelStandbySilent
+        expr: runnel_remote_silent_standbys > 0 and runnel_remote_standbys == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'No standby follows the remote copy any more'
+
       - alert: RunnelMetricsIncomplete
         expr: last_over_time(runnel_metrics_incomplete[3m]) == 1
         for: 5m

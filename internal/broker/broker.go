@@ -152,6 +152,7 @@ func OpenContext(ctx context.Context, o Options) (*Broker, error) {
 }
 
 func openForWriting(ctx context.Context, o Options) (_ *Broker, err error) {
+	isDirNew := o.Remote != nil && o.isDirMissing()
 	lock, err := o.dataDir().LockContext(ctx, o.LockTimeout, o.Logger)
 	if err != nil {
 		return nil, err
@@ -167,7 +168,7 @@ func openForWriting(ctx context.Context, o Options) (_ *Broker, err error) {
 			err = errors.Join(err, b.undoOpen())
 		}
 	}()
-	if err := b.Remote.acquire(ctx); err != nil {
+	if err := b.Remote.acquire(ctx, isDirNew); err != nil {
 		return nil, err
 	}
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"sync"
 
@@ -24,6 +25,9 @@ type Remote struct {
 		sync.Mutex
 		ctx context.Context // ends when the writer's assurance does; only set if syncs
 		end context.CancelCauseFunc
+
+		ready   context.Context // see WhileReady
+		unready context.CancelCauseFunc
 	}
 }
 
@@ -38,7 +42,7 @@ func (r *Remote) Abandon() {
 }
 
 // acquire brings the locked directory up to date with the copy, and waits until this broker may write to both.
-func (r *Remote) acquire(ctx context.Context) (err error) {
+func (r *Remote) acquire(ctx context.Context, isDirNew bool) (err error) {
 	o := &r.b.o
 	replica.RemovePins(o.dataDir())
 	if o.Remote == nil {
@@ -46,30 +50,41 @@ func (r *Remote) acquire(ctx context.Context) (err error) {
 	}
 	r.writer, err = replica.Acquire(ctx, replica.Options{
 		Settings: *o.Remote, Dir: o.dataDir(), Logger: o.Logger, Now: r.b.clock.millis, Asleep: r.b.clock.timeAsleep,
-		MinFree: o.MinFree, LockTimeout: o.LockTimeout, ReadLineage: o.readLineage,
+		MinFree: o.MinFree, LockTimeout: o.LockTimeout, IsDirNew: isDirNew, ReadLineage: o.readLineage, View: o.journalView,
 	})
 	r.syncs = err == nil && o.Remote.Sync
 	return err
 }
 
+func (o *Options) isDirMissing() bool {
+	_, err := o.FS.Stat(o.Dir)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// journalView returns the file system as recovery would leave the directory's files.
+func (o *Options) journalView() (vfs.FS, error) {
+	dir := o.dataDir().WithStagedParts()
+	id, err := dir.Journal()
+	if err != nil || id == 0 {
+		return dir.FS, err
+	}
+	replay, err := ReadJournal(dir, id)
+	if err != nil {
+		return nil, err
+	}
+	return replay.View()
+}
+
 // readLineage reads a copy of the metadata store. Opening the original would change it.
 func (o *Options) readLineage() (l meta.Lineage, err error) {
-	dir := o.dataDir().WithStagedParts()
-	view := dir.FS
-	id, err := dir.Journal()
-	if err == nil && id != 0 {
-		var replay *Replay
-		if replay, err = ReadJournal(dir, id); err == nil {
-			view, err = replay.View()
-		}
-	}
+	view, err := o.journalView()
 	if err != nil {
 		return l, err
 	}
 
 	memory := vfs.NewMemory()
 	defer func() { err = errors.Join(err, memory.Close()) }()
-	source := Options{FS: view, Dir: o.Dir, Logger: o.Logger, staged: dir.Staged}
+	source := Options{FS: view, Dir: o.Dir, Logger: o.Logger, staged: o.dataDir().WithStagedParts().Staged}
 	store, err := source.openCopyOfMeta(memory, dirCopy, nil)
 	if err != nil {
 		return l, err
@@ -100,6 +115,9 @@ func (r *Remote) start() {
 	}
 	if r.writer != nil {
 		r.writer.Start(remoteSource{backupSource{r.b}})
+	} else if lineage, _ := r.b.meta.Lineage(); lineage.Prepared.Run != "" { // damage has been reported already
+		r.b.o.Logger.Warn("the directory has a remote copy, but opens without it; another instance may be writing there, and the copy "+
+			"gets no changes until the next start with it", "dir", r.b.o.Dir)
 	}
 }
 

@@ -78,13 +78,36 @@ func (r *Remote) ConfirmAttempts() error {
 	return r.CheckAssurance()
 }
 
-func (r *Remote) onAssuranceChange(held bool) {
-	r.assurance.Lock()
-	if !held {
-		r.assurance.end(errNotAssured)
-	} else if r.assurance.ctx == nil || r.assurance.ctx.Err() != nil {
-		r.assurance.ctx, r.assurance.end = context.WithCancelCause(context.Background())
+// WhileReady returns a context that ends when clients should go to a standby, since that may have taken over. It has ended already
+// while that is so.
+func (r *Remote) WhileReady() context.Context {
+	if !r.syncs {
+		return context.Background()
 	}
-	r.assurance.Unlock()
+	r.assurance.Lock()
+	defer r.assurance.Unlock()
+	return r.assurance.ready
+}
+
+func (r *Remote) onAssuranceChange(held bool) {
+	a := &r.assurance
+	a.Lock()
+	if held && (a.ctx == nil || a.ctx.Err() != nil) {
+		a.ctx, a.end = context.WithCancelCause(context.Background())
+	}
+	if held && (a.ready == nil || a.ready.Err() != nil) {
+		a.ready, a.unready = context.WithCancelCause(context.Background())
+	}
+	if !held {
+		a.end(errNotAssured)
+	}
+	turnsAway := !held && r.writer.HasStandby() && !r.b.closed.Load() && a.ready.Err() == nil
+	if turnsAway {
+		a.unready(errNotAssured)
+	}
+	a.Unlock()
+	if turnsAway {
+		r.b.o.Logger.Error("turning clients away until the remote store answers, since a standby may take over")
+	}
 	r.b.queues.FenceChanged()
 }

@@ -20,17 +20,18 @@ var (
 	errVoidClaim = errors.New("the name of the claim was free only because it had been collected")
 )
 
-// claim makes w the writer of a chain, which it takes over. After an error the chain is unchanged.
-func (w *Writer) claim(ctx context.Context, c chain) error {
+// claim makes w the writer of a chain, which it takes over. After an error the chain is unchanged. probation is the lease of a writer
+// that is on probation, or 0.
+func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) error {
 	previous := c.head
 	isDownload := !w.local.hasData()
 	isOwn := w.local.isWriterOf(&previous)
 	h := header{
 		Number: previous.Number + 1, Previous: c.digest, Written: w.o.Now(),
 		Engine: cmp.Or(previous.Engine, w.local.engine, datadir.NewEngineID()),
-		Chain:  cmp.Or(previous.Chain, w.run),
-		Run:    w.run, Continues: w.local.lineage.Prepared.Run, Term: previous.Number + 1,
-		Rank: w.o.Rank, Lease: w.o.Lease.Milliseconds(),
+		Chain:  cmp.Or(previous.Chain, w.run), Service: cmp.Or(previous.Service, w.o.Name),
+		Run: w.run, Continues: w.local.lineage.Prepared.Run, Term: previous.Number + 1,
+		Rank: w.o.Rank, Lease: cmp.Or(probation, w.o.Lease).Milliseconds(), Probation: probation > 0,
 		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,
 		Sync: w.o.Sync && (previous.Sync || previous.Released),
 	}
@@ -53,19 +54,25 @@ func (w *Writer) claim(ctx context.Context, c chain) error {
 	w.state.Unlock()
 	w.term = h.Term
 	w.origin = previous.Version
+	w.claimedAt = time.Now()
 	if previous.Number > 0 && !previous.Released && !isOwn {
 		w.seizedAt = time.Now()
 	}
 	// The copy has the directory's metadata if that came from it, or has not changed since it went there. A store that is
 	// open already has changed.
 	isReleasedByOwn := previous.Released && previous.Version == w.local.lineage.Prepared && w.local.unchanged
-	if (isDownload || isReleasedByOwn) && w.src == nil && previous.Version != (meta.Version{}) {
+	if (isDownload || isReleasedByOwn) && w.src == nil && previous.Version != (meta.Version{}) && c.damage == nil {
 		w.changes.restart()
 	}
-	w.assurance.renew(sent)
+	if c.damage != nil {
+		w.maintenance.audit.found.Add(1)
+		w.maintenance.audit.needsBase.Store(true)
+		w.maintenance.audit.alarmOfLoss(c.damage)
+	}
+	w.assurance.renew(sent, h.takeoverDelay())
 	close(w.claimed)
 	w.heartbeats.Go(w.sendHeartbeats)
-	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync)
+	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync, "probation", h.Probation)
 	return nil
 }
 
@@ -100,36 +107,44 @@ func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error)
 }
 
 // reconnect claims the copy for an engine that has opened while the object store was down. It tries until ctx ends or the writer
-// is fenced.
-func (w *Writer) reconnect(ctx context.Context) error {
+// is fenced, with a pause between its attempts.
+func (w *Writer) reconnect(ctx context.Context, pause time.Duration) error {
 	for {
 		err := w.tryReconnect(ctx)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		w.health.set(storeFault, err)
-		chans.Sleep(ctx, w.o.Lease/retriesPerLease)
+		chans.Sleep(ctx, pause)
 	}
 }
 
 func (w *Writer) tryReconnect(ctx context.Context) error {
 	f := &follower{reader: reader{client: w.client}}
-	if err := f.open(ctx); err != nil {
+	if err := f.openForWriting(ctx, w.local.hasAllOf); err != nil {
 		return err
 	}
-	head := &f.head
-	if err := w.local.check(head); err != nil {
+	head := f.head
+	if err := w.local.check(&head, &w.o.Settings); err != nil {
 		return err
 	}
 	// An earlier attempt may have left its claim, which names this run.
-	isFree := head.Number == 0 || head.Released || w.local.isWriterOf(head) || head.Run == w.run
+	isFree := head.Number == 0 || head.Released || w.local.isWriterOf(&head) || head.Run == w.run
+	if !isFree && w.local.descendsFrom(&head) { // the directory has moved, or is a snapshot of one that is in use
+		chans.Sleep(ctx, head.takeoverDelay())
+		last, err := f.lastListed(ctx, head.Number)
+		if err != nil {
+			return err
+		}
+		isFree = last == 0
+	}
 	if !isFree || !w.local.lineage.Contains(head.Version) {
 		return w.fence()
 	}
-	if err := w.client.probe(ctx, contenders); err != nil {
+	if err := w.client.probeFence(ctx); err != nil {
 		return err
 	}
-	if err := w.claim(ctx, f.chain); err != nil {
+	if err := w.claim(ctx, f.chain, 0); err != nil {
 		return err
 	}
 	w.health.set(storeFault, nil)
@@ -149,6 +164,12 @@ func (w *Writer) current() (header, *manifest) {
 	w.state.Lock()
 	defer w.state.Unlock()
 	return w.state.head, w.state.manifest
+}
+
+// lease returns the takeover delay of the head.
+func (w *Writer) lease() time.Duration {
+	head, _ := w.current()
+	return head.takeoverDelay()
 }
 
 func (w *Writer) nextObjectID() objectID { return objectID{Term: w.term, Number: w.lastSerial.Add(1)} }
@@ -179,6 +200,10 @@ func (w *Writer) withTurn(fn func(d *draft) error) error {
 	d.AsOf = cmp.Or(w.confirmed.Load(), d.AsOf)
 	d.Changes = nil
 	d.Manifest = nil
+	if d.Probation && time.Since(w.claimedAt) >= probationTime {
+		d.Probation = false
+		d.Lease = w.o.Lease.Milliseconds()
+	}
 	return fn(d)
 }
 
@@ -192,10 +217,15 @@ func (w *Writer) heartbeat(interval time.Duration) error {
 	})
 }
 
-// lookForSuccessor fences a writer that sends nothing, if another instance has taken the name of its next increment.
-func (w *Writer) lookForSuccessor() {
-	_ = w.withTurn(func(d *draft) error { // it fails only once the writer has ended
-		if _, err := w.client.get(w.ctx, briefly, incrementName(d.Number)); err == nil || isUnreadable(err) {
+// fenceIfTaken fences the writer if an increment after its head exists. 0 stands for the next one. It fails only once the writer has
+// ended.
+func (w *Writer) fenceIfTaken(number int64) error {
+	return w.withTurn(func(d *draft) error {
+		number = cmp.Or(number, d.Number)
+		if number < d.Number {
+			return nil
+		}
+		if _, err := w.client.get(w.ctx, briefly, incrementName(number)); err == nil || isUnreadable(err) {
 			return w.fence()
 		}
 		return nil
@@ -247,7 +277,7 @@ func (w *Writer) append(d *draft) (err error) {
 	}
 
 	if d.Released {
-		w.assurance.renew(instant{}) // a standby may claim before the response is back
+		w.assurance.end() // a standby may claim before the response is back
 	}
 	sent := w.assurance.now()
 	won, err := w.createIncrement(incrementName(d.Number), object)
@@ -266,12 +296,14 @@ func (w *Writer) append(d *draft) (err error) {
 // createIncrement reports whether the object store has these bytes under the name. It tries until it knows, or the writer ends.
 //
 // The timeouts of its attempts grow, since the link may be slow. But an attempt that an outage has swallowed must not keep
-// the writer silent while a standby reaches the object store again. So short attempts run beside the long ones.
+// the writer silent while a standby reaches the object store again. So short attempts run beside the long ones, if they can be
+// done in time.
 func (w *Writer) createIncrement(name string, object []byte) (won bool, err error) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
 	decisions := make(chan bool, 2)
 	try := func(policy retryPolicy) {
+		policy.isUrgent = true
 		if won, err := w.client.compete(ctx, policy, name, object); err == nil {
 			decisions <- won
 			cancel()
@@ -281,12 +313,14 @@ func (w *Writer) createIncrement(name string, object []byte) (won bool, err erro
 	short := w.o.Lease / retriesPerLease
 	var beside sync.WaitGroup
 	beside.Go(func() {
-		ticker := tick.Every(short)
+		ticker := tick.Every(w.lease() / retriesPerLease)
 		defer ticker.Stop()
 		for {
 			select {
 			case <-ticker.C:
-				try(retryPolicy{timeout: short, failed: func(err error) error { return err }})
+				if len(object) < largeObject || w.client.up.allowance(int64(len(object))) <= short {
+					try(once(short))
+				}
 			case <-ctx.Done():
 				return
 			}
@@ -336,7 +370,7 @@ func (w *Writer) advanceHead(inc *increment, sent instant) error {
 		w.cancel(nil) // no heartbeat may follow
 		return nil
 	}
-	w.assurance.renew(sent)
+	w.assurance.renew(sent, inc.takeoverDelay())
 	chans.Signal(w.appended)
 	return nil
 }

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// assurance says whether a writer can be sure that no standby has taken over. A standby waits for a whole Options.Lease from when it
-// sees an increment. The writer counts from when it first sent that, and leaves a fifth for clocks that differ in speed.
+// assurance says whether a writer can be sure that no standby has taken over. A standby waits for an increment's whole lease from when it
+// sees that. The writer counts from when it first sent it, and leaves a fifth for clocks that differ in speed.
 type assurance struct {
-	length time.Duration
 	asleep func() time.Duration
 
 	mu struct {
 		sync.Mutex
-		sent      instant // of the last increment that the object store has; zero: none, or the assurance has ended for good
+		sent      instant       // of the last increment that the object store has; zero: none, or the assurance has ended for good
+		lease     time.Duration // of that increment
 		timer     *time.Timer
 		listener  func(held bool)
 		announced bool // what the listener has heard last
@@ -42,25 +42,31 @@ func (a *assurance) since(i instant) time.Duration {
 	return time.Since(i.at) + slept
 }
 
-func (a *assurance) safeLength() time.Duration { return a.length * 4 / 5 }
-
 func (a *assurance) left() time.Duration {
-	age, ok := a.age()
-	if !ok {
-		return 0
-	}
-	return a.safeLength() - age
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.leftLocked()
 }
 
-// renew notes that the object store has an increment that was first sent at this instant. The zero instant ends the assurance.
-func (a *assurance) renew(sent instant) {
+func (a *assurance) leftLocked() time.Duration {
+	if a.mu.sent.at.IsZero() {
+		return 0
+	}
+	return a.mu.lease*4/5 - a.since(a.mu.sent)
+}
+
+// renew notes that the object store has an increment that was first sent at this instant.
+func (a *assurance) renew(sent instant, lease time.Duration) {
 	a.mu.Lock()
 	// A caller may have seen the assurance run out before the timer has fired, and now waits for the listener.
-	a.mu.hadRunOut = a.mu.hadRunOut || a.since(a.mu.sent) >= a.safeLength()
+	a.mu.hadRunOut = a.mu.hadRunOut || a.leftLocked() <= 0
 	a.mu.sent = sent
+	a.mu.lease = lease
 	a.mu.Unlock()
 	a.announce()
 }
+
+func (a *assurance) end() { a.renew(instant{}, 0) }
 
 func (a *assurance) listen(listener func(held bool)) {
 	a.mu.Lock()

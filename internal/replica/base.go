@@ -15,7 +15,8 @@ var errBaseOutdated = errors.New("a capture has replaced all metadata while the 
 type base struct {
 	w       *Writer
 	isPurge bool
-	began   int64 // ms
+	lost    map[objectID]bool // objects that it must not name
+	began   int64             // ms
 	// The snapshot replaces the metadata up to this extent, unless the chain's resets have changed.
 	replacedMetadata, resets int
 	floor                    objectID
@@ -23,8 +24,9 @@ type base struct {
 	rewrites                 []*rewrite
 }
 
-func (w *Writer) buildBase(isPurge bool) error {
-	b := &base{w: w, isPurge: isPurge, began: w.o.Now(), floor: objectID{Term: w.term, Number: w.lastSerial.Load() + 1}}
+func (w *Writer) buildBase(isPurge bool, lost map[objectID]bool) error {
+	b := &base{w: w, isPurge: isPurge, lost: lost, began: w.o.Now()}
+	b.floor = objectID{Term: w.term, Number: w.lastSerial.Load() + 1}
 	w.state.Lock()
 	b.replacedMetadata = len(w.state.manifest.Metadata)
 	b.resets = w.state.resets
@@ -41,7 +43,7 @@ func (w *Writer) buildBase(isPurge bool) error {
 		return err
 	}
 	// The snapshot may be ahead of the copy. The metadata fits the logs again once a later capture is stored.
-	if err := w.Wait(w.working, barrier); err != nil {
+	if err := w.awaitSent(w.working, barrier); err != nil {
 		return err
 	}
 	// An older upload would lower the floor, and so keep dead objects until the next base.

@@ -52,16 +52,20 @@ type capturedLog struct {
 func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	began := time.Now()
 	c := &capture{w: w, barrier: w.begin(), asOf: w.o.Now(), changed: map[Log]*capturedLog{}}
+	w.resend = w.lostHints.Load()
 	if closeLogs != nil || w.hasChanges() {
 		sent = true
 		if err := c.send(closeLogs); err != nil {
 			return false, err
 		}
 	}
+	w.lostHints.CompareAndSwap(w.resend, nil)
 	w.confirmed.Store(c.asOf)
-	w.health.setCurrent(began)
+	w.health.set(uploadFault, nil)
 	w.dropUploads(c.barrier)
-	w.advance(c.barrier)
+	if w.advance(c.barrier) {
+		w.health.setCurrent(began)
+	}
 	return sent, nil
 }
 
@@ -81,7 +85,7 @@ func (w *Writer) hasChanges() bool {
 
 func (w *Writer) differs(l Log) bool {
 	if shipped := w.shipped[l.ID()]; shipped != nil {
-		return l.Stamp() != shipped.stamp
+		return l.Stamp() != shipped.stamp || w.resend.namesIn(l) != nil
 	}
 	return l.Stamp() != log.Stamp{}
 }
@@ -102,6 +106,10 @@ func (c *capture) send(closeLogs func() error) (err error) {
 	}
 
 	p := w.newPacker(w.ctx, c.mayGoOn)
+	p.report = func(err error) error {
+		w.health.set(uploadFault, err)
+		return nil
+	}
 	defer p.close()
 	defer c.keepUploads(p, &err)
 	var metadata blob
@@ -274,7 +282,7 @@ func (c *capture) awaitDurable() error {
 func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 	w := c.w
 	head, _ := w.current()
-	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Term: w.term, Origin: w.origin}
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Term: w.term, Origin: w.origin, Place: w.local.place}
 	if closeLogs != nil {
 		if err := closeLogs(); err != nil {
 			return err
@@ -288,7 +296,11 @@ func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 		}
 	}
 	defer w.health.watchDisk()()
-	if err := w.src.Store().SetLineage(lineage); err != nil {
+	err = w.changeLineage(func(l *meta.Lineage) {
+		*l = lineage
+		l.Alone = closeLogs == nil && w.standbys.isAlone()
+	})
+	if err != nil {
 		return kafka.Certain(err)
 	}
 	if w.src.Store().Reopenings() != c.reopenings {
@@ -343,6 +355,7 @@ func (c *capture) commit(all *changes, inline []byte, isLast bool) error {
 		if isLast {
 			d.Released = true
 			d.Successor = w.successor.Load()
+			d.Lease = w.o.Lease.Milliseconds()
 		}
 		err := w.append(d)
 		if err == nil {

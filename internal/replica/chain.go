@@ -1,12 +1,19 @@
 package replica
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // chain is the state of a copy after an increment.
 type chain struct {
 	head     header // zero if the object store is empty
 	digest   string // of the head
 	manifest *manifest
+	// damage is why the increments before the head cannot be read; nil: they can. Such a chain is broken until its next base. Its
+	// manifest is an earlier one, and it begins without a digest, so that no reader takes a change of that manifest for one of its own.
+	damage   error
+	listings []objectID // the data objects that hold listings of the increments from the base on
 
 	// What decides when the next base is due.
 	weight, baseWeight int64
@@ -36,6 +43,8 @@ func (c *chain) extend(inc *increment) error {
 		c.baseWeight = lengthOf(c.manifest.Metadata) + extentWeight*int64(len(c.manifest.extents()))
 		c.base = basePointer{number: inc.Number, asOf: inc.AsOf}
 		c.steppedBack = false
+		c.damage = nil
+		c.listings = nil
 	case inc.Number == 1:
 		c.manifest = newManifest()
 		c.manifest.Purged = inc.Written
@@ -51,6 +60,11 @@ func (c *chain) extend(inc *increment) error {
 			return damaged(incrementName(inc.Number), err.Error())
 		}
 		c.weigh(changes)
+	}
+	for _, e := range slices.Concat(inc.Changes, inc.Manifest) {
+		if e.Term != 0 {
+			c.listings = append(c.listings, e.objectID)
+		}
 	}
 	if inc.isClaim() {
 		c.manifest.Claims = append(c.manifest.Claims, inc.Number)

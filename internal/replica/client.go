@@ -20,7 +20,8 @@ import (
 
 // client calls an object store. It counts, limits and repeats the calls.
 type client struct {
-	objects remote.Store
+	objects  remote.Store
+	up, down link
 
 	creates, gets, lists, deletes atomic.Int64
 	sent, received, failures      atomic.Int64
@@ -35,6 +36,25 @@ type retryPolicy struct {
 	// failed is told of each failure, also of a permanent one, which is then repeated: the rights may be corrected. It ends
 	// the request by returning an error. It may be nil.
 	failed func(error) error
+
+	// A large transfer gets further time for its bytes, and waits for room on its link unless it is urgent.
+	link     *link // nil: the request is small
+	size     int64 // bytes; for a get, an estimate
+	isUrgent bool
+}
+
+// carrying returns the policy for a request with so many bytes.
+func (p retryPolicy) carrying(l *link, size int64) retryPolicy {
+	if size >= largeObject {
+		p.link = l
+		p.size = size
+	}
+	return p
+}
+
+// once is for a request that is not repeated.
+func once(timeout time.Duration) retryPolicy {
+	return retryPolicy{timeout: timeout, failed: func(err error) error { return err }}
 }
 
 const (
@@ -76,7 +96,7 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	pauses := kafka.Backoff{First: min(firstPause, p.maxPause), Longest: p.maxPause}
 	var firstFailure time.Time
 	for failures := 1; ctx.Err() == nil; failures++ {
-		timedOut, err := c.attempt(ctx, p.timeout, call)
+		err := c.attemptOnLink(ctx, p, call)
 		if err == nil || expected != nil && errors.Is(err, expected) {
 			return err
 		}
@@ -84,16 +104,16 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 			break
 		}
 		c.failures.Add(1)
+		late, timedOut := errors.AsType[timeoutError](err)
 		if timedOut {
-			// The caller must not take it for the end of its own context.
-			err = fmt.Errorf("no answer within %v", p.timeout)
 			p.timeout = min(2*p.timeout, maxTimeout)
+		}
+		isSlow := timedOut && p.link != nil && c.answers(ctx, p.link) && p.link.noteTimeout(p.size, late.timeout)
+		if failures == 1 || isSlow {
+			firstFailure = time.Now()
 		}
 		err = kafka.Storage(fmt.Errorf("%s: %w", what, err))
 
-		if failures == 1 {
-			firstFailure = time.Now()
-		}
 		if p.failed != nil {
 			if err := p.failed(err); err != nil {
 				return err
@@ -107,6 +127,41 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 		chans.Sleep(ctx, pauses.After(failures))
 	}
 	return kafka.ContextError(ctx)
+}
+
+// timeoutError is the error of an attempt that has used up its time. The caller must not take it for the end of its own context.
+type timeoutError struct{ timeout time.Duration }
+
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("no answer within %v", e.timeout.Round(time.Millisecond))
+}
+
+// attemptOnLink is attempt with the time and the room that the request's bytes need.
+func (c *client) attemptOnLink(ctx context.Context, p retryPolicy, call func(context.Context) error) error {
+	timeout := p.timeout
+	if p.link != nil {
+		if !p.isUrgent {
+			if err := p.link.admit(ctx, p.size); err != nil {
+				return err
+			}
+			defer p.link.leave(p.size)
+		}
+		timeout += p.link.allowance(p.size)
+	}
+	timedOut, err := c.attempt(ctx, timeout, call)
+	if timedOut && err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, fs.ErrNotExist) {
+		return timeoutError{timeout}
+	}
+	return err
+}
+
+// answers reports whether a small request gets through. That tells a slow link from an outage.
+func (c *client) answers(ctx context.Context, l *link) bool {
+	if l == &c.up {
+		return c.probeWrites(ctx) == nil
+	}
+	_, err := c.get(ctx, briefly, prefixProbes+randomID())
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // cancelGrace is how long a call of the object store may go on after its context has ended.
@@ -157,10 +212,15 @@ func (c *client) attempt(
 
 // tryCreate returns fs.ErrExist if the name is taken, be it by an earlier attempt of this call.
 func (c *client) tryCreate(ctx context.Context, p retryPolicy, name string, object []byte) error {
-	return c.do(ctx, p, "create "+name, fs.ErrExist, func(ctx context.Context) error {
+	return c.do(ctx, p.carrying(&c.up, int64(len(object))), "create "+name, fs.ErrExist, func(ctx context.Context) error {
 		c.creates.Add(1)
 		c.sent.Add(int64(len(object)))
-		return c.objects.Create(ctx, name, object)
+		began := time.Now()
+		err := c.objects.Create(ctx, name, object)
+		if err == nil {
+			c.up.noteTransfer(len(object), time.Since(began))
+		}
+		return err
 	})
 }
 
@@ -174,7 +234,7 @@ func (c *client) create(ctx context.Context, p retryPolicy, name string, object 
 
 // compete stores an object whose name another instance may take first, and reports whether the object store has these bytes.
 func (c *client) compete(ctx context.Context, p retryPolicy, name string, object []byte) (won bool, err error) {
-	reading := p
+	reading := p.carrying(&c.down, int64(len(object)))
 	if p.failed != nil {
 		reading.failed = func(err error) error {
 			if isUnreadable(err) {
@@ -203,8 +263,10 @@ func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, e
 	var found atomic.Pointer[[]byte] // an abandoned attempt may still set it, to the same bytes
 	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) error {
 		c.gets.Add(1)
+		began := time.Now()
 		object, err := c.objects.Get(ctx, name)
 		if err == nil {
+			c.down.noteTransfer(len(object), time.Since(began))
 			found.Store(&object)
 		}
 		c.received.Add(int64(len(object)))
@@ -230,12 +292,14 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 		after = o.Name // the next attempt goes on here
 		return nil
 	}
-	err := c.do(ctx, p, "list "+prefix, nil, func(ctx context.Context) error {
-		c.lists.Add(1)
+	position := func() string {
 		mu.Lock()
-		from := after
-		mu.Unlock()
-		for o, err := range c.objects.List(ctx, prefix, from) {
+		defer mu.Unlock()
+		return after
+	}
+	call := func(ctx context.Context) error {
+		c.lists.Add(1)
+		for o, err := range c.objects.List(ctx, prefix, position()) {
 			if err != nil || before != "" && o.Name >= before {
 				return err
 			}
@@ -244,11 +308,17 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 			}
 		}
 		return nil
-	})
-	if err != nil {
-		return nil, err
 	}
-	return found, nil
+	for {
+		from := position()
+		err := c.do(ctx, p, "list "+prefix, nil, call)
+		if err == nil {
+			return found, nil
+		}
+		if !isOutage(err) || position() == from { // a long listing over a slow link is no outage
+			return nil, err
+		}
+	}
 }
 
 func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
@@ -264,7 +334,7 @@ func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
 
 // bases returns the pointers to bases from this number on, oldest first.
 func (c *client) bases(ctx context.Context, p retryPolicy, from int64) (bases []basePointer, err error) {
-	objects, err := c.list(ctx, p, prefixBases, fmt.Sprintf("%s%020d", prefixBases, from), "")
+	objects, err := c.list(ctx, p, prefixBases, beforeBase(from), "")
 	return pointersAmong(objects), err
 }
 
@@ -277,33 +347,6 @@ func (c *client) listIDs(ctx context.Context, prefix, after, before string) (ids
 		}
 	}
 	return ids, err
-}
-
-// probe creates one new name from several goroutines at once, and deletes it. More than one success shows an object store that
-// would let two engines write.
-func (c *client) probe(ctx context.Context, contenders int) error {
-	name := prefixProbes + randomID()
-	results := make([]error, contenders)
-	var all sync.WaitGroup
-	for i := range results {
-		all.Go(func() { results[i] = c.tryCreate(ctx, briefly, name, newObject(kindProbe, nil)) })
-	}
-	all.Wait()
-
-	winners := 0
-	for _, err := range results {
-		if err == nil {
-			winners++
-		} else if !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-	}
-	err := c.delete(ctx, briefly, name)
-	if winners > 1 {
-		return fmt.Errorf("%w: the store has let %d requests create the same object, so it cannot keep a second engine "+
-			"from writing; it must support conditional writes (If-None-Match)", kafka.ErrUnsupported, winners)
-	}
-	return err
 }
 
 const randomIDBytes = 12

@@ -48,7 +48,12 @@ func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
 	if bases[oldest].number == 1 || oldest == 0 && !isInterrupted {
 		return pause, nil
 	}
-	return pause, w.collectBefore(ctx, bases[oldest], bases[:oldest], horizon)
+	older := slices.DeleteFunc(listed, func(o remote.Object) bool {
+		_, isPointer := parseBasePointer(o)
+		_, _, isNote := parseNoteName(o.Name)
+		return !isPointer && !isNote || o.Name >= beforeBase(bases[oldest].number)
+	})
+	return pause, w.collectBefore(ctx, bases[oldest], older, horizon)
 }
 
 // addMissingPointer completes the last base, if its writer has not got that far.
@@ -81,8 +86,8 @@ func (w *Writer) storeTime(ctx context.Context) (time.Time, error) {
 	return found[0].Time, err
 }
 
-// collectBefore makes a base the oldest.
-func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []basePointer, horizon time.Time) error {
+// collectBefore makes a base the oldest. older has the pointers and the notes before it.
+func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []remote.Object, horizon time.Time) error {
 	r := reader{client: w.client}
 	base, err := r.loadBase(ctx, oldest.number)
 	if err != nil {
@@ -92,8 +97,8 @@ func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []
 		return err
 	}
 	// The pointers go first, so that no reader starts from a base whose objects are going.
-	for _, p := range older {
-		if err := w.client.delete(ctx, patiently, p.name()); err != nil {
+	for _, o := range older {
+		if err := w.client.delete(ctx, patiently, o.Name); err != nil {
 			return err
 		}
 	}
@@ -105,7 +110,19 @@ func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []
 	if err != nil {
 		return err
 	}
+	w.maintenance.collectedUpTo = firstIncrementOf(base) - 1
 	return w.client.delete(ctx, patiently, collectingName)
+}
+
+// firstIncrementOf returns the lowest number that a base has or names, apart from claims.
+func firstIncrementOf(base *increment) int64 {
+	first := base.Number
+	for _, e := range base.extents() {
+		if e.Term == 0 {
+			first = min(first, e.Number)
+		}
+	}
+	return first
 }
 
 // findDead returns the objects that neither a base nor any increment after it needs.
@@ -124,14 +141,14 @@ func (w *Writer) findDead(ctx context.Context, base *increment, horizon time.Tim
 		}
 	}
 
-	ranges := []struct{ prefix, before string }{
-		{prefixIncrements, incrementName(base.Number)},
-		{prefixData, base.manifest.Floor.name()},
-		{prefixHandovers, handoverName(base.Term)},
-		{prefixProbes, ""},
+	ranges := []struct{ prefix, after, before string }{
+		{prefixIncrements, incrementName(w.maintenance.collectedUpTo), incrementName(base.Number)},
+		{prefixData, "", base.manifest.Floor.name()},
+		{prefixHandovers, "", handoverName(base.Term)},
+		{prefixProbes, "", ""},
 	}
 	for _, r := range ranges {
-		objects, err := w.client.list(ctx, patiently, r.prefix, "", r.before)
+		objects, err := w.client.list(ctx, patiently, r.prefix, r.after, r.before)
 		if err != nil {
 			return nil, err
 		}

@@ -40,7 +40,9 @@ func TestOldStores(t *testing.T) {
 			kit.Eq(t, "it has a base and a second term", len(h.Bases) == 2 && h.Term > 1, true)
 			kit.Eq(t, "records of the first term", restored(t, store, began.Add(time.Hour)), "plain committed")
 
-			m := newMachine(t, store).open()
+			m := newMachine(t, store)
+			m.options.Remote.Name = h.Service
+			m.open()
 			kit.Eq(t, "bytes in bulk", len(m.read("large")), 2*sampleValueBytes+1)
 			var jobs []string
 			for job, err := range m.Jobs(sampleQueue.Group).List(ctx, stream.JobFilter{}) {
@@ -57,7 +59,9 @@ func TestOldStores(t *testing.T) {
 const sampleValueBytes = 600 << 10
 
 func fillSample(t *testing.T, store *memstore.Store) {
-	m := newMachine(t, store).open().write("plain").ship()
+	m := newMachine(t, store)
+	m.options.Remote.Name = "sample"
+	m.open().write("plain").ship()
 	begin := func(value string) stream.Txn {
 		p := kit.Must(m.NewProducer(ctx, stream.ProducerConfig{TransactionalID: value}))(t)
 		txn := kit.Must(p.Begin(ctx))(t)
@@ -79,6 +83,9 @@ func fillSample(t *testing.T, store *memstore.Store) {
 	m.options.Remote.Interval = time.Second
 	m.restartAfter(day).write("second")
 	begin("open")
+	standby := newService(t, store, stream.Remote{Name: "sample"}).start()
+	time.Sleep(time.Second)
+	standby.crash() // it leaves its note
 	m.ship().kill()
 }
 

@@ -3,6 +3,7 @@ package replica_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"path"
@@ -312,11 +313,108 @@ func TestOpenRefusesSettings(t *testing.T) {
 			"Store":    {},
 			"Interval": {Store: store, Interval: -1},
 			"Keep":     {Store: store, Keep: time.Hour - 1},
+			"Name":     {Store: store, Name: "\xff"},
+			"AutoRank": {Store: store, AutoRank: true, Rank: 1},
 			"Lease":    {Store: store, Lease: day + 1},
 		} {
 			m := newMachine(t, nil)
 			m.options.Remote = &r
 			m.wantRefusal(store, stream.ErrInvalidConfig, "Remote."+field)
 		}
+	})
+}
+
+// A service refuses the copy of another, and touches nothing. A copy without a name takes the first one. (R7)
+func TestNames(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").close().withRemote(stream.Remote{Name: "mailer"}).open().ship()
+		for _, name := range []string{"billing", ""} {
+			other := newMachine(t, store).withRemote(stream.Remote{Name: name, Rank: 1})
+			other.wantRefusal(store, stream.ErrInvalidConfig, `belongs to the service "mailer"`)
+		}
+		m.write("b").close()
+		kit.Eq(t, "records", newMachine(t, store).withRemote(stream.Remote{Name: "mailer"}).open().read(events), "a b")
+	})
+}
+
+// A directory knows its copy, be it a writer's or a standby's. (R7)
+func TestMistakeInThePrefix(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		named := stream.Remote{Name: "mailer", Sync: true}
+		writer := newMachine(t, store).withRemote(named).open().write("a")
+		standby := newService(t, store, named).start()
+		time.Sleep(time.Second)
+		kit.Check(t, standby.end())
+		writer.close()
+		typo := memstore.New()
+		for _, m := range []*machine{writer, standby.machine} {
+			m.use(typo).withRemote(named).wantRefusal(typo, stream.ErrInvalidConfig, "Remote.Move")
+		}
+
+		writer.options.Remote.Move = true
+		writer.open().close()
+		kit.Eq(t, "warnings about the move", writer.log.Count("WARN"), 0)
+		kit.Eq(t, "records after the move", restored(t, typo, newest), "a")
+		writer.open().close()
+		kit.Contains(t, writer.log.String(), "Remote.Move is no longer needed")
+		writer.use(memstore.New()).open().close()
+		kit.Contains(t, writer.log.String(), "belongs to another remote copy")
+		writer.use(nil).open()
+		kit.Contains(t, writer.log.String(), "but opens without it")
+	})
+}
+
+// A snapshot of the writer's disk waits like any standby, and keeps what the copy lacks. (R2, R7)
+func TestSnapshotOfTheWriter(t *testing.T) {
+	snapshot := func(t *testing.T, store *memstore.Store) (writer, clone *machine) {
+		writer = newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship().write("b")
+		clone = newMachine(t, store).withRemote(stream.Remote{})
+		clone.disk = writer.disk.Snapshot()
+		return writer, clone
+	}
+	runWithStore(t, "that lives", func(t *testing.T, store *memstore.Store) {
+		writer, clone := snapshot(t, store)
+		kit.Is(t, clone.tryOpen(), stream.ErrLocked)
+		writer.write("c").close()
+		kit.Eq(t, "superseded records", clone.superseded(), "a b")
+	})
+	runWithStore(t, "that has died", func(t *testing.T, store *memstore.Store) {
+		writer, clone := snapshot(t, store)
+		writer.kill()
+		kit.Eq(t, "it has waited for the lease", timed(func() { clone.open() }) >= lease, true)
+		clone.ship().kill()
+		kit.Eq(t, "the wait of its restart", timed(func() { clone.open() }), 0)
+		kit.Eq(t, "records", restored(t, store, newest), "a b")
+	})
+	for _, lives := range []bool{true, false} {
+		runWithStore(t, fmt.Sprint("in an outage, lives ", lives), func(t *testing.T, store *memstore.Store) {
+			writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()
+			view := store.View()
+			clone := newMachine(t, view).withRemote(stream.Remote{})
+			clone.disk = writer.disk.Snapshot()
+			if !lives {
+				writer.kill()
+			}
+			view.SetDown(true)
+			clone.open()
+			view.SetDown(false)
+			kit.Eq(t, "the snapshot gives way", errors.Is(clone.WaitRemote(ctx), stream.ErrClosed), lives)
+		})
+	}
+}
+
+// With AutoRank the instance with the newer directory takes over, and a restart does not take the engine back.
+func TestAutoRank(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		older := newService(t, store, stream.Remote{AutoRank: true}).start()
+		older.readyWithin(time.Second).write("a")
+		time.Sleep(time.Hour)
+		newer := newService(t, store, stream.Remote{AutoRank: true}).start()
+		newer.readyWithin(3 * time.Second)
+		time.Sleep(time.Hour)
+		older.crash()
+		older.start()
+		time.Sleep(time.Hour)
+		kit.Eq(t, "ready", []bool{older.isReady(), newer.isReady()}, []bool{false, true})
 	})
 }

@@ -20,6 +20,7 @@
 //  4. A fenced writer's next name is that of its successor's claim, and claims are never deleted.
 //  5. Progress covers a barrier only once the chain has its writes, so every successor has them.
 //  6. A restored directory is whole, or cannot be opened.
+//  7. Progress stands still while the copy is known to be gone.
 //
 // # Writing
 //
@@ -36,11 +37,16 @@
 // (maintenance.go, base.go, rewrite.go). Once a base is older than Keep, all that only earlier times need is deleted
 // (collect.go).
 //
+// One listing in each takeover delay shows that the newest base is still there, and the notes of the standbys (notes.go). Each hour,
+// an audit looks for all objects that the newest state needs, and a base then replaces the lost ones (audit.go). The time that a
+// transfer gets follows the rate of the link (link.go).
+//
 // # Opening
 //
 // Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what that
-// lacks (download.go). It follows the chain until the writer has released it or has been silent for its takeover delay, and then
-// claims it.
+// lacks (download.go, reuse.go). Data that the copy has left behind stays until all of that has been read (replace.go). It follows the
+// chain until the writer has released it or has been silent for its takeover delay, and then claims it. After a handover that delay
+// is short for a while (probation.go).
 //
 // Not guaranteed: without Options.Sync, a writer that cannot reach the object store goes on, also after another has taken over.
 package replica

@@ -21,16 +21,17 @@ import (
 // download makes a locked directory follow a chain. Until finish, the directory cannot be opened.
 type download struct {
 	dir      datadir.Dir
+	isDirNew bool // it was created for the download
 	from     *follower
 	minFree  int64
 	limiter  vfs.RateLimiter
 	progress func(done, total int64) // bytes; it may be nil
 
-	store    *meta.Store                 // nil until metadata is replayed
-	metadata []extent                    // what the store lacks
-	sizes    map[string]map[string]int64 // of the files that are there, by directory and name
-	stale    map[string]bool             // the directories that may differ from the manifest
-	unsynced map[string]bool             // paths of files
+	store    *meta.Store     // nil until metadata is replayed
+	metadata []extent        // what the store lacks
+	sizes    fileSizes       // of the files that are there
+	stale    map[string]bool // the directories that may differ from the manifest
+	unsynced map[string]bool // paths of files
 	syncedAt time.Time
 
 	fileBytes, metadataBytes int64 // written so far
@@ -39,8 +40,17 @@ type download struct {
 // syncInterval bounds how much a takeover has to sync.
 const syncInterval = 30 * time.Second
 
-// start empties the directory, which has no data that is needed, and aims at the follower's head.
-func (d *download) start() error {
+// resume starts in a directory without data, and keeps what an earlier download has left there.
+func (d *download) resume(ctx context.Context) error {
+	matches, err := matchFiles(ctx, d.dir, d.from.manifest, false)
+	if err != nil {
+		return err
+	}
+	return d.start(matches)
+}
+
+// start aims at the follower's head. Of the directory's data it keeps only the matching bytes of the logs.
+func (d *download) start(matches fileSizes) error {
 	// An earlier attempt may have filled the disk, so nothing is written before its files are gone.
 	if text, _ := datadir.ReadText(d.dir.FS, d.dir.Join(datadir.FileRunnel)); text != datadir.RunnelUnfinished {
 		if err := d.dir.ReplaceRunnel(datadir.RunnelUnfinished); err != nil {
@@ -50,16 +60,24 @@ func (d *download) start() error {
 	if sabotage.On(sabotage.RemoteOpenUnfinished) {
 		_ = d.dir.ReplaceRunnel(datadir.NewRunnel(false))
 	}
-	if err := errors.Join(d.resetStore(), vfs.RemoveTree(d.dir.FS, d.dir.Join(datadir.Topics))); err != nil {
+	if err := d.resetStore(); err != nil {
 		return err
 	}
-	if err := datadir.MkdirAll(d.dir.FS, d.dir.Join(datadir.Topics)); err != nil {
+	for _, name := range datadir.JournalFiles {
+		if err := vfs.RemoveTree(d.dir.FS, d.dir.Join(name)); err != nil {
+			return err
+		}
+	}
+	if err := d.createTopics(); err != nil {
 		return err
 	}
 
-	d.sizes = map[string]map[string]int64{}
+	d.sizes = fileSizes{}
 	d.stale = map[string]bool{}
 	d.unsynced = map[string]bool{}
+	if err := d.keepOnly(matches); err != nil {
+		return err
+	}
 	d.syncedAt = time.Now()
 	if m := d.from.manifest; m != nil {
 		d.metadata = slices.Clone(m.Metadata)
@@ -68,6 +86,26 @@ func (d *download) start() error {
 		}
 	}
 	d.from.extended = d.prepareFor
+	return nil
+}
+
+// createTopics keeps other users from the records of a copy, which may be encrypted. A directory that its owner has made keeps its
+// permissions, and so decides alone if it keeps anyone out.
+func (d *download) createTopics() error {
+	fsys, topics := d.dir.FS, d.dir.Join(datadir.Topics)
+	if info, err := fsys.Stat(topics); err == nil && info.Dir {
+		return nil
+	}
+	if err := datadir.MkdirAll(fsys, topics); err != nil || d.from.head.Number == 0 {
+		return err
+	}
+	// These fail only where there are no permissions.
+	if d.isDirNew {
+		_ = vfs.Restrict(fsys, d.dir.Path, vfs.OwnerOnly)
+	}
+	if vfs.PrivacyOf(fsys, d.dir.Path) == (vfs.Privacy{}) {
+		_ = vfs.Restrict(fsys, topics, vfs.OwnerOnly)
+	}
 	return nil
 }
 
@@ -190,14 +228,8 @@ func (d *download) plan() (byObject map[objectID][]placement, bytes int64, err e
 			if err != nil {
 				return nil, 0, err
 			}
-			// A base may have joined extents, so the first of these can repeat bytes that the file has.
-			end := f.Size
-			for _, e := range slices.Backward(f.Extents) {
-				if end <= have {
-					break
-				}
-				end -= e.Length
-				byObject[e.objectID] = append(byObject[e.objectID], placement{e, d.pathOf(dir, name), end})
+			for position, e := range f.extentsAfter(have) {
+				byObject[e.objectID] = append(byObject[e.objectID], placement{e, d.pathOf(dir, name), position})
 				bytes += e.Length
 			}
 		}
@@ -288,6 +320,7 @@ func (d *download) replay(ctx context.Context) (err error) {
 		if err := datadir.MkdirAll(d.dir.FS, d.dir.Join(datadir.Meta)); err != nil {
 			return err
 		}
+		_ = vfs.Restrict(d.dir.FS, d.dir.Join(datadir.Meta), vfs.PrivacyOf(d.dir.FS, d.dir.Join(datadir.Topics))) // see createTopics
 		d.store, err = meta.Open(meta.Options{FS: d.dir.FS, Dir: d.dir.Join(datadir.Meta), Create: true})
 		if err != nil {
 			return err

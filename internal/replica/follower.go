@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream/remote"
 )
 
 // follower reads a chain from the object store. It is not safe for concurrent use.
@@ -74,11 +76,11 @@ const listedIncrements = 2000
 // readListed reads all increments that listings show after the head. A gap among them is damage.
 func (f *follower) readListed(ctx context.Context) error {
 	for {
-		numbers, hasMore, err := f.listNext(ctx)
+		next, hasMore, err := f.listNext(ctx)
 		if err != nil {
 			return err
 		}
-		err = inOrder(ctx, numbers, parallelIncrements, f.getIncrement, func(_ int64, inc *increment) error {
+		err = inOrder(ctx, next, parallelIncrements, f.getListed, func(_ listedIncrement, inc *increment) error {
 			return f.accept(ctx, inc)
 		})
 		// A restore to the last good time does without the increment after it.
@@ -93,20 +95,22 @@ func (f *follower) readListed(ctx context.Context) error {
 	}
 }
 
-// listNext returns the numbers of the next increments that must exist.
-func (f *follower) listNext(ctx context.Context) (numbers []int64, hasMore bool, err error) {
+// listNext returns the next increments that must exist.
+func (f *follower) listNext(ctx context.Context) (next []listedIncrement, hasMore bool, err error) {
 	head := f.head.Number
 	last := head + listedIncrements
-	listed, err := f.listIDs(ctx, prefixIncrements, incrementName(head), incrementName(last+1))
+	listed, err := f.list(ctx, briefly, prefixIncrements, incrementName(head), incrementName(last+1))
 	if err == nil && len(listed) < listedIncrements {
-		var afterGap []objectID
-		afterGap, err = f.listIDs(ctx, prefixIncrements, incrementName(last), "")
+		var afterGap []remote.Object
+		afterGap, err = f.list(ctx, briefly, prefixIncrements, incrementName(last), "")
 		listed = append(listed, afterGap...)
 	}
-	for i := range listed {
-		numbers = append(numbers, head+1+int64(i)) // a listing may skip what is created while it runs
+	for _, o := range listed {
+		if _, ok := parseObjectName(o.Name); ok { // a listing may skip what is created while it runs, so the name does not count
+			next = append(next, listedIncrement{head + 1 + int64(len(next)), o.Size})
+		}
 	}
-	return numbers, len(listed) >= listedIncrements, err
+	return next, len(next) >= listedIncrements, err
 }
 
 // sequentialReads is how many increments poll asks for one by one, before it takes itself to be far behind.
@@ -114,11 +118,21 @@ const sequentialReads = 16
 
 // poll reads the increments that follow the head without a gap.
 func (f *follower) poll(ctx context.Context) error {
+	policy := briefly
+	policy.failed = func(err error) error {
+		if _, timedOut := errors.AsType[timeoutError](err); timedOut || isPermanent(err) {
+			return err
+		}
+		return nil
+	}
 	for range sequentialReads {
 		number := f.head.Number + 1
-		object, err := f.get(ctx, briefly, incrementName(number))
+		object, err := f.get(ctx, policy, incrementName(number))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
+		}
+		if _, timedOut := errors.AsType[timeoutError](err); timedOut {
+			break // the link may be slow, and a listing tells how much time the increment needs
 		}
 		var inc *increment
 		if err == nil {
@@ -166,4 +180,70 @@ func (f *follower) advance(inc *increment) error {
 		f.remember(objectID{Number: inc.Number}, inc.body)
 	}
 	return f.extend(inc)
+}
+
+// openForWriting is open for an instance that may become the writer. If the chain has damage, and canReplace accepts its last
+// header, the follower gets a broken chain with that head.
+func (f *follower) openForWriting(ctx context.Context, canReplace func(*header) bool) error {
+	damage := f.open(ctx)
+	if !errors.Is(damage, kafka.ErrCorrupt) {
+		return damage
+	}
+	head, err := f.readLastHeader(ctx)
+	switch {
+	case err != nil && !isUnreadable(err):
+		return err
+	case head == nil || !canReplace(head):
+		return damage
+	}
+
+	// Any earlier manifest spares most of the upload.
+	m := f.manifest
+	if m == nil && len(f.pointers) > 1 {
+		earlier := &follower{reader: reader{client: f.client}}
+		if err := earlier.readFrom(ctx, f.pointers[len(f.pointers)-2].number); err != nil && !isUnreadable(err) {
+			return err
+		}
+		m = earlier.manifest
+	}
+	if m == nil {
+		m = newManifest()
+	}
+	m.Claims = slices.Compact(append(m.Claims, head.Term))
+	f.chain = chain{head: *head, manifest: m, damage: damage}
+	return nil
+}
+
+// readLastHeader returns nil if there is none. If only the last increment is unreadable, it may be anyone's claim.
+func (f *follower) readLastHeader(ctx context.Context) (*header, error) {
+	last, err := f.lastListed(ctx, max(f.start-1, 0))
+	if err != nil || last == 0 {
+		return nil, err
+	}
+	inc, err := f.getIncrement(ctx, last)
+	if err == nil {
+		return &inc.header, nil
+	}
+	if !errors.Is(err, kafka.ErrCorrupt) {
+		return nil, err
+	}
+	if inc, err = f.getIncrement(ctx, last-1); err != nil {
+		return nil, err
+	}
+	unknown := inc.header
+	unknown.Number = last
+	unknown.Run = ""
+	unknown.Continues = ""
+	unknown.Released = false
+	unknown.Successor = nil
+	return &unknown, nil
+}
+
+// lastListed returns the number of the last increment after a given one, or 0.
+func (c *client) lastListed(ctx context.Context, after int64) (int64, error) {
+	listed, err := c.listIDs(ctx, prefixIncrements, incrementName(after), "")
+	if len(listed) == 0 {
+		return 0, err
+	}
+	return listed[len(listed)-1].Number, nil
 }

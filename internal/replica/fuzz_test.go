@@ -99,12 +99,20 @@ func checkForgery(t *testing.T, store *forgery) {
 func FuzzHandover(f *testing.F) {
 	f.Add(marshal(handover{Rank: 7}))
 	f.Add([]byte(`{"rank":1e99}`))
+	f.Add([]byte(`{"host":"a","damaged":{"term":1,"number":2}}`))
+	f.Add([]byte(noteName(7, randomID())[len(prefixBases):]))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		h, err := decodeHandover("name", newObject(kindHandover, body))
+		if _, err := decodeJSON[note]("name", newObject(kindNote, body), kindNote); err != nil {
+			wantDamage(t, "error of a note", err)
+		}
+		if number, id, ok := parseNoteName(prefixBases + string(body)); ok {
+			kit.Eq(t, "name of a note", noteName(number, id), prefixBases+string(body))
+		}
+		h, err := decodeJSON[handover]("name", newObject(kindHandover, body), kindHandover)
 		if err != nil {
 			wantDamage(t, "error", err)
 			return
 		}
-		kit.Eq(t, "request", kit.Must(decodeHandover("name", h.encode()))(t), h)
+		kit.Eq(t, "request", kit.Must(decodeJSON[handover]("name", h.encode(), kindHandover))(t), h)
 	})
 }

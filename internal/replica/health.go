@@ -14,15 +14,19 @@ import (
 type fault int
 
 const (
-	storeFault   fault = iota // requests fail
+	storeFault   fault = iota // increments cannot be created
+	uploadFault               // the data objects of a capture cannot be created
 	captureFault              // the engine cannot be read
 	stallFault                // a capture waits for the disk
-	baseFault                 // a base, or the collection after it, has failed
+	copyFault                 // objects that a restore needs are missing or damaged
+	baseFault                 // an audit, a base, or the collection after it, has failed
 	faults
 )
 
 var faultMessages = [faults]struct{ begins, ends string }{
 	storeFault:   {"cannot write to the remote store; will retry", "the remote store works again"},
+	uploadFault:  {"cannot upload to the remote store; will retry", "an upload to the remote store has succeeded again"},
+	copyFault:    {"the remote copy cannot be restored; sending what it lacks again", "the remote copy is whole again"},
 	captureFault: {"cannot capture the engine for the remote copy; will retry", "the engine can be captured again"},
 	stallFault:   {"the remote copy waits for the disk", "the disk answers again"},
 	baseFault:    {"cannot tidy the remote copy; will retry", "the remote copy can be tidied again"},
@@ -34,7 +38,8 @@ type health struct {
 	mu     struct {
 		sync.Mutex
 		errs    [faults]error
-		current time.Time // the last instant whose state the copy is known to have
+		since   [faults]time.Time // when each has begun
+		current time.Time         // the last instant whose state the copy is known to have
 	}
 }
 
@@ -43,6 +48,9 @@ func (h *health) set(f fault, err error) {
 	h.mu.Lock()
 	before := h.mu.errs[f]
 	h.mu.errs[f] = err
+	if before == nil {
+		h.mu.since[f] = time.Now()
+	}
 	h.mu.Unlock()
 	switch {
 	case before == nil && err != nil:
@@ -56,6 +64,24 @@ func (h *health) get(f fault) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.errs[f]
+}
+
+// duration returns for how long a part has failed, or 0.
+func (h *health) duration(f fault) time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.mu.errs[f] == nil {
+		return 0
+	}
+	return time.Since(h.mu.since[f])
+}
+
+// storeErr returns why the object store does not take requests, or nil.
+func (h *health) storeErr() error { return cmp.Or(h.get(storeFault), h.get(uploadFault)) }
+
+// isWorking reports whether the writer can do its work, which includes mending the copy.
+func (h *health) isWorking() bool {
+	return h.storeErr() == nil && h.canCapture() && h.get(baseFault) == nil
 }
 
 // stallTimeout is the time after which a step that only uses the disk is taken to hang.
@@ -92,6 +118,8 @@ type Metrics struct {
 	Errors                        int64
 	Creates, Gets, Lists, Deletes int64
 	SentBytes, ReceivedBytes      int64
+	Damaged                       int64
+	Standbys, SilentStandbys      int
 }
 
 // Metrics returns the counters since Acquire.
@@ -101,6 +129,14 @@ func (w *Writer) Metrics() Metrics {
 		Errors:  c.failures.Load(),
 		Creates: c.creates.Load(), Gets: c.gets.Load(), Lists: c.lists.Load(), Deletes: c.deletes.Load(),
 		SentBytes: c.sent.Load(), ReceivedBytes: c.received.Load(),
+		Damaged: w.maintenance.audit.found.Load(),
+	}
+	for _, s := range w.Standbys() {
+		if s.IsSilent {
+			m.SilentStandbys++
+		} else {
+			m.Standbys++
+		}
 	}
 	w.health.mu.Lock()
 	defer w.health.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,13 +52,19 @@ type machine struct {
 	disk     *vfs.Sim
 	options  stream.Options
 	producer stream.Producer
+	log      kit.Log
 }
 
 // newMachine returns a machine with an empty disk. Its timers are slow, so that days pass quickly. The store may be nil.
 func newMachine(t *testing.T, store remote.Store) *machine {
 	m := &machine{t: t, disk: vfs.NewSim(1)}
-	m.options = stream.Options{AutoCreate: &stream.TopicConfig{}, CleanInterval: time.Hour}
-	t.Cleanup(m.kill)
+	m.options = stream.Options{AutoCreate: &stream.TopicConfig{}, CleanInterval: time.Hour, Logger: m.log.Logger()}
+	t.Cleanup(func() {
+		m.kill()
+		if t.Failed() && m.log.String() != "" {
+			t.Logf("the log of a machine:\n%s", &m.log)
+		}
+	})
 	return m.use(store)
 }
 
@@ -67,6 +74,20 @@ func (m *machine) use(store remote.Store) *machine {
 		m.options.Remote = &stream.Remote{Store: store, Interval: time.Minute, Lease: time.Hour}
 	}
 	return m
+}
+
+// withRemote gives the machine the timers that users have, and these settings.
+func (m *machine) withRemote(r stream.Remote) *machine {
+	r.Store = m.options.Remote.Store
+	m.options.Remote = &r
+	return m
+}
+
+// timed returns how long a call takes.
+func timed(call func()) time.Duration {
+	began := time.Now()
+	call()
+	return time.Since(began)
 }
 
 func (m *machine) tryOpen() (err error) {
@@ -218,3 +239,79 @@ func damageIn(t *testing.T, store remote.Store) (found []error) {
 }
 
 func increment(number int64) string { return fmt.Sprintf("increments/%020d", number) }
+
+// service runs a stream.Instance on a machine, in the background.
+type service struct {
+	*machine
+	*stream.Instance
+	view   *memstore.View
+	stop   context.CancelFunc
+	result chan error
+	engine atomic.Pointer[stream.Engine] // while it serves
+	// onServe is called at the start of each term, and its error ends that. It may be nil.
+	onServe func() error
+}
+
+func newService(t *testing.T, store *memstore.Store, r stream.Remote) *service {
+	view := store.View()
+	s := &service{machine: newMachine(t, view).withRemote(r), view: view}
+	t.Cleanup(s.crash)
+	return s
+}
+
+func (s *service) start() *service {
+	internals.SetFS(&s.options, s.disk)
+	s.view.SetDown(false)
+	s.Instance = &stream.Instance{Dir: dataDir, Options: s.options}
+	running, stop := context.WithCancel(ctx)
+	s.stop = stop
+	s.result = make(chan error, 1)
+	go func() {
+		s.result <- s.Run(running, func(ctx context.Context, eng *stream.Engine) error {
+			s.engine.Store(eng)
+			defer s.engine.Store(nil)
+			if s.onServe != nil {
+				if err := s.onServe(); err != nil {
+					return err
+				}
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		})
+	}()
+	return s
+}
+
+// end stops the instance as a signal does, and returns the result of Run.
+func (s *service) end() error {
+	s.stop()
+	s.stop = nil
+	return <-s.result
+}
+
+// crash ends the process, and keeps the disk.
+func (s *service) crash() {
+	if s.stop == nil {
+		return
+	}
+	s.view.SetDown(true)
+	s.disk.Halt(errors.New("killed"))
+	if eng := s.engine.Load(); eng != nil {
+		internals.Broker(eng).Injection.Clients.Kill()
+	}
+	_ = s.end() // a process that is killed has no result
+	s.disk = s.disk.Crash()
+}
+
+func (s *service) isReady() bool { return s.Ready() == nil }
+
+// readyWithin waits until the instance serves, and returns a machine with its engine.
+func (s *service) readyWithin(limit time.Duration) *machine {
+	s.t.Helper()
+	for began := time.Now(); !s.isReady() || s.engine.Load() == nil; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > limit {
+			s.t.Fatalf("not ready after %v: %v", limit, s.Ready())
+		}
+	}
+	return &machine{t: s.t, Engine: s.engine.Load()}
+}

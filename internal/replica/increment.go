@@ -24,6 +24,7 @@ type header struct {
 	Previous string `json:"previous,omitempty"` // the digest of the increment before
 	Engine   string `json:"engine"`             // the id in RUNNEL
 	Chain    string `json:"chain,omitempty"`    // the id of this copy: the run that has begun it
+	Service  string `json:"service,omitempty"`  // Settings.Name
 	Written  int64  `json:"written"`            // by the writer's wall clock
 
 	// The writer.
@@ -34,6 +35,7 @@ type header struct {
 	Lease     int64  `json:"lease"`
 	Released  bool   `json:"released,omitempty"`
 	Successor *int64 `json:"successor,omitempty"` // the rank of the standby for which it has released the copy
+	Probation bool   `json:"probation,omitempty"` // see probation.go
 
 	// The state after this increment.
 	Version meta.Version `json:"version"`

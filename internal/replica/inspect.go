@@ -10,6 +10,7 @@ import (
 // Summary describes a copy.
 type Summary struct {
 	Engine   string
+	Service  string    // Settings.Name
 	From, To time.Time // any time between them can be restored
 
 	// The newest increment.
@@ -49,7 +50,7 @@ func List(ctx context.Context, store remote.Store) (Summary, error) {
 		return Summary{}, errIncomplete
 	}
 	h := Summary{
-		Engine: head.Engine, From: time.UnixMilli(f.firstTime(ctx)), To: time.UnixMilli(head.AsOf),
+		Engine: head.Engine, Service: head.Service, From: time.UnixMilli(f.firstTime(ctx)), To: time.UnixMilli(head.AsOf),
 		Increment: head.Number, Term: head.Term, Rank: head.Rank, Released: head.Released, Sync: head.Sync,
 		Lease: head.takeoverDelay(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
 	}

@@ -20,12 +20,16 @@ const (
 	maintenanceInterval = time.Minute
 )
 
-// maintenance builds a writer's bases, and collects what the copy's past no longer needs.
+// maintenance audits a writer's copy, builds its bases, and collects what the copy's past no longer needs.
 type maintenance struct {
 	w            *Writer
-	collectAt    time.Time     // when the next collection is due
-	hasCollected atomic.Bool   // in this run
-	stepped      chan struct{} // signals the end of a step
+	audit        audit
+	collectAt    time.Time   // when the next collection is due
+	hasCollected atomic.Bool // in this run
+	// collectedUpTo is a number up to which this run has left no increment to collect. In a bucket with versions, each deleted name
+	// stays for a while, and slows a listing that passes it.
+	collectedUpTo int64
+	stepped       chan struct{} // signals the end of a step
 
 	// unhurried ends when Close waits for a base, whose capture then must not sit out its interval.
 	unhurried context.Context
@@ -34,6 +38,9 @@ type maintenance struct {
 
 func newMaintenance(w *Writer) *maintenance {
 	m := &maintenance{w: w, stepped: make(chan struct{}, 1)}
+	m.audit.w = w
+	m.audit.dueAt = time.Now().Add(w.o.Lease)
+	m.audit.lost = map[objectID]bool{}
 	m.unhurried, m.hurry = context.WithCancel(w.working)
 	return m
 }
@@ -41,7 +48,7 @@ func newMaintenance(w *Writer) *maintenance {
 func (m *maintenance) run() {
 	w := m.w
 	const firstCapture Barrier = 1
-	if w.Wait(w.working, firstCapture) != nil {
+	if w.awaitSent(w.working, firstCapture) != nil {
 		return
 	}
 	ticker := tick.Every(maintenanceInterval)
@@ -68,23 +75,24 @@ func (m *maintenance) run() {
 	}
 }
 
-// step does what is due. Neither a base nor a collection depends on the success of the other.
+// step does what is due. No part depends on the success of another.
 func (m *maintenance) step() error {
+	auditErr := m.audit.step()
 	var collectErr error
-	if !time.Now().Before(m.collectAt) {
+	if !time.Now().Before(m.collectAt) && !m.audit.needsBase.Load() { // its pointer would lead to a base that is lost
 		collectErr = m.collect()
 	}
 	if !m.baseIsDue(1) {
-		return collectErr
+		return errors.Join(auditErr, collectErr)
 	}
-	switch err := m.w.buildBase(m.purgeIsDue()); {
+	switch err := m.w.buildBase(m.purgeIsDue(), m.audit.lost); {
 	case errors.Is(err, errBaseOutdated):
-		return collectErr // the increment that has outdated it starts the next step
+		return errors.Join(auditErr, collectErr) // the increment that has outdated it starts the next step
 	case err != nil:
 		m.collectAt = time.Time{} // it adds the pointer, if only that is missing
-		return errors.Join(collectErr, err)
+		return errors.Join(auditErr, collectErr, err)
 	}
-	return m.collect()
+	return errors.Join(auditErr, m.audit.noteBase(), m.collect())
 }
 
 func (m *maintenance) collect() error {
@@ -101,7 +109,7 @@ func (m *maintenance) collect() error {
 
 // baseIsDue lets the increments weigh factor times as much as they should.
 func (m *maintenance) baseIsDue(factor int64) bool {
-	if m.purgeIsDue() {
+	if m.purgeIsDue() || m.audit.needsBase.Load() {
 		return true
 	}
 	c := &m.w.state
@@ -127,7 +135,10 @@ func (m *maintenance) finishOverdue(timeout time.Duration) {
 	}
 	ctx, cancel := context.WithTimeout(w.working, timeout)
 	defer cancel()
-	for w.Metrics().Err == nil && (!m.hasCollected.Load() || m.baseIsDue(2)) {
+	if w.health.isWorking() && !chans.IsClosed(w.asked) {
+		_, _ = w.checkBase(ctx) // the last capture reports an object store that fails
+	}
+	for w.health.isWorking() && (!m.hasCollected.Load() || m.audit.isPending() || m.baseIsDue(2)) {
 		m.hurry()
 		chans.Signal(w.appended)
 		select {

@@ -55,6 +55,20 @@ type file struct {
 	ID      uint64   `json:"id,omitempty"`      // vfs.Info.ID in the writer's directory
 }
 
+// extentsAfter yields the extents that a file of so many bytes lacks, the last first, and their positions. A base may have joined
+// extents, so one of them can repeat bytes that the file has.
+func (f file) extentsAfter(have int64) iter.Seq2[int64, extent] {
+	return func(yield func(int64, extent) bool) {
+		end := f.Size
+		for _, e := range slices.Backward(f.Extents) {
+			if end <= have || !yield(end-e.Length, e) {
+				return
+			}
+			end -= e.Length
+		}
+	}
+}
+
 // storedLog is a partition's directory.
 type storedLog struct {
 	ID    meta.PartitionID `json:"id"`

@@ -31,6 +31,9 @@ const collectingName = prefixBases + "collecting"
 func incrementName(number int64) string { return fmt.Sprintf("%s%020d", prefixIncrements, number) }
 func handoverName(term int64) string    { return fmt.Sprintf("%s%020d", prefixHandovers, term) }
 
+// beforeBase returns the name after which a listing shows the pointers and the notes of a number, and all later ones.
+func beforeBase(number int64) string { return fmt.Sprintf("%s%020d", prefixBases, number) }
+
 // parseNumber reads twenty digits that stand for a positive number.
 func parseNumber(digits string) (n int64, ok bool) {
 	n, err := strconv.ParseInt(digits, 10, 64)
@@ -116,6 +119,7 @@ const (
 	kindData       kind = 'd'
 	kindBase       kind = 'b' // the body is empty
 	kindHandover   kind = 'h'
+	kindNote       kind = 's'
 	kindCollecting kind = 'c' // the body is empty
 	kindProbe      kind = 'p' // the body is empty
 )
@@ -161,19 +165,20 @@ type handover struct {
 
 func (h handover) encode() []byte { return newObject(kindHandover, marshal(h)) }
 
-func decodeHandover(name string, object []byte) (h handover, err error) {
-	body, err := openObject(name, object, kindHandover)
+// decodeJSON reads an object whose body is JSON.
+func decodeJSON[T handover | note](name string, object []byte, k kind) (value T, err error) {
+	body, err := openObject(name, object, k)
 	if err != nil {
-		return h, err
+		return value, err
 	}
-	if err := json.Unmarshal(body, &h); err != nil {
-		return h, damaged(name, err.Error())
+	if err := json.Unmarshal(body, &value); err != nil {
+		return value, damaged(name, err.Error())
 	}
-	return h, nil
+	return value, nil
 }
 
 // marshal encodes a type that has only strings, integers and collections of them, which cannot fail.
-func marshal[T handover | *header | *changes | *manifest](v T) []byte {
+func marshal[T handover | note | *header | *changes | *manifest](v T) []byte {
 	encoded, _ := json.Marshal(v)
 	return encoded
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -18,18 +19,28 @@ type Settings struct {
 	Store                 remote.Store
 	Sync                  bool
 	Interval, Keep, Lease time.Duration
+	Name                  string
 	Rank                  int64
-	MustExist             bool
+	AutoRank              bool
+	MustExist, Move       bool
 	Progress              func(done, total int64) // bytes of a download; it may be nil
 	// IsWriterKilled has Acquire claim the copy without the takeover delay. It is for streamtest, which has killed the last writer
 	// itself. The claim fences that as any other does.
 	IsWriterKilled bool
+	// Rewinds has a directory that was restored from the copy replace its newest state, and fences the writer at once. The copy keeps
+	// its name and its rank.
+	Rewinds bool
+	// OutlastsOutages has Acquire wait for an object store that has not answered yet, as it does for one that has.
+	OutlastsOutages bool
+	// Report gets the result of each of a standby's attempts to catch up. It may be nil.
+	Report func(error)
 }
 
 // Options configures Acquire. All fields are needed.
 type Options struct {
 	Settings
 	Dir         datadir.Dir // locked by the caller
+	IsDirNew    bool        // the lock has created it
 	Logger      *slog.Logger
 	Now         func() int64         // wall clock in ms
 	Asleep      func() time.Duration // see vfs.Asleep
@@ -37,6 +48,8 @@ type Options struct {
 	LockTimeout time.Duration        // how long to be the standby of a writer that is alive
 	// ReadLineage reads the lineage of the directory, which has a metadata store, and does not change it.
 	ReadLineage func() (meta.Lineage, error)
+	// View returns the directory's file system with the bytes that only its journal has.
+	View func() (vfs.FS, error)
 }
 
 // Source is the open engine that a Writer copies. The engine keeps all of it usable until the Writer has ended.

@@ -20,6 +20,8 @@ type packer struct {
 	cancel context.CancelCauseFunc
 	// check is called before each upload, after each failure, and while add waits. Its error ends the packer. It may be nil.
 	check func() error
+	// report gets the result of each attempt to upload. Its error ends the packer. It may be nil.
+	report func(error) error
 
 	// Large runs of segments go into lasting objects, where they stay until they are deleted. All other bytes go into temporary
 	// ones, which the next base empties. So no records are sent twice because the metadata beside them is dead.
@@ -158,14 +160,26 @@ func (p *packer) upload(id objectID, object []byte) error {
 	}
 	policy := patiently
 	policy.failed = func(err error) error {
-		p.w.health.set(storeFault, err)
+		if err := p.tell(err); err != nil {
+			return err
+		}
 		return p.mayGoOn()
 	}
 	isStored, err := p.w.client.compete(p.ctx, policy, id.name(), object)
-	if err == nil && !isStored { // the object store has lost the claim of an earlier writer, which had the same term
+	if err != nil {
+		return err
+	}
+	if !isStored { // the object store has lost the claim of an earlier writer, which had the same term
 		return damaged(id.name(), "it exists already, with other bytes")
 	}
-	return err
+	return p.tell(nil)
+}
+
+func (p *packer) tell(result error) error {
+	if p.report == nil {
+		return nil
+	}
+	return p.report(result)
 }
 
 func (p *packer) mayGoOn() error {
@@ -187,8 +201,9 @@ func (p *packer) flush() error {
 }
 
 // flushOrInline is flush, but leaves out each kind of object whose bytes all fit within limit. It returns those bytes, to begin
-// the body of an increment.
+// the body of an increment. On a slow link the limit is lower, since no heartbeat can overtake an increment.
 func (p *packer) flushOrInline(limit int) (inline []byte, err error) {
+	limit = int(min(int64(limit), p.w.client.up.carries(p.w.lease()/retriesPerLease/2)))
 	for _, f := range []*filling{&p.temporary, &p.lasting} {
 		if f.object == nil || f.sentAny || len(inline)+len(f.object) > envelopeHead+limit {
 			continue

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"path"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -79,7 +80,8 @@ func (c *capture) listFiles(l *capturedLog) error {
 	l.next = &shippedLog{log: l.Log, stamp: stamp, listed: shipped.listed, segments: shipped.segments}
 	l.change.End = l.image.End()
 
-	if growth, ok := stamp.GrowthSince(shipped.listed); ok && growth < relistBytes {
+	lost := c.w.resend.namesIn(l)
+	if growth, ok := stamp.GrowthSince(shipped.listed); ok && growth < relistBytes && lost == nil {
 		active := l.image.Active()
 		stored := c.storedFiles(l, active.Name)[active.Name]
 		next := file{Size: active.Size, ID: stored.ID}
@@ -98,7 +100,12 @@ func (c *capture) listFiles(l *capturedLog) error {
 		f := &capturedFile{ImageFile: imaged, kept: -1}
 		f.stored, f.isStored = unlisted[f.Name]
 		isKnown := f.isStored && f.Segment != log.SegmentID{} && f.Segment == shipped.segments[f.Name]
-		isUnchanged, err := c.examine(f, isKnown)
+		isLost := slices.Contains(lost, f.Name)
+		isUnchanged, err := c.examine(f, isKnown && !isLost)
+		if isLost {
+			f.kept = 0
+			isUnchanged = false
+		}
 		if f.Hint && errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

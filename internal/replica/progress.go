@@ -15,12 +15,14 @@ type Barrier int64
 // Progress says which writes are in the object store. It is safe for concurrent use.
 type Progress struct {
 	begun  atomic.Int64  // the serial of the last capture that has begun
-	stored atomic.Int64  // the serial of the last capture that the object store has
+	sent   atomic.Int64  // the serial of the last capture that the object store has got
+	stored atomic.Int64  // that of the last one which it could restore
 	wanted chan struct{} // signals that a caller waits
 
 	mu struct {
 		sync.Mutex
-		changed chans.Change // of stored or ended
+		changed chans.Change // of sent, stored or ended
+		isLost  bool         // the object store could restore nothing, so stored stands still
 		ended   error        // why the object store gets nothing more
 	}
 }
@@ -38,12 +40,17 @@ func (p *Progress) Covers(t Barrier) bool { return p.stored.Load() >= int64(t) }
 
 // Wait waits until the object store has the writes of a barrier. Errors: ctx's; kafka.ErrClosed if the engine has closed or
 // another has taken over.
-func (p *Progress) Wait(ctx context.Context, t Barrier) error {
-	for !p.Covers(t) {
+func (p *Progress) Wait(ctx context.Context, t Barrier) error { return p.waitFor(ctx, &p.stored, t) }
+
+// awaitSent is Wait for the work that mends a lost copy.
+func (p *Progress) awaitSent(ctx context.Context, t Barrier) error { return p.waitFor(ctx, &p.sent, t) }
+
+func (p *Progress) waitFor(ctx context.Context, serial *atomic.Int64, t Barrier) error {
+	for serial.Load() < int64(t) {
 		p.mu.Lock()
 		changed, ended := p.mu.changed.Next(), p.mu.ended
 		p.mu.Unlock()
-		if p.Covers(t) {
+		if serial.Load() >= int64(t) {
 			break
 		}
 		if ended != nil {
@@ -62,11 +69,28 @@ func (p *Progress) Wait(ctx context.Context, t Barrier) error {
 // begin returns the barrier that a capture covers if it looks at the engine from now on.
 func (p *Progress) begin() Barrier { return Barrier(p.begun.Add(1)) }
 
-// advance notes that the object store has the writes of a barrier.
-func (p *Progress) advance(t Barrier) {
+// advance notes that the object store has got the writes of a barrier, and reports whether it could restore them.
+func (p *Progress) advance(t Barrier) (isStored bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stored.Store(max(p.stored.Load(), int64(t)))
+	p.sent.Store(max(p.sent.Load(), int64(t)))
+	p.publish()
+	return !p.mu.isLost
+}
+
+// setLost holds back all waits, or lets them go on.
+func (p *Progress) setLost(isLost bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.isLost = isLost
+	p.publish()
+}
+
+// publish needs mu.
+func (p *Progress) publish() {
+	if !p.mu.isLost {
+		p.stored.Store(p.sent.Load())
+	}
 	p.mu.changed.Broadcast()
 }
 

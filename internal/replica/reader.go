@@ -12,6 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream/remote"
 )
 
 const (
@@ -59,9 +60,9 @@ func (r *reader) forget() {
 	r.cachedBytes = 0
 }
 
-// getNamed returns an object that the chain names, so that its absence is damage.
-func (c *client) getNamed(ctx context.Context, name string) ([]byte, error) {
-	object, err := c.get(ctx, patiently, name)
+// getNamed returns an object that the chain names, so that its absence is damage. size is an estimate.
+func (c *client) getNamed(ctx context.Context, name string, size int64) ([]byte, error) {
+	object, err := c.get(ctx, patiently.carrying(&c.down, size), name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, damaged(name, "it is missing")
 	}
@@ -73,11 +74,11 @@ func (r *reader) body(ctx context.Context, id objectID) ([]byte, error) {
 	if body, ok := r.cached[id]; ok {
 		return body, nil
 	}
-	k := kindData
+	k, size := kindData, int64(remote.MaxObjectBytes)
 	if id.Term == 0 {
-		k = kindIncrement
+		k, size = kindIncrement, maxInlineBytes
 	}
-	object, err := r.getNamed(ctx, id.name())
+	object, err := r.getNamed(ctx, id.name(), size)
 	if err == nil {
 		object, err = openObject(id.name(), object, k)
 	}
@@ -195,11 +196,18 @@ func (x *extentReader) getBodies() error {
 
 // getIncrement returns an increment that must exist, not loaded.
 func (c *client) getIncrement(ctx context.Context, number int64) (*increment, error) {
-	object, err := c.getNamed(ctx, incrementName(number))
+	return c.getListed(ctx, listedIncrement{number, maxInlineBytes})
+}
+
+// listedIncrement is an increment that must exist, and about how many bytes it has.
+type listedIncrement struct{ number, size int64 }
+
+func (c *client) getListed(ctx context.Context, listed listedIncrement) (*increment, error) {
+	object, err := c.getNamed(ctx, incrementName(listed.number), listed.size)
 	if err != nil {
 		return nil, err
 	}
-	return decodeIncrement(number, object)
+	return decodeIncrement(listed.number, object)
 }
 
 // loadBase returns the increment that a base pointer names, loaded. The first increment needs no manifest.

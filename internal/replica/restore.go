@@ -65,14 +65,15 @@ func restore(ctx context.Context, o RestoreOptions, f *follower) (r Restored, er
 		return r, errIncomplete
 	}
 
+	_, missing := o.Dir.FS.Stat(o.Dir.Path)
 	lock, err := backup.LockForRestore(o.Dir)
 	if err != nil {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	d := &download{dir: o.Dir, from: f, limiter: vfs.RateLimiter{Rate: o.Rate}, progress: o.Progress}
+	d := &download{dir: o.Dir, isDirNew: missing != nil, from: f, limiter: vfs.RateLimiter{Rate: o.Rate}, progress: o.Progress}
 	defer d.abandon()
-	if err := d.start(); err != nil {
+	if err := d.resume(ctx); err != nil {
 		return r, err
 	}
 	if err := d.catchUp(ctx); err != nil {

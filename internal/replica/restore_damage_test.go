@@ -3,6 +3,7 @@ package replica_test
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
 )
 
 var lastGoodTime = regexp.MustCompile(`the last good time is (\S+Z)`)
@@ -59,7 +61,8 @@ func checkHarmed(t *testing.T, store *memstore.Store, name string, l *timeline) 
 	} else {
 		errs = append(errs, err, newMachine(t, store).tryOpen())
 	}
-	kit.Eq(t, "objects", store.Objects(""), before)
+	isNote := func(o remote.Object) bool { return strings.Contains(o.Name, "standby") } // in case the writer lives
+	kit.Eq(t, "objects", slices.DeleteFunc(store.Objects(""), isNote), before)
 
 	tried := map[string]bool{}
 	for _, err := range errs {

@@ -146,14 +146,22 @@ func TestCollectionDuringARead(t *testing.T) {
 // switchingStore takes on the contents of a later store just before one of its gets.
 type switchingStore struct {
 	*memstore.Store
-	later    *memstore.Store
-	getsLeft atomic.Int64
+	later     *memstore.Store
+	getsLeft  atomic.Int64
+	isClaimed atomic.Bool // a store does not change under its writer
+}
+
+func (s *switchingStore) Create(ctx context.Context, name string, data []byte) error {
+	if strings.HasPrefix(name, "increments/") {
+		s.isClaimed.Store(true)
+	}
+	return s.Store.Create(ctx, name, data)
 }
 
 func (s *switchingStore) Get(ctx context.Context, name string) ([]byte, error) {
-	if s.getsLeft.Add(-1) == 0 {
+	if !s.isClaimed.Load() && s.getsLeft.Add(-1) == 0 {
 		for _, o := range s.later.Objects("") {
-			_ = s.Create(context.Background(), o.Name, s.later.Bytes(o.Name)) // it may exist
+			_ = s.Store.Create(context.Background(), o.Name, s.later.Bytes(o.Name)) // it may exist
 		}
 		for _, o := range s.Objects("") {
 			if s.later.Bytes(o.Name) == nil {

@@ -50,8 +50,8 @@ func (b *base) rewriteFiles(p *packer) error {
 	m := b.w.state.manifest.clone()
 	b.w.state.Unlock()
 
-	planned := planRewrites(m, b.isPurge)
-	source := &rewriteSource{w: b.w, uploaded: reader{client: b.w.client}}
+	planned := planRewrites(m, b.isPurge, b.lost)
+	source := &rewriteSource{w: b.w, uploaded: reader{client: b.w.client}, lostHints: fileSet{}}
 	for lifetime := range lifetimes {
 		for _, r := range planned {
 			if r.lifetime() != lifetime {
@@ -65,7 +65,22 @@ func (b *base) rewriteFiles(p *packer) error {
 			return err
 		}
 	}
-	return nil
+	if len(source.lostHints) == 0 {
+		return nil
+	}
+	b.w.lostHints.Store(&source.lostHints)
+	return b.w.awaitSent(b.w.working, b.w.Barrier())
+}
+
+// fileSet has names of files by the directory of their log.
+type fileSet map[string][]string
+
+// namesIn also works on nil.
+func (s *fileSet) namesIn(l Log) []string {
+	if s == nil {
+		return nil
+	}
+	return (*s)[l.Name().String()]
 }
 
 // send adds a run to the packer, unless its bytes are gone.
@@ -87,8 +102,8 @@ func (b *base) send(p *packer, r *rewrite, source *rewriteSource) error {
 }
 
 // planRewrites returns the runs in the order of their files, which keeps those of a topic together.
-func planRewrites(m *manifest, isPurge bool) (planned []*rewrite) {
-	rule := rewriteRule{isPurge: isPurge, settled: m.Settled, live: map[objectID]int64{}}
+func planRewrites(m *manifest, isPurge bool, lost map[objectID]bool) (planned []*rewrite) {
+	rule := rewriteRule{isPurge: isPurge, lost: lost, settled: m.Settled, live: map[objectID]int64{}}
 	for e := range m.fileExtents() {
 		rule.live[e.objectID] += e.Length
 	}
@@ -118,9 +133,10 @@ type rewriteRule struct {
 	isPurge bool
 	settled objectID           // see manifest.Settled
 	live    map[objectID]int64 // bytes
+	lost    map[objectID]bool
 }
 
-// choose says which extents of a file are sent again. Every base takes those in temporary objects.
+// choose says which extents of a file are sent again. Every base takes those in temporary objects, and in lost ones.
 //
 // A purge also takes those in objects with any dead byte. It empties whole objects, and so leaves no work for the next.
 //
@@ -133,7 +149,7 @@ func (r rewriteRule) choose(extents []extent) []bool {
 	for i, e := range slices.Backward(extents) {
 		live := r.live[e.objectID]
 		switch {
-		case e.Of == 0:
+		case e.Of == 0 || r.lost[e.objectID]:
 			chosen[i] = true
 		case r.isPurge:
 			chosen[i] = live < e.Of
@@ -156,6 +172,8 @@ type rewriteSource struct {
 	w        *Writer
 	uploaded reader
 	buf      []byte
+	// lostHints are the files other than segments whose bytes are in neither place. A capture replaces them by the present ones.
+	lostHints fileSet
 }
 
 // read returns the bytes of a run's i-th extent, which are valid until the next call. It returns nil and no error if the file
@@ -178,11 +196,15 @@ func (s *rewriteSource) read(r *rewrite, i int, position int64) ([]byte, error) 
 		s.uploaded.remember(e.objectID, data)
 		data, err = e.in(data)
 	}
-	if errors.Is(err, kafka.ErrCorrupt) {
+	switch {
+	case !errors.Is(err, kafka.ErrCorrupt):
+		return data, err
+	case r.lifetime() == untilReplaced:
+		s.lostHints[r.dir] = append(s.lostHints[r.dir], r.name)
+	default:
 		s.w.o.Logger.Error("the remote copy has damage that the directory cannot mend", "partition", r.dir, "error", err)
-		return nil, nil
 	}
-	return data, err
+	return nil, nil
 }
 
 // readFile fills buf, and reports whether that has the extent's bytes. No file stays open during an upload, since on Windows

@@ -4,22 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 const (
-	// contenders is how many requests race for one name, to test the object store.
-	contenders = 4
-	// slowProbe is the duration from which that race proves nothing against the object store: this process may have been paused, and
-	// the writer may have collected the name between two requests.
-	slowProbe = time.Second
 	// pollsPerLease is how often a standby looks for the next increment: each second, by default.
 	pollsPerLease = 30
 	// outageLeases is for how many takeover delays at most the last writer waits for the object store, before it opens without it.
@@ -46,19 +39,26 @@ type standby struct {
 	toldOf   int64     // the term whose writer the log has told of
 
 	toldOfOutage bool
+
+	id      string    // in the names of its notes
+	note    string    // the name of the last one, or ""
+	notedAt time.Time // when it has left that
+	penalty penalty
 }
 
 // Acquire makes the directory hold the newest state of the copy, and returns once this instance is its writer. The caller
 // then opens the directory with Writer.Recorder, and calls Start or Abandon. The errors are those of stream.OpenContext.
 func Acquire(ctx context.Context, o Options) (*Writer, error) {
-	s := &standby{o: &o, follower: &follower{reader: reader{client: &client{objects: o.Store}}}, began: time.Now()}
+	s := &standby{o: &o, follower: &follower{reader: reader{client: &client{objects: o.Store}}}, began: time.Now(), id: randomID()}
 	w, err := s.acquire(ctx)
 	if s.download != nil {
 		s.download.abandon()
 	}
 	if err != nil {
+		s.follower.removeNote(context.WithoutCancel(ctx), s.note)
 		return nil, fmt.Errorf("remote copy: %w", classify(ctx, err))
 	}
+	w.ownNote = s.note
 	return w, nil
 }
 
@@ -66,24 +66,32 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 	if s.local, err = inspectDirectory(s.o); err != nil {
 		return nil, err
 	}
-	err = s.connect(ctx)
-	for isOutage(err) && !s.o.Sync && s.mayBeLastWriter() {
-		// A program with a LockTimeout expects other instances, and one of them may be the writer by now.
-		if s.hasTimedOut() || time.Since(s.began) >= outageLeases*s.o.Lease {
-			s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
-			return newWriter(s.o, s.follower.client, s.local), nil
+	if s.o.AutoRank {
+		if s.o.Rank, err = rankOf(s.o); err != nil {
+			return nil, err
 		}
-		s.reportOutage(err)
-		chans.Sleep(ctx, s.pollInterval())
-		err = s.connect(ctx)
 	}
-	if err != nil {
-		return nil, err
+	for err := s.connect(ctx); err != nil; err = s.connect(ctx) {
+		s.report(err)
+		mayDoWithout := isOutage(err) && !s.o.Sync && s.mayBeLastWriter()
+		switch {
+		case mayDoWithout && s.hasWaitedForTheStore():
+			s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
+			w := newWriter(s.o, s.follower.client, s.local)
+			w.health.set(storeFault, err)
+			return w, nil
+		case mayDoWithout || isOutage(err) && s.o.OutlastsOutages:
+			s.reportOutage(err)
+			chans.Sleep(ctx, s.pollInterval())
+		case !s.awaitMending(ctx, err):
+			return nil, err
+		}
 	}
 
 	answeredAt := time.Now()
 	for {
 		w, err := s.step(ctx)
+		s.report(err)
 		switch {
 		case w != nil:
 			return w, nil
@@ -91,6 +99,11 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 			answeredAt = time.Now()
 		case s.follower.isOvertaken(ctx, err):
 			s.o.Logger.Warn("starting again from a newer base of the remote copy", "cause", err)
+			s.isLoaded = false
+		case s.follower.damage != nil && errors.Is(err, kafka.ErrCorrupt): // a broken chain has got a further increment
+			s.hasHeard = true
+			s.isLoaded = false
+		case s.awaitMending(ctx, err):
 			s.isLoaded = false
 		case !isOutage(err) || s.hasTimedOut() && time.Since(answeredAt) >= s.o.Lease:
 			return nil, err
@@ -101,6 +114,49 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		}
 		chans.Sleep(ctx, s.pollInterval())
 	}
+}
+
+func (s *standby) report(result error) {
+	if s.o.Report != nil {
+		s.o.Report(result)
+	}
+}
+
+// hasWaitedForTheStore reports whether the last writer's directory has given the object store time enough. A program with a LockTimeout
+// expects other instances, and one of them may be the writer by now. That is unlikely if the last run has seen none.
+func (s *standby) hasWaitedForTheStore() bool {
+	isAlone := s.local.lineage.Alone && s.local.isInPlace()
+	return isAlone || s.hasTimedOut() || time.Since(s.began) >= outageLeases*s.o.Lease
+}
+
+// awaitMending tells the writer of damage, and reports whether a new base has followed. It waits only while the writer shows life.
+func (s *standby) awaitMending(ctx context.Context, damage error) bool {
+	f := s.follower
+	if !errors.Is(damage, kafka.ErrCorrupt) || f.head.Number == 0 || f.head.Incomplete {
+		return false
+	}
+	if last, _ := f.readLastHeader(ctx); last == nil || last.Released {
+		return false
+	}
+	culprit := objectID{Number: f.head.Number + 1}
+	if failed, ok := errors.AsType[objectError](damage); ok {
+		culprit = failed.id
+	}
+	if s.leaveNote(ctx, culprit) != nil || s.hasTimedOut() {
+		return false
+	}
+
+	s.o.Logger.Error("the remote copy has damage; waiting for its writer to mend it", "error", damage)
+	last, heardAt := f.head.Number, time.Now()
+	for !s.hasTimedOut() && time.Since(heardAt) <= s.o.Lease && chans.Sleep(ctx, s.o.Lease/heartbeatsPerLease) {
+		if f.isOvertaken(ctx, damage) {
+			return true
+		}
+		if newest, _ := f.lastListed(ctx, last); newest > 0 { // an outage ends the wait as silence does
+			last, heardAt = newest, time.Now()
+		}
+	}
+	return false
 }
 
 // reportOutage logs the first error since the head has last moved.
@@ -116,7 +172,7 @@ func (s *standby) mayBeLastWriter() bool {
 	if s.local.lineage.Prepared.Run == "" || s.local.lineage.Replaced {
 		return false
 	}
-	return !s.isLoaded || s.local.isWriterOf(&s.follower.head)
+	return !s.isLoaded || s.local.descendsFrom(&s.follower.head)
 }
 
 // connect reads the chain, and tests the object store.
@@ -127,12 +183,7 @@ func (s *standby) connect(ctx context.Context) error {
 	if s.o.MustExist && s.follower.head.Number == 0 && !s.local.hasData() {
 		return fmt.Errorf("%w: the store and the directory are both empty, and MustExist is set", kafka.ErrInvalidConfig)
 	}
-	began := time.Now()
-	err := s.follower.probe(ctx, contenders)
-	if errors.Is(err, kafka.ErrUnsupported) && time.Since(began) >= slowProbe {
-		return s.follower.probe(ctx, contenders)
-	}
-	return err
+	return s.follower.probeFence(ctx)
 }
 
 // load reads the chain from its newest base on. A download starts again.
@@ -142,12 +193,17 @@ func (s *standby) load(ctx context.Context) error {
 		s.download = nil
 	}
 	s.isLoaded = false
-	if err := s.follower.open(ctx); err != nil {
+	hadHead := s.follower.head.Number > 0
+	canReplace := func(head *header) bool { return s.o.Rewinds || s.local.hasAllOf(head) }
+	if err := s.follower.openForWriting(ctx, canReplace); err != nil {
 		return err
+	}
+	if hadHead && s.follower.head.Number == 0 && !s.local.hasData() {
+		return fmt.Errorf("%w: the copy that this standby has followed is gone", kafka.ErrCorrupt)
 	}
 	s.isLoaded = true
 	s.beginSilence()
-	return s.local.check(&s.follower.head)
+	return s.local.check(&s.follower.head, &s.o.Settings)
 }
 
 func (s *standby) beginSilence() {
@@ -203,67 +259,31 @@ func (s *standby) noteLife(read func() error) error {
 }
 
 // updateDirectory makes the directory hold all that the head has.
-func (s *standby) updateDirectory(ctx context.Context) error {
+func (s *standby) updateDirectory(ctx context.Context) (err error) {
 	head := &s.follower.head
-	if err := s.local.check(head); err != nil {
+	if err := s.local.check(head, &s.o.Settings); err != nil {
 		return err
 	}
-	if s.local.hasData() {
-		if s.local.lineage.Contains(head.Version) {
-			return nil
+	if s.local.hasData() && (s.local.lineage.Contains(head.Version) || s.o.Rewinds) {
+		return nil
+	}
+	if s.download == nil {
+		d := &download{dir: s.o.Dir, isDirNew: s.o.IsDirNew, from: s.follower, minFree: s.o.MinFree, progress: s.reportProgress()}
+		if s.local.hasData() {
+			err = s.replaceData(ctx, d)
+		} else {
+			err = d.resume(ctx)
 		}
-		if err := s.vacateDirectory(ctx); err != nil {
+		if err != nil {
 			return err
 		}
-		s.local = local{}
+		s.download = d
 	}
-	if s.download != nil {
-		return s.download.catchUp(ctx)
-	}
-
-	s.download = &download{dir: s.o.Dir, from: s.follower, minFree: s.o.MinFree, progress: s.reportProgress()}
-	if err := s.download.start(); err != nil {
+	if err := s.download.catchUp(ctx); err != nil {
 		return err
 	}
-	err := s.download.catchUp(ctx)
-	if err == nil {
-		s.download.progress = nil // it only follows from here on
-	}
-	return err
-}
-
-// vacateDirectory makes room for a download. It keeps the data unless the copy has gone on from all of it.
-func (s *standby) vacateDirectory(ctx context.Context) error {
-	isContinued, err := s.isDirectoryContinued(ctx)
-	if err != nil {
-		return err
-	}
-	if isContinued && !hasUncopiedParts(s.o.Dir) {
-		s.o.Logger.Info("the remote copy has gone on from all that this directory has; replacing its data")
-		return s.o.Dir.ReplaceRunnel(datadir.RunnelUnfinished) // the download removes the rest, also after a crash
-	}
-
-	aside := s.o.Dir.Join(datadir.Superseded)
-	s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside", "to", aside)
-	if _, err := s.o.Dir.FS.Stat(aside); err == nil {
-		s.o.Logger.Warn("removing the data that was moved aside before", "dir", aside)
-	}
-	return supersede(s.o.Dir)
-}
-
-// isDirectoryContinued reports whether the next writer has claimed exactly the state that the directory still has. A
-// confirmed release would prove less, since the object store may have lost it afterwards.
-func (s *standby) isDirectoryContinued(ctx context.Context) (bool, error) {
-	lineage, claims := s.local.lineage, s.follower.manifest.Claims
-	own := slices.Index(claims, lineage.Term)
-	if !s.local.unchanged || own < 0 || own == len(claims)-1 {
-		return false, nil
-	}
-	next, err := s.follower.getIncrement(ctx, claims[own+1])
-	if isUnreadable(err) { // an old claim may have a key that is no longer given
-		return false, nil
-	}
-	return err == nil && next.Version == lineage.Prepared, err
+	s.download.progress = nil // it only follows from here on
+	return nil
 }
 
 func (s *standby) reportProgress() func(done, total int64) {
@@ -284,9 +304,13 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 	head := &s.follower.head
 	silence := time.Since(s.heardAt)
 	switch {
+	case s.o.IsWriterKilled || s.o.Rewinds:
+		return true, nil
 	case head.Successor != nil && *head.Successor > s.o.Rank:
 		return silence >= head.takeoverDelay()/heartbeatsPerLease, nil // the standby that has asked goes first
-	case head.Number == 0 || head.Released || s.local.isWriterOf(head) || s.o.IsWriterKilled:
+	case s.yieldsToLowerRanks(silence):
+		return false, nil
+	case head.Number == 0 || head.Released || s.local.isWriterOf(head):
 		return true, nil
 	case !s.probedAt.IsZero():
 		return silence >= head.takeoverDelay() && time.Since(s.probedAt) >= head.takeoverDelay()/2, nil
@@ -294,7 +318,7 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 		return false, nil // a heartbeat is not overdue yet
 	}
 	// If the object store only serves reads, the silence is not the writer's fault.
-	err := s.follower.probe(ctx, 1)
+	err := s.follower.probeWrites(ctx)
 	if err == nil {
 		s.probedAt = time.Now()
 	}
@@ -312,17 +336,33 @@ func (s *standby) wait(ctx context.Context) error {
 	if head.Released {
 		return nil
 	}
-	if s.o.Rank <= head.Rank {
-		if s.hasHeard && s.hasTimedOut() {
+	if s.o.Rank <= head.Rank && s.hasTimedOut() {
+		if s.hasHeard {
 			return fmt.Errorf("%w: another instance is writing to the store; set LockTimeout to be its standby, or a "+
 				"higher Rank to take over", kafka.ErrLocked)
 		}
 		return nil
 	}
-	if s.askedIn == head.Term || head.Incomplete {
+	if s.o.Rank > head.Rank && !head.Incomplete {
+		switch mayAsk, err := s.mayAsk(ctx); {
+		case err != nil:
+			return err
+		case mayAsk:
+			return s.ask(ctx)
+		}
+	}
+	if time.Since(s.notedAt) < head.takeoverDelay() {
 		return nil
 	}
+	return s.leaveNote(ctx, objectID{})
+}
 
+// ask asks the writer to hand over, once in its term.
+func (s *standby) ask(ctx context.Context) error {
+	head := &s.follower.head
+	if s.askedIn == head.Term {
+		return nil
+	}
 	s.o.Logger.Info("asking the writer of the remote copy to hand over", "term", head.Term)
 	err := s.follower.create(ctx, briefly, handoverName(head.Term), handover{Rank: s.o.Rank}.encode())
 	if err == nil {
@@ -335,6 +375,7 @@ func (s *standby) wait(ctx context.Context) error {
 func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 	// Polling cannot tell the end of the chain from an increment that is lost or collected.
 	previous := s.follower.head
+	began := time.Now()
 	err := s.noteLife(func() error { return s.checkHead(ctx) })
 	if err != nil || s.follower.head.Number != previous.Number {
 		return nil, err
@@ -343,8 +384,13 @@ func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 		return nil, errIncomplete
 	}
 
+	probation := s.probationLease(time.Since(began))
+	if s.o.Rewinds {
+		s.o.Rank = previous.Rank
+	}
+	s.explainClaim()
 	w := newWriter(s.o, s.follower.client, s.local)
-	err = w.claim(ctx, s.follower.chain)
+	err = w.claim(ctx, s.follower.chain, probation)
 	if errors.Is(err, errVoidClaim) {
 		s.isLoaded = false
 	}
@@ -359,6 +405,18 @@ func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 		return nil, err
 	}
 	return w, nil
+}
+
+// explainClaim warns of settings that may be a mistake.
+func (s *standby) explainClaim() {
+	isNewCopy := s.follower.head.Number == 0
+	switch {
+	case isNewCopy && s.local.knowsACopy() && !s.o.Move:
+		s.o.Logger.Warn("the directory belongs to another remote copy, but begins a new one in this empty store or prefix; " +
+			"if that is a mistake, another instance may write to the old one. Set Remote.Name to have that refused")
+	case !isNewCopy && s.o.Move:
+		s.o.Logger.Warn("Remote.Move is no longer needed, and lets a mistake in the prefix go unnoticed")
+	}
 }
 
 func (s *standby) checkHead(ctx context.Context) error {
@@ -379,7 +437,7 @@ func (s *standby) finishDownload(w *Writer, previous *header) (err error) {
 		HasAllAcknowledged: previous.Sync,
 	}
 	head, m := w.current()
-	lineage := meta.Lineage{Chain: head.Chain, Prepared: meta.Version{Run: w.run}, Origin: previous.Version}
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: meta.Version{Run: w.run}, Origin: previous.Version, Place: s.local.place}
 	w.downloaded, err = s.download.finish(head.Engine, m, how, lineage)
 	return err
 }

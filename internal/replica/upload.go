@@ -56,13 +56,14 @@ func (w *Writer) uploadedFor(f *capturedFile) []extent {
 // UploadAhead sends a rewritten segment before it replaces others, so that no capture has to wait for it. The caller calls
 // done after the swap. If the object store fails, a capture sends the rest later.
 func (w *Writer) UploadAhead(ctx context.Context, f log.ImageFile) (done func()) {
-	if f.Size <= maxTailBytes || !w.isClaimed() || w.health.get(storeFault) != nil {
+	if f.Size <= maxTailBytes || !w.isClaimed() || w.health.storeErr() != nil {
 		return func() {}
 	}
 	first := w.lastSerial.Load() + 1
 	w.setUpload(f.Segment, &upload{first: first, until: math.MaxInt64})
 
-	p := w.newPacker(ctx, func() error { return errors.Join(w.ctx.Err(), w.health.get(storeFault)) })
+	p := w.newPacker(ctx, func() error { return errors.Join(w.ctx.Err(), w.health.storeErr()) })
+	p.report = func(err error) error { return err }
 	b := blob{isLasting: true}
 	if in, err := w.o.Dir.FS.OpenRead(f.Path); err == nil {
 		if _, err := addBatches(p, &b, in, 0, 0, f.Size); err == nil {

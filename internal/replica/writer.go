@@ -30,7 +30,7 @@ var ErrFenced = fmt.Errorf("%w: another instance has taken over the remote copy"
 // Writer sends an engine's changes to the object store. Its methods are safe for concurrent use.
 //
 // Its goroutines send heartbeats from the claim on. After Start they also capture the engine, compress changes of the
-// metadata, build bases, and look for a request to hand over.
+// metadata, build bases, watch the copy, and look for a request to hand over.
 type Writer struct {
 	*Progress
 	o         *Options
@@ -43,6 +43,9 @@ type Writer struct {
 	assurance assurance
 	buffers   sync.Pool // of *objectBuffer
 	src       Source    // set by Start
+	standbys  standbys
+	ownNote   string      // the name of the note that it has left as a standby, or ""
+	lineage   chans.Mutex // held to change the directory's lineage
 
 	ctx        context.Context // ends when the object store gets nothing more
 	cancel     context.CancelCauseFunc
@@ -57,6 +60,7 @@ type Writer struct {
 	claimed    chan struct{}
 	term       int64
 	origin     meta.Version // the state that the copy had
+	claimedAt  time.Time
 	seizedAt   time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
 	lastSerial atomic.Int64 // of the data objects
 
@@ -70,7 +74,10 @@ type Writer struct {
 	// first capture.
 	confirmed atomic.Int64
 
+	lostHints atomic.Pointer[fileSet] // files that the next capture has to send whole
+
 	// Only the goroutine that captures uses these.
+	resend     *fileSet // lostHints when the capture began
 	shipped    map[meta.PartitionID]*shippedLog
 	downloaded map[string]uint64 // the ids of the files that Acquire has written, until the first capture is stored
 
@@ -89,7 +96,7 @@ func newWriter(o *Options, c *client, l local) *Writer {
 		Progress: newProgress(), o: o, client: c, local: l, run: randomID(),
 		claimed: make(chan struct{}), fenced: make(chan struct{}), asked: make(chan struct{}),
 		turn: make(chan struct{}, 1), appended: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
-		shipped: map[meta.PartitionID]*shippedLog{},
+		shipped: map[meta.PartitionID]*shippedLog{}, lineage: make(chans.Mutex, 1),
 	}
 	// The options are valid, so this cannot fail.
 	w.encoder, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
@@ -98,7 +105,6 @@ func newWriter(o *Options, c *client, l local) *Writer {
 	w.changes.filled = make(chan struct{}, 1)
 	w.health.logger = o.Logger
 	w.health.setCurrent(time.Now())
-	w.assurance.length = o.Lease
 	w.assurance.asleep = o.Asleep
 	w.uploads.of = map[log.SegmentID]*upload{}
 	w.ctx, w.cancel = context.WithCancelCause(context.Background())
@@ -117,6 +123,7 @@ func (w *Writer) Start(src Source) {
 	w.workers.Go(w.compressChanges)
 	w.workers.Go(w.maintenance.run)
 	w.workers.Go(w.awaitHandover)
+	w.workers.Go(w.watch)
 }
 
 // Fenced is closed when another instance is known to have claimed the copy.
@@ -124,6 +131,11 @@ func (w *Writer) Fenced() <-chan struct{} { return w.fenced }
 
 // Asked is closed when a standby of higher rank has asked the writer to hand over.
 func (w *Writer) Asked() <-chan struct{} { return w.asked }
+
+// IsReplaced reports whether the writer has been fenced, or asked to hand over.
+func (w *Writer) IsReplaced() bool {
+	return chans.IsClosed(w.asked) || errors.Is(context.Cause(w.ctx), ErrFenced)
+}
 
 // HasReleased reports whether the object store has the writer's last increment.
 func (w *Writer) HasReleased() bool {
@@ -160,7 +172,7 @@ func (w *Writer) awaitClaim() bool {
 // captureAll captures the engine once in each interval. A waiting caller need not sit out an interval in which nothing
 // was sent.
 func (w *Writer) captureAll() {
-	if !w.isClaimed() && w.reconnect(w.working) != nil {
+	if !w.isClaimed() && w.reconnect(w.working, w.o.Lease/retriesPerLease) != nil {
 		return
 	}
 	var pause time.Duration
@@ -208,8 +220,8 @@ func (w *Writer) compressChanges() {
 
 // sendHeartbeats keeps the assurance while no other increment does.
 func (w *Writer) sendHeartbeats() {
-	interval := w.o.Lease / heartbeatsPerLease
 	for w.ctx.Err() == nil {
+		interval := w.lease() / heartbeatsPerLease
 		age, _ := w.assurance.age()
 		switch {
 		case age < interval:
@@ -217,7 +229,7 @@ func (w *Writer) sendHeartbeats() {
 		case w.o.Sync && !w.health.canCapture():
 			// Nothing can be acknowledged here, so a standby should take over.
 			chans.Sleep(w.ctx, w.o.Lease/handoverPolls)
-			w.lookForSuccessor()
+			_ = w.fenceIfTaken(0)
 		default:
 			_ = w.heartbeat(interval) // it fails only once the writer has ended
 		}
@@ -278,7 +290,7 @@ func (w *Writer) readHandover() (request handover, err error) {
 	name := handoverName(w.term)
 	object, err := w.client.get(w.working, briefly, name)
 	if err == nil {
-		request, err = decodeHandover(name, object)
+		request, err = decodeJSON[handover](name, object, kindHandover)
 	}
 	if isUnreadable(err) && w.isListed(name) { // only a standby of higher rank creates this name
 		return handover{Rank: w.o.Rank + 1}, nil
@@ -291,66 +303,39 @@ func (w *Writer) isListed(name string) bool {
 	return len(found) > 0
 }
 
-// Release sends the last increment, which lets a standby take over at once. The engine must have stopped all work. Release
-// calls closeLogs after it has read the logs, unless it fails before. The changes of metadata that closeLogs makes are
-// part of the increment. Release gives up after timeout, unless that is 0.
-func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
-	defer w.noteReplacement()
-	defer w.Abandon()
-	if timeout > 0 {
-		late := fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
-		timer := time.AfterFunc(timeout, func() { w.cancel(late) })
-		defer timer.Stop()
-	}
-	w.maintenance.finishOverdue(timeout / 2)
-	w.stopWork()
-	w.workers.Wait()
-
-	err := context.Cause(w.ctx)
-	if err == nil && !w.isClaimed() {
-		err = w.reconnect(w.ctx)
-	}
-	if err == nil {
-		_, err = w.capture(closeLogs)
-	}
-	if err == nil {
-		return nil
-	}
-	if ended := context.Cause(w.ctx); ended != nil {
-		err = errors.Join(ended, w.health.get(storeFault))
-	}
-	return fmt.Errorf("the remote copy may lack the last changes: %w", err)
-}
-
-// noteReplacement keeps a directory that has a successor from opening while the object store is down.
-func (w *Writer) noteReplacement() {
-	select {
-	case <-w.asked:
-	case <-w.fenced:
-	default:
-		return
-	}
-	lineage, err := w.src.Store().Lineage()
-	if err == nil && lineage.Prepared.Run != "" {
-		lineage.Replaced = true
-		err = w.src.Store().SetLineage(lineage)
-	}
-	if err != nil {
-		w.o.Logger.Warn("cannot note in the directory that another instance has taken over", "error", err)
-	}
-}
-
 // Abandon ends the writer as a kill would, and waits for its goroutines. A second call does nothing.
 func (w *Writer) Abandon() {
 	w.end(kafka.ErrClosed)
 	w.workers.Wait()
 	w.heartbeats.Wait()
-	w.assurance.renew(instant{}) // an increment that was on its way may have renewed it
+	w.assurance.end() // an increment that was on its way may have renewed it
 }
 
 // end stops all requests, and fails all waits.
 func (w *Writer) end(cause error) {
 	w.cancel(cause)
 	w.Progress.end(cause)
-	w.assurance.renew(instant{})
+	w.assurance.end()
+}
+
+// changeLineage stores a change of the directory's lineage, durably. A directory gets one with its first capture.
+func (w *Writer) changeLineage(change func(*meta.Lineage)) error {
+	w.lineage.Lock()
+	defer w.lineage.Unlock()
+	lineage, err := w.src.Store().Lineage()
+	if err != nil && !errors.Is(err, kafka.ErrCorrupt) { // the next capture replaces a damaged one
+		return err
+	}
+	change(&lineage)
+	if lineage.Prepared.Run == "" {
+		return nil
+	}
+	return w.src.Store().SetLineage(lineage)
+}
+
+// noteInLineage is changeLineage for what only an Open during an outage needs to know.
+func (w *Writer) noteInLineage(what string, change func(*meta.Lineage)) {
+	if err := w.changeLineage(change); err != nil {
+		w.o.Logger.Warn("cannot note in the directory "+what, "error", err)
+	}
 }

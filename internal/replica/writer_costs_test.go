@@ -1,6 +1,8 @@
 package replica_test
 
 import (
+	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,15 +38,35 @@ func atMost[N int | int64 | float64](t *testing.T, what string, got, limit N) {
 	}
 }
 
-// An idle engine sends only heartbeats, and looks for a request to hand over. (R8)
+// An idle engine sends only heartbeats, looks for a request to hand over, and checks its copy. (R8)
 func TestCostWhenIdle(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		newMachine(t, store).withDefaults().open().write("a").ship()
 		time.Sleep(time.Minute + time.Millisecond)
 		cost := costOf(store, func() { time.Sleep(time.Hour) })
-		atMost(t, "creates and lists in an hour", cost.Creates+cost.Lists, 370)
-		atMost(t, "gets in an hour", cost.Gets, 1800)
+		atMost(t, "creates and lists in an hour", cost.Creates+cost.Lists, 360+120+10)
+		atMost(t, "gets in an hour", cost.Gets, 1800+130)
 	})
+}
+
+// The requests of ten minutes with Sync, for the manual's table. (R8)
+func TestCostWithSync(t *testing.T) {
+	for hasJobs, most := range map[bool]int64{false: 730, true: 7700} {
+		withStore(t, func(t *testing.T, store *memstore.Store) {
+			m := newMachine(t, store).withRemote(stream.Remote{Sync: true}).open().write("a")
+			q := kit.Must(m.NewQueue(ctx, stream.QueueConfig{Group: "workers", Topics: []string{events}}))(t)
+			go q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
+			time.Sleep(time.Minute)
+			cost := costOf(store, func() {
+				for began := time.Now(); time.Since(began) < 10*time.Minute; time.Sleep(time.Second) {
+					if hasJobs {
+						m.write("job")
+					}
+				}
+			})
+			atMost(t, fmt.Sprint("creates and lists in an hour, with jobs: ", hasJobs), 6*(cost.Creates+cost.Lists), most)
+		})
+	}
 }
 
 // The cost of 100 single writes of 100 bytes a second, in an hour with bases and collections. (R8)
@@ -84,8 +106,8 @@ func TestCostOfSmallWrites(t *testing.T) {
 			}
 		})
 		took := time.Since(began)
-		atMost(t, "creates and lists in an hour", float64(cost.Creates+cost.Lists)/took.Hours(), 3700)
-		atMost(t, "gets in an hour", float64(cost.Gets)/took.Hours(), 1810)
+		atMost(t, "creates and lists in an hour", float64(cost.Creates+cost.Lists)/took.Hours(), 3700+120)
+		atMost(t, "gets in an hour", float64(cost.Gets)/took.Hours(), 1810+260)
 		atMost(t, "bytes sent for each written", float64(cost.BytesIn)/(took.Seconds()*perSecond*size), 3.8)
 	})
 }

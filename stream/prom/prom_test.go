@@ -106,6 +106,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		m := busy(t, eng)
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
+		m.Standby = new(stream.StandbyMetrics)
 		for _, f := range m.Families() {
 			kit.Eq(t, f.Name+" has samples", len(f.Samples) > 0, true)
 		}
@@ -198,13 +199,14 @@ func TestOutboxes(t *testing.T) {
 func TestRemoteCopy(t *testing.T) {
 	m := snapshot{Remote: &stream.RemoteMetrics{
 		Lag: 1500 * time.Millisecond, Err: stream.ErrStorage, Errors: 2,
-		Creates: 3, Gets: 4, Lists: 5, Deletes: 6, SentBytes: 7, ReceivedBytes: 8,
-	}}
+		Creates: 3, Gets: 4, Lists: 5, Deletes: 6, SentBytes: 7, ReceivedBytes: 8, Damaged: 9, Standbys: 10, SilentStandbys: 11,
+	}, Standby: &stream.StandbyMetrics{Lag: 12 * time.Second, Err: stream.ErrStorage}}
 	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))),
 		"runnel_remote_lag_seconds 1.5", "runnel_remote_failing 1", "runnel_remote_errors_total 2",
 		"runnel_remote_create_requests_total 3", "runnel_remote_get_requests_total 4",
 		"runnel_remote_list_requests_total 5", "runnel_remote_delete_requests_total 6",
-		"runnel_remote_sent_bytes_total 7", "runnel_remote_received_bytes_total 8")
+		"runnel_remote_sent_bytes_total 7", "runnel_remote_received_bytes_total 8", "runnel_remote_damaged_objects_total 9",
+		"runnel_remote_standbys 10", "runnel_remote_silent_standbys 11", "runnel_standby_lag_seconds 12", "runnel_standby_failing 1")
 	m.Remote.Err = nil
 	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))), "runnel_remote_failing 0")
 

@@ -69,7 +69,7 @@ type DialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 
 // Serve starts to answer Kafka clients on ln, and returns at once. The server runs until it or the engine is closed.
 // It owns ln, and also closes it on an error. With a nil ln, only Server.Dial reaches the server. Nil options mean the
-// defaults.
+// defaults. While a standby may have taken over from an engine with stream.Remote.Sync, it hangs up on all clients.
 //
 // Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed;
 // stream.ErrReadOnly.
@@ -235,6 +235,10 @@ func (s *Server) start(nc net.Conn) error {
 	if s.ctx.Err() != nil {
 		return kafka.ErrClosed
 	}
+	ready := s.b.Remote.WhileReady()
+	if ready.Err() != nil {
+		return context.Cause(ready)
+	}
 	if s.mu.conns >= s.o.MaxConnections && !s.displaceNewcomer() {
 		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d", s.mu.conns)
 		s.warn("connection refused", "error", err)
@@ -251,6 +255,7 @@ func (s *Server) start(nc net.Conn) error {
 			defer s.mu.Unlock()
 			s.mu.conns--
 		}()
+		defer context.AfterFunc(ready, c.hangUp)()
 		c.serve()
 	})
 	return nil

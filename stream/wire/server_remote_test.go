@@ -158,3 +158,29 @@ func TestFencedServerHangsUp(t *testing.T) {
 		old.awaitClose()
 	})
 }
+
+// A writer whose standby may have taken over hangs up on its clients, until the store answers (R5).
+func TestCutOffServerHangsUp(t *testing.T) {
+	onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+		standby := s.store.View()
+		o := stream.Options{Remote: &stream.Remote{Store: standby}, LockTimeout: time.Hour}
+		internals.SetFS(&o, vfs.NewSim(1))
+		go stream.OpenContext(t.Context(), "/standby", &o)
+		time.Sleep(s.remote.Lease)
+		r := s.rig()
+		r.produced(r.produceRequest(sizedBatch(1), 0))
+
+		s.link.SetDown(true)
+		standby.SetDown(true)
+		kit.Eq(t, "it has hung up within the lease", r.awaitClose() < s.remote.Lease, true)
+		_, err := r.s.Dial(t.Context(), "tcp", "")
+		kit.Says(t, err, stream.ErrLeaseLost, "a standby may take over")
+		kit.Must(s.eng.Admin().Health(t.Context()))(t)
+
+		s.link.SetDown(false)
+		time.Sleep(s.remote.Lease)
+		s.raw = s.connect()
+		r = s.rig()
+		s.is("a later client", r.produced(r.produceRequest(sizedBatch(1), 0)).ErrorCode, nil)
+	})
+}

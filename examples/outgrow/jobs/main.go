@@ -59,7 +59,7 @@ func open(ctx context.Context, dir, remote, servers string) (stream.Client, erro
 		if err != nil {
 			return nil, err
 		}
-		o.Remote = &stream.Remote{Store: store, Sync: true}
+		o.Remote = &stream.Remote{Store: store, Name: "mailer", Sync: true}
 		o.LockTimeout = math.MaxInt64
 	}
 	return stream.OpenContext(ctx, dir, o)

@@ -48,7 +48,7 @@ func TestRemoteReopensItsDirectory(t *testing.T) {
 		},
 		"store down until Close": func(s *site, in *instance) *vfs.Sim {
 			in = change(s.startCutOff(in.kill(), stream.Remote{}).opensWithin(5 * time.Second))
-			time.AfterFunc(10*time.Second, func() { in.view.SetDown(false) })
+			time.AfterFunc(4*time.Second, func() { in.view.SetDown(false) })
 			return in.close()
 		},
 	} {

@@ -1,0 +1,259 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+const (
+	auditInterval = time.Hour
+	// sampleBytes is how much an audit reads of the increments, and again of the data objects. A request counts as incrementWeight.
+	sampleBytes = 8 << 20
+)
+
+// audit finds the objects that a restore of the newest state needs, and that are missing, archived or damaged. It lists all of them,
+// and reads a sample. The next base then names none of the lost ones.
+type audit struct {
+	w         *Writer
+	found     atomic.Int64 // lost objects so far
+	needsBase atomic.Bool
+
+	// Only the maintenance uses these.
+	dueAt time.Time
+	lost  map[objectID]bool // those that are still needed
+	cause error             // about one of them
+
+	mu struct {
+		sync.Mutex
+		alarms, heard int64      // alarms so far, and those that a step has finished with
+		suspects      []objectID // to be read
+	}
+}
+
+// alarm has the maintenance list the copy at once, and read the suspects.
+func (a *audit) alarm(suspects ...objectID) {
+	a.mu.Lock()
+	a.mu.alarms++
+	a.mu.suspects = append(a.mu.suspects, suspects...)
+	a.mu.Unlock()
+	chans.Signal(a.w.appended)
+}
+
+// alarmOfLoss is alarm for a copy of which nothing can be restored. No write counts as stored until a step has found it whole.
+func (a *audit) alarmOfLoss(cause error) {
+	a.mu.Lock()
+	a.mu.alarms++
+	a.w.setLost(true)
+	a.w.health.set(copyFault, cause)
+	a.mu.Unlock()
+	chans.Signal(a.w.appended)
+}
+
+// isPending reports whether the copy is in doubt, or is being mended.
+func (a *audit) isPending() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.alarms > a.mu.heard || a.needsBase.Load()
+}
+
+// step audits the copy if that is due, or after an alarm.
+func (a *audit) step() error {
+	a.mu.Lock()
+	alarms, suspects := a.mu.alarms, a.mu.suspects
+	isAlarmed := alarms > a.mu.heard
+	a.mu.Unlock()
+	isDue := !time.Now().Before(a.dueAt)
+	if !isDue && !isAlarmed {
+		return nil
+	}
+
+	needed := a.w.neededObjects()
+	maps.DeleteFunc(a.lost, func(id objectID, _ bool) bool { return !needed[id] })
+	sizes, err := a.list(needed)
+	if err != nil {
+		return err
+	}
+	toRead := slices.DeleteFunc(slices.Clone(suspects), func(id objectID) bool { return !needed[id] })
+	if isDue {
+		toRead = append(toRead, sampleOf(sizes)...)
+	}
+	if err := a.read(toRead); err != nil {
+		return err
+	}
+	if isDue {
+		a.dueAt = time.Now().Add(auditInterval)
+	}
+	a.conclude(alarms, len(suspects))
+	return nil
+}
+
+// conclude ends a step that has dealt with so many alarms and suspects.
+func (a *audit) conclude(alarms int64, suspects int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.heard = alarms
+	a.mu.suspects = a.mu.suspects[suspects:]
+	isSettled := a.mu.alarms == alarms && !a.needsBase.Load()
+	if isSettled { // also if some objects stay lost, since waiting would not bring them back
+		a.w.setLost(false)
+	}
+	switch {
+	case len(a.lost) > 1:
+		a.w.health.set(copyFault, fmt.Errorf("%w; and %d more objects", a.cause, len(a.lost)-1))
+	case len(a.lost) == 1:
+		a.w.health.set(copyFault, a.cause)
+	case isSettled:
+		a.w.health.set(copyFault, nil)
+	}
+}
+
+// noteBase follows a new base. The deletion that it has made up for may still go on.
+func (a *audit) noteBase() error {
+	if !a.needsBase.Load() && len(a.lost) == 0 {
+		return nil
+	}
+	a.alarm()
+	a.needsBase.Store(false)
+	return a.step()
+}
+
+func (a *audit) noteLost(id objectID, cause error) {
+	if !a.lost[id] {
+		a.lost[id] = true
+		a.cause = cause
+		a.found.Add(1)
+		a.needsBase.Store(true)
+	}
+}
+
+// neededObjects returns those that a restore of the head reads.
+func (w *Writer) neededObjects() map[objectID]bool {
+	c := &w.state
+	c.Lock()
+	defer c.Unlock()
+	needed := map[objectID]bool{}
+	for _, e := range c.manifest.extents() {
+		needed[e.objectID] = true
+	}
+	for _, id := range c.listings {
+		needed[id] = true
+	}
+	for number := c.base.number; number <= c.head.Number && c.damage == nil; number++ {
+		needed[objectID{Number: number}] = true
+	}
+	return needed
+}
+
+// list notes the needed objects that listings do not show as readable, and returns the sizes of the others.
+func (a *audit) list(needed map[objectID]bool) (sizes map[objectID]int64, _ error) {
+	ids := slices.SortedFunc(maps.Keys(needed), objectID.compare)
+	increments, data := splitByKind(ids)
+	listed := map[string]remote.Object{}
+	for prefix, kind := range map[string][]objectID{prefixIncrements: increments, prefixData: data} {
+		if len(kind) == 0 {
+			continue
+		}
+		before := objectID{Term: kind[0].Term, Number: kind[0].Number - 1}
+		objects, err := a.w.client.list(a.w.working, patiently, prefix, before.name(), "")
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range objects {
+			listed[o.Name] = o
+		}
+	}
+
+	sizes = map[objectID]int64{}
+	for _, id := range ids {
+		switch o, exists := listed[id.name()]; {
+		case !exists:
+			a.noteLost(id, damaged(id.name(), "it is missing; does a rule of the bucket expire objects?"))
+		case o.Archived:
+			a.noteLost(id, damaged(id.name(), "it is archived; remove the rule of the bucket that does that"))
+		default:
+			sizes[id] = o.Size
+		}
+	}
+	return sizes, nil
+}
+
+// splitByKind cuts sorted ids.
+func splitByKind(ids []objectID) (increments, data []objectID) {
+	first, _ := slices.BinarySearchFunc(ids, objectID{Term: 1}, objectID.compare)
+	return ids[:first], ids[first:]
+}
+
+// sampleOf returns a run of each kind of objects, from a random one on.
+func sampleOf(sizes map[objectID]int64) (sample []objectID) {
+	increments, data := splitByKind(slices.SortedFunc(maps.Keys(sizes), objectID.compare))
+	for _, ids := range [][]objectID{increments, data} {
+		first := rand.IntN(max(len(ids), 1))
+		left := int64(sampleBytes)
+		for i := 0; i < len(ids) && left > 0; i++ {
+			id := ids[(first+i)%len(ids)]
+			sample = append(sample, id)
+			left -= sizes[id] + incrementWeight
+		}
+	}
+	return sample
+}
+
+// read notes the objects that are damaged.
+func (a *audit) read(ids []objectID) error {
+	r := &reader{client: a.w.client}
+	check := func(ctx context.Context, id objectID) (damage, err error) {
+		if _, err = r.body(ctx, id); errors.Is(err, kafka.ErrCorrupt) {
+			return err, nil
+		}
+		return nil, err
+	}
+	return inOrder(a.w.working, ids, parallelData, check, func(id objectID, damage error) error {
+		if damage != nil {
+			a.noteLost(id, damage)
+		}
+		return nil
+	})
+}
+
+// checkBase is the quick check of the copy. Its one listing shows whether the newest base is still there, and returns the notes of
+// the standbys too.
+func (w *Writer) checkBase(ctx context.Context) (listed []remote.Object, err error) {
+	w.state.Lock()
+	base, isBroken := w.state.base, w.state.damage != nil
+	w.state.Unlock()
+	listed, err = w.client.list(ctx, briefly, prefixBases, beforeBase(w.standbys.firstNumber(base.number)), "")
+	if err != nil {
+		return nil, err
+	}
+
+	pointers := pointersAmong(listed)
+	head, _ := w.current()
+	if last := len(pointers) - 1; last >= 0 && pointers[last].number > head.Number {
+		// The claim that would have fenced this writer is lost.
+		return listed, w.fenceIfTaken(pointers[last].number)
+	}
+	if isBroken || slices.ContainsFunc(pointers, func(p basePointer) bool { return p.number >= base.number }) {
+		return listed, nil
+	}
+	name := incrementName(base.number)
+	_, err = w.client.get(ctx, patiently.carrying(&w.client.down, maxInlineBytes), name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		w.maintenance.audit.alarmOfLoss(damaged(name, "it is missing, and so is its pointer; was the prefix emptied?"))
+	case err == nil: // a base exists before its pointer, and the next collection would add that
+		err = w.createPointer(ctx, base)
+	}
+	return listed, err
+}

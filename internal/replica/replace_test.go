@@ -1,0 +1,170 @@
+package replica_test
+
+import (
+	"errors"
+	"io/fs"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const bulk = 3 << 20
+
+// leftBehind returns a former writer whose copy has gone on. Its successor has added the value b, and a data object.
+func leftBehind(t *testing.T, store *memstore.Store, isKilled bool) *machine {
+	m := newMachine(t, store).open().write("a").fill("large", bulk).ship()
+	if isKilled {
+		m.write("unsent").produce(stream.Record{Topic: "large", Value: []byte("unsent")})
+		m.kill()
+	} else {
+		m.close()
+	}
+	newMachine(t, store).open().write("b").fill("later", 1100<<10).close()
+	return m
+}
+
+// A former writer keeps its directory as it is if it cannot get the newer state. (R7)
+func TestOldDataStaysUntilTheNewIsWhole(t *testing.T) {
+	for name, c := range map[string]struct {
+		harm func(m *machine, store *memstore.Store, last string)
+		kind error
+	}{
+		"damage": {func(_ *machine, s *memstore.Store, last string) { s.Damage(last, memstore.FlipBit) }, stream.ErrCorrupt},
+		"space":  {func(m *machine, _ *memstore.Store, _ string) { m.disk.ReportFree(1 << 10) }, stream.ErrDiskFull},
+		"rights": {func(m *machine, s *memstore.Store, last string) {
+			view := s.View()
+			view.Inject(refuse(memstore.Get, last))
+			m.use(view)
+		}, fs.ErrPermission},
+	} {
+		for _, isKilled := range []bool{false, true} {
+			runWithStore(t, name, func(t *testing.T, store *memstore.Store) {
+				m := leftBehind(t, store, isKilled)
+				data := store.Objects("data/")
+				c.harm(m, store, data[len(data)-1].Name)
+				m.options.MinFree = 8 << 20
+				m.wantRefusal(store, c.kind, "")
+			})
+		}
+	}
+}
+
+// A former writer fetches only what its successor has added. (R8)
+func TestFormerWriterFetchesTheDifference(t *testing.T) {
+	for _, isKilled := range []bool{false, true} {
+		withStore(t, func(t *testing.T, store *memstore.Store) {
+			m := leftBehind(t, store, isKilled)
+			before := store.Counts().BytesOut
+			kit.Eq(t, "records", m.open().read(events), "a b")
+			atMost(t, "bytes fetched", store.Counts().BytesOut-before, 1200<<10)
+			kit.Check(t, m.Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
+			kit.Eq(t, "it has set data aside", m.files(dataDir+"/superseded") != nil, isKilled)
+
+			m.write("c").close()
+			kit.Eq(t, "records in the copy", restored(t, store, newest), "a b c")
+		})
+	}
+}
+
+// The download changes no file that a backup shares. (R7)
+func TestDownloadSparesLinkedFiles(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := leftBehind(t, store, false)
+		kit.Check(t, datadir.MkdirAll(m.disk, "/backup"))
+		kit.Check(t, vfs.Link(m.disk, dataDir+"/topics/events-0/00000000000000000000.log", "/backup/segment"))
+		before := m.files("/backup")
+		kit.Eq(t, "records", m.open().read(events), "a b")
+		kit.Eq(t, "the backup", m.files("/backup"), before)
+	})
+}
+
+// text returns the contents of the segments in a directory.
+func (m *machine) text(dir string) (text string) {
+	for _, info := range kit.Must(m.disk.List(dir))(m.t) {
+		text += kit.Must(datadir.ReadText(m.disk, dir+"/"+info.Name))(m.t)
+	}
+	return text
+}
+
+// On a disk that is 55 % full, a killed writer rejoins, and keeps the records that only it had. That holds after a power cut at any
+// moment too. (R6, R7)
+func TestRejoinOnAHalfFullDisk(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := leftBehind(t, store, true)
+		m.options.MinFree = 64 << 10
+		m.disk.SetFree(0)
+		_, used, _ := m.disk.Free("/")
+		m.disk.SetFree(used * 45 / 55)
+		t.Log(used, "bytes are used")
+
+		var images []*vfs.Sim
+		random := kit.Rand(t)
+		first := m.disk
+		first.OnOp(func(op vfs.Op) {
+			if op.Kind != vfs.OpRead && random.IntN(kit.OneIn(20, 2)) == 0 {
+				images = append(images, first.Cut(vfs.Cut{Seed: random.Uint64(), Keep: -1}))
+			}
+		})
+		m.options.Remote.Progress = func(p stream.BackupProgress) {
+			if p.Done == p.Total {
+				first.OnOp(nil)
+			}
+		}
+		check := func() {
+			kit.Eq(t, "records", m.open().read(events), "a b")
+			kit.Check(t, m.Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
+			for _, partition := range []string{"events-0", "large-0"} {
+				text := m.text(dataDir + "/superseded/topics/" + partition)
+				kit.Eq(t, "it has the unsent record of "+partition+", and little else", strings.Contains(text, "unsent") && len(text) < 200, true)
+			}
+			m.kill()
+		}
+		m.options.Remote.Store = store.Clone()
+		check()
+		for _, m.disk = range images {
+			m.options.Remote.Store = store.Clone()
+			check()
+		}
+	})
+}
+
+// A standby that restarts fetches only what it lacks, and trusts no byte that it has not checked. (R6, R8)
+func TestRestartedStandbyKeepsItsFiles(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").fill("large", bulk).fill("gone", 1).ship()
+		standby := newService(t, store, stream.Remote{}).start()
+		time.Sleep(time.Minute)
+		standby.crash()
+		kit.Check(t, standby.disk.FlipBit(dataDir+"/topics/events-0/00000000000000000000.log", 62))
+		kit.Check(t, m.Admin().DeleteTopic(ctx, "gone"))
+		m.write("b").fill("large", 64<<10).close()
+
+		before := store.Counts().BytesOut
+		next := standby.start().readyWithin(time.Second)
+		atMost(t, "bytes fetched", store.Counts().BytesOut-before, 200<<10)
+		kit.Eq(t, "records", next.read(events), "a b")
+		kit.Check(t, next.Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
+		_, err := standby.disk.Stat(dataDir + "/topics/gone-0")
+		kit.Is(t, err, fs.ErrNotExist)
+	})
+}
+
+// Bytes whose sync has failed are not taken for stored by the next restore. (R6)
+func TestResumeAfterAFailedSync(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		newMachine(t, store).open().write("a").close()
+		m := newMachine(t, nil)
+		m.disk.Inject(vfs.Failing(vfs.OpSync, ".log", errors.New("disk error")))
+		kit.Says(t, m.restore(store, newest), stream.ErrStorage, "disk error")
+		m.disk = m.disk.Crash()
+		kit.Check(t, m.restore(store, newest))
+		m.disk = m.disk.Cut(vfs.Cut{})
+		kit.Eq(t, "records", m.open().read(events), "a")
+	})
+}
