@@ -274,7 +274,7 @@ func TestGrowthCoversEverything(t *testing.T) {
 		}
 	}
 	addLeaves(newApp(t.Context(), nil, io.Discard, io.Discard).rootCommand())
-	for _, name := range []string{"version", "monitor", "remote_list", "remote_verify"} { // these read no directory
+	for _, name := range []string{"version", "monitor", "remote_list", "remote_points", "remote_rewind", "remote_verify"} { // these read no directory
 		delete(missing, name)
 	}
 	delete(missing, "remote_status") // it is one call of Metrics

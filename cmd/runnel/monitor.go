@@ -53,9 +53,7 @@ func (a *app) monitor(f monitorFlags) error {
 	defer client.Close()
 
 	queues := &notingMonitor{Monitor: cluster.NewMonitor(client, f.queues...), out: a.out}
-	var m monitor
-	m.setSource(queues.metrics)
-	stop := a.serveHTTP(ln, "--listen", m.handler())
+	stop := a.serveHTTP(ln, "--listen", monitorHandler(func() error { return nil }, queues.metrics))
 	defer stop()
 	address := "http://" + ln.Addr().String() + "/metrics"
 	if err := a.out.result(map[string]string{"url": address}, "the metrics are at %s", address); err != nil {

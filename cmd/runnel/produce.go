@@ -112,6 +112,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	if typed {
 		p.a.out.Notef("type one record per line; Ctrl-D ends the input")
 	}
+	p.req.Unsynced = !typed && p.syncsRemotely(t)
 	ctx, cancel := context.WithCancel(p.a.ctx)
 	defer cancel()
 	input := p.read(ctx)
@@ -124,9 +125,33 @@ func (p *consoleProducer) run(t *ops.Target) error {
 			p.a.out.Progress(ops.Progress{What: "records", Done: int64(p.produced)})
 		}
 	}
+	if p.req.Unsynced && p.produced > 0 {
+		err = errors.Join(err, p.confirm(t))
+	}
 	p.repeats.noteTotal(p.a.out.Notef)
 	return errors.Join(err, p.a.out.result(map[string]any{"topic": p.req.Topic, "produced": p.produced},
 		"%s produced to %s", english.Plural(p.produced, "record", ""), p.req.Topic))
+}
+
+// syncsRemotely reports whether each request would wait for an upload. A program of an earlier release does not tell.
+func (p *consoleProducer) syncsRemotely(t *ops.Target) (syncs bool) {
+	if t.IsCluster() {
+		return false
+	}
+	_ = ops.ShowRemote.Run(p.a.ctx, t, struct{}{}, func(s ops.RemoteStatus) error { // it fails where there is no remote copy
+		syncs = s.Sync
+		return nil
+	})
+	return syncs
+}
+
+// confirm waits once for the upload of all records.
+func (p *consoleProducer) confirm(t *ops.Target) error {
+	err := ops.Produce.Run(p.a.ctx, t, ops.ProduceRequest{Topic: p.req.Topic, Confirms: true}, func(ops.Produced) error { return nil })
+	if err != nil {
+		return fmt.Errorf("the records are in the directory, but the remote copy may lack them: %w", err)
+	}
+	return nil
 }
 
 // read parses the input on a goroutine of its own, because a read cannot be interrupted.

@@ -31,7 +31,7 @@ Exit status: 0 while the copy works, 2 if it fails or there is none.`,
 		"runnel remote status ./data",
 		func(dir string) error { return run(a, dir, ops.ShowRemote, struct{}{}, a.printRemoteStatus) })
 
-	c := family("remote", "Show and check the copy in an object store", list, verify, status)
+	c := family("remote", "Show, check and rewind the copy in an object store", list, a.pointsCommand(), a.rewindCommand(), verify, status)
 	c.Use = "remote URL"
 	return c
 }
@@ -61,6 +61,7 @@ func (a *app) storeCommand(name, help, example string, fn func(remote.Store) err
 // remoteListing is the result of remote list; see replica.Summary.
 type remoteListing struct {
 	Engine      string `json:"engine"`
+	Service     string `json:"service,omitzero"`
 	From        string `json:"from"`
 	To          string `json:"to"`
 	Written     string `json:"written"`
@@ -81,7 +82,7 @@ func (a *app) listRemote(store remote.Store) error {
 		return err
 	}
 	l := remoteListing{
-		Engine: h.Engine, From: formatTime(h.From), To: formatTime(h.To), Written: formatTime(h.Written),
+		Engine: h.Engine, Service: h.Service, From: formatTime(h.From), To: formatTime(h.To), Written: formatTime(h.Written),
 		Closed: h.Released, Sync: h.Sync, Term: h.Term, Rank: h.Rank, LeaseMillis: h.Lease.Milliseconds(),
 		Partitions: h.Partitions, Bytes: h.Bytes, Objects: h.Objects, StoredBytes: h.StoredBytes,
 	}
@@ -89,8 +90,12 @@ func (a *app) listRemote(store remote.Store) error {
 	if l.Closed {
 		state = "closed"
 	}
+	engine := l.Engine
+	if l.Service != "" {
+		engine += fmt.Sprintf(", of the service %q", l.Service)
+	}
 	return errors.Join(
-		a.out.result(l, "engine:   %s", l.Engine),
+		a.out.result(l, "engine:   %s", engine),
 		a.out.textf("history:  from %s to %s", l.From, l.To),
 		a.out.textf("writer:   %s at %s; rank %d, lease %v, sync %t", state, l.Written, l.Rank, h.Lease, l.Sync),
 		a.out.textf("logs:     %s in %s", formatSize(l.Bytes), english.Plural(l.Partitions, "partition", "")),
@@ -122,7 +127,7 @@ func (a *app) verifyRemote(store remote.Store) error {
 		}
 		err = a.out.result(map[string]remoteSummary{"summary": {damaged, read.Objects, read.Bytes}}, "%s.", text)
 	}
-	return withDamage(err, damaged, "unless the key is wrong, give the program an empty prefix for a new copy")
+	return withDamage(err, damaged, "unless the key is wrong, a running writer mends the newest state; times before that may be lost")
 }
 
 // progressStore shows on the progress line how much has been read from a store.
@@ -146,6 +151,16 @@ func (a *app) printRemoteStatus(s ops.RemoteStatus) error {
 	lag := time.Duration(s.LagMillis) * time.Millisecond
 	err := a.out.table("STATE", "LAG", "ERRORS", "REQUESTS", "SENT", "RECEIVED").
 		row(s, state, lag, s.Errors, s.Requests(), formatSize(s.SentBytes), formatSize(s.ReceivedBytes))
+	if s.Damaged > 0 {
+		a.out.Notef("%s of the copy had been lost", english.Plural(int(s.Damaged), "object", ""))
+	}
+	for _, standby := range s.Standbys {
+		state := "follows"
+		if standby.IsSilent {
+			state = fmt.Sprint("has been silent for ", (time.Duration(standby.SilenceMillis) * time.Millisecond).Round(time.Second))
+		}
+		a.out.Notef("the standby on %q, of rank %d, %s", standby.Host, standby.Rank, state)
+	}
 	if err == nil && s.Error != "" {
 		return fmt.Errorf("the remote copy is failing: %s", s.Error)
 	}

@@ -103,3 +103,31 @@ func TestRemoteStatus(t *testing.T) {
 	kit.Await(t, hang, "an error of the copy", func() bool { return eng.Metrics().Remote.Err != nil })
 	f.expect("remote status $DIR", exitError, "\nfailing ", `no luck\x1b[2J`)
 }
+
+// With Sync, a long input waits for the store once.
+func TestProduceWaitsForOneUpload(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	store := memstore.New()
+	view := store.View()
+	eng := kit.Must(stream.Open(f.dir, &stream.Options{Remote: &stream.Remote{Store: view, Sync: true, Interval: time.Millisecond}}))(t)
+	defer eng.Close()
+	kit.Check(t, inspect.Serve(eng))
+	streamtest.CreateTopic(t, eng, "lines", 1)
+
+	const lines = 100_000 // in several requests
+	view.SetDown(true)
+	defer view.SetDown(false)
+	status := make(chan int, 1)
+	go func() {
+		_, _, got := f.run("produce $DIR lines", strings.Repeat("x\n", lines))
+		status <- got
+	}()
+	kit.Await(t, hang, "all records", func() bool { return eng.Metrics().AppendedRecords == lines })
+	kit.Eq(t, "it has ended without the store", len(status), 0)
+	view.SetDown(false)
+	kit.Eq(t, "exit status", kit.Receive(t, hang, "the command", status), 0)
+
+	restored := filepath.Join(f.tmp, "restored")
+	kit.Must(stream.RestoreRemote(t.Context(), store, restored, time.Time{}, stream.BackupOptions{}))(t)
+	f.expect("verify $TMP/restored", 0, "100,000 records")
+}

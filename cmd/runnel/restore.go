@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -35,12 +34,7 @@ If a file of a backup is missing or differs, copy the backup again, or let 'runn
 			}
 			return a.restoreBackup(source, f)
 		})
-	usage := "restore a remote copy as it was at this `time`, in UTC unless it has a zone, or this long ago, like 15m"
-	c.Flags().Func("at", usage, func(s string) error {
-		ms, err := a.parsePastTime(s)
-		f.at = time.UnixMilli(ms)
-		return err
-	})
+	a.pastTimeFlag(c, &f.at, "at", "restore a remote copy as it was at")
 	f.store.addFlags(c)
 	return withDestination(c, "BACKUP DIR", &f.request)
 }
@@ -57,9 +51,8 @@ func (a *app) restoreBackup(dir string, f restoreFlags) error {
 }
 
 func (a *app) restoreRemote(url string, f restoreFlags) error {
-	// A local time without its zone would otherwise restore the very mistake that the user wants to undo.
-	if f.at.After(a.now()) {
-		return fmt.Errorf("--at %s is in the future; a time without a zone is in UTC", formatTime(f.at))
+	if err := a.checkPast(f.at); err != nil {
+		return err
 	}
 	store, err := f.store.open(a.ctx, url)
 	if err != nil {

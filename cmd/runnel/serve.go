@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
@@ -47,7 +48,9 @@ There are no ACLs: every client that is let in can read, write and delete everyt
 
 With --remote, it stands by for as long as another instance writes to the copy, and refuses connections meanwhile.
 Its ports must be free from the start. If your platform stops the old instance only when the new one is ready, give
-each deploy a higher --remote-rank, such as its Unix time. --remote-lease is from 1s to 24h, and --remote-keep at least 1h.
+each deploy a higher --remote-rank, such as its Unix time, or use --remote-auto-rank. With --remote-stay, the old
+instance comes back within seconds if the new one crashes at its start.
+--remote-lease is from 1s to 24h, and --remote-keep at least 1h.
 Give all instances the address of their load balancer with --advertise. If that accepts and closes connections during a
 takeover, franz-go needs its option AlwaysRetryEOF. Members of groups keep their partitions only through a handover.
 A standby's directory cannot be read. A change to the writer's closed directory reaches the copy at the next start,
@@ -58,7 +61,7 @@ instance has taken over without a handover.
 
 `+storeHelp,
 		"runnel serve ./data\n"+
-			"runnel serve ./data --remote s3://backups/shop --remote-sync\n"+
+			"runnel serve ./data --remote s3://backups/shop --remote-name shop --remote-sync\n"+
 			"runnel serve ./data --listen :9093 --allow-remote --tls-cert cert.pem --tls-key key.pem --sasl-user app",
 		func(dir string) error { return a.serve(dir, f) })
 	flags := c.Flags()
@@ -121,10 +124,10 @@ func listenOn(flag, address string, allowRemote bool) (net.Listener, error) {
 // server is one run of the command serve.
 type server struct {
 	*app
-	dir         string
+	instance    stream.Instance
 	flags       serveFlags
 	kafka, page net.Listener // nil while the port is closed
-	monitor     monitor
+	isListening atomic.Bool
 }
 
 // serve checks all that it can before it opens the engine, so that a mistake does not depose a working instance.
@@ -132,42 +135,50 @@ func (a *app) serve(dir string, f serveFlags) error {
 	if err := errors.Join(f.loadCredentials(), f.wire.Validate(), ops.CheckDir(dir, ops.Create)); err != nil {
 		return err
 	}
-	s := &server{app: a, dir: dir, flags: f}
+	s := &server{app: a, flags: f, instance: stream.Instance{Dir: dir}}
+	s.instance.Options = stream.Options{WallClock: a.clock, Logger: a.logger()}
+	if f.autoCreate {
+		s.instance.Options.AutoCreate = &stream.TopicConfig{Partitions: int(*f.partitions)}
+	}
 	defer s.closePorts()
 	if err := s.openPorts(); err != nil {
 		return err
+	}
+	if f.remote.url != "" {
+		if err := a.configureRemote(&s.instance.Options, f.remote); err != nil {
+			return err
+		}
+		s.closePorts() // a port that accepts connections would attract a standby's load balancer, and keep clients waiting
 	}
 	if f.monitor != "" {
 		ln, err := listenOn("--monitor", f.monitor, f.wire.AllowRemote)
 		if err != nil {
 			return err
 		}
-		stop := a.serveHTTP(ln, "--monitor", s.monitor.handler())
+		stop := a.serveHTTP(ln, "--monitor", monitorHandler(s.ready, s.instance.Metrics))
 		defer stop()
 		a.out.Notef("health checks and metrics are at http://%s", ln.Addr())
 	}
+	return s.run()
+}
 
-	o := stream.Options{WallClock: a.clock, Logger: a.logger()}
-	if f.autoCreate {
-		o.AutoCreate = &stream.TopicConfig{Partitions: int(*f.partitions)}
-	}
-	takenOver, err := a.configureRemote(&o, f.remote)
-	if err != nil {
+// run serves until a signal. Without --remote-stay, it also ends when another instance has taken over.
+func (s *server) run() error {
+	ctx, leave := context.WithCancel(s.ctx)
+	defer leave()
+	isTakenOver := false
+	err := s.instance.Run(ctx, func(ctx context.Context, eng *stream.Engine) error {
+		err := s.serveClients(ctx, eng)
+		if err == nil && s.ctx.Err() == nil && !s.flags.remote.stays {
+			isTakenOver = true
+			leave()
+		}
 		return err
+	})
+	if isTakenOver {
+		return s.reportTakeover(err)
 	}
-	if o.Remote != nil {
-		// A port that accepts connections would attract a standby's load balancer, and keep clients waiting.
-		s.closePorts()
-	}
-	eng, err := stream.OpenContext(a.ctx, dir, &o)
-	if errors.Is(err, context.Canceled) {
-		return nil // a signal is the ordinary end of a standby too
-	}
-	if err != nil {
-		return err
-	}
-	err = s.serveClients(eng, takenOver)
-	return errors.Join(err, eng.Close()) // also closes the socket and Kafka's server
+	return err
 }
 
 // openPorts does nothing if they are open.
@@ -198,28 +209,41 @@ func (s *server) closePorts() {
 	s.kafka, s.page = nil, nil
 }
 
-// serveClients returns at a signal, or when another instance has taken over.
-func (s *server) serveClients(eng *stream.Engine, takenOver <-chan bool) error {
+// ready is Instance.Ready, once clients can connect.
+func (s *server) ready() error {
+	if err := s.instance.Ready(); err != nil || s.isListening.Load() {
+		return err
+	}
+	return errors.New("opening the ports")
+}
+
+// serveClients returns when ctx ends. The engine's Close then closes the socket and Kafka's server.
+func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
 	if err := s.openPorts(); err != nil {
 		return err
+	}
+	kafka, page := s.kafka, s.page
+	s.kafka, s.page = nil, nil // their servers close them
+	if page != nil {
+		defer page.Close() // if there is no such server
 	}
 	if err := inspect.Serve(eng); err != nil {
 		s.out.Notef("other commands can read only topics and records: %v", err)
 	}
-	_, err := wire.Serve(eng, s.kafka, &s.flags.wire)
+	_, err := wire.Serve(eng, kafka, &s.flags.wire)
 	if errors.Is(err, stream.ErrClosed) { // another instance has taken over already
-		return s.awaitEnd(takenOver)
+		return nil
 	}
 	if err != nil {
 		return err
 	}
-	s.monitor.setSource(eng.Metrics)
-	defer s.monitor.source.Store(nil)
+	s.isListening.Store(true)
+	defer s.isListening.Store(false)
 
-	started := map[string]string{"address": s.kafka.Addr().String()}
+	started := map[string]string{"address": kafka.Addr().String()}
 	text := "listening on " + started["address"]
-	if s.page != nil {
-		address, stop := s.servePage(s.page, nameOf(s.dir), pages.UseClient(eng), s.flags.page)
+	if page != nil {
+		address, stop := s.servePage(page, nameOf(s.instance.Dir), pages.UseClient(eng), s.flags.page)
 		defer stop()
 		started["url"] = address
 		text += "; the page is at " + address
@@ -227,16 +251,8 @@ func (s *server) serveClients(eng *stream.Engine, takenOver <-chan bool) error {
 	if err := s.out.result(started, "%s", text); err != nil {
 		return err
 	}
-	return s.awaitEnd(takenOver)
-}
-
-func (s *server) awaitEnd(takenOver <-chan bool) error {
-	select {
-	case <-s.ctx.Done():
-		return nil
-	case handedOver := <-takenOver:
-		return s.reportTakeover(handedOver)
-	}
+	<-ctx.Done()
+	return nil
 }
 
 // noteWriter prints each write as a note.

@@ -20,10 +20,15 @@ type remoteFlags struct {
 	store   storeFlags
 	rank    *int64
 	options stream.Remote
+	stays   bool
 }
 
 func (f *remoteFlags) addFlags(c *cobra.Command) {
 	nameFlag(c, &f.url, "remote", "keep a copy at this `URL`, restore it into an empty DIR, and stand by while it has a writer")
+	nameFlag(c, &f.options.Name, "remote-name", "the service's `name`; it refuses another service's copy, and a mistake in the prefix")
+	c.Flags().BoolVar(&f.options.Move, "remote-move", false, "let DIR leave its copy for an empty prefix")
+	c.Flags().BoolVar(&f.stays, "remote-stay", false, "stand by again after another instance has taken over, and do not exit")
+	c.Flags().BoolVar(&f.options.AutoRank, "remote-auto-rank", false, "use the time of DIR's first start as the rank")
 	c.Flags().BoolVar(&f.options.Sync, "remote-sync", false, "acknowledge only what the remote copy has")
 	c.Flags().BoolVar(&f.options.MustExist, "remote-must-exist", false, "fail if both the remote copy and DIR are empty")
 	numberFlag(c, &f.rank, "remote-rank", math.MinInt64, "ask a writer with a lower `number` to hand over (default 0)")
@@ -44,36 +49,28 @@ func (f *remoteFlags) checkUsage(c *cobra.Command, _ []string) (err error) {
 	return err
 }
 
-// configureRemote adds the remote copy to o, if there is one. The channel gets the argument of Events.TakenOver.
-func (a *app) configureRemote(o *stream.Options, f remoteFlags) (<-chan bool, error) {
-	if f.url == "" {
-		return nil, nil
-	}
-	store, err := f.store.open(a.ctx, f.url)
-	if err != nil {
-		return nil, err
-	}
+// configureRemote adds the remote copy to o.
+func (a *app) configureRemote(o *stream.Options, f remoteFlags) (err error) {
 	o.Remote = &f.options
-	o.Remote.Store = store
+	if o.Remote.Store, err = f.store.open(a.ctx, f.url); err != nil {
+		return err
+	}
 	if f.rank != nil {
 		o.Remote.Rank = *f.rank
 	}
 	o.Remote.Progress = func(p stream.BackupProgress) {
 		a.out.Progress(ops.Progress{What: "restoring", Done: p.Done, Total: p.Total, Bytes: true})
 	}
-	o.LockTimeout = maxDelay // a standby waits without limit
-	takenOver := make(chan bool, 1)
-	o.Events.TakenOver = func(handedOver bool) { takenOver <- handedOver }
-	return takenOver, nil
+	return nil
 }
 
 var errFenced = errors.New("another instance has taken over the remote copy without a handover. What the copy lacked is " +
 	"only in this directory, and the next start moves it to " + datadir.Superseded + "/")
 
-// reportTakeover says why the server has ended.
-func (a *app) reportTakeover(handedOver bool) error {
-	if !handedOver {
-		return errFenced
+// reportTakeover says why the server has ended. closeErr is that of its engine.
+func (a *app) reportTakeover(closeErr error) error {
+	if closeErr != nil {
+		return errors.Join(errFenced, closeErr)
 	}
 	return a.out.result(map[string]bool{"handed_over": true}, "handed over to another instance, which has all data")
 }

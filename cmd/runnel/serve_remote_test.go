@@ -93,11 +93,16 @@ func (r *running) get(path string, status int) string {
 
 // serveRemote starts the command serve with the copy at $URL, as on a terminal.
 func (f *fixture) serveRemote(arguments string) *running {
+	return f.startCommand("serve --listen 127.0.0.1:0 --monitor 127.0.0.1:0 --remote $URL --remote-interval 10ms " + arguments)
+}
+
+// startCommand runs a command line in the background, with the real clock.
+func (f *fixture) startCommand(line string) *running {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	r := &running{t: f.t, signal: cancel}
 	a := newApp(ctx, nil, r, r)
 	a.out.progress = progressLine{w: r, width: 80}
-	args := f.args("serve --listen 127.0.0.1:0 --monitor 127.0.0.1:0 --remote $URL --remote-interval 10ms " + arguments)
+	args := f.args(line)
 	r.start(func() int { return a.execute(args) })
 	return r
 }
@@ -125,7 +130,7 @@ func TestServeStandsBy(t *testing.T) {
 	standby.await(standingBy)
 	standby.get("/livez", http.StatusOK)
 	standby.get("/readyz", http.StatusServiceUnavailable)
-	kit.Eq(t, "metrics of a standby", standby.get("/metrics", http.StatusOK), "")
+	kit.Contains(t, standby.get("/metrics", http.StatusOK), "\nrunnel_standby_failing 0\n")
 	kit.Check(t, kit.Must(net.Listen("tcp", address))(t).Close()) // its port is closed
 
 	// A sign of the writer's life does not end the wait.
@@ -186,6 +191,49 @@ func TestServeHandsOver(t *testing.T) {
 	old.await("handed over to another instance")
 	kit.Eq(t, "exit status", old.wait(), 0)
 	f.expect("consume $TMP/next orders", 0, "tea\ncake\njam\n")
+}
+
+// With --remote-stay the old server stands by after a handover, and serves on its ports again when the new one has ended.
+func TestServeStays(t *testing.T) {
+	f := newRemoteFixture(t)
+	address := unusedAddress(t)
+	old := f.serveRemote("$DIR --remote-name shop --remote-stay --remote-lease 3s --web 127.0.0.1:0 --listen " + address)
+	const withPage = `listening on (\S+); the page`
+	old.await(withPage)
+	other := f.serveRemote("$TMP/other --remote-name billing --remote-rank 1")
+	other.await(`belongs to the service "shop", and --remote-name is "billing"`)
+	kit.Eq(t, "exit status of another service", other.wait(), exitError)
+
+	next := f.serveRemote("$TMP/next --remote-name shop --remote-auto-rank")
+	next.await(listening)
+	old.await(standingBy)
+	old.get("/readyz", http.StatusServiceUnavailable)
+	f.run("produce $TMP/next orders", "jam\n")
+	kit.Eq(t, "exit status", next.interrupt(), 0)
+	kit.Eq(t, "address", old.await(`(?s)standing by.*`+withPage), address)
+	old.get("/readyz", http.StatusOK)
+	f.expect("consume $DIR orders", 0, "tea\ncake\njam\n")
+}
+
+// A rewind to a listed point fences the server, which then goes on from that point.
+func TestRewind(t *testing.T) {
+	f := newRemoteFixture(t)
+	f.expect("remote rewind $URL", exitError, "at")
+	f.expect("remote rewind $URL --at 2199-01-01", exitError, "in the future")
+	f.expect("remote rewind $URL --at 2001-01-01", exitError, "its history begins at")
+	server := f.serveRemote("$DIR --remote-stay --remote-sync --remote-lease 1s")
+	server.await(listening)
+	f.expect("topics delete $DIR orders", 0)
+	at := regexp.MustCompile(`(\S+Z) +the topic "orders" is deleted`).FindStringSubmatch(f.expect("remote points $URL", 0, "rank 7 opens"))[1]
+	f.expect("remote points $URL --json", 0, `{"at":"`+at+`","event":"the topic`)
+
+	work := t.TempDir()
+	rewind := f.startCommand("remote rewind $URL --work-dir " + work + " --at " + at)
+	rewind.await("to undo that, rewind to")
+	kit.Eq(t, "exit status", rewind.wait(), 0)
+	server.await(`(?s)listening on.*` + listening)
+	f.expect("consume $DIR orders", 0, "tea\ncake\n")
+	kit.Eq(t, "what is left in the work directory", len(kit.Must(os.ReadDir(work))(t)), 0)
 }
 
 // fenceWriter takes the copy at $URL from its writer without asking, and adds an order.

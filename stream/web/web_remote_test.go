@@ -1,13 +1,16 @@
 package web_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/web"
@@ -32,5 +35,25 @@ func TestRemoteCopy(t *testing.T) {
 
 		without := get(t, web.Handler(streamtest.New(t), nil), "?")
 		kit.Eq(t, "shown without a copy", strings.Contains(without, "Remote copy"), false)
+	}, streamtest.WithRemote(stream.Remote{Store: store}))
+}
+
+// The overview shows each standby, and does not call a writer healthy whose standby has fallen silent.
+func TestStandby(t *testing.T) {
+	store := memstore.New()
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		h := web.Handler(eng, nil)
+		shows(t, get(t, h, "?"), "<dt>Standby</dt><dd>none")
+		view := store.View()
+		standby := stream.Instance{Dir: "/standby", Options: stream.Options{Remote: &stream.Remote{Store: view, Rank: -7}}}
+		internals.SetFS(&standby.Options, vfs.NewSim(1))
+		streamtest.Go(t, func(ctx context.Context) error {
+			return standby.Run(ctx, func(context.Context, *stream.Engine) error { return nil })
+		})
+		time.Sleep(time.Minute)
+		shows(t, get(t, h, "?"), "Healthy", "rank -7: following")
+		view.SetDown(true)
+		time.Sleep(10 * time.Minute)
+		shows(t, get(t, h, "?"), "Standby silent", "rank -7: silent for ")
 	}, streamtest.WithRemote(stream.Remote{Store: store}))
 }

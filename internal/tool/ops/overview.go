@@ -98,7 +98,7 @@ func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[O
 	o := Overview{
 		Now: b.now().UnixMilli(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
-		Appended: m.AppendedRecords, Remote: remoteStatusOf(m.Remote), Outboxes: outboxesOf(e),
+		Appended: m.AppendedRecords, Remote: remoteStatusOf(e, m.Remote), Outboxes: outboxesOf(e),
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
 		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})

@@ -24,6 +24,10 @@ type ProduceRequest struct {
 	HasJobs bool `json:"has_jobs,omitzero"`
 	// Replaces does the same for stream.Replace.
 	Replaces bool `json:"replaces,omitzero"`
+	// Unsynced is for an engine with stream.Remote.Sync, where each sync waits for an upload. The records are durable only after a
+	// request with Confirms, which has none.
+	Unsynced bool `json:"unsynced,omitzero"`
+	Confirms bool `json:"confirms,omitzero"`
 }
 
 // MaxProduceWeight keeps a request within the socket's limits.
@@ -46,6 +50,9 @@ type Produced struct {
 }
 
 func produce(ctx context.Context, b backend, req ProduceRequest, out Out[Produced]) error {
+	if req.Confirms && b.engine != nil {
+		return b.engine.WaitRemote(ctx)
+	}
 	found, err := b.client.Admin().Topics(ctx, req.Topic)
 	if err != nil || len(req.Records) == 0 {
 		return err
@@ -55,7 +62,12 @@ func produce(ctx context.Context, b backend, req ProduceRequest, out Out[Produce
 	}
 	t := Topic{found[0].Name, found[0].Partitions, found[0].Config}
 	rs, invalid := validRecords(t, req.Records)
+	acks := stream.AcksSynced
+	if req.Unsynced {
+		acks = stream.AcksWritten
+	}
 	p, err := b.client.NewProducer(ctx, stream.ProducerConfig{
+		Acks:        acks,
 		Partitioner: givenOrKey{stream.KeyPartitioner()}, Compression: req.Compression,
 		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
 		Linger: time.Second, // full batches; ProduceAll sends the rest at once

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -20,19 +21,41 @@ type RemoteStatus struct {
 	Deletes       int64  `json:"deletes"`
 	SentBytes     int64  `json:"sent_bytes"`
 	ReceivedBytes int64  `json:"received_bytes"`
+	Damaged       int64  `json:"damaged"`
+
+	Sync     bool      `json:"sync"`
+	Standbys []Standby `json:"standbys,omitzero"`
+}
+
+// Standby is replica.Standby.
+type Standby struct {
+	Host          string `json:"host"`
+	Rank          int64  `json:"rank"`
+	SilenceMillis int64  `json:"silence_ms"`
+	IsSilent      bool   `json:"silent"`
+}
+
+// LacksStandby reports whether there were standbys, and all have fallen silent.
+func (s RemoteStatus) LacksStandby() bool {
+	return len(s.Standbys) > 0 && s.Standbys[0].IsSilent // the most recent is first
 }
 
 // Requests counts the requests of all kinds.
 func (s RemoteStatus) Requests() int64 { return s.Creates + s.Gets + s.Lists + s.Deletes }
 
 // remoteStatusOf returns nil for nil.
-func remoteStatusOf(m *stream.RemoteMetrics) *RemoteStatus {
+func remoteStatusOf(e *stream.Engine, m *stream.RemoteMetrics) *RemoteStatus {
 	if m == nil {
 		return nil
 	}
 	s := &RemoteStatus{
 		LagMillis: m.Lag.Milliseconds(), Errors: m.Errors, SentBytes: m.SentBytes, ReceivedBytes: m.ReceivedBytes,
-		Creates: m.Creates, Gets: m.Gets, Lists: m.Lists, Deletes: m.Deletes,
+		Creates: m.Creates, Gets: m.Gets, Lists: m.Lists, Deletes: m.Deletes, Damaged: m.Damaged,
+	}
+	engineCopy := internals.Broker(e).Remote
+	s.Sync = engineCopy.Syncs()
+	for _, standby := range engineCopy.Writer().Standbys() {
+		s.Standbys = append(s.Standbys, Standby{standby.Host, standby.Rank, standby.Silence.Milliseconds(), standby.IsSilent})
 	}
 	if m.Err != nil {
 		s.Error = m.Err.Error()
@@ -47,7 +70,7 @@ func showRemote(_ context.Context, e *stream.Engine, _ struct{}, out Out[RemoteS
 	if !out.inProgram() {
 		return errors.New("no program has the directory open; 'runnel remote list URL' shows what a store has")
 	}
-	status := remoteStatusOf(e.Metrics().Remote)
+	status := remoteStatusOf(e, e.Metrics().Remote)
 	if status == nil {
 		return errors.New("the running program keeps no remote copy")
 	}
