@@ -262,7 +262,7 @@ func (e *Engine) stopHandlers() {
 // the checksum that the engine gave it.
 //
 // The result is like a restored backup. Only its owner can read it, unless dir has existed and keeps other users out itself.
-// To go on from an earlier time with a remote copy, give it an empty prefix, or run 'runnel remote rewind' instead.
+// To go on from an earlier time with a remote copy, give it an empty prefix and Remote.Move, or run 'runnel remote rewind' instead.
 //
 // Errors: ErrInvalidConfig if dir holds something else, the store is empty, or the time lies before its history;
 // ErrCorrupt for a damaged, archived or missing object, or a wrong key; ErrUnsupported for a newer format; ErrLocked if dir is in

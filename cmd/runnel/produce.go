@@ -30,7 +30,9 @@ type consoleProducer struct {
 	req      ops.ProduceRequest // holds the records that wait
 	lines    []int              // their line numbers
 	produced int
-	repeats  repeatedIDs
+	// isInputAhead says that the next request need not wait for input.
+	isInputAhead bool
+	repeats      repeatedIDs
 }
 
 func produceCommand(a *app) *cobra.Command {
@@ -112,12 +114,15 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	if typed {
 		p.a.out.Notef("type one record per line; Ctrl-D ends the input")
 	}
-	p.req.Unsynced = !typed && p.syncsRemotely(t)
+	syncsRemotely := !typed && p.syncsRemotely(t)
 	ctx, cancel := context.WithCancel(p.a.ctx)
 	defer cancel()
 	input := p.read(ctx)
+	needsConfirming := false
 	for more := true; more && err == nil; {
 		more, err = p.collect(input)
+		p.req.Unsynced = syncsRemotely && more && p.isInputAhead
+		needsConfirming = needsConfirming || p.req.Unsynced
 		if sendErr := p.send(t); sendErr != nil { // it is about an earlier line
 			err = sendErr
 		}
@@ -125,7 +130,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 			p.a.out.Progress(ops.Progress{What: "records", Done: int64(p.produced)})
 		}
 	}
-	if p.req.Unsynced && p.produced > 0 {
+	if needsConfirming && p.produced > 0 {
 		err = errors.Join(err, p.confirm(t))
 	}
 	p.repeats.noteTotal(p.a.out.Notef)
@@ -145,9 +150,14 @@ func (p *consoleProducer) syncsRemotely(t *ops.Target) (syncs bool) {
 	return syncs
 }
 
-// confirm waits once for the upload of all records.
+// confirmTimeout is how long send waits too: a producer's default DeliveryTimeout.
+const confirmTimeout = 2 * time.Minute
+
+// confirm waits for the upload of the records that were sent without that. As in send, Ctrl-C does not cancel it.
 func (p *consoleProducer) confirm(t *ops.Target) error {
-	err := ops.Produce.Run(p.a.ctx, t, ops.ProduceRequest{Topic: p.req.Topic, Confirms: true}, func(ops.Produced) error { return nil })
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.a.ctx), confirmTimeout)
+	defer cancel()
+	err := ops.Produce.Run(ctx, t, ops.ProduceRequest{Topic: p.req.Topic, Confirms: true}, func(ops.Produced) error { return nil })
 	if err != nil {
 		return fmt.Errorf("the records are in the directory, but the remote copy may lack them: %w", err)
 	}
@@ -184,12 +194,14 @@ func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 // collect gathers the records of one request, and reports whether the input goes on.
 func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err error) {
 	p.req.Records, p.lines = p.req.Records[:0], p.lines[:0]
+	p.isInputAhead = true
 	var due <-chan time.Time
 	for weight := 0; weight < ops.MaxProduceWeight; {
 		select {
 		case <-p.a.ctx.Done():
 			return false, p.a.ctx.Err()
 		case <-due:
+			p.isInputAhead = len(input) > 0 || weight > ops.MaxProduceWeight/8
 			return true, nil
 		case r, ok := <-input:
 			if err := p.a.ctx.Err(); err != nil || !ok { // Ctrl-C may have ended the writer in the middle of this line

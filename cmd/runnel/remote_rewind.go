@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -64,7 +65,8 @@ func (a *app) rewindCommand() *cobra.Command {
 	c := a.storeCommand("rewind", `Take a remote copy and its service back to an earlier time
 
 It restores that time into --work-dir, and makes it the newest state of the copy, under the same prefix. The writer is
-fenced, and a standby or a restarted instance goes on from there. The history stays, so a rewind can be undone.
+closed or fenced, and a standby or a restarted instance goes on from there, within a lease.
+The history stays, so a rewind can be undone.
 As after any restore, jobs that have ended since then run again. If the command is interrupted, run it again.`,
 		"runnel remote rewind s3://backups/shop --at 2026-03-01T03:00:00Z", func(store remote.Store) error {
 			return a.rewind(store, at, workDir)
@@ -96,12 +98,13 @@ func (a *app) rewind(store remote.Store, at time.Time, workDir string) (err erro
 	// A shorter Keep than the service's would delete a part of its history.
 	o := stream.Options{Remote: &stream.Remote{Store: store, Keep: maxDelay}, WallClock: a.clock}
 	hidden.Of(&o).Rewinds = true
-	undo := a.now()
 	eng, err := stream.OpenContext(a.ctx, dir, &o)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(eng.WaitRemote(a.ctx), eng.Close()); err != nil {
+	err = eng.WaitRemote(a.ctx)
+	undo := internals.Broker(eng).Remote.Writer().AwaitPredecessor(a.ctx)
+	if err := errors.Join(err, eng.Close()); err != nil {
 		return err
 	}
 	r := map[string]string{"time": formatTime(restored.Time), "undo": formatTime(undo)}

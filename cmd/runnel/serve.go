@@ -166,17 +166,17 @@ func (a *app) serve(dir string, f serveFlags) error {
 func (s *server) run() error {
 	ctx, leave := context.WithCancel(s.ctx)
 	defer leave()
-	isTakenOver := false
+	var replaced *stream.Engine
 	err := s.instance.Run(ctx, func(ctx context.Context, eng *stream.Engine) error {
 		err := s.serveClients(ctx, eng)
 		if err == nil && s.ctx.Err() == nil && !s.flags.remote.stays {
-			isTakenOver = true
+			replaced = eng
 			leave()
 		}
 		return err
 	})
-	if isTakenOver {
-		return s.reportTakeover(err)
+	if replaced != nil {
+		return s.reportTakeover(replaced, err)
 	}
 	return err
 }

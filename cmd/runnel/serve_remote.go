@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -68,9 +69,12 @@ var errFenced = errors.New("another instance has taken over the remote copy with
 	"only in this directory, and the next start moves it to " + datadir.Superseded + "/")
 
 // reportTakeover says why the server has ended. closeErr is that of its engine.
-func (a *app) reportTakeover(closeErr error) error {
-	if closeErr != nil {
+func (a *app) reportTakeover(eng *stream.Engine, closeErr error) error {
+	if !internals.Broker(eng).Remote.Writer().HasReleased() {
 		return errors.Join(errFenced, closeErr)
+	}
+	if closeErr != nil {
+		a.out.Notef("closing the directory: %v", closeErr)
 	}
 	return a.out.result(map[string]bool{"handed_over": true}, "handed over to another instance, which has all data")
 }

@@ -30,10 +30,13 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 		Number: previous.Number + 1, Previous: c.digest, Written: w.o.Now(),
 		Engine: cmp.Or(previous.Engine, w.local.engine, datadir.NewEngineID()),
 		Chain:  cmp.Or(previous.Chain, w.run), Service: cmp.Or(previous.Service, w.o.Name),
-		Run: w.run, Continues: w.local.lineage.Prepared.Run, Term: previous.Number + 1,
+		Run: w.run, Term: previous.Number + 1,
 		Rank: w.o.Rank, Lease: cmp.Or(probation, w.o.Lease).Milliseconds(), Probation: probation > 0,
 		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,
 		Sync: w.o.Sync && (previous.Sync || previous.Released),
+	}
+	if w.local.isInPlace() { // or else the original of a snapshot would take this run for one that its lock rules out
+		h.Continues = w.local.lineage.Prepared.Run
 	}
 	if previous.Number == 0 {
 		h.AsOf = h.Written
@@ -53,7 +56,7 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 	w.state.chain = c
 	w.state.Unlock()
 	w.term = h.Term
-	w.origin = previous.Version
+	w.previous = previous
 	w.claimedAt = time.Now()
 	if previous.Number > 0 && !previous.Released && !isOwn {
 		w.seizedAt = time.Now()
@@ -73,7 +76,20 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 	close(w.claimed)
 	w.heartbeats.Go(w.sendHeartbeats)
 	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync, "probation", h.Probation)
+	w.explainClaim()
 	return nil
+}
+
+// explainClaim warns of settings that may be a mistake.
+func (w *Writer) explainClaim() {
+	isNewCopy := w.previous.Number == 0
+	switch {
+	case isNewCopy && w.local.knowsACopy() && !w.o.Move:
+		w.o.Logger.Warn("the directory belongs to another remote copy, but begins a new one in this empty store or prefix; " +
+			"if that is a mistake, another instance may write to the old one. Set Remote.Name to have that refused")
+	case !isNewCopy && w.o.Move:
+		w.o.Logger.Warn("Remote.Move is no longer needed, and lets a mistake in the prefix go unnoticed")
+	}
 }
 
 func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error) {
@@ -238,6 +254,7 @@ const maxInlineListing = 4 << 20
 // attach stores the JSON of changes or of a manifest for a draft, and returns its extents.
 func (w *Writer) attach(d *draft, text []byte) ([]extent, error) {
 	p := w.newPacker(w.ctx, nil)
+	p.isUrgent = true // heartbeats wait for the turn
 	defer p.close()
 	frames, err := compressListing(w.encoder, text)
 	if err != nil {

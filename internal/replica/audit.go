@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,9 @@ const (
 	auditInterval = time.Hour
 	// sampleBytes is how much an audit reads of the increments, and again of the data objects. A request counts as incrementWeight.
 	sampleBytes = 8 << 20
+	// vigilTime is for how long each quick check leads to an audit, after a pointer has vanished or an object has followed it. A tool
+	// that empties a prefix begins with the pointers, and takes minutes.
+	vigilTime = 10 * time.Minute
 )
 
 // audit finds the objects that a restore of the newest state needs, and that are missing, archived or damaged. It lists all of them,
@@ -39,6 +43,8 @@ type audit struct {
 		sync.Mutex
 		alarms, heard int64      // alarms so far, and those that a step has finished with
 		suspects      []objectID // to be read
+		vigilUntil    time.Time
+		pointer       int64 // the newest that a quick check has seen, unless it has been collected since; 0: none
 	}
 }
 
@@ -135,7 +141,36 @@ func (a *audit) noteLost(id objectID, cause error) {
 		a.cause = cause
 		a.found.Add(1)
 		a.needsBase.Store(true)
+		if a.isVigilant() {
+			a.keepVigil()
+			a.w.setLost(true)
+		}
 	}
+}
+
+func (a *audit) isVigilant() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Now().Before(a.mu.vigilUntil)
+}
+
+func (a *audit) keepVigil() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.vigilUntil = time.Now().Add(vigilTime)
+}
+
+// seenPointer returns the number of a pointer that must still exist, or 0.
+func (a *audit) seenPointer() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.pointer
+}
+
+func (a *audit) setSeenPointer(number int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.pointer = number
 }
 
 // neededObjects returns those that a restore of the head reads.
@@ -233,25 +268,39 @@ func (w *Writer) checkBase(ctx context.Context) (listed []remote.Object, err err
 	w.state.Lock()
 	base, isBroken := w.state.base, w.state.damage != nil
 	w.state.Unlock()
-	listed, err = w.client.list(ctx, briefly, prefixBases, beforeBase(w.standbys.firstNumber(base.number)), "")
-	if err != nil {
+	a := &w.maintenance.audit
+	seen := a.seenPointer()
+	first := w.standbys.firstNumber(min(base.number, cmp.Or(seen, base.number)))
+	if listed, err = w.client.list(ctx, briefly, prefixBases, beforeBase(first), ""); err != nil {
 		return nil, err
 	}
 
-	pointers := pointersAmong(listed)
-	head, _ := w.current()
-	if last := len(pointers) - 1; last >= 0 && pointers[last].number > head.Number {
-		// The claim that would have fenced this writer is lost.
-		return listed, w.fenceIfTaken(pointers[last].number)
+	var newest int64
+	hasVanished := seen != 0 && seen == a.seenPointer()
+	for _, p := range pointersAmong(listed) {
+		newest = p.number
+		hasVanished = hasVanished && p.number != seen
 	}
-	if isBroken || slices.ContainsFunc(pointers, func(p basePointer) bool { return p.number >= base.number }) {
+	if head, _ := w.current(); newest > head.Number { // the claim that would have fenced this writer is lost
+		return listed, w.fenceIfTaken(newest)
+	}
+	a.setSeenPointer(newest)
+	if hasVanished {
+		a.keepVigil()
+	}
+	if a.isVigilant() {
+		a.alarm()
+	}
+	if isBroken || newest >= base.number {
 		return listed, nil
 	}
+
 	name := incrementName(base.number)
 	_, err = w.client.get(ctx, patiently.carrying(&w.client.down, maxInlineBytes), name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		w.maintenance.audit.alarmOfLoss(damaged(name, "it is missing, and so is its pointer; was the prefix emptied?"))
+		a.keepVigil()
+		a.alarmOfLoss(damaged(name, "it is missing, and so is its pointer; was the prefix emptied?"))
 	case err == nil: // a base exists before its pointer, and the next collection would add that
 		err = w.createPointer(ctx, base)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
@@ -51,6 +52,34 @@ func TestEmptiedPrefix(t *testing.T) {
 		kit.Eq(t, "lost objects are counted", m.Metrics().Remote.Damaged > 1, true)
 		m.kill()
 		kit.Eq(t, "records", restored(t, store, newest), "a b c d")
+	})
+}
+
+// A tool that empties a prefix takes its time, and begins with the pointers. (R9)
+func TestPrefixEmptiedSlowly(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).withRemote(stream.Remote{Sync: true}).withPast()
+		time.Sleep(2 * lease) // its first audit is over
+		for _, prefix := range []string{"bases/", "data/", "increments/"} {
+			for _, o := range store.Objects(prefix) {
+				store.Remove(o.Name)
+			}
+			time.Sleep(time.Minute)
+			kit.Eq(t, "records after "+prefix, restored(t, store.Clone(), newest), "a b")
+		}
+		kit.Check(t, m.audited())
+	})
+}
+
+// A base that has been replaced because of its damage does not trouble the collection later. (R8, R9)
+func TestCollectionPassesADamagedBase(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).withPast()
+		time.Sleep(10 * time.Hour)
+		store.Damage(increment(kit.Must(replica.List(ctx, store))(t).Bases[1].Increment), memstore.FlipBit)
+		time.Sleep(2 * day)
+		kit.Eq(t, "errors", []int{m.log.Count("cannot be restored"), m.log.Count("cannot tidy")}, []int{1, 0})
+		kit.Eq(t, "damage", damageIn(t, store), nil)
 	})
 }
 

@@ -282,7 +282,7 @@ func (c *capture) awaitDurable() error {
 func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 	w := c.w
 	head, _ := w.current()
-	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Term: w.term, Origin: w.origin, Place: w.local.place}
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Term: w.term, Origin: w.previous.Version, Place: w.local.place}
 	if closeLogs != nil {
 		if err := closeLogs(); err != nil {
 			return err

@@ -2,10 +2,12 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -53,7 +55,11 @@ func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
 		_, _, isNote := parseNoteName(o.Name)
 		return !isPointer && !isNote || o.Name >= beforeBase(bases[oldest].number)
 	})
-	return pause, w.collectBefore(ctx, bases[oldest], older, horizon)
+	err = w.collectBefore(ctx, bases[oldest], older, horizon)
+	if errors.Is(err, kafka.ErrCorrupt) && oldest+1 < len(bases) { // the base that has made up for it will be the oldest next
+		err = nil
+	}
+	return pause, err
 }
 
 // addMissingPointer completes the last base, if its writer has not got that far.
@@ -96,6 +102,7 @@ func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []
 	if err := w.client.create(ctx, patiently, collectingName, newObject(kindCollecting, nil)); err != nil {
 		return err
 	}
+	w.maintenance.audit.setSeenPointer(0)
 	// The pointers go first, so that no reader starts from a base whose objects are going.
 	for _, o := range older {
 		if err := w.client.delete(ctx, patiently, o.Name); err != nil {

@@ -70,7 +70,7 @@ func (l local) hasAllOf(head *header) bool {
 
 // check refuses a copy of another service, and a directory whose data must neither replace a copy with this head, nor be replaced by it.
 func (l local) check(head *header, s *Settings) error {
-	const advice = "to keep the directory, give it an empty prefix; to use the remote copy, give that an empty directory"
+	const advice = "to keep the directory, give it an empty prefix, and set Remote.Move; to use the remote copy, give that an empty directory"
 	switch {
 	case head.Service != "" && head.Service != s.Name && !s.Rewinds:
 		return fmt.Errorf("%w: the remote copy belongs to the service %q, and Remote.Name is %q; each service needs a prefix of its own",

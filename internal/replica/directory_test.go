@@ -386,6 +386,14 @@ func TestSnapshotOfTheWriter(t *testing.T) {
 		kit.Eq(t, "the wait of its restart", timed(func() { clone.open() }), 0)
 		kit.Eq(t, "records", restored(t, store, newest), "a b")
 	})
+	runWithStore(t, "that returns before the first upload", func(t *testing.T, store *memstore.Store) {
+		writer, clone := snapshot(t, store)
+		writer.kill()
+		view := store.View()
+		view.Inject(refuse(memstore.Create, "data/"))
+		clone.use(nil).open().fill("large", 1100<<10).close().use(view).withRemote(stream.Remote{}).open()
+		kit.Is(t, writer.tryOpen(), stream.ErrLocked)
+	})
 	for _, lives := range []bool{true, false} {
 		runWithStore(t, fmt.Sprint("in an outage, lives ", lives), func(t *testing.T, store *memstore.Store) {
 			writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()

@@ -44,7 +44,7 @@
 // # Opening
 //
 // Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what that
-// lacks (download.go, reuse.go). Data that the copy has left behind stays until all of that has been read (replace.go). It follows the
+// lacks (download.go, reuse.go). Data that the copy has left behind stays until all of that has been read (replace.go, tails.go). It follows the
 // chain until the writer has released it or has been silent for its takeover delay, and then claims it. After a handover that delay
 // is short for a while (probation.go).
 //

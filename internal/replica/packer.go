@@ -21,7 +21,8 @@ type packer struct {
 	// check is called before each upload, after each failure, and while add waits. Its error ends the packer. It may be nil.
 	check func() error
 	// report gets the result of each attempt to upload. Its error ends the packer. It may be nil.
-	report func(error) error
+	report   func(error) error
+	isUrgent bool // see retryPolicy
 
 	// Large runs of segments go into lasting objects, where they stay until they are deleted. All other bytes go into temporary
 	// ones, which the next base empties. So no records are sent twice because the metadata beside them is dead.
@@ -159,6 +160,7 @@ func (p *packer) upload(id objectID, object []byte) error {
 		return err
 	}
 	policy := patiently
+	policy.isUrgent = p.isUrgent
 	policy.failed = func(err error) error {
 		if err := p.tell(err); err != nil {
 			return err

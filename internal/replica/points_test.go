@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
 )
 
 func pointsOf(t *testing.T, store *memstore.Store, since time.Time) (events []string, times map[string]time.Time) {
@@ -63,11 +65,42 @@ func TestPoints(t *testing.T) {
 }
 
 // rewind does what the command does.
-func rewind(t *testing.T, store *memstore.Store, at time.Time) {
+func rewind(t *testing.T, store remote.Store, at time.Time) (undo time.Time) {
 	m := newMachine(t, store).withRemote(stream.Remote{})
 	kit.Check(t, m.restore(store, at))
 	hidden.Of(&m.options).Rewinds = true
-	m.open().ship().close()
+	m.open().ship()
+	undo = internals.Broker(m.Engine).Remote.Writer().AwaitPredecessor(ctx)
+	m.close()
+	return undo
+}
+
+// A rewind gets its turn beside a writer that never pauses, and the time for its undo has all that was acknowledged. (R2, R5)
+func TestRewindOfABusyWriter(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).withRemote(stream.Remote{Sync: true})
+		m.options.WallClock = func() time.Time { return time.Now().Add(5 * time.Second) }
+		m.open().write("a")
+		time.Sleep(time.Second)
+		before := m.options.WallClock()
+		time.Sleep(time.Second)
+		acknowledged := make(chan int)
+		go func() {
+			for n := 0; ; n++ {
+				if _, err := m.producer.ProduceSync(ctx, &stream.Record{Topic: events, Value: []byte("x")}); err != nil || n == 1000 {
+					acknowledged <- n
+					return
+				}
+			}
+		}()
+		view := store.View()
+		view.Inject(memstore.Latency(80 * time.Millisecond))
+		undo := rewind(t, view, before)
+		n := <-acknowledged
+		kit.Eq(t, "it has stopped the writer", n < 1000, true)
+		kit.Eq(t, "records", restored(t, store, newest), "a")
+		kit.Eq(t, "the undo has all", strings.Count(restored(t, store, undo), "x") >= n, true)
+	})
 }
 
 // After a rewind the pair goes on from the earlier state, under its prefix. A second rewind undoes the first. (R2, R4)

@@ -32,6 +32,7 @@ type reader struct {
 	*client
 	cached      map[objectID][]byte // bodies
 	cachedBytes int
+	spool       *spool        // nil: none
 	decoder     *zstd.Decoder // created on first use; it has no goroutine
 }
 
@@ -58,6 +59,10 @@ func (r *reader) remember(id objectID, body []byte) {
 func (r *reader) forget() {
 	r.cached = nil
 	r.cachedBytes = 0
+	if r.spool != nil {
+		RemovePins(r.spool.dir)
+		r.spool = nil
+	}
 }
 
 // getNamed returns an object that the chain names, so that its absence is damage. size is an estimate.
@@ -72,6 +77,9 @@ func (c *client) getNamed(ctx context.Context, name string, size int64) ([]byte,
 // body returns the body of an object. Calls may be concurrent while the cache does not change.
 func (r *reader) body(ctx context.Context, id objectID) ([]byte, error) {
 	if body, ok := r.cached[id]; ok {
+		return body, nil
+	}
+	if body := r.spool.get(id); body != nil {
 		return body, nil
 	}
 	k, size := kindData, int64(remote.MaxObjectBytes)

@@ -56,7 +56,7 @@ func (w *Writer) canSendLater() bool {
 	if !w.isClaimed() {
 		return true
 	}
-	isRestored := !w.local.hasData() && w.origin != meta.Version{}
+	isRestored := !w.local.hasData() && w.previous.Version != meta.Version{}
 	return !w.o.Sync && !w.o.Rewinds && !isRestored && !w.HasStandby() && !chans.IsClosed(w.asked)
 }
 

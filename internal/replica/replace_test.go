@@ -134,6 +134,58 @@ func TestRejoinOnAHalfFullDisk(t *testing.T) {
 	})
 }
 
+// Segments that the copy has had, and has deleted since, do not count as records that only the directory has. (R7)
+func TestRejoinAfterTheLogHasTurnedOver(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open()
+		kit.Check(t, m.Admin().CreateTopic(ctx, "large", stream.TopicConfig{SegmentBytes: 256 << 10}))
+		m.fill("large", bulk)
+		time.Sleep(2 * time.Hour)
+		m.ship().write("unsent").kill()
+		next := newMachine(t, store).open()
+		kit.Check(t, next.Admin().DeleteTopic(ctx, "large"))
+		next.fill("later", bulk).close()
+
+		m.options.MinFree = 64 << 10
+		m.disk.SetFree(bulk * 45 / 55)
+		kit.Contains(t, m.open().text(dataDir+"/superseded/topics/events-0"), "unsent")
+	})
+}
+
+// Damage among the bytes that the copy has does not hide the unsent records behind it. (R7)
+func TestTailBehindDamage(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := leftBehind(t, store, true)
+		kit.Check(t, m.disk.FlipBit(dataDir+"/topics/events-0/00000000000000000000.log", 16)) // the first batch's magic
+		m.options.MinFree = 64 << 10
+		m.disk.SetFree(bulk)
+		kit.Contains(t, m.open().text(dataDir+"/superseded/topics/events-0"), "unsent")
+	})
+}
+
+// A difference that does not fit into memory is fetched once too, also across an outage. (R8)
+func TestLargeDifferenceIsFetchedOnce(t *testing.T) {
+	kit.LongOnly(t, "copies 100 MiB")
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		const size = 100 << 20
+		view := store.View()
+		m := newMachine(t, view).open().write("a").close()
+		newMachine(t, store).open().fill("large", size).close()
+		m.options.LockTimeout = day
+		data, began := store.Objects("data/"), time.Now()
+		view.Inject(func(r memstore.Request) (fault memstore.Fault) {
+			if r.Name == data[len(data)-2].Name && time.Since(began) < 5*time.Minute {
+				fault.Err = memstore.ErrDown
+			}
+			return fault
+		})
+		before := store.Counts().BytesOut
+		kit.Check(t, m.open().Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
+		atMost(t, "bytes fetched", store.Counts().BytesOut-before, size*15/10)
+		kit.Eq(t, "spooled files", m.files(dataDir+"/remote.links"), nil)
+	})
+}
+
 // A standby that restarts fetches only what it lacks, and trusts no byte that it has not checked. (R6, R8)
 func TestRestartedStandbyKeepsItsFiles(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {

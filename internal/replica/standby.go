@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
@@ -55,6 +56,7 @@ func Acquire(ctx context.Context, o Options) (*Writer, error) {
 		s.download.abandon()
 	}
 	if err != nil {
+		RemovePins(o.Dir) // it may hold the objects of a rehearsal
 		s.follower.removeNote(context.WithoutCancel(ctx), s.note)
 		return nil, fmt.Errorf("remote copy: %w", classify(ctx, err))
 	}
@@ -229,6 +231,11 @@ func (s *standby) step(ctx context.Context) (*Writer, error) {
 	if err := s.updateDirectory(ctx); err != nil {
 		return nil, err
 	}
+	if s.o.Rewinds && !s.follower.head.Released { // a busy writer would always be first to take the name of the claim
+		if err := s.ask(ctx, math.MaxInt64); err != nil {
+			return nil, err
+		}
+	}
 	isFree, err := s.isFree(ctx)
 	if err != nil {
 		return nil, err
@@ -348,7 +355,7 @@ func (s *standby) wait(ctx context.Context) error {
 		case err != nil:
 			return err
 		case mayAsk:
-			return s.ask(ctx)
+			return s.ask(ctx, s.o.Rank)
 		}
 	}
 	if time.Since(s.notedAt) < head.takeoverDelay() {
@@ -358,13 +365,13 @@ func (s *standby) wait(ctx context.Context) error {
 }
 
 // ask asks the writer to hand over, once in its term.
-func (s *standby) ask(ctx context.Context) error {
+func (s *standby) ask(ctx context.Context, rank int64) error {
 	head := &s.follower.head
 	if s.askedIn == head.Term {
 		return nil
 	}
 	s.o.Logger.Info("asking the writer of the remote copy to hand over", "term", head.Term)
-	err := s.follower.create(ctx, briefly, handoverName(head.Term), handover{Rank: s.o.Rank}.encode())
+	err := s.follower.create(ctx, briefly, handoverName(head.Term), handover{Rank: rank}.encode())
 	if err == nil {
 		s.askedIn = head.Term
 	}
@@ -386,9 +393,8 @@ func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 
 	probation := s.probationLease(time.Since(began))
 	if s.o.Rewinds {
-		s.o.Rank = previous.Rank
+		s.adopt(&previous)
 	}
-	s.explainClaim()
 	w := newWriter(s.o, s.follower.client, s.local)
 	err = w.claim(ctx, s.follower.chain, probation)
 	if errors.Is(err, errVoidClaim) {
@@ -407,16 +413,13 @@ func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 	return w, nil
 }
 
-// explainClaim warns of settings that may be a mistake.
-func (s *standby) explainClaim() {
-	isNewCopy := s.follower.head.Number == 0
-	switch {
-	case isNewCopy && s.local.knowsACopy() && !s.o.Move:
-		s.o.Logger.Warn("the directory belongs to another remote copy, but begins a new one in this empty store or prefix; " +
-			"if that is a mistake, another instance may write to the old one. Set Remote.Name to have that refused")
-	case !isNewCopy && s.o.Move:
-		s.o.Logger.Warn("Remote.Move is no longer needed, and lets a mistake in the prefix go unnoticed")
-	}
+// adopt gives a rewind the rank of the copy, and a clock that is not behind that of its writer. So the last time before the rewind can
+// be restored.
+func (s *standby) adopt(previous *header) {
+	s.o.Rank = previous.Rank
+	now := s.o.Now
+	ahead := max(previous.AsOf+1-now(), 0)
+	s.o.Now = func() int64 { return now() + ahead }
 }
 
 func (s *standby) checkHead(ctx context.Context) error {

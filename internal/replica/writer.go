@@ -59,7 +59,7 @@ type Writer struct {
 	// Set by the claim.
 	claimed    chan struct{}
 	term       int64
-	origin     meta.Version // the state that the copy had
+	previous   header // the head that the claim has followed
 	claimedAt  time.Time
 	seizedAt   time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
 	lastSerial atomic.Int64 // of the data objects
@@ -155,6 +155,14 @@ func (w *Writer) OnAssuranceChange(listener func(held bool)) { w.assurance.liste
 // HasJustSeized reports whether less than a takeover delay has passed since the writer replaced one that had fallen silent.
 func (w *Writer) HasJustSeized() bool {
 	return w.isClaimed() && !w.seizedAt.IsZero() && time.Since(w.seizedAt) < w.o.Lease
+}
+
+// AwaitPredecessor returns once the writer before a rewind has ended or has stopped its jobs, and the last time of its state.
+func (w *Writer) AwaitPredecessor(ctx context.Context) (asOf time.Time) {
+	if !w.previous.Released {
+		chans.Sleep(ctx, w.previous.takeoverDelay()-time.Since(w.claimedAt))
+	}
+	return time.UnixMilli(w.previous.AsOf)
 }
 
 func (w *Writer) isClaimed() bool { return chans.IsClosed(w.claimed) }

@@ -4,14 +4,18 @@ package vfs
 
 import (
 	"io/fs"
-	"os"
+	"net"
 )
 
 func deviceOf(fs.FileInfo) uint64 { return 0 }
 
 func bootID() string { return "" }
 
-func machineID() string {
-	name, _ := os.Hostname() // "" says that it is unknown
-	return name
+// machineID has the addresses of the network cards, since a copy of the machine's disks brings its name along.
+func machineID() (id string) {
+	interfaces, _ := net.Interfaces() // "" says that it is unknown
+	for _, i := range interfaces {
+		id += i.HardwareAddr.String()
+	}
+	return id
 }

@@ -185,8 +185,8 @@ func (s *Server) accept() {
 		nc, err := s.ln.Accept()
 		if err == nil {
 			backoff = 0
-			if s.start(nc) != nil {
-				_ = nc.Close()
+			if err := s.start(nc); err != nil {
+				refuse(nc, err)
 			}
 			continue
 		}
@@ -197,6 +197,15 @@ func (s *Server) accept() {
 		backoff = min(2*backoff+5*time.Millisecond, time.Second)
 		chans.Sleep(s.ctx, backoff)
 	}
+}
+
+// refuse closes a connection that is not served. Some clients take an orderly end before the first response for a mistake in their
+// settings, and give up, so the refusal of a writer that may come back is a reset.
+func refuse(nc net.Conn, reason error) {
+	if tcp, ok := nc.(*net.TCPConn); ok && errors.Is(reason, kafka.ErrLeaseLost) {
+		_ = tcp.SetLinger(0) // it is closed in any case
+	}
+	_ = nc.Close()
 }
 
 // newcomer is a connection that has not authenticated, or has not sent a whole request.

@@ -1,10 +1,14 @@
 package wire
 
 import (
+	"context"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/internals"
@@ -183,4 +187,55 @@ func TestCutOffServerHangsUp(t *testing.T) {
 		r = s.rig()
 		s.is("a later client", r.produced(r.produceRequest(sizedBatch(1), 0)).ErrorCode, nil)
 	})
+}
+
+// countingListener counts the connections that it accepts.
+type countingListener struct {
+	net.Listener
+	accepted atomic.Int64
+}
+
+func (l *countingListener) Accept() (net.Conn, error) {
+	defer l.accepted.Add(1)
+	return l.Listener.Accept()
+}
+
+// The records of a client with default settings outlast an outage in which the server refuses its connections (R5).
+func TestClientOutlastsACutOffServer(t *testing.T) {
+	kit.LongOnly(t, "waits for a lease and a client's retries, on real sockets")
+	const hang = 2 * time.Minute
+	view := memstore.New().View()
+	options := func() *stream.Options {
+		remote := stream.Remote{Store: view, Sync: true, Lease: 3 * time.Second}
+		return &stream.Options{Remote: &remote, LockTimeout: time.Hour, AutoCreate: &stream.TopicConfig{}}
+	}
+	eng := kit.Must(stream.Open(t.TempDir(), options()))(t)
+	defer eng.Close()
+	standbyDir, ended := t.TempDir(), make(chan struct{})
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		defer close(ended)
+		if standby, err := stream.OpenContext(ctx, standbyDir, options()); err == nil {
+			_ = standby.Close()
+		}
+	}()
+	defer func() { <-ended }()
+	defer cancel()
+	kit.Await(t, hang, "the standby", func() bool { return eng.Metrics().Remote.Standbys == 1 })
+
+	ln := &countingListener{Listener: kit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)}
+	s := kit.Must(Serve(eng, ln, nil))(t)
+	quickly := kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond })
+	client := kit.Must(kgo.NewClient(kgo.SeedBrokers(s.Addr()), kgo.AllowAutoTopicCreation(), quickly, kgo.MetadataMinAge(10*time.Millisecond)))(t)
+	defer client.Close()
+	kit.Check(t, client.ProduceSync(ctx, &kgo.Record{Topic: "t"}).FirstErr())
+
+	view.SetDown(true)
+	defer view.SetDown(false)
+	kit.Receive(t, hang, "the end of the lease", internals.Broker(eng).Remote.WhileReady().Done())
+	before, result := ln.accepted.Load(), make(chan error, 1)
+	client.Produce(ctx, &kgo.Record{Topic: "t"}, func(_ *kgo.Record, err error) { result <- err })
+	kit.Await(t, hang, "refused connections", func() bool { return ln.accepted.Load() > before+40 || len(result) > 0 })
+	view.SetDown(false)
+	kit.Check(t, kit.Receive(t, hang, "the record", result))
 }

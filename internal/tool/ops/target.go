@@ -112,7 +112,7 @@ func CheckDir(dir string, access Access) error {
 	entries, err := os.ReadDir(dir)
 	// A new file system, and an Open that was killed early, leave these.
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
-		return slices.Contains([]string{"lost+found", datadir.FileLock, datadir.FileRunnelNew}, e.Name())
+		return slices.Contains([]string{"lost+found", datadir.FileLock, datadir.FileRank, datadir.FileRunnelNew}, e.Name())
 	})
 	has := func(name string) bool {
 		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })

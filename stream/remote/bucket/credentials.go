@@ -47,7 +47,25 @@ func (r *renewingCredentials) Retrieve(ctx context.Context) (aws.Credentials, er
 	if isValid {
 		return current, nil
 	}
-	return r.fetch(ctx)
+	credentials, err := r.fetch(ctx)
+	if failure, ok := errors.AsType[*credentialsError](err); ok && failure.isOutage {
+		if prolonged, ok := r.prolong(); ok {
+			return prolonged, nil
+		}
+	}
+	return credentials, err
+}
+
+// prolong lets the service decide about keys that cannot be renewed. Those of an EC2 instance work for hours after the end that the
+// SDK gives them.
+func (r *renewingCredentials) prolong() (_ aws.Credentials, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.current.Expires.IsZero() { // there are none, or the service has refused them
+		return aws.Credentials{}, false
+	}
+	r.mu.current.Expires = time.Now().Add(renewalLead)
+	return r.mu.current, true
 }
 
 func (r *renewingCredentials) renew() {

@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Keys are renewed well before they end, and an outage of the token service shows only once they have.
+// Keys are renewed well before they end, and an outage of the token service shows only once the bucket has refused them.
 func TestKeysAreRenewedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fetches atomic.Int64
@@ -45,6 +45,8 @@ func TestKeysAreRenewedEarly(t *testing.T) {
 		isDown.Store(true)
 		useFor(58*time.Minute, 0)
 		time.Sleep(2 * time.Minute)
+		kit.Must(provider.Retrieve(t.Context()))(t)
+		provider.discard()
 		_, err := provider.Retrieve(t.Context())
 		wantError(t, err, nil, "cannot fetch credentials")
 	})
