@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -194,6 +195,57 @@ func TestDamagedChainAndOtherDirectories(t *testing.T) {
 		view.SetDown(false)
 		m.ship().close()
 		kit.Eq(t, "records", restored(t, store, newest), "a b c d")
+	})
+}
+
+// A last increment that a writer cannot read may be the claim of a successor with a newer key. It does not depose that. (R2)
+func TestUnreadableLastIncrement(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		first, second := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+		m := newMachine(t, kit.Must(remote.Encrypt(store, first))(t)).open().write("a").ship()
+		m.kill()
+		view := store.View()
+		claim := increment(int64(len(store.Objects("increments/"))) + 1)
+		view.Inject(func(r memstore.Request) (fault memstore.Fault) {
+			if r.Op == memstore.Create && strings.HasPrefix(r.Name, "increments/") && r.Name != claim {
+				fault.Delay = time.Second
+			}
+			return fault
+		})
+		next := newMachine(t, kit.Must(remote.Encrypt(view, second, first))(t)).open()
+		kit.Says(t, m.tryOpen(), stream.ErrCorrupt, "wrong key")
+		next.write("b").close()
+	})
+}
+
+// A writer that cannot read its chain sends changes to an earlier manifest. A standby that has the true one starts again. (R1, R9)
+func TestStandbyOfABrokenChain(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()
+		standby := newService(t, store, stream.Remote{}).start()
+		time.Sleep(time.Second)
+		harmed := increment(kit.Must(replica.List(ctx, store))(t).Increment + 1)
+		m.fill("later", 1).ship().write("b").ship()
+		time.Sleep(2 * time.Second)
+		m.kill()
+		store.Remove(harmed)
+		m.open().write("c").ship()
+		time.Sleep(lease)
+		m.close()
+		kit.Eq(t, "records", standby.readyWithin(2*time.Second).read(events), "a b c")
+		kit.Contains(t, standby.log.String(), "does not follow the increment before it")
+	})
+}
+
+// An index whose bytes are in neither place is replaced by the present one. (R9)
+func TestLostIndex(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").fill("large", 1100<<10).ship()
+		_ = m.disk.Remove(dataDir + "/topics/large-0/00000000000000000000.index") // it may be only in memory so far
+		empty(store)
+		time.Sleep(2 * time.Hour)
+		kit.Check(t, m.audited())
+		kit.Eq(t, "records", restored(t, store, newest), "a")
 	})
 }
 

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -396,7 +397,8 @@ func TestSnapshotOfTheWriter(t *testing.T) {
 	})
 	for _, lives := range []bool{true, false} {
 		runWithStore(t, fmt.Sprint("in an outage, lives ", lives), func(t *testing.T, store *memstore.Store) {
-			writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()
+			writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a")
+			time.Sleep(5 * time.Minute) // its state no longer changes
 			view := store.View()
 			clone := newMachine(t, view).withRemote(stream.Remote{})
 			clone.disk = writer.disk.Snapshot()
@@ -406,7 +408,10 @@ func TestSnapshotOfTheWriter(t *testing.T) {
 			view.SetDown(true)
 			clone.open()
 			view.SetDown(false)
-			kit.Eq(t, "the snapshot gives way", errors.Is(clone.WaitRemote(ctx), stream.ErrClosed), lives)
+			limited, cancel := context.WithTimeout(ctx, 2*lease)
+			defer cancel()
+			err := clone.WaitRemote(limited)
+			kit.Eq(t, "it gives way, or goes on", []bool{errors.Is(err, stream.ErrClosed), err == nil}, []bool{lives, !lives})
 		})
 	}
 }

@@ -75,10 +75,10 @@ func (m *machine) shipWithin(limit time.Duration) {
 	kit.Check(m.t, m.WaitRemote(limited))
 }
 
-// The copy and its restore take little more than the link needs for the data. On the slowest link, the first transfer is lost. (R8)
+// The copy and its restore take little more than the link needs for the data. On the slowest link, the first two transfers are lost. (R8)
 func TestSlowLinks(t *testing.T) {
-	size := kit.Size(17<<20, 48<<20)
-	for bitsPerSecond, lost := range map[int64]int64{3e6: 0, 5e5: 0, 1e5: 4 << 20} {
+	size := kit.Size(25<<20, 48<<20)
+	for bitsPerSecond, lost := range map[int64]int64{3e6: 0, 5e5: 0, 3e4: 8 << 20} {
 		runWithStore(t, fmt.Sprint(bitsPerSecond), func(t *testing.T, store *memstore.Store) {
 			link := newSlowStore(store, bitsPerSecond)
 			most := int64(size)*105/100 + lost

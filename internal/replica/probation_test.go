@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
@@ -109,14 +110,13 @@ func TestProbationWithoutAStandby(t *testing.T) {
 // The short lease of a probation leaves room for a slow store. (R10)
 func TestProbationOnASlowStore(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {
-		old := newService(t, store, stream.Remote{Sync: true}).start()
-		old.readyWithin(time.Second)
+		newMachine(t, store).withRemote(stream.Remote{}).open()
 		next := newService(t, store, stream.Remote{Rank: 1, Sync: true})
-		next.view.Inject(memstore.Latency(1500 * time.Millisecond))
-		next.start().readyWithin(2 * time.Minute)
+		next.view.Inject(memstore.Latency(3 * time.Second))
+		writer := internals.Broker(next.start().readyWithin(2 * time.Minute).Engine).Remote.Writer()
 		for range 1000 {
 			time.Sleep(100 * time.Millisecond)
-			kit.Check(t, next.Ready())
+			kit.Eq(t, "no standby can have taken over", writer.IsAssured(), true)
 		}
 	})
 }

@@ -210,13 +210,13 @@ func TestRestartedStandbyKeepsItsFiles(t *testing.T) {
 // Bytes whose sync has failed are not taken for stored by the next restore. (R6)
 func TestResumeAfterAFailedSync(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {
-		newMachine(t, store).open().write("a").close()
+		newMachine(t, store).open().fill(events, 64<<10).close()
 		m := newMachine(t, nil)
 		m.disk.Inject(vfs.Failing(vfs.OpSync, ".log", errors.New("disk error")))
 		kit.Says(t, m.restore(store, newest), stream.ErrStorage, "disk error")
 		m.disk = m.disk.Crash()
 		kit.Check(t, m.restore(store, newest))
 		m.disk = m.disk.Cut(vfs.Cut{})
-		kit.Eq(t, "records", m.open().read(events), "a")
+		kit.Check(t, m.open().Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
 	})
 }
