@@ -106,7 +106,7 @@ func (r *Remote) onAssuranceChange(held bool) {
 		a.unready(errNotAssured)
 	}
 	a.Unlock()
-	if turnsAway {
+	if turnsAway && !r.writer.IsReplaced() { // the writer has logged that cause
 		r.b.o.Logger.Error("turning clients away until the remote store answers, since a standby may take over")
 	}
 	r.b.queues.FenceChanged()

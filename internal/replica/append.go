@@ -31,7 +31,7 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 		Engine: cmp.Or(previous.Engine, w.local.engine, datadir.NewEngineID()),
 		Chain:  cmp.Or(previous.Chain, w.run), Service: cmp.Or(previous.Service, w.o.Name),
 		Run: w.run, Term: previous.Number + 1,
-		Rank: w.o.Rank, Lease: cmp.Or(probation, w.o.Lease).Milliseconds(), Probation: probation > 0,
+		Rank: w.o.Rank, Lease: cmp.Or(probation, w.o.Lease).Milliseconds(), Probation: probation > 0, Rewind: w.o.Rewinds,
 		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,
 		Sync: w.o.Sync && (previous.Sync || previous.Released),
 	}

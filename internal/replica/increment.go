@@ -36,6 +36,7 @@ type header struct {
 	Released  bool   `json:"released,omitempty"`
 	Successor *int64 `json:"successor,omitempty"` // the rank of the standby for which it has released the copy
 	Probation bool   `json:"probation,omitempty"` // see probation.go
+	Rewind    bool   `json:"rewind,omitempty"`    // see Options.Rewinds
 
 	// The state after this increment.
 	Version meta.Version `json:"version"`

@@ -70,7 +70,9 @@ func Points(ctx context.Context, store remote.Store, since time.Time, report fun
 func (f *follower) reportPoints(ctx context.Context, inc *increment, report func(Point) error) error {
 	before := inc.AsOf
 	var events []string
-	if inc.isClaim() {
+	if inc.isClaim() && inc.Rewind {
+		events = append(events, "the copy is rewound")
+	} else if inc.isClaim() {
 		events = append(events, fmt.Sprintf("a writer of rank %d opens", inc.Rank))
 	}
 	if inc.changes != nil {

@@ -99,7 +99,7 @@ func (s *standby) countFailures(ctx context.Context) (failures int, lastAt int64
 	for i := 1; i < len(claims); i++ {
 		own, next := claims[i-1], claims[i]
 		switch {
-		case own.Rank != s.o.Rank || next.Rank >= own.Rank:
+		case own.Rank != s.o.Rank || next.Rank >= own.Rank || own.Rewind:
 		case next.Written-own.Written < failedTerm.Milliseconds():
 			failures++
 			lastAt = next.Written

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -118,5 +119,37 @@ func TestProbationOnASlowStore(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			kit.Eq(t, "no standby can have taken over", writer.IsAssured(), true)
 		}
+	})
+}
+
+// A rank that sits out a failure does not slip in while two others hand over, although it looks more often. (R10)
+func TestFailedRankYieldsToAHandover(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		spare := newService(t, store, stream.Remote{}).start()
+		spare.readyWithin(time.Second)
+		bad := newService(t, store, stream.Remote{Rank: 2, Lease: 3 * time.Second}).start()
+		bad.readyWithin(3 * time.Second)
+		bad.crash()
+		spare.readyWithin(lease)
+		bad.start()
+
+		good := newService(t, store, stream.Remote{Rank: 1})
+		good.view.Inject(memstore.Latency(100 * time.Millisecond))
+		good.start().readyWithin(lease)
+	})
+}
+
+// A rewind is no failure of the writer, which gets the engine back even if a lower rank was quicker. (R10)
+func TestRewindIsNoFailure(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		writer := newService(t, store, stream.Remote{Rank: 1}).start()
+		writer.readyWithin(time.Second).write("a")
+		time.Sleep(5 * time.Second)
+		kit.Check(t, writer.end())
+		rewind(t, store, time.Now())
+		newService(t, store, stream.Remote{}).start().readyWithin(time.Second)
+		kit.Eq(t, "records", writer.start().readyWithin(5*time.Second).read(events), "a")
+		found, _ := pointsOf(t, store, time.Time{})
+		kit.Eq(t, "the rewind is a point", slices.Contains(found, "the copy is rewound"), true)
 	})
 }

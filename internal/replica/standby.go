@@ -22,6 +22,8 @@ const (
 	handoverPoll = 100 * time.Millisecond
 	// progressInterval is the time between two lines in the log about a download.
 	progressInterval = 5 * time.Second
+	// rankOfRewind is that with which a rewind asks for the copy.
+	rankOfRewind = math.MaxInt64
 )
 
 // standby is an instance on its way to being the writer.
@@ -232,7 +234,7 @@ func (s *standby) step(ctx context.Context) (*Writer, error) {
 		return nil, err
 	}
 	if s.o.Rewinds && !s.follower.head.Released { // a busy writer would always be first to take the name of the claim
-		if err := s.ask(ctx, math.MaxInt64); err != nil {
+		if err := s.ask(ctx, rankOfRewind); err != nil {
 			return nil, err
 		}
 	}
@@ -310,10 +312,13 @@ func (s *standby) reportProgress() func(done, total int64) {
 func (s *standby) isFree(ctx context.Context) (bool, error) {
 	head := &s.follower.head
 	silence := time.Since(s.heardAt)
+	yields, err := s.yieldsToSuccessor(ctx)
 	switch {
+	case err != nil:
+		return false, err
 	case s.o.IsWriterKilled || s.o.Rewinds:
 		return true, nil
-	case head.Successor != nil && *head.Successor > s.o.Rank:
+	case yields:
 		return silence >= head.takeoverDelay()/heartbeatsPerLease, nil // the standby that has asked goes first
 	case s.yieldsToLowerRanks(silence):
 		return false, nil
@@ -325,11 +330,22 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 		return false, nil // a heartbeat is not overdue yet
 	}
 	// If the object store only serves reads, the silence is not the writer's fault.
-	err := s.follower.probeWrites(ctx)
+	err = s.follower.probeWrites(ctx)
 	if err == nil {
 		s.probedAt = time.Now()
 	}
 	return false, err
+}
+
+// yieldsToSuccessor reports whether the writer has released the copy for a standby with a better right to it: one of a higher rank, or
+// any while this rank sits out its failures.
+func (s *standby) yieldsToSuccessor(ctx context.Context) (bool, error) {
+	successor := s.follower.head.Successor
+	if successor == nil || *successor >= s.o.Rank {
+		return successor != nil && *successor > s.o.Rank, nil
+	}
+	mayAsk, err := s.mayAsk(ctx)
+	return !mayAsk, err
 }
 
 // wait asks a writer of lower rank to hand over. It gives up on any other that is alive when the time is over.

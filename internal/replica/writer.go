@@ -259,7 +259,11 @@ func (w *Writer) awaitHandover() {
 			continue
 		}
 		if request.Rank > w.o.Rank && w.catchUp() {
-			w.o.Logger.Info("handing over to a standby of higher rank", "rank", request.Rank)
+			if request.Rank == rankOfRewind {
+				w.o.Logger.Warn("closing, because the remote copy is being rewound")
+			} else {
+				w.o.Logger.Info("handing over to a standby of higher rank", "rank", request.Rank)
+			}
 			w.successor.Store(&request.Rank)
 			close(w.asked)
 			return
