@@ -25,7 +25,8 @@ func monitorCommand(a *app) *cobra.Command {
 		Long: short + `
 
 It serves /metrics, /livez and /readyz until interrupted, without TLS or a password. It never becomes a queue's keeper.
-While a queue on Kafka has no keeper, it keeps a copy of the queue's state in --cache-dir.
+It stays ready while the servers are down. While a queue on Kafka has no keeper, it keeps a copy of the queue's
+state in --cache-dir.
 A figure that it does not know is left out. If a queue does not answer in 5 s, runnel_metrics_incomplete is 1.`,
 		Example: "  runnel monitor --servers kafka1:9092\n" +
 			"  runnel monitor --servers kafka1:9092 --group mail --listen :9090 --allow-remote",

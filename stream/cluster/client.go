@@ -61,6 +61,9 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	}
 	if err := greet(ctx); err != nil {
 		c.conn.Close()
+		if errors.Is(err, context.DeadlineExceeded) {
+			err = fmt.Errorf("%w (nothing has answered in Kafka's protocol; check the port)", err)
+		}
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, err)
 	}
 	return c, nil
