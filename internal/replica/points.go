@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
@@ -134,7 +132,7 @@ func describeLoss(dir string, before *storedLog, change *logChange) (events []st
 	case change.End < before.End:
 		events = append(events, fmt.Sprintf("the end of %q goes back from offset %d to %d", dir, before.End, change.End))
 	case bytes > 0:
-		events = append(events, fmt.Sprintf("retention, compaction or a deletion removes %s of %q", humanize.IBytes(uint64(bytes)), dir))
+		events = append(events, fmt.Sprintf("retention, compaction or a deletion removes %d bytes of %q", bytes, dir))
 	}
 	return events
 }
