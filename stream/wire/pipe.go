@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -13,7 +14,8 @@ import (
 const pipeBuffer = 64 << 10
 
 // pipeConn is one end of a connection in memory. Unlike net.Pipe it has a buffer, which clients that pipeline need. It
-// waits only on a sync.Cond, so virtual time advances meanwhile.
+// waits only on a sync.Cond, so virtual time advances meanwhile. Its errors are those of a TCP socket, since clients decide by them
+// whether to connect again.
 type pipeConn struct {
 	in, out       *pipe
 	local, remote pipeAddr
@@ -125,7 +127,7 @@ func (c *pipeConn) Write(b []byte) (int, error) {
 	for len(p.lent) > 0 {
 		err := p.writer.err()
 		if err == nil && p.reader.closed {
-			err = io.EOF // clients reconnect after this error, but not after io.ErrClosedPipe
+			err = os.NewSyscallError("write", syscall.EPIPE)
 		}
 		if err != nil {
 			return len(b) - len(p.lent), c.opError("write", err)
@@ -146,31 +148,38 @@ func (e *pipeEnd) close() {
 	}
 }
 
-func (c *pipeConn) Close() error {
-	c.in.change(c.in.reader.close)
+func (c *pipeConn) Close() (err error) {
+	c.in.change(func() {
+		if c.in.reader.closed {
+			err = c.opError("close", net.ErrClosed)
+		}
+		c.in.reader.close()
+	})
 	c.out.change(c.out.writer.close)
-	return nil
+	return err
 }
 
-func (p *pipe) setDeadline(e *pipeEnd, t time.Time, mayWait bool) {
+func (c *pipeConn) setDeadline(p *pipe, e *pipeEnd, t time.Time, mayWait bool) error {
+	if e.closed {
+		return c.opError("set", net.ErrClosed)
+	}
 	e.deadline = t
 	if mayWait && !t.IsZero() && (e.fires.IsZero() || t.Before(e.fires)) {
 		p.changed.Broadcast()
 	}
+	return nil
 }
 
 func (c *pipeConn) SetReadDeadline(t time.Time) error {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
-	c.in.setDeadline(&c.in.reader, t, true)
-	return nil
+	return c.setDeadline(c.in, &c.in.reader, t, true)
 }
 
 func (c *pipeConn) SetWriteDeadline(t time.Time) error {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	c.out.setDeadline(&c.out.writer, t, c.out.writing)
-	return nil
+	return c.setDeadline(c.out, &c.out.writer, t, c.out.writing)
 }
 
 func (c *pipeConn) SetDeadline(t time.Time) error {

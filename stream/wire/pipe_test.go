@@ -2,8 +2,11 @@ package wire
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"net"
 	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,4 +48,20 @@ func TestPipeDeadlines(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After either end has closed, a pipe gives the errors of a socket.
+func TestPipeErrors(t *testing.T) {
+	a, b := newPipe("")
+	kit.Check(t, b.Close())
+	_, err := a.Read(make([]byte, 1))
+	kit.Eq(t, "a read", err, io.EOF)
+	_, err = a.Write([]byte("x"))
+	kit.ErrorOf(t, "a write", err, syscall.EPIPE)
+	kit.Eq(t, "it is taken for the end of a response", errors.Is(err, io.EOF), false)
+
+	_, err = b.Write([]byte("x"))
+	for _, err := range []error{err, b.SetDeadline(time.Now()), b.Close()} {
+		kit.ErrorOf(t, "a call on the closed end", err, net.ErrClosed)
+	}
 }

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -141,7 +143,8 @@ func (s *Server) Dial(ctx context.Context, network, address string) (net.Conn, e
 	}
 	client, server := newPipe(address)
 	if err := s.start(server); err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Addr: client.RemoteAddr(), Err: err}
+		refused := fmt.Errorf("%w: %w", os.NewSyscallError("connect", syscall.ECONNREFUSED), err)
+		return nil, &net.OpError{Op: "dial", Net: network, Addr: client.RemoteAddr(), Err: refused}
 	}
 	return client, nil
 }
