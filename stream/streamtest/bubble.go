@@ -23,6 +23,8 @@ var (
 	stateBusy  = regexp.MustCompile(`^goroutine \d+ \[(running|runnable)`)
 	stateIO    = regexp.MustCompile(`^goroutine \d+ \[(IO wait|syscall)`)
 	stateMutex = regexp.MustCompile(`^goroutine \d+ \[sync\.(RW)?Mutex\.`)
+	// stateMeter is a goroutine that sarama starts, and that waits for a ticker from outside the bubble.
+	stateMeter = regexp.MustCompile(`go-metrics\.\(\*meterArbiter\)\.tick`)
 )
 
 // inBubble is synctest.Test, except that it gives up if the bubble stands still for limit. It then returns the reason,
@@ -38,7 +40,10 @@ func inBubble(t *testing.T, limit time.Duration, fn func(t *testing.T)) (stall s
 		defer func() { panicked = recover() }()
 		synctest.Test(t, func(t *testing.T) {
 			t.Helper()
-			named <- currentBubble()
+			bubble := currentBubble()
+			watchedBubbles.Store(bubble, true)
+			t.Cleanup(func() { watchedBubbles.Delete(bubble) })
+			named <- bubble
 			fn(t)
 		})
 		returned = true
@@ -55,33 +60,51 @@ func inBubble(t *testing.T, limit time.Duration, fn func(t *testing.T)) (stall s
 
 // watchBubble returns "" when ended is closed, or why the bubble has not moved for limit.
 func watchBubble(named <-chan string, ended <-chan struct{}, limit time.Duration) string {
-	var bubble, last string
+	var bubble string
+	watch := stallWatch{limit: limit}
 	samples := time.NewTicker(limit / stallSamples)
 	defer samples.Stop()
-	for unchanged := 0; ; {
+	for {
 		select {
 		case <-ended:
 			return ""
 		case bubble = <-named:
-			continue
 		case <-samples.C:
-		}
-		stacks := bubbleStacks(bubble)
-		all := strings.Join(stacks, "\n")
-		if all != last || len(matching(stacks, stateBusy)) > 0 {
-			last, unchanged = all, 0
-			continue
-		}
-		unchanged++
-		if reason := explainStall(stacks); unchanged >= stallSamples && reason != "" {
-			return fmt.Sprintf("virtual time has stood still for %v of real time. %s", limit, reason)
+			if stall := watch.sample(stacksByBubble()[bubble]); stall != "" {
+				return stall
+			}
 		}
 	}
 }
 
-// explainStall returns "" if no goroutine waits for I/O or a mutex. A wait for a channel from outside the bubble is the
+// stallWatch compares the goroutines of a bubble from one sample to the next.
+type stallWatch struct {
+	limit     time.Duration // the real time that stallSamples take
+	last      string
+	unchanged int
+}
+
+// sample returns why the bubble has not moved for stallSamples samples, or "".
+func (w *stallWatch) sample(stacks []string) string {
+	all := strings.Join(stacks, "\n")
+	if all != w.last || len(matching(stacks, stateBusy)) > 0 {
+		w.last, w.unchanged = all, 0
+		return ""
+	}
+	w.unchanged++
+	if reason := explainStall(stacks); w.unchanged >= stallSamples && reason != "" {
+		return fmt.Sprintf("virtual time has stood still for %v of real time. %s", w.limit, reason)
+	}
+	return ""
+}
+
+// explainStall returns "" if no goroutine waits for I/O, a mutex or sarama's ticker. A wait for another channel from outside the bubble is the
 // test's own doing, and may be long.
 func explainStall(stacks []string) string {
+	if waiting := matching(stacks, stateMeter); len(waiting) > 0 {
+		return "sarama does not work in virtual time: its metrics use a ticker from outside, and it holds locks while it waits.\n" +
+			"Call streamtest.Kafka outside of Run and synctest.Test. Waiting are:\n\n" + strings.Join(waiting, "\n\n")
+	}
 	if waiting := matching(stacks, stateIO); len(waiting) > 0 {
 		return "It cannot pass while a goroutine waits for a socket, a pipe or another process.\n" +
 			"Use streamtest.New, which runs in real time, or keep the I/O in memory: call an http.Handler with " +
@@ -111,8 +134,9 @@ func currentBubble() string {
 	return string(bubbleName.Find(head[:runtime.Stack(head, false)]))
 }
 
-// bubbleStacks returns the stacks of a bubble's goroutines, without the caller's.
-func bubbleStacks(bubble string) (stacks []string) {
+// stacksByBubble returns the stacks of the goroutines in bubbles, without the caller's.
+func stacksByBubble() map[string][]string {
+	stacks := map[string][]string{}
 	buf := make([]byte, 1<<20)
 	n := runtime.Stack(buf, true)
 	for n == len(buf) {
@@ -121,8 +145,8 @@ func bubbleStacks(bubble string) (stacks []string) {
 	}
 	for _, stack := range strings.Split(string(buf[:n]), "\n\n")[1:] {
 		head, _, _ := strings.Cut(stack, "\n")
-		if bubble != "" && bubbleName.FindString(head) == bubble {
-			stacks = append(stacks, stack)
+		if bubble := bubbleName.FindString(head); bubble != "" {
+			stacks[bubble] = append(stacks[bubble], stack)
 		}
 	}
 	return stacks

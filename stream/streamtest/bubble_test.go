@@ -5,7 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // A bubble that stands still is given up, with the reason, the way out and the goroutine.
@@ -34,4 +38,42 @@ func TestStalledBubbleIsExplained(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A bubble of the test's own is watched from the call of Kafka until its last goroutine has ended.
+func TestStallInAnOwnBubbleIsExplained(t *testing.T) {
+	var watches bubbleWatches
+	var mutex sync.Mutex
+	mutex.Lock()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		synctest.Test(t, func(t *testing.T) {
+			watches.add(t)
+			go mutex.Lock()
+		})
+	}()
+	var stall string
+	kit.Await(t, time.Minute, "the stall is noticed", func() bool {
+		stall = watches.sample()
+		return stall != ""
+	})
+	mutex.Unlock()
+	<-ended
+	kit.Contains(t, stall, t.Name(), "waits for a mutex")
+	kit.Await(t, time.Minute, "the watch ends", func() bool { return watches.sample() == "" && len(watches.byBubble) == 0 })
+
+	isWatched := func() bool {
+		ownBubbles.mu.Lock()
+		defer ownBubbles.mu.Unlock()
+		return ownBubbles.byBubble[currentBubble()] != nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		Kafka(t)
+		kit.Eq(t, "Kafka has its bubble watched", isWatched(), true)
+	})
+	Run(t, func(t *testing.T, _ *stream.Engine) {
+		Kafka(t)
+		kit.Eq(t, "that of Run is watched twice", isWatched(), false)
+	})
 }

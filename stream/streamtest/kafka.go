@@ -26,11 +26,16 @@ type KafkaBroker struct {
 //
 // After k.Engine = Restart(t, k.Engine), PowerCut or LoseDisk, clients lose their connections, and Addr and Dial lead to
 // the new engine.
+//
+// franz-go and kafka-go work in virtual time, and sarama does not. If a bubble stands still for 30 real seconds, as described at Run,
+// the test binary ends with the cause. In a bubble of Run, only the test fails.
 func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	t.Helper()
 	eng := New(t, opts...)
 	var ln net.Listener
-	if !inVirtualTime() {
+	if inVirtualTime() {
+		ownBubbles.add(t)
+	} else {
 		var err error
 		if ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 			t.Logf("cannot listen on loopback, so only Dial reaches the broker: %v", err)

@@ -314,5 +314,5 @@ var libraryOnly = regexp.MustCompile(`created by (github.com/(runnelmq/runnel/in
 
 // programStacks returns the stacks of this bubble's goroutines, without the engine's own.
 func programStacks() string {
-	return strings.Join(slices.DeleteFunc(bubbleStacks(currentBubble()), libraryOnly.MatchString), "\n\n")
+	return strings.Join(slices.DeleteFunc(stacksByBubble()[currentBubble()], libraryOnly.MatchString), "\n\n")
 }
