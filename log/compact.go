@@ -16,6 +16,8 @@ type Compaction struct {
 	Now             int64         // wall clock in ms
 	DeleteRetention time.Duration // how long a tombstone is kept after the first pass that met it (delete.retention.ms)
 	MinLag          time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
+	// MergeSpan, if positive, keeps segments apart whose timestamps differ by more. Retention goes by a segment's newest.
+	MergeSpan time.Duration
 	// EvenIfClean runs the pass also if no segment is new, for the tombstones that have expired since the last one.
 	EvenIfClean bool
 	// memory for the key map, 24 bytes a key; a bitmap of offsets takes a quarter more
@@ -31,6 +33,7 @@ type Compacted struct {
 	From, To      int64 // the offsets whose keys were mapped
 	Read, Written int64 // bytes
 	Records, Kept int64 // in the segments that were rewritten
+	Keyless       int64 // of those records, the ones that were removed because they have no key
 	Segments      int   // that were replaced
 	Damaged       []error
 	Unreadable    bool // some records stay because they cannot be read; Damaged has only what is newly found

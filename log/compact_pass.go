@@ -321,15 +321,42 @@ func (p *pass) group(i int) []*segment {
 	first := p.segments[i]
 	size := first.sealedSize.Load()
 	n := i + 1
+	span := newTimeSpan()
+	if !p.fitsSpan(&span, first) {
+		return p.segments[i:n]
+	}
 	for most := p.l.o.Files.share(); n < len(p.segments) && n-i < most; n++ {
 		s := p.segments[n]
 		size += s.sealedSize.Load()
 		if p.skips(s) || p.deleted(s) || s.base >= p.end || size > set.SegmentBytes || s.next-first.base > math.MaxInt32 ||
-			s.base != p.segments[n-1].next {
+			s.base != p.segments[n-1].next || !p.fitsSpan(&span, s) {
 			break
 		}
 	}
 	return p.segments[i:n]
+}
+
+// timeSpan holds the timestamps of a group's oldest and newest records, in ms.
+type timeSpan struct{ oldest, newest int64 }
+
+func newTimeSpan() timeSpan { return timeSpan{oldest: math.MaxInt64, newest: math.MinInt64} }
+
+// fitsSpan adds a segment to a span, and reports whether that is still within Compaction.MergeSpan.
+func (p *pass) fitsSpan(span *timeSpan, s *segment) bool {
+	if p.c.MergeSpan <= 0 || p.skips(s) {
+		return true
+	}
+	oldest := p.l.firstTimestamp(max(s.base, p.start), s.next)
+	if oldest < 0 { // compaction has emptied it
+		return true
+	}
+	newest, isKnown := p.l.greatestTime(s, p.c.Now)
+	if !isKnown || !credible(oldest, p.c.Now) { // it expires by the time of its file, which a merge would renew
+		return false
+	}
+	span.oldest = min(span.oldest, oldest)
+	span.newest = max(span.newest, newest)
+	return span.newest-span.oldest <= p.c.MergeSpan.Milliseconds()
 }
 
 // keep reports whether a record stays.
@@ -367,8 +394,12 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 		return out, kept, nil
 	}
 	tombstones, aborted := false, p.aborted.has(b)
+	var keyless int64
 	keep := func(r *batch.Record) bool {
 		if aborted || !p.keep(b, r) {
+			if r.Key == nil && !aborted && r.Offset >= p.start {
+				keyless++
+			}
 			return false
 		}
 		tombstones = tombstones || r.Value == nil && r.Offset < p.end
@@ -376,6 +407,7 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 	}
 	out, kept, err = p.filter.Apply(b, keep, -1)
 	if _, dated := b.DeleteHorizon(); err == nil && tombstones && !dated {
+		keyless = 0
 		out, kept, err = p.filter.Apply(b, keep, p.horizon())
 	}
 	if err != nil {
@@ -384,6 +416,7 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 	}
 	p.done.Records += int64(b.Count())
 	p.done.Kept += int64(kept)
+	p.done.Keyless += keyless
 	if len(out) == len(b) && &out[0] == &b[0] {
 		kept = -1
 	}

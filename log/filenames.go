@@ -14,6 +14,7 @@ const (
 	suffixTimeIndex = ".timeindex"
 	suffixTxnIndex  = ".txnindex"
 	suffixSnapshot  = ".snapshot"
+	suffixStart     = ".start"       // see markStart
 	suffixCleaned   = ".log.cleaned" // being written by compaction
 	suffixSwap      = ".log.swap"    // complete, and about to replace the segments whose offsets it covers
 	suffixCopy      = ".copy"        // after any of these names: about to replace a shared file
@@ -34,7 +35,7 @@ func isOwnName(name string) bool {
 	}
 	_, suffix, ok := parseName(name)
 	switch suffix {
-	case suffixLog, suffixIndex, suffixTimeIndex, suffixTxnIndex, suffixSnapshot, suffixCleaned, suffixSwap:
+	case suffixLog, suffixIndex, suffixTimeIndex, suffixTxnIndex, suffixSnapshot, suffixStart, suffixCleaned, suffixSwap:
 		return ok
 	}
 	return false

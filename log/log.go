@@ -185,6 +185,8 @@ type Log struct {
 	// segment.
 	segments atomic.Pointer[segmentList]
 	opening  *segment // pinned by Open; nil afterwards
+	// startMarks has the offsets of the start marks in the directory. segmentsMu guards it.
+	startMarks []int64
 	// compactMu is held by the one compaction or GC run; taken before segmentsMu.
 	compactMu   sync.Mutex
 	cleaned     atomic.Int64 // compacted up to here

@@ -16,7 +16,7 @@ import (
 
 // A read-only log writes nothing. It ignores what recovery would remove, and treats a .swap as finished. A writer may
 // append, roll, delete and compact meanwhile: see Refresh. Without checkpoints, the log begins with its first segment
-// and ends with the last whole batch.
+// or at its start mark, and ends with the last whole batch.
 
 // UnknownStart is Options.LogStart of a read-only log without checkpoints.
 const UnknownStart = -1
@@ -89,7 +89,7 @@ func (l *Log) loadReadOnly(c contents) error {
 		return err
 	}
 	end := max(r.active.at, l.o.RecoveryPoint)
-	l.start.Store(max(l.start.Load(), l.o.LogStart, 0))
+	l.start.Store(max(l.start.Load(), l.o.LogStart, c.markedStart(end)))
 	if l.o.LogStart == UnknownStart || l.start.Load() < c.bases[0] && old.active != nil {
 		l.start.Store(max(l.start.Load(), c.bases[0]))
 	}

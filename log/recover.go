@@ -82,6 +82,8 @@ func Open(o Options) (*Log, error) {
 		return nil, fmt.Errorf("open %s: %w", o.TopicPartition, err)
 	}
 	l.alignSketch()
+	l.startMarks = files.startMarks
+	l.markStart()
 	return l, nil
 }
 
@@ -101,6 +103,8 @@ type contents struct {
 	orphans   bool    // there may be files that belong to no segment
 	swapped   []int64 // read-only: bases of segments whose files are still called .swap
 	aborted   []int64 // bases of segments that have a transaction index
+
+	startMarks []int64
 }
 
 func (l *Log) list() (c contents, err error) {
@@ -137,6 +141,8 @@ func (l *Log) list() (c contents, err error) {
 			c.bases = append(c.bases, offset)
 		case suffix == suffixSnapshot:
 			c.snapshots = append(c.snapshots, offset)
+		case suffix == suffixStart:
+			c.startMarks = append(c.startMarks, offset)
 		default:
 			indexed = append(indexed, offset)
 			if suffix == suffixTxnIndex {

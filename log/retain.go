@@ -61,6 +61,7 @@ func (l *Log) Retain(r Retention) (Removed, error) {
 		gone, err = l.removeUpTo(max(l.start.Load(), sealed[n-1].next))
 	} else {
 		err = l.removeOrphans()
+		l.markStart()
 	}
 	gone.Postponed, gone.Next = held, l.nextDue(r)
 	return gone, l.wrapDiskFull(errors.Join(err, rerr))
@@ -303,6 +304,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 	for _, s := range old {
 		s.retire()
 	}
+	l.markStart()
 	return gone, err
 }
 
@@ -324,7 +326,7 @@ func (l *Log) removeOrphans() error {
 		base, suffix, ok := parseName(i.Name)
 		// From the active segment on, the writer creates files before it publishes them.
 		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) ||
-			suffix == suffixSnapshot && base == extra {
+			suffix == suffixSnapshot && base == extra || suffix == suffixStart {
 			continue
 		}
 		if err := removeFile(l.o.FS, fileName(l.o.Dir, base, suffix)); err != nil {
