@@ -49,6 +49,9 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if err := a.e.b.Catalog.FollowWriter(); err != nil {
+		return nil, err
+	}
 	ts, err := a.e.b.Catalog.Topics(names...)
 	if err != nil {
 		return nil, err
@@ -71,7 +74,7 @@ func (a admin) collectOffsets(
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		p, err := a.e.b.Catalog.Partition(tp)
+		p, err := a.e.partition(tp)
 		if err != nil {
 			return nil, err
 		}
@@ -88,11 +91,10 @@ func (a admin) collectOffsets(
 
 // allTopics returns the topics for a call that goes through their used partitions.
 func (a admin) allTopics() ([]*broker.Topic, error) {
-	topics, err := a.e.b.Catalog.Topics()
-	if err != nil {
+	if err := a.e.b.Catalog.FollowWriter(); err != nil {
 		return nil, err
 	}
-	return topics, a.e.b.Catalog.FindNewLogs()
+	return a.e.b.Catalog.Topics()
 }
 
 // listOffsets is collectOffsets, but covers all partitions if tps is empty. It opens no unused partition then: those

@@ -50,10 +50,8 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 	}
 	for tp, from := range groupPositions(d) {
 		if p, err := a.e.b.Catalog.Partition(tp); err == nil {
-			if _, end, _, err := p.Bounds(); err == nil {
-				if lag, err := a.e.lag(p, from, end, ReadUncommitted); err == nil {
-					g.Lag[tp] = lag
-				}
+			if lag, err := a.e.groupLag(p, from); err == nil {
+				g.Lag[tp] = lag
 			}
 		}
 	}

@@ -357,7 +357,7 @@ type GroupInfo struct {
 	Members    []MemberInfo
 	Offsets    Offsets
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
-	// partitions that are assigned or have an offset, and omits unreadable ones.
+	// partitions that are assigned or have an offset, and omits unreadable ones. Aborted records do not count.
 	Lag map[TopicPartition]Lag
 	// Queue is set if the name is a queue's. State is then Stable while it is open, and there are no Members. All
 	// records below Offsets are finished, and Lag counts those that are neither finished nor dead.

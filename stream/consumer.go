@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -22,7 +23,7 @@ import (
 //
 //  1. consumer_poll.go makes a due commit, and takes part in a rebalance (consumer_group.go). Then it reads the
 //     partitions in rotation, so that a busy one starves no other.
-//  2. consumer_partition.go starts at the committed offset or by the reset policy. It reads up to the log end, the
+//  2. consumer_partition.go starts at the committed offset or by the reset policy (consumer_reset.go). It reads up to the log end, the
 //     durable end or the last stable offset.
 //  3. consumer_decode.go copies the batch and checks the copy, so that later changes to the file cannot affect it. With
 //     Borrow, records usually point into the mapped file. A short poll after a seek reads only a part; see
@@ -36,6 +37,8 @@ import (
 type consumer struct {
 	e *Engine
 	c ConsumerConfig
+	// forProcess says that transactions commit the progress. The consumer itself commits only where the reset policy has put it.
+	forProcess bool
 
 	polling        chans.Mutex   // held to poll or to replace the assignment
 	autoCommitting chan struct{} // semaphore: held by the running automatic commit
@@ -62,7 +65,8 @@ type consumer struct {
 	commitTimer         wheel.Timer // sets commitDue, and wakes the poll
 	commitDue           atomic.Bool // CommitInterval has passed, and records have been delivered
 	closedByPanic       atomic.Bool // a Close of the consumer or the engine runs because of a panic
-	resetUncommitted    atomic.Bool // ResetLatest set a position that is not committed yet
+	resetUncommitted    atomic.Bool // the reset policy has set a position that is not committed yet
+	hasUnstarted        atomic.Bool // a partition with an assignedEnd may have no position yet
 
 	mu struct {
 		sync.Mutex
@@ -82,6 +86,8 @@ type consumer struct {
 		commitArmed    bool // commitTimer is scheduled
 		crashed        bool // see abandonLastPoll
 		subscribedEnds subscribedEnds
+		oldestCommits  map[meta.TopicID]int64 // see oldestCommit; nil: not read since the assignment has changed
+		releaseOffsets func()                 // see holdOffsets
 	}
 	spans  []batch.Span // see decodeSpans; guarded by polling
 	series batch.Series // see decodeSeries; guarded by polling
@@ -113,7 +119,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	}
 	c.setDefaults()
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
-	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
+	co := &consumer{e: e, c: c, forProcess: forProcess, waiter: broker.NewWaiter(),
 		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)

@@ -80,9 +80,9 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	}
 	for _, o := range cs {
 		if pc := c.mu.byTP[o.Partition.TopicPartition()]; pc != nil && pc.p == o.Partition {
-			pc.committed = o.Offset
-			if err != nil {
-				pc.committed = unknownOffset
+			pc.committed = unknownOffset
+			if err == nil {
+				pc.committed, pc.resetTo = o.Offset, -1
 			}
 		}
 	}

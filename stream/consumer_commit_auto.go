@@ -3,6 +3,7 @@ package stream
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -67,34 +68,50 @@ func (c *consumer) commitBetweenRecords(ctx context.Context) {
 	}
 }
 
-// commitResetPositions commits positions set by ResetLatest before any record is delivered, even if nothing was read.
-// Otherwise, if this member failed, the next owner would start at a later log end and skip the records in between.
+// commitResetPositions commits the positions that ResetLatest gives all new partitions, before any record is delivered, and even if
+// nothing was read. Otherwise, if this member failed, the next owner would start at a later log end and skip the records in between.
 func (c *consumer) commitResetPositions(ctx context.Context) {
-	if !c.autoCommitEnabled() || !c.resetUncommitted.Load() {
+	if !c.commitsResets() {
+		return
+	}
+	if c.hasUnstarted.Load() {
+		c.hasUnstarted.Store(false)
+		c.initLatestPositions()
+	}
+	if !c.resetUncommitted.Load() {
 		return
 	}
 	c.resetUncommitted.Store(false)
 	if err := c.autoCommit(ctx); err != nil {
-		c.e.o.Logger.Warn("cannot commit reset offsets; will retry with the next automatic commit", "group", c.c.Group,
-			"error", err)
+		c.resetUncommitted.Store(c.forProcess) // it makes no other commit that would cover them
+		c.e.o.Logger.Warn("cannot commit reset offsets; will retry", "group", c.c.Group, "error", err)
 	}
 }
 
 func (c *consumer) autoCommitEnabled() bool { return c.c.Group != "" && !c.c.ManualCommit }
 
+// commitsResets reports whether the consumer stores where the reset policy has put it.
+func (c *consumer) commitsResets() bool { return c.autoCommitEnabled() || c.forProcess }
+
 // autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
-// commits run one at a time and never move an offset back.
+// commits run one at a time and never move an offset back. For Process they cover only the jumps of the reset policy.
 func (c *consumer) autoCommit(ctx context.Context) error {
-	if !c.autoCommitEnabled() {
+	if !c.commitsResets() || c.forProcess && !c.hasUncommittedReset() {
 		return nil
 	}
 	cs, err := c.commitAdvancedPositions(ctx)
-	if err == nil && len(c.c.Interceptors) > 0 {
+	if err == nil && len(c.c.Interceptors) > 0 && !c.forProcess {
 		c.commitQueue.callbacks.Settle() // OnCommit hears of earlier commits first
 		defer c.inInterceptor.Set()()    // this goroutine is polling or replacing the assignment
 		c.interceptCommit(cs)
 	}
 	return err
+}
+
+func (c *consumer) hasUncommittedReset() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.mu.partitions, func(pc *partitionConsumer) bool { return pc.resetTo >= 0 })
 }
 
 // commitAdvancedPositions performs the automatic commit and returns its offsets.
@@ -159,12 +176,19 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	if pc.position < 0 || pc.p.Topic().Deleted() {
 		return o, false, nil
 	}
+	if c.forProcess && (pc.resetTo < 0 || pc.processing >= 0) { // a running transaction may commit a later offset at any moment
+		return o, false, nil
+	}
 	if err := c.refreshLogHandle(pc); err != nil {
 		return o, false, err
 	}
 	o = broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Log: pc.handle}
 	if pc.processing >= 0 {
 		o.Offset = min(o.Offset, pc.processing)
+	}
+	if c.forProcess {
+		o.Offset, o.LeaderEpoch = min(o.Offset, pc.resetTo), -1
+		pc.committed = unknownOffset // transactions change it without the consumer
 	}
 	if pc.committed == unknownOffset {
 		if c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p) != "" {
@@ -184,6 +208,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 		least = max(least, 0) // no need to commit 0: the next owner starts there anyway
 	}
 	if o.Offset <= least {
+		pc.resetTo = -1
 		return o, false, nil
 	}
 	_, end, _, err := pc.p.Bounds()

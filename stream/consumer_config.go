@@ -17,14 +17,23 @@ type Reset int8
 const (
 	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. There are two exceptions. If a
 	// member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then. If
-	// a partition was created after this consumer or another member of its group subscribed, it is read from its first
-	// record.
+	// a partition was created after this consumer or another member of its group subscribed, or was added since the group has
+	// committed in the topic, it is read from its first record.
+	//
+	// If the record at the position has been removed, it jumps to the log end, past the records that are left. See
+	// Events.RecordsSkipped.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
 	ResetEarliest
 	// ResetNone returns ErrNoOffset, or ErrOffsetOutOfRange.
 	ResetNone
+	// ResetNearest starts as ResetLatest does. If the record at the position has been removed, it goes on at the oldest that is
+	// left. Kafka has no such policy.
+	ResetNearest
 )
+
+// startsAtEnd reports whether a partition without a committed offset is read from its end.
+func (r Reset) startsAtEnd() bool { return r == ResetLatest || r == ResetNearest }
 
 // Isolation selects which records a consumer sees (isolation.level).
 type Isolation int8
@@ -74,7 +83,8 @@ type ConsumerConfig struct {
 	// slice that Poll returns, are valid until the next poll. Later they may show other records' bytes, but touching them
 	// cannot crash the process. It cannot be combined with Borrow.
 	Reuse bool
-	// ManualCommit turns automatic commits off (enable.auto.commit=false).
+	// ManualCommit turns automatic commits off (enable.auto.commit=false). Where the group starts is then not stored either. So with
+	// ResetLatest, a restart skips what has come meanwhile in each partition without a commit, and logs a warning.
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). They happen when a poll begins,
 	// while it waits, and between two records of Records. The default is 5 s.
@@ -138,7 +148,7 @@ func (c *ConsumerConfig) Validate() error {
 		}
 		names[a.Name()] = true
 	}
-	if c.Reset < ResetLatest || c.Reset > ResetNone {
+	if c.Reset < ResetLatest || c.Reset > ResetNearest {
 		errs = append(errs, fmt.Errorf("%w: Reset is %d", kafka.ErrInvalidConfig, c.Reset))
 	}
 	if c.Isolation != ReadUncommitted && c.Isolation != ReadCommitted {

@@ -25,6 +25,7 @@ type partitionConsumer struct {
 	// committed caches the group's committed offset; -1: none, unknownOffset: not looked up yet.
 	committed    int64
 	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
+	resetTo      int64 // where the reset policy has put it, until that is committed; otherwise -1
 	lastPolled   int64 // position before the records that the last Poll returned; -1: it returned none
 	fromStart    bool  // created after the subscription: start at the first record
 	pinned       bool  // the application has read or set the position since the last poll; revokeIdle leaves it
@@ -60,7 +61,7 @@ const unknownOffset = -2
 func newPartitionConsumer(p *broker.Partition) *partitionConsumer {
 	return &partitionConsumer{
 		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1,
-		committed: unknownOffset, lastPolled: -1,
+		committed: unknownOffset, lastPolled: -1, resetTo: -1,
 	}
 }
 
@@ -75,6 +76,7 @@ func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
 	pc.failure, pc.pinned = nil, true
+	pc.resetTo = min(pc.resetTo, offset)
 	pc.seeks++
 	pc.sought = true
 	pc.handle = nil // the position is not tied to a log handle until the next read
@@ -137,36 +139,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 			return nil
 		}
 	}
-	if pc.fromStart {
-		start, _, _, err := pc.p.Bounds()
-		if err == nil {
-			pc.moveTo(start, -1)
-		}
-		return err
-	}
-	if pc.assignedEnd.handle != nil {
-		return c.startAtAssignedEnd(pc)
-	}
-	return c.resetPosition(pc, kafka.ErrNoOffset)
-}
-
-// resetPosition applies the reset policy. With ResetNone it returns cause.
-func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
-	var offset int64
-	var err error
-	switch c.c.Reset {
-	case ResetEarliest:
-		offset, _, _, err = pc.p.Bounds()
-	case ResetLatest:
-		offset, err = c.visibleEnd(pc.p)
-		c.resetUncommitted.Store(true)
-	default:
-		return fmt.Errorf("%s: %w", pc.tp, cause)
-	}
-	if err == nil {
-		pc.moveTo(offset, -1)
-	}
-	return err
+	return c.startWithoutOffset(pc)
 }
 
 // readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that follows
@@ -178,7 +151,7 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst []Record, room *int, f
 	// retention may overtake the new position too
 	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && pc.next != at; {
 		at = pc.next
-		if err = c.resetPosition(pc, err); err == nil {
+		if err = c.resetOutOfRange(pc, err); err == nil {
 			n, err = c.readPartition(pc, dst, room, first)
 		}
 	}

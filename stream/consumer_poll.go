@@ -188,13 +188,15 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 
 // pollOnce runs the due group steps and reads the available records. It reads less than MinBytes only if late is set.
 func (c *consumer) pollOnce(ctx context.Context, dst []Record, late bool) (int, error) {
+	c.e.b.Catalog.FollowWriterIfDue()
 	if err := c.pollCoordinator(ctx); err != nil {
 		return 0, err
 	}
-	if c.c.MinBytes > 1 && !late && !c.hasMinBytes() {
-		return 0, nil
+	var n int
+	var err error
+	if c.c.MinBytes <= 1 || late || c.hasMinBytes() {
+		n, err = c.readPartitions(dst)
 	}
-	n, err := c.readPartitions(dst)
 	c.commitResetPositions(ctx)
 	return n, err
 }

@@ -1,10 +1,14 @@
 package stream
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // assignedEnd is a partition's visible end when it was subscribed to or assigned, which is where ResetLatest starts.
@@ -54,7 +58,7 @@ func (s *subscribedEnds) take(p *broker.Partition) (assignedEnd, bool) {
 // markSubscribedEnds records the ends in the member's topics, except for those that it subscribed to earlier; c.mu is
 // held.
 func (c *consumer) markSubscribedEnds(earlier []string) {
-	if c.c.Reset != ResetLatest {
+	if !c.c.Reset.startsAtEnd() {
 		return
 	}
 	s := &c.mu.subscribedEnds
@@ -82,9 +86,10 @@ func (c *consumer) markSubscribedEnds(earlier []string) {
 // markAssignedEnd records the end of a newly assigned partition; c.mu is held. If the log cannot be opened, a poll
 // reports that, and ResetLatest counts from the first poll that can read it.
 func (c *consumer) markAssignedEnd(pc *partitionConsumer) {
-	if c.c.Reset != ResetLatest {
+	if !c.c.Reset.startsAtEnd() {
 		return
 	}
+	c.hasUnstarted.Store(true)
 	if end, ok := c.mu.member.unreadEnds[pc.p]; ok {
 		pc.assignedEnd = end
 	} else if end, ok := c.mu.subscribedEnds.take(pc.p); ok {
@@ -120,9 +125,113 @@ func (c *consumer) startAtAssignedEnd(pc *partitionConsumer) error {
 	}
 	start, _, _ := handle.Bounds()
 	pc.moveTo(max(offset, start), -1)
-	pc.assignedEnd = assignedEnd{}
-	c.resetUncommitted.Store(true)
+	c.reportSkip(pc, offset, start)
 	return nil
+}
+
+// startWithoutOffset sets the first position in a partition for which the group has committed nothing; c.mu is held.
+func (c *consumer) startWithoutOffset(pc *partitionConsumer) error {
+	if !pc.fromStart && !c.c.Reset.startsAtEnd() {
+		return c.resetPosition(pc, kafka.ErrNoOffset)
+	}
+	start, end, _, err := pc.p.Bounds()
+	if err != nil {
+		return err
+	}
+	var committedAt int64
+	var hasCommitted bool
+	if c.c.Group != "" && !pc.fromStart && start < end {
+		if committedAt, hasCommitted, err = c.oldestCommit(pc.p.Topic()); err != nil {
+			return err
+		}
+	}
+
+	addedAt, isAdded := pc.p.AddedAt()
+	switch {
+	case pc.fromStart || hasCommitted && isAdded && committedAt <= addedAt:
+		pc.moveTo(start, -1)
+	case pc.assignedEnd.handle != nil:
+		err = c.startAtAssignedEnd(pc)
+	default:
+		err = c.resetPosition(pc, kafka.ErrNoOffset)
+	}
+	if err != nil || !c.c.Reset.startsAtEnd() {
+		return err
+	}
+	pc.assignedEnd = assignedEnd{}
+	c.noteReset(pc)
+	if c.c.Group != "" {
+		client.LogStartAtEnd(c.e.o.Logger, c.c.Group, pc.tp, pc.position-start, hasCommitted || !c.commitsResets())
+	}
+	return nil
+}
+
+// oldestCommit returns the time of the oldest among the group's commits in a topic, in ms; c.mu is held. One look at the store serves
+// all partitions of an assignment.
+func (c *consumer) oldestCommit(t *broker.Topic) (at int64, ok bool, _ error) {
+	if c.mu.oldestCommits == nil {
+		oldest, err := c.e.b.Offsets.OldestCommits(c.c.Group)
+		if err != nil && !errors.Is(err, kafka.ErrCorrupt) { // damage elsewhere must not stop this partition
+			return 0, false, err
+		}
+		c.mu.oldestCommits = oldest
+	}
+	at, ok = c.mu.oldestCommits[t.ID()]
+	return at, ok, nil
+}
+
+// resetPosition moves to the end of the log that the reset policy names. With ResetNone it returns cause. c.mu is held.
+func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
+	var offset int64
+	var err error
+	switch {
+	case c.c.Reset == ResetEarliest:
+		offset, _, _, err = pc.p.Bounds()
+	case c.c.Reset.startsAtEnd():
+		offset, err = c.visibleEnd(pc.p)
+	default:
+		return fmt.Errorf("%s: %w", pc.tp, cause)
+	}
+	if err == nil {
+		pc.moveTo(offset, -1)
+	}
+	return err
+}
+
+// resetOutOfRange applies the reset policy to a position that the log does not have, and reports what that skips; c.mu is held.
+func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
+	if c.c.Reset == ResetNone {
+		return c.resetPosition(pc, cause)
+	}
+	from := pc.next
+	start, _, _, err := pc.p.Bounds()
+	if err != nil {
+		return err
+	}
+	if from < start && c.c.Reset != ResetLatest {
+		pc.moveTo(start, -1)
+	} else if err := c.resetPosition(pc, cause); err != nil {
+		return err
+	}
+	if c.c.Reset.startsAtEnd() {
+		c.noteReset(pc)
+	}
+	c.reportSkip(pc, from, start)
+	return nil
+}
+
+// noteReset has the position committed soon, which the reset policy has just set; c.mu is held.
+func (c *consumer) noteReset(pc *partitionConsumer) {
+	pc.resetTo = pc.position
+	c.resetUncommitted.Store(true)
+}
+
+// reportSkip reports the jump to the position, if from lies before the log start; c.mu is held.
+func (c *consumer) reportSkip(pc *partitionConsumer, from, logStart int64) {
+	skip := client.Skip{
+		Group: c.c.Group, TopicPartition: pc.tp, From: from, LogStart: logStart, To: max(pc.position, logStart), IsSought: pc.sought,
+	}
+	c.e.notices.ReportSkip(skip, c.e.o.Logger, c.e.o.Events.RecordsSkipped)
 }
 
 // initLatestPositions gives a position to the partitions that no poll has read yet. The commit before a revocation

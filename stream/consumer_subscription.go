@@ -89,6 +89,9 @@ func (c *consumer) Unsubscribe() error {
 }
 
 func (c *consumer) subscribe(s subscription) (err error) {
+	if err := c.e.b.Catalog.FollowWriter(); err != nil { // what the writer has made by now is not new to this subscription
+		return err
+	}
 	if c.e.o.AutoCreate != nil {
 		for _, t := range s.topics {
 			if _, err := c.e.topic(t); err != nil {
@@ -243,12 +246,13 @@ func (c *consumer) subscribedTopics() []string {
 }
 
 func (c *consumer) Assign(tps ...TopicPartition) error {
+	c.e.b.Catalog.FollowWriterIfDue()
 	var ps []*broker.Partition
 	for _, tp := range tps {
-		if _, err := c.e.topic(tp.Topic); err != nil {
+		if _, err := c.e.topic(tp.Topic); err != nil && !c.e.o.ReadOnly {
 			return err
 		}
-		p, err := c.e.b.Catalog.Partition(tp)
+		p, err := c.e.partition(tp)
 		if err != nil {
 			return err
 		}
@@ -262,6 +266,7 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 	old := c.mu.byTP
 	c.mu.byTP = make(map[TopicPartition]*partitionConsumer, len(ps))
 	c.mu.partitions = nil
+	c.mu.oldestCommits = nil
 	for _, p := range ps {
 		tp := p.TopicPartition()
 		if c.mu.byTP[tp] != nil {
@@ -286,7 +291,19 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 		pc.closeCursor()
 	}
 	slices.SortFunc(c.mu.partitions, func(a, b *partitionConsumer) int { return a.tp.Compare(b.tp) })
+	c.holdOffsets(c.c.Group != "" && c.mu.sub.empty() && len(ps) > 0)
 	c.waiter.Wake()
+}
+
+// holdOffsets keeps the group's offsets from expiring while the consumer has partitions by Assign; c.mu is held.
+func (c *consumer) holdOffsets(isAssigned bool) {
+	switch {
+	case isAssigned && c.mu.releaseOffsets == nil:
+		c.mu.releaseOffsets = c.e.b.Offsets.Hold(c.c.Group)
+	case !isAssigned && c.mu.releaseOffsets != nil:
+		c.mu.releaseOffsets()
+		c.mu.releaseOffsets = nil
+	}
 }
 
 // closeUnassigned closes the cursors that removed partitions kept open for borrowed records; c.mu is held.

@@ -41,6 +41,7 @@ type Engine struct {
 
 	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
+	notices      client.Notices
 	outboxes     client.Reports[OutboxMetrics]
 	partCache    batch.PartCache // of the batches that consumers have read at random
 	killed       atomic.Bool     // see harness.Kill
@@ -248,6 +249,18 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 
 // topic finds a topic, creating it if Options.AutoCreate is set.
 func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.Catalog.TopicOrCreate(name) }
+
+// partition returns a partition. A read-only engine that does not know it looks whether the writer has begun it since.
+func (e *Engine) partition(tp TopicPartition) (*broker.Partition, error) {
+	p, err := e.b.Catalog.Partition(tp)
+	if err == nil || !e.o.ReadOnly {
+		return p, err
+	}
+	if err := e.b.Catalog.FollowWriter(); err != nil {
+		return nil, err
+	}
+	return e.b.Catalog.Partition(tp)
+}
 
 // SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from
 // a CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused

@@ -68,6 +68,10 @@ type Events struct {
 	// ErrClosed. handedOver says that the other instance has all data. Otherwise what the store lacked is only in this
 	// directory.
 	TakenOver func(handedOver bool)
+	// RecordsSkipped: a consumer of this engine has jumped from offset from to offset to, because retention or DeleteRecords had
+	// removed the record at its position. removed of those offsets are no longer in the log, and ResetLatest has skipped the rest.
+	// The offsets include markers and aborted records. group is "" for a consumer without one.
+	RecordsSkipped func(group string, tp TopicPartition, from, to, removed int64)
 }
 
 // runOn wraps each function so that it runs on queue, and logs a panic. Most events happen under locks.

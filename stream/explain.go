@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
@@ -196,7 +197,9 @@ type explainer struct {
 // explain returns one explanation for each owner of a partition. It gives the first cause that applies, most severe
 // first.
 func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Explanation) {
-	say := func(member, text string) { out = append(out, Explanation{tp, member, text + x.timeoutText(tp)}) }
+	say := func(member, text string) {
+		out = append(out, Explanation{tp, member, text + x.timeoutText(tp) + x.e.notices.Explain(x.d.Group, tp)})
+	}
 	if p == nil {
 		say("", "it is subscribed to, and there is no topic of this name")
 		return out
@@ -215,6 +218,10 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 		text := "the group has no member; " + x.backlog(p, x.committedOrZero(p))
 		if held := x.blockingTxn(p, x.committedOrZero(p)); held != "" {
 			text += "; readers of committed records are held " + held
+		}
+		if committed, ok := x.committed[tp]; ok {
+			start, _, _, _ := p.Bounds() // the backlog has named an error
+			text += client.ExplainRemoved(committed, start)
 		}
 		say("", text)
 		return out
@@ -343,11 +350,7 @@ const caughtUp = "caught up"
 
 // backlog describes the lag at an offset.
 func (x *explainer) backlog(p *broker.Partition, at int64) string {
-	_, end, _, err := p.Bounds()
-	if err != nil {
-		return err.Error()
-	}
-	lag, err := x.e.lag(p, at, end, ReadUncommitted)
+	lag, err := x.e.groupLag(p, at)
 	switch {
 	case err != nil:
 		return err.Error()

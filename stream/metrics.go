@@ -51,6 +51,8 @@ type Metrics struct {
 	Standby *StandbyMetrics
 	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
 	Outboxes map[string]OutboxMetrics
+	// SkippedRecords counts the offsets that this client's consumers have jumped over, by group; see Events.RecordsSkipped.
+	SkippedRecords map[string]int64
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	knownPart
@@ -153,7 +155,7 @@ func (e *Engine) Metrics() Metrics {
 		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
-		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(),
+		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(), SkippedRecords: e.notices.Skipped(),
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()

@@ -76,6 +76,8 @@ func (m Metrics) Families() []MetricFamily {
 	for _, group := range slices.Sorted(maps.Keys(m.Groups)) {
 		lags.addEach(m.Groups[group].Topics, labelValue(group))
 	}
+	skips := newMetricTable("runnel_group_", skipRows, "group")
+	skips.addEach(m.SkippedRecords)
 	producers := newMetricTable("runnel_producer_", ProducerMetrics.rows, "producer")
 	producers.addEach(m.Producers)
 	kinds := newMetricTable("runnel_job_", KindMetrics.rows, "queue", "kind")
@@ -84,7 +86,7 @@ func (m Metrics) Families() []MetricFamily {
 	}
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
-		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families,
+		groups.families, lags.families, skips.families, producers.families, queues.families, kinds.families, remote.families,
 		standby.families, outboxFamilies(m.Outboxes))
 }
 
@@ -193,6 +195,10 @@ func (m Metrics) rows() []metricRow {
 		gauge("metrics_incomplete", "1 if figures are missing, as when the metadata cannot be read, else 0.",
 			oneIf(m.Err != nil)),
 	}
+}
+
+func skipRows(offsets int64) []metricRow {
+	return []metricRow{counter("skipped_records_total", "Offsets that consumers skipped after records were removed unread.", float64(offsets))}
 }
 
 func (m Metrics) diskRows() []metricRow {

@@ -53,9 +53,22 @@ func (e *Engine) lag(p *broker.Partition, at, end int64, i Isolation) (Lag, erro
 	if err != nil {
 		return Lag{}, err
 	}
-	n, oldest, err := handle.Backlog(max(at, start), end, i == ReadCommitted)
-	if err != nil || n == 0 {
+	return e.lagOf(handle.Backlog(max(at, start), end, i == ReadCommitted))
+}
+
+// groupLag returns the lag of a group that stands at an offset; see GroupInfo.Lag.
+func (e *Engine) groupLag(p *broker.Partition, at int64) (Lag, error) {
+	handle, err := p.Log()
+	if err != nil {
 		return Lag{}, err
 	}
-	return Lag{Records: n, Time: max(0, kafka.Elapsed(oldest, e.b.NowMillis()))}, nil
+	return e.lagOf(handle.GroupBacklog(at))
+}
+
+// lagOf converts the results of a count. oldest is in ms.
+func (e *Engine) lagOf(records, oldest int64, err error) (Lag, error) {
+	if err != nil || records == 0 {
+		return Lag{}, err
+	}
+	return Lag{Records: records, Time: max(0, kafka.Elapsed(oldest, e.b.NowMillis()))}, nil
 }

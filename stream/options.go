@@ -28,7 +28,8 @@ type Options struct {
 	Events Events
 	// ReadOnly opens an existing directory without writing to it or locking other engines out. It works on a read-only
 	// file system. Calls that would write, including NewProducer and commits, return ErrReadOnly, and consumers do not
-	// auto-commit. Polls see another engine's appends after a delay, and its unsynced records count as Durable.
+	// auto-commit. Polls see another engine's appends and deletions after a delay, and its unsynced records count as Durable. They
+	// see a new topic or partition once it has a record.
 	//
 	// If another engine already has the directory open, topics show their default settings and only the partitions that
 	// have records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. So does
@@ -156,10 +157,12 @@ type TopicConfig struct {
 	Partitions int
 	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB, or 64 MiB with DeleteFinished; at least
 	// 1 KiB, at most 2 GiB - 1 (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB. On a disk below 2 GiB,
-	// the default with DeleteFinished is a 32nd of the disk, since space is freed by segments.
+	// the default with DeleteFinished is a 32nd of the disk, since space is freed by segments. In a topic that was created with
+	// RetentionBytes, the default is at most a quarter of that, but at least 1 MiB and max.message.bytes.
 	SegmentBytes int64
 	// RetentionBytes is the partition size in bytes above which the oldest segments are deleted; 0: no limit
-	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.
+	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it. The logger gets a
+	// warning if a segment is larger than the limit, as by default when you give an existing topic one.
 	RetentionBytes int64
 	// Retention is the age at which a segment is deleted, counted from its highest timestamp; 0: no limit; at least 1 ms
 	// (retention.ms). If that timestamp is missing or over an hour ahead, the file's modification time counts, so preserve

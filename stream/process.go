@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // Process runs an exactly-once consume-transform-produce loop. fn receives up to ProcessConfig.MaxRecords records and
@@ -21,6 +23,11 @@ import (
 // transaction, and the records of the partitions that the member still owns are read again. That includes an
 // eviction, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before that doubles from
 // 100 ms to 1 s.
+//
+// fn's context ends when the transaction times out, which is TransactionTimeout after its first record. After that, or an eviction for
+// MaxPollInterval, the next transaction takes a quarter of the records. The number doubles again while there is time to spare.
+//
+// With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing.
 //
 // State in memory must follow the transactions: see ProcessConfig.OnTxnEnd.
 //
@@ -43,7 +50,7 @@ func (e *Engine) Process(
 	if err != nil {
 		return err
 	}
-	driver := &processDriver{engine: e, maxRecords: c.MaxRecords, fn: fn, producer: p.(*producer)}
+	driver := &processDriver{engine: e, fn: fn, producer: p.(*producer)}
 	defer func() { err = errors.Join(err, driver.close(ctx)) }()
 	co, err := e.newConsumer(ctx, c.Consumer, true)
 	if err != nil {
@@ -53,7 +60,9 @@ func (e *Engine) Process(
 
 	loop := client.Process{
 		Driver: driver, DrainTimeout: c.DrainTimeout, OnTxnEnd: c.OnTxnEnd,
-		Logger: e.o.Logger, ID: c.Producer.TransactionalID,
+		Logger: e.o.Logger, Notices: &e.notices, Group: c.Consumer.Group, ID: kafka.Printable(c.Producer.TransactionalID),
+		MaxRecords: client.PollLimit(c.MaxRecords), TxnTimeout: cmp.Or(c.Producer.TransactionTimeout, txn.DefaultTimeout),
+		MaxPollInterval: driver.consumer.c.MaxPollInterval,
 	}
 	return loop.Run(ctx)
 }
@@ -75,11 +84,10 @@ func (c *ProcessConfig) Validate() error {
 
 // processDriver implements client.ProcessDriver on an engine. The loop is in internal/client.
 type processDriver struct {
-	engine     *Engine
-	maxRecords int
-	fn         func(ctx context.Context, tx Txn, rs []Record) error
-	producer   *producer
-	consumer   *consumer // nil until created
+	engine   *Engine
+	fn       func(ctx context.Context, tx Txn, rs []Record) error
+	producer *producer
+	consumer *consumer // nil until created
 
 	// The current input and its transaction.
 	records []Record
@@ -100,22 +108,22 @@ func (d *processDriver) close(ctx context.Context) error {
 	return err
 }
 
-func (d *processDriver) Poll(ctx context.Context) (got bool, err error) {
-	records, err := d.consumer.pollSlice(ctx, d.maxRecords, true)
+func (d *processDriver) Poll(ctx context.Context, max int) (int, error) {
+	records, err := d.consumer.pollSlice(ctx, max, true)
 	if _, evicted := errors.AsType[*PollTimeoutError](err); evicted {
-		return false, ctx.Err() // the next poll joins again
+		return 0, ctx.Err() // the next poll joins again
 	}
 	if failed, ok := errors.AsType[*PartitionError](err); ok && IsRetriable(failed.Err) {
 		d.consumer.Resume(failed.TopicPartition)
 	}
 	if err != nil || len(records) == 0 {
-		return false, err
+		return 0, err
 	}
 
 	d.records = records
 	d.from, d.to = offsetRanges(records) // before fn can modify the records
 	d.consumer.beginTransform(d.from)
-	return true, nil
+	return len(records), nil
 }
 
 // offsetRanges returns each partition's position before and after rs.
@@ -140,11 +148,12 @@ func (d *processDriver) Begin(ctx context.Context) error {
 	return nil
 }
 
-func (d *processDriver) Transform(ctx context.Context) error {
-	if err := d.fn(ctx, processTxn{d.txn}, d.records); err != nil {
-		return err
-	}
+func (d *processDriver) Transform(ctx context.Context, onSend func()) error {
+	d.txn.onSend = onSend
+	return d.fn(ctx, processTxn{d.txn}, d.records)
+}
 
+func (d *processDriver) SendOffsets(ctx context.Context) error {
 	member, commits, err := d.consumer.commitsOf(d.to)
 	if err != nil {
 		return err
@@ -209,7 +218,7 @@ func (processTxn) Abort(context.Context) error  { return client.ErrAbortInProces
 type ProcessConfig struct {
 	Producer   ProducerConfig
 	Consumer   ConsumerConfig
-	MaxRecords int // per transaction; the default is 500
+	MaxRecords int // per transaction, at most; the default is 500
 	// DrainTimeout is how long the running function and its commit may go on after the context has ended. The function's
 	// context ends that much later, and has no deadline. No further records are read. Process still returns the
 	// context's error, joined with ErrTimeout or another cause if the transaction did not finish. The default,

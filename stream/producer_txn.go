@@ -26,6 +26,8 @@ type transaction struct {
 	alsoWrite func(*meta.Batch)
 	// skipsRemote lets a commit return before the store of Remote.Sync has it.
 	skipsRemote bool
+	// onSend, if not nil, is called before records or offsets are added.
+	onSend func()
 
 	ending chan struct{} // semaphore held by Commit or Abort
 	mu     struct {
@@ -77,6 +79,9 @@ func (p *producer) begin(ctx context.Context) (*transaction, error) {
 // beginSend registers a call that sends; endSend must follow. It fails rather than waits during Commit or Abort,
 // because those wait for callbacks, which may send.
 func (tx *transaction) beginSend() error {
+	if tx.onSend != nil {
+		tx.onSend()
+	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	switch {

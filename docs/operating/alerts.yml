@@ -23,6 +23,16 @@ groups:
         annotations:
           summary: 'Group {{ $labels.group }} has {{ $value }} unread records and no member'
 
+      # The series begins with the first skip, where increase does not see it.
+      - alert: RunnelRecordsSkipped
+        expr: |
+          increase(runnel_group_skipped_records_total{group!=""}[1h]) > 0
+          or (max_over_time(runnel_group_skipped_records_total{group!=""}[55m]) > 0
+            unless last_over_time(runnel_group_skipped_records_total[5m] offset 55m))
+        labels: {severity: critical}
+        annotations:
+          summary: 'Group {{ $labels.group }} has skipped records, because some were removed before it read them'
+
       - alert: RunnelQueueBehind
         expr: last_over_time(runnel_queue_oldest_ready_seconds[3m]) > 900
         for: 5m

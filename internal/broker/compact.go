@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/log"
 
@@ -75,6 +76,7 @@ func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, evenIfClea
 			Now:             c.trustedNow(),
 			DeleteRetention: cfg.DeleteRetention,
 			MinLag:          cfg.MinLag,
+			MergeSpan:       cfg.compactionSpan(),
 			EvenIfClean:     evenIfClean,
 			MapBytes:        c.b.o.Clean.Memory,
 			Pace:            c.throttleCompaction,
@@ -85,6 +87,15 @@ func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, evenIfClea
 			return done, err
 		}
 	}
+}
+
+// compactionSpan is log.Compaction.MergeSpan. A merge then keeps a record at most a tenth of the retention longer. Unlike mergeSpan it
+// ignores segment.ms, which max.compaction.lag.ms may have made very short.
+func (c *Config) compactionSpan() time.Duration {
+	if c.mergeSpan() == 0 {
+		return 0
+	}
+	return max(c.Retention/10, time.Millisecond)
 }
 
 // trustedNow is the wall clock in ms minus any suspected jump, so that a jump does not expire tombstones.
@@ -110,6 +121,9 @@ func (c *cleaner) reportCompaction(f *LogHandle, done log.Compacted) {
 	c.recountSketch(f)
 	c.b.o.Logger.Info("partition compacted", "partition", f.p.tp, "from", done.From, "to", done.To, "before", done.Read,
 		"after", done.Written, "records", done.Records, "kept", done.Kept)
+	if done.Keyless > 0 {
+		c.b.o.Logger.Warn("compaction has removed records because they have no key", "partition", f.p.tp, "records", done.Keyless)
+	}
 	if c.b.o.Events.Compacted != nil {
 		c.b.o.Events.Compacted(f.p.tp, done.From, done.To, done.Read, done.Written)
 	}

@@ -93,13 +93,7 @@ func (ct *Catalog) deleteTopic(t *Topic) error {
 	ct.b.cleanup.add(d)
 	err := ct.b.cleanup.recordDeletions([]*deletion{d})
 	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
-	t.deleted.Store(true)
-	ct.unregister(t)
-	ct.notifyTopicChanged(t.Name())
-	d.partitions = t.loadedPartitions()
-	for _, p := range d.partitions {
-		p.abandon()
-	}
+	d.partitions = ct.withdraw(t)
 	if err != nil {
 		ct.b.cleanup.retry.request()
 		return kafka.OutcomeUnknown(err)
@@ -109,6 +103,18 @@ func (ct *Catalog) deleteTopic(t *Topic) error {
 		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", t.Name(), kafka.Storage(err))
 	}
 	return nil
+}
+
+// withdraw ends all use of a deleted topic, and returns its loaded partitions; Catalog.admin is held.
+func (ct *Catalog) withdraw(t *Topic) []*Partition {
+	t.deleted.Store(true)
+	ct.unregister(t)
+	ct.notifyTopicChanged(t.Name())
+	partitions := t.loadedPartitions()
+	for _, p := range partitions {
+		p.abandon()
+	}
+	return partitions
 }
 
 // recordDeletions performs step 1 where it is not known to be durable.

@@ -26,7 +26,9 @@ type Events struct {
 	PollTimeout    func(group, member string, tp kafka.TopicPartition, offset int64, elapsed time.Duration)
 
 	QueueRecordsRemoved func(queue string, tp kafka.TopicPartition, records int64)
-	TakenOver           func(handedOver bool) // package stream calls it
+	// Package stream calls these.
+	TakenOver      func(handedOver bool)
+	RecordsSkipped func(group string, tp kafka.TopicPartition, from, to, removed int64)
 }
 
 // logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.

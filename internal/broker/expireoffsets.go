@@ -2,6 +2,9 @@ package broker
 
 import (
 	"errors"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/group"
@@ -18,7 +21,7 @@ const expiryInterval = 10 * time.Minute
 //
 // In an empty group, age counts from when the last member left, or from the commit if it never had members. In a group
 // with members, only offsets of unsubscribed topics expire, and age counts from the commit. A group with neither
-// members nor offsets is removed.
+// members nor offsets is removed. A consumer that assigns its partitions itself counts as a member of all topics; see Offsets.Hold.
 func (c *cleaner) expireOffsets() bool {
 	if c.b.o.OffsetRetention <= 0 {
 		return false
@@ -58,6 +61,13 @@ func (ga *GroupAdmin) expireOffsetsBefore(before int64) error {
 	for name := range groups {
 		if kept[name] == 0 {
 			old[name] = nil // the group has stored state but no offsets
+		}
+	}
+	for _, name := range ga.b.Offsets.heldGroups() {
+		if kept[name] > 0 {
+			if err := ga.noteUse(name); err != nil {
+				return err
+			}
 		}
 	}
 	for name, offsets := range old {
@@ -109,5 +119,66 @@ func (ga *GroupAdmin) expireGroup(d group.Description, old []oldOffset, all int,
 	if removed = n == all && len(d.Members) == 0 && len(ga.lostOffsets(d.Group)) == 0; removed {
 		batch.DeleteGroup(d.Group)
 	}
-	return removed, batch.Commit(true)
+	if err := batch.Commit(true); err != nil {
+		return removed, err
+	}
+	if n > 0 {
+		ga.b.o.Logger.Warn("committed offsets have expired, so the group will start there by its reset policy", "group", d.Group,
+			"partitions", n, "retention", ga.b.o.OffsetRetention)
+	}
+	return removed, nil
+}
+
+// renewalsPerRetention is how often noteUse writes within an OffsetRetention, at most.
+const renewalsPerRetention = 20
+
+// noteUse lets the age of an empty group count from now. That is stored, since the first check after a restart comes before any consumer.
+func (ga *GroupAdmin) noteUse(name string) error {
+	now := ga.b.clock.millis()
+	return ga.b.groups.WithLock(name, func(d group.Description) (removed bool, _ error) {
+		isRecent := now-d.EmptySince < ga.b.o.OffsetRetention.Milliseconds()/renewalsPerRetention
+		if len(d.Members) > 0 || isRecent || ga.b.meta.GroupLost(name) {
+			return false, nil
+		}
+		stored, _, err := ga.b.meta.Group(name)
+		if err != nil {
+			return false, err
+		}
+		stored.EmptySince = now
+		batch := ga.b.meta.NewBatch()
+		if err := batch.SetGroup(name, stored); err != nil {
+			return false, err
+		}
+		return false, batch.Commit(true)
+	})
+}
+
+// offsetHolds counts the calls of Offsets.Hold that have not been released, by group. Its lock is a leaf.
+type offsetHolds struct {
+	sync.Mutex
+	byGroup map[string]int
+}
+
+// Hold keeps a group's offsets from expiring until release is called. It is for a consumer that is no member, and commits nothing while
+// its partitions are quiet.
+func (of *Offsets) Hold(group string) (release func()) {
+	of.holds.add(group, 1)
+	return func() { of.holds.add(group, -1) }
+}
+
+func (h *offsetHolds) add(group string, n int) {
+	h.Lock()
+	defer h.Unlock()
+	if h.byGroup == nil {
+		h.byGroup = map[string]int{}
+	}
+	if h.byGroup[group] += n; h.byGroup[group] == 0 {
+		delete(h.byGroup, group)
+	}
+}
+
+func (of *Offsets) heldGroups() []string {
+	of.holds.Lock()
+	defer of.holds.Unlock()
+	return slices.Sorted(maps.Keys(of.holds.byGroup))
 }

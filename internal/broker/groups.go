@@ -46,6 +46,7 @@ func (b *Broker) Groups() *group.Coordinator { return b.groups }
 type Offsets struct {
 	b       *Broker
 	clamped atomic.Int64 // calls of ReportClamped
+	holds   offsetHolds
 }
 
 // Commit is an offset to be committed.
@@ -246,6 +247,22 @@ func (c *Commit) check() error {
 func (of *Offsets) CommittedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
 	o, ok, err = of.storedOffset(group, p)
 	return o.AsGiven(), ok, err
+}
+
+// OldestCommits returns, for each topic in which a group has offsets, the time of the oldest among their commits, in ms.
+func (of *Offsets) OldestCommits(group string) (map[meta.TopicID]int64, error) {
+	if err := of.b.GroupAdmin.beginGroupRead(); err != nil {
+		return nil, err
+	}
+	defer of.b.endCall()
+	offsets, err := of.b.meta.OffsetsOf(group)
+	oldest := map[meta.TopicID]int64{}
+	for _, o := range offsets {
+		if at, ok := oldest[o.Partition.Topic]; !ok || o.Time < at {
+			oldest[o.Partition.Topic] = o.Time
+		}
+	}
+	return oldest, err
 }
 
 // OffsetWithSafeEpoch is CommittedOffset for a Kafka client; see safeEpoch.

@@ -22,7 +22,7 @@ type LogHandle struct {
 	epoch int32 // leader epoch of appended batches
 	// epochStarts has an entry for this handle and each earlier one since the engine was opened.
 	epochStarts []epochStart
-	nextRefresh atomic.Int64 // when refresh is due again, in ns
+	refreshes   throttle
 	lastExpiry  atomic.Int64 // last run of expireProducers, in wall clock ms
 }
 
@@ -103,6 +103,23 @@ func (f *LogHandle) DurableEnd() int64 { return f.l.DurableEnd() }
 func (f *LogHandle) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	records, oldest, err = f.l.Backlog(from, to, committed)
 	return records, oldest, f.ReadError(err)
+}
+
+// GroupBacklog is Backlog up to the log end for a group, whose isolation is not known. Aborted records do not count, since a reader of
+// committed records never commits them. Those of open transactions do.
+func (f *LogHandle) GroupBacklog(from int64) (records, oldest int64, err error) {
+	stable := f.LastStableOffset()
+	start, end, _ := f.Bounds()
+	from = max(from, start)
+	stable = max(min(stable, end), from)
+	if records, oldest, err = f.Backlog(from, stable, true); err != nil || stable >= end {
+		return records, oldest, err
+	}
+	undecided, first, err := f.Backlog(stable, end, false)
+	if records == 0 {
+		oldest = first
+	}
+	return records + undecided, oldest, err
 }
 
 // BytesFrom is log.Log.BytesFrom.

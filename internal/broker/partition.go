@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,6 +69,17 @@ func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 
 // CreatedAtChange is the value that Catalog.Changes reached when the partition was created.
 func (p *Partition) CreatedAtChange() int64 { return p.createdAt }
+
+// AddedAt returns when the partition was added to its topic, in ms. ok is false if the topic was created with it, or if a release has
+// added it that kept no such time.
+func (p *Partition) AddedAt() (at int64, ok bool) {
+	for _, addition := range slices.Backward(*p.t.additions.Load()) {
+		if addition.From <= int(p.tp.Partition) {
+			return addition.Time, true
+		}
+	}
+	return 0, false
+}
 
 // Topic returns the topic that the partition belongs to.
 func (p *Partition) Topic() *Topic { return p.t }
@@ -236,7 +248,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Pace:           b.o.pace,
 	}
 	o.ReadOnly = b.o.ReadOnly
-	if b.lockedByOther {
+	if b.lockedByOther || p.t.isFound {
 		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	} else if o.ReadOnly {

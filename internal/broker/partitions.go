@@ -80,7 +80,7 @@ func (t *Topic) Partitions() []*Partition {
 }
 
 // UsedPartitions returns, by number, the partitions that may have records or a fault. All others are empty and healthy.
-// In a read-only broker that holds as of Open or the last FindNewLogs. The caller must not change the slice.
+// In a read-only broker that holds as of Open or the last FollowWriter. The caller must not change the slice.
 func (t *Topic) UsedPartitions() []*Partition {
 	if t.b.meta.Damaged() {
 		return t.Partitions() // the keys that show a partition's use may be lost

@@ -38,7 +38,7 @@ func TestPartitionsLoadOnUse(t *testing.T) {
 	defer b.Close()
 	kit.Eq(t, "after a restart", numbersOf(kit.Must(b.Catalog.Topic("t"))(t).loadedPartitions()), []int32{8, 70})
 	put(t, b, kafka.TopicPartition{Topic: "t", Partition: 9}, 1)
-	kit.Check(t, reader.Catalog.FindNewLogs())
+	kit.Check(t, reader.Catalog.FollowWriter())
 	kit.Eq(t, "read-only", numbersOf(kit.Must(reader.Catalog.Topic("t"))(t).UsedPartitions()), []int32{8, 9, 70})
 }
 

@@ -10,7 +10,7 @@ func (t *Topic) PreviewConfig(set map[string]string, unset []string) (before, af
 	if err != nil {
 		return before, after, err
 	}
-	after, err = ParseConfig(given)
+	after, err = parseFitting(given, t.info.FitsSegments)
 	return t.config.Load().Config, after, err
 }
 

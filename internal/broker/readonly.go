@@ -8,6 +8,7 @@ import (
 	"math"
 	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
@@ -198,49 +199,6 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 	return err
 }
 
-// findTopics derives the topics from the partition directories. The store stays empty.
-func (ct *Catalog) findTopics() error {
-	infos, err := ct.b.o.FS.List(ct.b.cleanup.inTopics(""))
-	if err != nil {
-		return err
-	}
-	byTopic := map[string][]vfs.Info{}
-	for _, info := range infos {
-		if name := parseDir(info.Name).Topic; name != "" {
-			byTopic[name] = append(byTopic[name], info)
-		}
-	}
-	var found []meta.Topic
-	for name, dirs := range byTopic {
-		t, ok, err := ct.topicOnDisk(name, dirs)
-		if err != nil {
-			return err
-		}
-		if ok {
-			found = append(found, t)
-		}
-	}
-	if err := ct.setTopics(found); err != nil {
-		return err
-	}
-	ct.b.cleanup.markStored(infos)
-	return nil
-}
-
-// FindNewLogs lets a read-only broker notice the partitions to which another engine has begun to write. It lists
-// topics/. Any other broker knows them anyway.
-func (ct *Catalog) FindNewLogs() error {
-	if !ct.b.o.ReadOnly {
-		return nil
-	}
-	infos, err := ct.b.o.FS.List(ct.b.cleanup.inTopics(""))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	ct.b.cleanup.markStored(infos)
-	return kafka.Storage(err)
-}
-
 // txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next
 // engine will abort is Ongoing here.
 func (ts *Transactions) txnsOnDisk() ([]txn.Description, error) {
@@ -297,18 +255,28 @@ func (f *LogHandle) refresh() {
 	if !f.p.b.o.ReadOnly {
 		return
 	}
+	f.refreshes.run(refreshInterval, func() {
+		if err := f.l.Refresh(); err != nil {
+			f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
+		}
+	})
+}
+
+// throttle spaces the looks at another engine's files. The zero value is due.
+type throttle struct{ next atomic.Int64 } // in ns
+
+// run calls look if it is due and not running. With many files that is slow, so it gets at most a tenth of the time.
+func (t *throttle) run(interval time.Duration, look func()) {
 	now := time.Now().UnixNano()
-	due := f.nextRefresh.Load()
-	if now < due || !f.nextRefresh.CompareAndSwap(due, math.MaxInt64) {
+	due := t.next.Load()
+	if now < due || !t.next.CompareAndSwap(due, math.MaxInt64) {
 		return
 	}
-	defer func() { // with many segments this is slow: spend at most a tenth of the time on it
+	defer func() {
 		end := time.Now().UnixNano()
-		f.nextRefresh.Store(end + max(int64(refreshInterval), 9*(end-now)))
+		t.next.Store(end + max(int64(interval), 9*(end-now)))
 	}()
-	if err := f.l.Refresh(); err != nil {
-		f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
-	}
+	look()
 }
 
 // LockedByOther reports whether this broker is read-only and lacks the metadata, because another engine had the

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -97,6 +100,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 		r.Most = (f.l.Segments() + 9) / 10
 		p.clean.lastJumpRemoval = time.Now()
 	}
+	start := f.l.StartOffset()
 	gone, err := c.retain(f, r)
 	p.clean.expires = gone.Next
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
@@ -113,10 +117,31 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	if gone.Segments > 0 {
 		c.b.queues.LogChanged(p.tp, 0)
 		c.b.o.Logger.Info("old segments removed", "partition", p.tp, "segments", gone.Segments, "bytes", gone.Bytes,
-			"start", gone.LogStart)
+			"offsets", gone.LogStart-start, "start", gone.LogStart)
+		c.warnOfUnread(p, start, gone.LogStart)
 		if c.b.o.Events.Expired != nil {
 			c.b.o.Events.Expired(p.tp, gone.Segments, gone.Bytes, gone.LogStart)
 		}
+	}
+}
+
+// warnOfUnread names the groups that had not committed the offsets [from, to), which retention has removed. A group of Kafka clients
+// gets no other warning.
+func (c *cleaner) warnOfUnread(p *Partition, from, to int64) {
+	if from == to || c.b.beginCall() != nil {
+		return
+	}
+	defer c.b.endCall()
+	unread := map[string]int64{}
+	_ = c.b.meta.OffsetsIn(p.id, func(group string, o meta.Offset) error { // the store reports its own failure
+		if o.Offset < to {
+			unread[group] = to - max(o.Offset, from)
+		}
+		return nil
+	})
+	for _, group := range slices.Sorted(maps.Keys(unread)) {
+		c.b.o.Logger.Warn("retention has removed records that a group had not committed", "partition", p.tp, "group", group,
+			"offsets", unread[group])
 	}
 }
 

@@ -25,6 +25,7 @@ type Catalog struct {
 	b *Broker
 	// admin is held by calls that change topics, one at a time. Taken before topics.
 	admin  sync.Mutex
+	looks  throttle // of FollowWriterIfDue
 	topics struct {
 		sync.RWMutex
 		byName      map[string]*Topic // exact names
@@ -39,10 +40,13 @@ type Catalog struct {
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
 	b       *Broker
-	info    meta.Topic // its Partitions, Config and Inert may be stale; see toMeta
+	info    meta.Topic // its Partitions, Config, Inert and Additions may be stale; see toMeta
 	config  atomic.Pointer[topicConfig]
 	inert   atomic.Pointer[map[string]string] // see TopicSpec.Inert
 	deleted atomic.Bool
+	// isFound says that a read-only broker has derived it from its directories, and so lacks its metadata.
+	isFound   bool
+	additions atomic.Pointer[[]meta.Addition]
 
 	partitions partitionTable
 }
@@ -75,12 +79,11 @@ func (t *Topic) Compacted() bool { return t.config.Load().Compact }
 func (t *Topic) DeletesFinished() bool { return t.config.Load().DeleteFinished }
 
 func (ct *Catalog) newTopic(info meta.Topic) (*Topic, error) {
-	c, err := ParseConfig(info.Config)
-	if err != nil {
-		return nil, fmt.Errorf("topic %s: %w", info.Name, err)
-	}
 	t := &Topic{b: ct.b, info: info}
-	t.config.Store(&topicConfig{info.Config, c})
+	if err := t.storeConfig(info.Config); err != nil {
+		return nil, err
+	}
+	t.additions.Store(&info.Additions)
 	t.inert.Store(&info.Inert)
 	t.grow(info.Partitions)
 	return t, nil
@@ -91,6 +94,7 @@ func (t *Topic) toMeta() meta.Topic {
 	info := t.info
 	info.Partitions = t.PartitionCount()
 	info.Config, info.Inert = t.Config(), *t.inert.Load()
+	info.Additions = *t.additions.Load()
 	return info
 }
 
@@ -244,6 +248,8 @@ func (ct *Catalog) createTopic(name string, s TopicSpec) error {
 		return kafka.Certain(err)
 	}
 	info := meta.Topic{Name: name, Partitions: s.Partitions, Config: s.Config, Inert: s.Inert, State: meta.Live}
+	config, _ := ParseConfig(s.Config) // it has been checked
+	info.FitsSegments = config.LimitsBytes()
 	if _, err := rand.Read(info.ID[:]); err != nil {
 		return err
 	}
@@ -360,12 +366,15 @@ func (t *Topic) tooFewPartitions(requested int) error {
 
 // updateTopic stores and applies a valid partition count and valid settings; Catalog.admin is held.
 func (ct *Catalog) updateTopic(t *Topic, partitions int, config map[string]string) error {
-	return ct.applySpec(t, TopicSpec{partitions, config, *t.inert.Load()})
+	return ct.applySpec(t, TopicSpec{Partitions: partitions, Config: config, Inert: *t.inert.Load()})
 }
 
 // applySpec is updateTopic with the inert settings.
 func (ct *Catalog) applySpec(t *Topic, s TopicSpec) error {
 	info := t.toMeta()
+	if s.Partitions > info.Partitions {
+		info.Additions = append(slices.Clip(info.Additions), meta.Addition{From: info.Partitions, Time: ct.b.clock.millis()})
+	}
 	info.Partitions = s.Partitions
 	info.Config = s.Config
 	info.Inert = s.Inert
@@ -373,6 +382,7 @@ func (ct *Catalog) applySpec(t *Topic, s TopicSpec) error {
 		return err
 	}
 	t.inert.Store(&s.Inert)
+	t.additions.Store(&info.Additions)
 	if err := t.configure(s.Config); err != nil {
 		return err
 	}
@@ -474,12 +484,10 @@ func (t *Topic) configure(given map[string]string) error {
 	if maps.Equal(given, t.Config()) {
 		return nil
 	}
-	c, err := ParseConfig(given)
-	if err != nil {
-		return fmt.Errorf("topic %s: %w", t.Name(), err)
+	if err := t.storeConfig(given); err != nil {
+		return err
 	}
-	cfg := &topicConfig{given, c}
-	t.config.Store(cfg)
+	cfg := t.config.Load()
 	for _, p := range t.loadedPartitions() {
 		if f := p.handle.Load(); f != nil {
 			f.l.Configure(t.b.logSettings(cfg))
@@ -488,3 +496,19 @@ func (t *Topic) configure(given map[string]string) error {
 	}
 	return nil
 }
+
+// storeConfig makes settings the topic's own, and warns if they cannot keep its limit of size.
+func (t *Topic) storeConfig(given map[string]string) error {
+	c, err := parseFitting(given, t.info.FitsSegments)
+	if err != nil {
+		return fmt.Errorf("topic %s: %w", t.Name(), err)
+	}
+	t.config.Store(&topicConfig{given, c})
+	if t.b.Cleans() {
+		c.WarnOfLargeSegments(t.b.o.Logger, t.Name())
+	}
+	return nil
+}
+
+// Settings returns the settings in effect.
+func (t *Topic) Settings() Config { return t.config.Load().Config }

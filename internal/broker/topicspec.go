@@ -11,11 +11,13 @@ type TopicSpec struct {
 	Config     map[string]string // see ParseConfig
 	// Inert holds Kafka's settings that have no effect here. They are only stored, for clients that read them back.
 	Inert map[string]string
+
+	keepsSegmentSize bool // the topic exists, and was created without a limit of size
 }
 
 // Spec returns a copy that the caller may change. Its maps are not nil.
 func (t *Topic) Spec() TopicSpec {
-	s := TopicSpec{t.PartitionCount(), map[string]string{}, map[string]string{}}
+	s := TopicSpec{t.PartitionCount(), map[string]string{}, map[string]string{}, !t.info.FitsSegments}
 	maps.Copy(s.Config, t.Config())
 	maps.Copy(s.Inert, *t.inert.Load())
 	return s

@@ -23,13 +23,15 @@ var (
 // ProcessDriver is the consumer and the transactional producer behind one call of Process. It holds one input, the
 // records of the last Poll, and one transaction at a time. One goroutine calls it.
 type ProcessDriver interface {
-	// Poll waits for the next input. It returns false without an error if it should just be called again, as after an
+	// Poll waits for the next input, of up to max records. It returns 0 without an error if it should just be called again, as after an
 	// eviction from the group. After an error of a partition that may pass, the next Poll reads that partition again.
-	Poll(ctx context.Context) (got bool, err error)
+	Poll(ctx context.Context, max int) (records int, err error)
 	// Begin opens the transaction.
 	Begin(ctx context.Context) error
-	// Transform calls the application's function, and adds the offsets after the input to the transaction.
-	Transform(ctx context.Context) error
+	// Transform calls the application's function. The transaction calls onSend before it takes records or offsets.
+	Transform(ctx context.Context, onSend func()) error
+	// SendOffsets adds the offsets after the input to the transaction.
+	SendOffsets(ctx context.Context) error
 	// Commit and Abort are one attempt each, with the errors of stream.Txn.
 	Commit(ctx context.Context) error
 	Abort(ctx context.Context) error
@@ -57,8 +59,17 @@ type Process struct {
 	// know. The loop then waits for it only where another attempt can follow.
 	IsOnCluster bool
 	Logger      *slog.Logger
+	Notices     *Notices
+	Group       string
 	ID          string // the transactional id, for the log
 
+	// These are the values in effect, and so not 0.
+	MaxRecords                  int
+	TxnTimeout, MaxPollInterval time.Duration
+
+	batch    int // how many records the next transaction takes at most
+	fnCtx    context.Context
+	endFnCtx context.CancelCauseFunc
 	failures int        // since the last commit
 	outcome  TxnOutcome // of the running transaction
 }
@@ -68,6 +79,13 @@ type Process struct {
 func (p *Process) Run(ctx context.Context) error {
 	txnCtx, cancel := drainContext(ctx, p.DrainTimeout)
 	defer cancel()
+	defer p.Notices.setSlow(p.Group, p.ID, "")
+	defer func() {
+		if p.fnCtx != nil {
+			p.endFnCtx(context.Cause(txnCtx))
+		}
+	}()
+	p.batch = p.MaxRecords
 	for {
 		if err := p.runOnce(ctx, txnCtx); err != nil {
 			return err
@@ -97,18 +115,18 @@ func drainContext(ctx context.Context, timeout time.Duration) (context.Context, 
 
 // runOnce polls, and processes the records in one transaction, which runs under txnCtx. An error ends the loop.
 func (p *Process) runOnce(ctx, txnCtx context.Context) error {
-	got, err := p.Driver.Poll(ctx)
+	records, err := p.Driver.Poll(ctx, p.batch)
 	if err != nil {
 		return p.retryOrFail(ctx, err)
 	}
-	if !got {
+	if records == 0 {
 		return nil
 	}
 	defer p.Driver.DropInput()
 
 	failure := p.Driver.Begin(ctx)
 	if failure == nil {
-		failure, err = p.runTxn(ctx, txnCtx)
+		failure, err = p.runTxn(ctx, txnCtx, records)
 	}
 	switch {
 	case err != nil:
@@ -122,16 +140,23 @@ func (p *Process) runOnce(ctx, txnCtx context.Context) error {
 }
 
 // runTxn calls the function, and commits or aborts. failure is the reason for an abort. An error ends the loop.
-func (p *Process) runTxn(ctx, txnCtx context.Context) (failure, err error) {
+func (p *Process) runTxn(ctx, txnCtx context.Context, records int) (failure, err error) {
 	p.outcome = TxnAborted
 	defer p.reportOutcome(ctx) // also if the function panics
 
-	failure = p.Driver.Transform(txnCtx)
+	call, failure := p.callFunction(txnCtx, records)
+	if failure == nil {
+		failure = p.Driver.SendOffsets(txnCtx)
+	}
 	if failure == nil {
 		failure = p.commit(txnCtx)
 	}
 	if failure == nil {
+		p.grow(call)
 		return nil, nil
+	}
+	if p.canRetry(failure) {
+		failure = p.shrink(call, failure)
 	}
 
 	if p.DrainTimeout > 0 && ctx.Err() != nil { // the caller must learn that the drain has failed

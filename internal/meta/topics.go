@@ -58,6 +58,15 @@ type Topic struct {
 	Config     map[string]string `json:"config,omitempty"` // Kafka's names
 	Inert      map[string]string `json:"inert,omitempty"`  // Kafka's settings that have no effect here
 	State      TopicState        `json:"state"`
+	Additions  []Addition        `json:"additions,omitempty"` // oldest first
+	// FitsSegments says that the default of segment.bytes follows retention.bytes.
+	FitsSegments bool `json:"fitsSegments,omitempty"`
+}
+
+// Addition says when the partitions from a number on were added to a topic.
+type Addition struct {
+	From int   `json:"from"`
+	Time int64 `json:"time"` // ms
 }
 
 // topicKey compares names without case, so that a directory can be copied to any file system.
@@ -99,6 +108,7 @@ func (s *Store) BeginDeletion(t Topic) error {
 	t.State = Deleting
 	t.Config = nil
 	t.Inert = nil
+	t.Additions = nil
 	v, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", t.Name, err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -42,9 +43,16 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 		slices.SortFunc(led, stream.TopicPartition.Compare)
 		hanging, _ = a.hangingTxns(ctx, slices.Compact(led)...) // it takes Read on the topics, and the rest helps without that
 	}
+	var starts stream.Offsets
+	if g.Queue == nil && len(g.Members) == 0 {
+		starts, _ = a.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(g.Lag)) // the rest helps without them
+	}
 	texts := map[stream.TopicPartition]string{}
 	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
-		texts[tp] = g.explain(tp) + explainTransactions(txns, tp) + explainHanging(hanging, tp)
+		texts[tp] = g.explain(tp) + explainTransactions(txns, tp) + explainHanging(hanging, tp) + a.client.notices.Explain(group, tp)
+		if committed, ok := g.Offsets[tp]; ok {
+			texts[tp] += client.ExplainRemoved(committed.Offset, starts[tp].Offset)
+		}
 	}
 
 	for _, topic := range topics {

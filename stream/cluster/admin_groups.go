@@ -217,7 +217,7 @@ func (a admin) group(ctx context.Context, name string) (g groupReport, err error
 		return g, err
 	}
 	maps.DeleteFunc(positions, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return m.leader(tp) < 0 })
-	g.Lag, err = a.client.lag(ctx, positions, stream.ReadUncommitted)
+	g.Lag, err = a.client.groupLag(ctx, positions)
 	return g, err
 }
 

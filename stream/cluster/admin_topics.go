@@ -104,7 +104,14 @@ func (a admin) translateDeleteFinished(settings, before map[string]string) {
 
 // CreateTopic returns when all brokers show the topic, so that the next call finds it whichever broker it asks.
 func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
-	return a.createTopic(usercode.OrBackground(ctx), name, c, apply)
+	ctx = usercode.OrBackground(ctx)
+	if err := a.createTopic(ctx, name, c, apply); err != nil {
+		return err
+	}
+	settings := maps.Clone(a.client.options.TopicDefaults)
+	maps.Copy(settings, a.namedSettings(c, settings))
+	a.fitNewTopic(ctx, name, settings)
+	return nil
 }
 
 func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
@@ -244,7 +251,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 
 	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, a.namedSettings(c, all))}
 	if len(change.Settings) > 0 {
-		if err := a.alterSettings(ctx, topicResource(name), newValues(change.Settings)); err != nil {
+		if err := a.alterTopicSettings(ctx, name, newValues(change.Settings)); err != nil {
 			return none, err
 		}
 	}
@@ -342,13 +349,16 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		if err := m.check(partition(name, 0)); err != nil {
 			return nil, err
 		}
-		switch _, own, err := a.conn.settings(ctx, topicResource(name)); {
+		switch inEffect, own, err := a.conn.settings(ctx, topicResource(name)); {
 		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
 		case all && errors.Is(err, ErrAccessDenied):
 			out = append(out, stream.TopicInfo{Name: name, ID: m[name].id, Partitions: len(m[name].leaders)})
 		case err != nil:
 			return nil, err
 		default:
+			if isFitted(inEffect, own) { // on the engine it is a default
+				delete(own, "segment.bytes")
+			}
 			out = append(out, stream.TopicInfo{
 				Name: name, ID: m[name].id, Partitions: len(m[name].leaders), Config: withoutDefaults(own),
 			})
@@ -407,7 +417,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err != nil {
 		return err
 	}
-	return a.alterSettings(ctx, topicResource(topic), want)
+	return a.alterTopicSettings(ctx, topic, want)
 }
 
 // wantedSettings checks the arguments of AlterTopic, and returns them as those of alterSettings.

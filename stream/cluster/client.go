@@ -117,6 +117,7 @@ type clusterClient struct {
 	elected    *elected.Queues // keeper's transport otherwise
 
 	outboxes client.Reports[stream.OutboxMetrics]
+	notices  client.Notices
 
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic

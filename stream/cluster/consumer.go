@@ -20,15 +20,17 @@ import (
 // consumer implements stream.Consumer. Fetches and the group's member run in the background and leave their results
 // under mu. Polls apply them, so the group changes the assignment only inside a call, unless the member is lost.
 type consumer struct {
-	client    *clusterClient
-	config    stream.ConsumerConfig
-	eager     bool // an assignor expects every member to give up all partitions before it joins
-	conn      *conn
-	turn      chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu
-	callback  usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
-	commits   usercode.Queue // sends the commits, one at a time and in order
-	callbacks usercode.Queue // tells of the commits' outcomes; it is separate, so that a slow callback holds up no commit
-	ended     chan struct{}  // closed when Close has finished
+	client *clusterClient
+	config stream.ConsumerConfig
+	eager  bool // an assignor expects every member to give up all partitions before it joins
+	// forProcess says that transactions commit the progress. The consumer itself commits only where the reset policy has put it.
+	forProcess bool
+	conn       *conn
+	turn       chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu
+	callback   usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
+	commits    usercode.Queue // sends the commits, one at a time and in order
+	callbacks  usercode.Queue // tells of the commits' outcomes; it is separate, so that a slow callback holds up no commit
+	ended      chan struct{}  // closed when Close has finished
 
 	closedByPanic atomic.Bool // a Close of the consumer or the client runs because of a panic
 
@@ -57,6 +59,7 @@ type consumer struct {
 		polls         int // that are running
 		lastPoll      time.Time
 		lastCommit    time.Time
+		lastRenewal   time.Time             // see renewOffsets
 		lastPartition stream.TopicPartition // of the last delivered record
 		lastOffset    int64
 	}
@@ -77,7 +80,10 @@ func consumerDefaults(c stream.ConsumerConfig) stream.ConsumerConfig {
 }
 
 func (c *clusterClient) NewConsumer(ctx context.Context, cfg stream.ConsumerConfig) (stream.Consumer, error) {
-	ctx = usercode.OrBackground(ctx)
+	return c.newConsumer(usercode.OrBackground(ctx), cfg, false)
+}
+
+func (c *clusterClient) newConsumer(ctx context.Context, cfg stream.ConsumerConfig, forProcess bool) (stream.Consumer, error) {
 	err := errors.Join(ctx.Err(), cfg.Validate(), checkLength("Group or InstanceID", cfg.Group, cfg.InstanceID))
 	if err != nil {
 		return nil, err
@@ -88,6 +94,7 @@ func (c *clusterClient) NewConsumer(ctx context.Context, cfg stream.ConsumerConf
 	}
 
 	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(chans.Mutex, 1), ended: make(chan struct{})}
+	co.forProcess = forProcess
 	co.mu.partitions = map[stream.TopicPartition]*partitionConsumer{}
 	co.eager = slices.ContainsFunc(cfg.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() })
 	co.mu.classic = needsClassic(cfg)

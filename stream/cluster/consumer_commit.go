@@ -22,6 +22,7 @@ type commitCall struct {
 	fetched   stream.Offsets                               // see withoutStaleEpochs; nil for the positions
 	verified  bool                                         // the offsets are known to lie in their logs
 	automatic bool                                         // it must not move an offset backwards
+	isRenewal bool                                         // it repeats committed offsets; see renewOffsets
 }
 
 // newCommit returns a commit of o, or of the positions if o is nil; mu is held.
@@ -121,7 +122,7 @@ func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 		err = c.conn.checkOffsets(ctx, call.offsets)
 	}
 	if err == nil && call.automatic {
-		err = c.dropBackwards(ctx, call.offsets)
+		err = c.dropBackwards(ctx, call.offsets, call.isRenewal)
 	}
 	sent := call.offsets
 	if err == nil && call.fetched != nil {
@@ -140,7 +141,7 @@ func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 		return err
 	}
 
-	if len(c.config.Interceptors) > 0 {
+	if len(c.config.Interceptors) > 0 && !call.isRenewal && !c.forProcess {
 		c.callbacks.Add(func() { c.interceptCommit(call.offsets) })
 	}
 	return nil
@@ -172,11 +173,20 @@ func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
 	return nil
 }
 
-// dropBackwards removes the offsets that the group has passed, unless its own lie beyond the log end.
-func (c *consumer) dropBackwards(ctx context.Context, o stream.Offsets) error {
+// dropBackwards removes the offsets that the group has passed, unless its own lie beyond the log end. A renewal keeps only those
+// that are committed already, and any other commit only the rest.
+func (c *consumer) dropBackwards(ctx context.Context, o stream.Offsets, isRenewal bool) error {
 	old, err := c.conn.committed(ctx, c.config.Group, partitionsOf(o), true)
 	if err != nil {
 		return err
+	}
+
+	if isRenewal {
+		maps.DeleteFunc(o, func(tp stream.TopicPartition, at stream.OffsetMetadata) bool {
+			now, ok := old[tp]
+			return !ok || now != at
+		})
+		return nil
 	}
 
 	// A committed offset beyond the log end is left from a log that was cut or replaced. Keeping it would block every
@@ -260,6 +270,9 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 // autoCommit commits the finished records, unless commits are manual. mu is held, and released meanwhile.
 func (c *consumer) autoCommit(ctx context.Context) (err error) {
 	c.mu.lastCommit = time.Now()
+	if c.forProcess {
+		return c.commitResets(ctx)
+	}
 	if c.config.Group == "" || c.config.ManualCommit {
 		return nil
 	}
@@ -291,6 +304,65 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 		return err
 	}
 	return cmp.Or(c.commitAndWait(ctx, call), err)
+}
+
+// commitResets is the automatic commit of Process, between its transactions. mu is held, and released meanwhile.
+func (c *consumer) commitResets(ctx context.Context) error {
+	offsets := stream.Offsets{}
+	for tp, pc := range c.mu.partitions {
+		if pc.resetTo >= 0 {
+			offsets[tp] = stream.OffsetMetadata{Offset: pc.resetTo, LeaderEpoch: -1}
+		}
+	}
+	if len(offsets) == 0 {
+		return nil
+	}
+	call := commitCall{offsets: maps.Clone(offsets), owners: maps.Clone(c.mu.partitions), verified: true, automatic: true}
+	if err := c.commitAndWait(ctx, call); err != nil {
+		return err
+	}
+	for tp, at := range offsets {
+		if pc := call.owners[tp]; pc.resetTo == at.Offset {
+			pc.resetTo = -1
+		}
+	}
+	return nil
+}
+
+// renewalInterval is the time between two calls of renewOffsets: half of Kafka's offsets.retention.check.interval.ms.
+const renewalInterval = 5 * time.Minute
+
+// renewOffsets commits the group's offsets again in the quiet partitions of a manual assignment. Without a member, they would expire
+// while the consumer runs. It leaves out those with a delivered record that is not committed, since a transaction may do that at any
+// moment. mu is held, and released meanwhile.
+func (c *consumer) renewOffsets(ctx context.Context) (err error) {
+	if s := c.mu.subscription; c.config.Group == "" || s == nil || !s.manual || time.Since(c.mu.lastRenewal) < renewalInterval {
+		return nil
+	}
+	c.mu.lastRenewal = time.Now()
+	var quiet []stream.TopicPartition
+	for tp, pc := range c.mu.partitions {
+		if pc.position >= 0 && pc.position == pc.lastSeen && !pc.deleted {
+			quiet = append(quiet, tp)
+		}
+		pc.lastSeen = pc.position
+	}
+	if len(quiet) == 0 {
+		return nil
+	}
+
+	call := commitCall{owners: maps.Clone(c.mu.partitions), verified: true, automatic: true, isRenewal: true}
+	c.unlocked(func() { call.offsets, err = c.conn.committed(ctx, c.config.Group, quiet, true) })
+	maps.DeleteFunc(call.offsets, func(tp stream.TopicPartition, at stream.OffsetMetadata) bool {
+		return at.Offset < call.owners[tp].delivered
+	})
+	if err == nil && len(call.offsets) > 0 {
+		err = c.commitAndWait(ctx, call)
+	}
+	if !client.IsCommitRejected(err) && ctx.Err() == nil { // a group with members keeps its offsets anyway
+		c.logCommit(err)
+	}
+	return nil
 }
 
 // commitIfDue is the automatic commit of a poll, once in a CommitInterval; mu is held.

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -115,6 +116,7 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		c.truncate(pc, cut.end)
 	case f.err == nil:
 		pc.leaderEpoch = f.leaderEpoch
+		pc.isSought = false
 		if f.offset == pc.next {
 			pc.verified = true
 			return
@@ -136,6 +138,7 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		c.mu.subscription.expireIn(0)
 	case len(pc.buffered) > 0: // the error returns when they have been delivered
 	case errors.Is(f.err, kafka.ErrOffsetOutOfRange) && c.config.Reset != stream.ResetNone:
+		pc.skip = client.Skip{Group: c.config.Group, TopicPartition: pc.tp, From: pc.position, LogStart: f.logStart, IsSought: pc.isSought}
 		c.moveTo(pc, -1, false)
 		pc.outOfRange = true
 	default:

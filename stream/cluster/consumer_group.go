@@ -195,7 +195,7 @@ func (c *consumer) applyAssignment(ctx context.Context, m *member) error {
 	}
 
 	added := c.add(c.assignable(m))
-	if c.config.Reset == stream.ResetLatest {
+	if c.startsAtEnd() {
 		_ = c.initPositions(ctx) // before the listener can produce; the poll tries again
 	}
 	if m.current() && m.id != "" {

@@ -1,14 +1,13 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,12 +17,17 @@ type partitionConsumer struct {
 	topicID    [16]byte
 	generation int32 // of the member when it got the partition
 
-	position      int64 // -1: not known yet
-	epoch         int32 // of the record before position
-	outOfRange    bool  // the reset policy decides the position, not the committed offset
-	verified      bool  // position is known to lie in the log
-	unfinished    int64 // the first offset in a loop body, or -1
-	subscribedEnd int64 // from subscription.ends, or -1
+	position      int64       // -1: not known yet
+	epoch         int32       // of the record before position
+	outOfRange    bool        // the reset policy decides the position, not the committed offset
+	verified      bool        // position is known to lie in the log
+	unfinished    int64       // the first offset in a loop body, or -1
+	subscribedEnd int64       // from subscription.ends, or -1
+	resetTo       int64       // where the reset policy has put it, until that is committed; otherwise -1
+	delivered     int64       // the offset after the last record that a poll has returned
+	lastSeen      int64       // the position at the last call of renewOffsets
+	isSought      bool        // the application has set the position, and no fetch has succeeded there
+	skip          client.Skip // with outOfRange: the jump, which lacks its To
 
 	buffered  []*kgo.Record // fetched, but not delivered
 	next      int64         // where the next fetch starts
@@ -49,7 +53,7 @@ func (c *consumer) add(tps []stream.TopicPartition) (added []stream.TopicPartiti
 		if c.mu.partitions[tp] == nil && !c.mu.closed {
 			pc := &partitionConsumer{
 				tp: tp, topicID: c.mu.subscription.metadata[tp.Topic].id, position: -1, epoch: -1, unfinished: -1,
-				subscribedEnd: -1, nextEpoch: -1, leaderEpoch: -1, generation: c.identity().Generation,
+				subscribedEnd: -1, resetTo: -1, lastSeen: -1, nextEpoch: -1, leaderEpoch: -1, generation: c.identity().Generation,
 			}
 			if end, ok := c.mu.subscription.takeEnd(tp); ok {
 				pc.subscribedEnd = end.Offset
@@ -91,6 +95,8 @@ func (c *consumer) moveTo(pc *partitionConsumer, offset int64, verified bool) {
 	pc.epoch = -1
 	pc.verified = verified
 	pc.outOfRange = false
+	pc.isSought = false
+	pc.resetTo = min(pc.resetTo, offset)
 	c.discard(pc)
 	c.clearFailure(pc)
 }
@@ -113,86 +119,4 @@ func (c *consumer) clearFailure(pc *partitionConsumer) {
 		return ok && failure.TopicPartition == pc.tp
 	})
 	c.mu.changed.Broadcast()
-}
-
-// initPositions sets missing positions from the committed offsets or the reset policy. A partition whose offset a
-// transaction holds, or that has no leader, stays without one. It releases mu meanwhile.
-func (c *consumer) initPositions(ctx context.Context) (err error) {
-	if !c.mu.needsPositions {
-		return nil
-	}
-
-	// A Seek or a revocation may come while mu is released. The versions show that, and it then wins.
-	versions := map[*partitionConsumer]int{}
-	var tps []stream.TopicPartition
-	for tp, pc := range c.mu.partitions {
-		if pc.position < 0 && !pc.failed {
-			versions[pc] = pc.version
-			tps = append(tps, tp)
-		}
-	}
-
-	c.mu.needsPositions = len(tps) > 0
-	var committed stream.Offsets
-	if c.config.Group != "" && len(tps) > 0 {
-		c.unlocked(func() { committed, err = c.conn.committed(ctx, c.config.Group, tps, true) })
-		if err != nil {
-			return err
-		}
-	}
-
-	// Committed offsets come first. The other partitions need one ListOffsets for each end of the log.
-	resets := map[int64][]stream.TopicPartition{}
-	for pc, version := range versions {
-		switch at, ok := committed[pc.tp]; {
-		case pc.version != version || at.Offset == unstable:
-		case ok && !pc.outOfRange:
-			c.moveTo(pc, at.Offset, false)
-			pc.epoch = at.LeaderEpoch
-			pc.nextEpoch = at.LeaderEpoch
-		default:
-			c.planReset(pc, resets)
-		}
-	}
-
-	for to, tps := range resets {
-		var found stream.Offsets
-		c.unlocked(func() { found, err = c.conn.listOffsets(ctx, to, c.config.Isolation, tps) })
-		if errors.Is(err, kafka.ErrUnknownTopic) {
-			c.mu.subscription.expireIn(0)
-		} else if err != nil {
-			return err
-		}
-		for pc, version := range versions {
-			if at, ok := found[pc.tp]; ok && pc.version == version {
-				c.moveTo(pc, at.Offset, true)
-			}
-		}
-	}
-	return nil
-}
-
-// planReset applies the reset policy, or lists the partition under the end of the log that it needs.
-func (c *consumer) planReset(pc *partitionConsumer, resets map[int64][]stream.TopicPartition) {
-	s := c.mu.subscription
-	m := c.mu.member
-	tp := pc.tp
-
-	// ResetLatest must not skip records that came after the subscription. So a partition that is newer than it is read
-	// from its start, and another from where it was revoked or ended then.
-	isNew := s.initial.check(tp) != nil || s.initial[tp.Topic].id != pc.topicID
-	switch {
-	case c.config.Reset == stream.ResetNone:
-		c.fail(pc, kafka.ErrNoOffset)
-	case s.metadata.leader(tp) < 0:
-		s.expireIn(retryInterval)
-	case c.config.Reset == stream.ResetEarliest || isNew && !pc.outOfRange:
-		resets[atStart] = append(resets[atStart], tp)
-	case m != nil && m.revoked[tp] != nil && m.revoked[tp].position >= 0 && !pc.outOfRange:
-		c.moveTo(pc, m.revoked[tp].position, false)
-	case pc.subscribedEnd >= 0 && !pc.outOfRange:
-		c.moveTo(pc, pc.subscribedEnd, false)
-	default:
-		resets[atEnd] = append(resets[atEnd], tp)
-	}
 }

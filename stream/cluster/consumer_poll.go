@@ -184,7 +184,7 @@ func (c *consumer) checkPollable(ctx context.Context) error {
 func (c *consumer) pollOnce(ctx context.Context, call *pollCall) error {
 	call.changed = c.mu.changed.Next()
 	for _, step := range [...]func(context.Context) error{
-		c.notifyLost, c.followTopics, c.commitIfDue, c.pollCoordinator, c.initPositions,
+		c.notifyLost, c.followTopics, c.commitIfDue, c.renewOffsets, c.pollCoordinator, c.initPositions,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -261,6 +261,7 @@ func (c *consumer) take(call *pollCall) {
 		pc.buffered[0] = nil
 		pc.buffered = pc.buffered[1:]
 		pc.position = r.Offset + 1
+		pc.delivered = pc.position
 		pc.epoch = r.LeaderEpoch
 		c.mu.lastPartition = pc.tp
 		c.mu.lastOffset = r.Offset

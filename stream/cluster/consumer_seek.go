@@ -41,6 +41,7 @@ func (c *consumer) seek(o stream.Offsets, verified bool) error {
 	}
 	for tp, at := range o {
 		c.moveTo(c.mu.partitions[tp], at.Offset, verified)
+		c.mu.partitions[tp].isSought = true
 	}
 	return nil
 }

@@ -24,6 +24,8 @@ type subscription struct {
 	// rebalance days later.
 	ends       stream.Offsets
 	endsExpire time.Time
+	// earlier holds the group's offsets at that time, or at the first need if they could not be read then. Otherwise it is nil.
+	earlier stream.Offsets
 
 	initial  metadata // ResetLatest reads partitions that came later from their start
 	metadata metadata
@@ -122,7 +124,7 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 				return err
 			}
 		}
-		if c.config.Reset == stream.ResetLatest { // the end counts as it is now
+		if c.startsAtEnd() { // the end counts as it is now
 			return c.initPositions(ctx)
 		}
 		return nil
@@ -147,7 +149,7 @@ func (c *consumer) withTurnToChange(ctx context.Context, fn func() error) error 
 
 // markEnds fills s.ends for a member, which gets its partitions only later; turn and mu are held.
 func (c *consumer) markEnds(ctx context.Context, s *subscription) {
-	if !c.usesGroup(s) || c.config.Reset != stream.ResetLatest {
+	if !c.usesGroup(s) || !c.startsAtEnd() {
 		return
 	}
 	s.ends = stream.Offsets{}
@@ -166,6 +168,13 @@ func (c *consumer) markEnds(ctx context.Context, s *subscription) {
 	var found stream.Offsets
 	c.unlocked(func() { found = c.conn.reachableEnds(ctx, c.config.Isolation, byLeader) })
 	maps.Copy(s.ends, found)
+
+	// A topic without records has nothing to skip, and an outage of the coordinator must not fail the subscription.
+	if slices.ContainsFunc(slices.Collect(maps.Values(found)), func(end stream.OffsetMetadata) bool { return end.Offset > 0 }) {
+		ctx, cancel := context.WithTimeout(ctx, reachableTimeout)
+		defer cancel()
+		_ = c.loadEarlierOffsets(ctx, s)
+	}
 }
 
 // startJoin starts the time for which s.ends holds, unless that is running.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -42,6 +43,7 @@ type partitionFetch struct {
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
 	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
 	newLeader   bool  // this leader has not served offset yet
+	logStart    int64 // set by confirmOutOfRange
 }
 
 // fetch sends one Fetch request, and stores the results in parts.
@@ -251,6 +253,34 @@ func (c *clusterClient) scan(
 		}
 	}
 	return nil
+}
+
+// groupLag is lag for a group, whose isolation is not known. Aborted records at its position do not count, since a reader of committed
+// records never commits them. Those of open transactions do.
+func (c *clusterClient) groupLag(ctx context.Context, positions stream.Offsets) (map[stream.TopicPartition]stream.Lag, error) {
+	lags, err := c.lag(ctx, positions, stream.ReadUncommitted)
+	behind := maps.Clone(positions)
+	maps.DeleteFunc(behind, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return lags[tp].Records == 0 })
+	if err != nil || len(behind) == 0 {
+		return lags, err
+	}
+
+	stable, err := c.conn.listOffsets(ctx, atEnd, stream.ReadCommitted, partitionsOf(behind))
+	if err != nil {
+		return nil, err
+	}
+	decided, err := c.lag(ctx, behind, stream.ReadCommitted)
+	if err != nil {
+		return nil, err
+	}
+	for tp, at := range behind {
+		behind[tp] = stream.OffsetMetadata{Offset: max(at.Offset, stable[tp].Offset)}
+	}
+	undecided, err := c.lag(ctx, behind, stream.ReadUncommitted)
+	for tp, open := range undecided {
+		lags[tp] = stream.Lag{Records: decided[tp].Records + open.Records, Time: max(decided[tp].Time, open.Time)}
+	}
+	return lags, err
 }
 
 // lag measures from the first visible record at or after each position. It is 0 exactly if there is none.

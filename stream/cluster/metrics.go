@@ -34,6 +34,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	requests.Wait()
 	m := c.counters()
 	m.Outboxes = c.outboxes.All()
+	m.SkippedRecords = c.notices.Skipped()
 	for name, p := range m.Producers {
 		p.At = m.At
 		m.Producers[name] = p

@@ -22,6 +22,7 @@ import (
 	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // Options configures a client. The zero value is valid.
@@ -72,6 +73,9 @@ type Options struct {
 	MetadataMaxAge time.Duration
 	// Logger receives the errors that no call can return. Default: they are discarded.
 	Logger *slog.Logger
+	// RecordsSkipped, if not nil, is stream.Events.RecordsSkipped for this client's consumers. It should return quickly, and not
+	// call the client.
+	RecordsSkipped func(group string, tp stream.TopicPartition, from, to, removed int64)
 
 	leftToCluster map[string]bool // the settings that are empty in TopicDefaults
 

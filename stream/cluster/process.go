@@ -29,9 +29,9 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 	if err != nil {
 		return err
 	}
-	driver := &processDriver{maxRecords: client.PollLimit(cfg.MaxRecords), fn: fn, producer: p.(*producer)}
+	driver := &processDriver{fn: fn, producer: p.(*producer)}
 	defer func() { err = errors.Join(err, driver.close(ctx)) }()
-	co, err := c.NewConsumer(ctx, cfg.Consumer)
+	co, err := c.newConsumer(ctx, cfg.Consumer, true)
 	if err != nil {
 		return err
 	}
@@ -41,17 +41,18 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 		Driver: driver, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
 		Permanent:   []error{ErrAccessDenied, kafka.ErrUnsupported},
 		IsOnCluster: true,
-		Logger:      c.options.Logger, ID: kafka.Printable(cfg.Producer.TransactionalID),
+		Logger:      c.options.Logger, Notices: &c.notices, Group: cfg.Consumer.Group, ID: kafka.Printable(cfg.Producer.TransactionalID),
+		MaxRecords: client.PollLimit(cfg.MaxRecords), TxnTimeout: driver.producer.config.TransactionTimeout,
+		MaxPollInterval: driver.consumer.config.MaxPollInterval,
 	}
 	return loop.Run(ctx)
 }
 
 // processDriver implements client.ProcessDriver on a cluster. The loop is in internal/client.
 type processDriver struct {
-	maxRecords int
-	fn         processFunc
-	producer   *producer
-	consumer   *consumer // nil until created
+	fn       processFunc
+	producer *producer
+	consumer *consumer // nil until created
 
 	// The current input and its transaction.
 	records []stream.Record
@@ -71,15 +72,15 @@ func (d *processDriver) close(ctx context.Context) error {
 	return err
 }
 
-func (d *processDriver) Poll(ctx context.Context) (got bool, err error) {
-	d.records, err = d.consumer.poll(ctx, pollCall{max: d.maxRecords, wait: forever, onTake: d.notePositions})
+func (d *processDriver) Poll(ctx context.Context, max int) (_ int, err error) {
+	d.records, err = d.consumer.poll(ctx, pollCall{max: max, wait: forever, onTake: d.notePositions})
 	if _, evicted := errors.AsType[*stream.PollTimeoutError](err); evicted {
-		return false, ctx.Err() // the next poll joins again
+		return 0, ctx.Err() // the next poll joins again
 	}
 	if failed, ok := errors.AsType[*stream.PartitionError](err); ok && kafka.IsRetriable(failed.Err) {
 		d.consumer.Resume(failed.TopicPartition)
 	}
-	return len(d.records) > 0, err
+	return len(d.records), err
 }
 
 // notePositions runs inside the poll, before an interceptor can change the records or a rebalance their owner.
@@ -100,11 +101,12 @@ func (d *processDriver) Begin(ctx context.Context) error {
 	return nil
 }
 
-func (d *processDriver) Transform(ctx context.Context) error {
-	if err := d.fn(ctx, processTxn{d.txn}, d.records); err != nil {
-		return err
-	}
+func (d *processDriver) Transform(ctx context.Context, onSend func()) error {
+	d.txn.onSend = onSend
+	return d.fn(ctx, processTxn{d.txn}, d.records)
+}
 
+func (d *processDriver) SendOffsets(ctx context.Context) error {
 	if err := d.consumer.checkTopics(ctx, d.commit); err != nil {
 		return err
 	}

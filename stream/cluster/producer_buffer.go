@@ -48,6 +48,9 @@ func (s sender) buffer(
 	record *stream.Record, e *entry, missing map[string]error,
 ) (b *producerBatch, index int, err error) {
 	p := s.producer
+	if s.txn != nil {
+		s.txn.onSend()
+	}
 
 	// Interceptors, the partitioner and a request for metadata may be slow, so they come before the lock.
 	r := pendingRecord{now: time.Now(), missing: missing}

@@ -20,6 +20,7 @@ type transaction struct {
 	sender
 	ctx    context.Context // of its batches; Abort ends it
 	cancel context.CancelCauseFunc
+	onSend func() // is called before the application adds records or offsets
 
 	// The producer's lock guards these.
 	ending bool  // Commit has begun, so it accepts nothing more
@@ -35,7 +36,7 @@ type transaction struct {
 }
 
 func (p *producer) newTransaction() *transaction {
-	t := &transaction{partitions: map[stream.TopicPartition]bool{}}
+	t := &transaction{onSend: func() {}, partitions: map[stream.TopicPartition]bool{}}
 	t.sender = sender{p, t}
 	t.ctx, t.cancel = context.WithCancelCause(p.ctx)
 	return t
@@ -222,6 +223,7 @@ func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicP
 // SendOffsets checks ownership and range first, as the engine does. Kafka would accept such offsets.
 func (t *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	ctx = usercode.OrBackground(ctx)
+	t.onSend()
 	if err := t.locked(t.checkActive); err != nil {
 		return err
 	}

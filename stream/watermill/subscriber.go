@@ -135,7 +135,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 
 // startsAtEnd reports whether a group without offsets starts where its topic ends at the subscription.
 func startsAtEnd(c *stream.ConsumerConfig) bool {
-	return c.Group != "" && c.Reset == stream.ResetLatest
+	return c.Group != "" && (c.Reset == stream.ResetLatest || c.Reset == stream.ResetNearest)
 }
 
 type idleListener struct{}

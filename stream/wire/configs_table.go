@@ -137,7 +137,7 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 	for _, name := range slices.Sorted(maps.Keys(topicSettings)) {
 		s := topicSettings[name]
 		if name == "segment.bytes" {
-			s.standard = defaultSegmentBytes(spec)
+			s.standard = strconv.FormatInt(spec.DefaultSegmentBytes(), 10)
 		}
 		standard := configSynonym{Name: s.atBroker, Value: &s.standard, Source: kmsg.ConfigSourceDefaultConfig}
 		e := configEntry{Name: name, Value: standard.Value, IsDefault: true, Source: standard.Source, ConfigType: s.kind}
@@ -153,14 +153,6 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 		out = append(out, e)
 	}
 	return out
-}
-
-// defaultSegmentBytes returns the segment size of a topic that sets none. It depends on another setting.
-func defaultSegmentBytes(spec broker.TopicSpec) string {
-	others := maps.Clone(spec.Config)
-	delete(others, "segment.bytes")
-	config, _ := broker.ParseConfig(others) // the size is right even if another setting is not
-	return strconv.FormatInt(config.SegmentBytes, 10)
 }
 
 // brokerEntries lists the broker's settings, by name. None can be changed.

@@ -336,8 +336,12 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 
 // newPartitions returns an empty span for each partition that has been added or has come into use, and notes it in known.
 func (r *topicReader) newPartitions(t *broker.Topic, known map[*broker.Partition]bool) (found []span, err error) {
-	if _, err := internals.Broker(r.e).Catalog.RefreshTopic(t.Name()); err != nil || len(known) == t.PartitionCount() {
-		return nil, err
+	internals.Broker(r.e).Catalog.FollowWriterIfDue()
+	if t.Deleted() {
+		return nil, t.Partition(0).DeletedError()
+	}
+	if len(known) == t.PartitionCount() {
+		return nil, nil
 	}
 	for _, p := range coveredPartitions(t) {
 		if !known[p] {

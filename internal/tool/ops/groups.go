@@ -217,8 +217,7 @@ func lagFrom(b *broker.Broker, p *broker.Partition, offset int64) (stream.Lag, e
 	if err != nil {
 		return stream.Lag{}, err
 	}
-	start, end, _ := handle.Bounds()
-	records, oldest, err := handle.Backlog(max(start, offset), end, false)
+	records, oldest, err := handle.GroupBacklog(offset)
 	if err != nil || records == 0 {
 		return stream.Lag{}, err
 	}

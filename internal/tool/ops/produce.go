@@ -60,7 +60,7 @@ func produce(ctx context.Context, b backend, req ProduceRequest, out Out[Produce
 	if req.HasJobs && b.cluster != nil {
 		b.noteIgnoredHeaders(ctx, req.Topic, out)
 	}
-	t := Topic{found[0].Name, found[0].Partitions, found[0].Config}
+	t := Topic{Topic: found[0].Name, Partitions: found[0].Partitions, Config: found[0].Config}
 	rs, invalid := validRecords(t, req.Records)
 	acks := stream.AcksSynced
 	if req.Unsynced {

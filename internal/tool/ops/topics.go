@@ -34,6 +34,8 @@ type Topic struct {
 	Topic      string            `json:"topic"`
 	Partitions int               `json:"partitions"`
 	Config     map[string]string `json:"config"` // settings that differ from the defaults; nil: unknown
+	// FittedSegmentBytes is the size of segments if that follows from retention.bytes.
+	FittedSegmentBytes int64 `json:"fitted_segment_bytes,omitzero"`
 }
 
 // MaxMessageBytes returns the topic's max.message.bytes.
@@ -44,6 +46,18 @@ func (t Topic) MaxMessageBytes() int {
 	return broker.DefaultMaxMessageBytes
 }
 
+// fittedSegmentBytes returns Topic.FittedSegmentBytes.
+func (b backend) fittedSegmentBytes(info stream.TopicInfo) int64 {
+	if b.engine == nil {
+		return 0
+	}
+	t, err := internals.Broker(b.engine).Catalog.Topic(info.Name)
+	if given, _ := broker.ParseConfig(info.Config); err != nil || given.SegmentBytes == t.Settings().SegmentBytes {
+		return 0
+	}
+	return t.Settings().SegmentBytes
+}
+
 func listTopics(ctx context.Context, b backend, req TopicsRequest, out Out[Topic]) error {
 	topics, err := b.client.Admin().Topics(ctx, req.Topics...)
 	for _, t := range topics {
@@ -52,7 +66,7 @@ func listTopics(ctx context.Context, b backend, req TopicsRequest, out Out[Topic
 		} else if t.Config == nil {
 			t.Config = map[string]string{}
 		}
-		if err := out.Send(Topic{t.Name, t.Partitions, t.Config}); err != nil {
+		if err := out.Send(Topic{t.Name, t.Partitions, t.Config, b.fittedSegmentBytes(t)}); err != nil {
 			return err
 		}
 	}
@@ -229,6 +243,10 @@ func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChan
 		}
 		loss.Incomplete = loss.Incomplete || loss.Records > 0 && finished > 0 // the two may overlap
 		loss.Records = max(loss.Records, finished)
+	}
+	if after.HasLargeSegments() && !before.HasLargeSegments() {
+		out.Notef("%s will exceed retention.bytes, since only whole segments are removed; set segment.bytes=%d", req.Topic,
+			after.FittingSegmentBytes())
 	}
 	if req.Partitions > has && hasRecords(t) {
 		out.Notef("keys of %s move to other partitions, so their new records may be read before their old ones", req.Topic)

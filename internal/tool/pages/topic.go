@@ -124,7 +124,7 @@ func settingsOf(t ops.Topic) (settings []setting) {
 	if c, err := broker.ParseConfig(t.Config); err == nil { // the running program may know newer ones
 		settings = []setting{
 			{"Records are kept", retentionOf(c)},
-			{"Segment size", formatSize(c.SegmentBytes)},
+			{"Segment size", formatSize(cmp.Or(t.FittedSegmentBytes, c.SegmentBytes))},
 			{"Largest batch", formatSize(int64(c.MaxMessageBytes))},
 		}
 	}

@@ -1,0 +1,138 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Skip is the jump of a consumer whose position has fallen behind the log start.
+type Skip struct {
+	Group string
+	kafka.TopicPartition
+	From, LogStart, To int64
+	// IsSought says that the application has set the position, and nothing has been read there.
+	IsSought bool
+}
+
+// Removed is the number of the skipped offsets that are no longer in the log.
+func (s Skip) Removed() int64 { return s.LogStart - s.From }
+
+// skipMemory is for how long Explain tells of a skip.
+const skipMemory = 24 * time.Hour
+
+// Notices holds what a client's consumers have done that their program may not expect, for its metrics and for Admin.Explain. The zero
+// value is empty. Its lock is a leaf.
+type Notices struct {
+	mu        sync.Mutex
+	skipped   map[string]int64 // by group
+	lastSkips map[groupPartition]pastSkip
+	slow      map[string]map[string]string // by group and transactional id: why Process takes fewer records
+}
+
+type groupPartition struct {
+	group string
+	tp    kafka.TopicPartition
+}
+
+type pastSkip struct {
+	Skip
+	at time.Time
+}
+
+// ReportSkip logs and counts a jump, and calls event if that is not nil. It ignores one that has missed nothing, such as that of
+// a Seek to 0 which has ended at the oldest record.
+func (n *Notices) ReportSkip(s Skip, logger *slog.Logger, event func(string, kafka.TopicPartition, int64, int64, int64)) {
+	if s.Removed() <= 0 || s.IsSought && s.To <= s.LogStart {
+		return
+	}
+	n.mu.Lock()
+	if n.skipped == nil {
+		n.skipped, n.lastSkips = map[string]int64{}, map[groupPartition]pastSkip{}
+	}
+	n.skipped[s.Group] += s.To - s.From
+	n.lastSkips[groupPartition{s.Group, s.TopicPartition}] = pastSkip{s, time.Now()}
+	n.mu.Unlock()
+
+	message := "skipping records that retention or DeleteRecords has removed before they were read"
+	if s.To > s.LogStart {
+		message += ", and by ResetLatest all later ones too; ResetNearest would go on at the oldest"
+	}
+	logger.Warn(message, "group", kafka.Printable(s.Group), "partition", s.TopicPartition, "from", s.From, "to", s.To,
+		"skipped", s.To-s.From, "removed", s.Removed())
+	if event != nil {
+		event(s.Group, s.TopicPartition, s.From, s.To, s.Removed())
+	}
+}
+
+// Skipped returns the numbers of skipped offsets by group, or nil if there are none.
+func (n *Notices) Skipped() map[string]int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return maps.Clone(n.skipped)
+}
+
+// setSlow says why a call of Process takes fewer records than it may. "" withdraws that.
+func (n *Notices) setSlow(group, transactionalID, reason string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if reason == "" {
+		if delete(n.slow[group], transactionalID); len(n.slow[group]) == 0 {
+			delete(n.slow, group)
+		}
+		return
+	}
+	if n.slow == nil {
+		n.slow = map[string]map[string]string{}
+	}
+	if n.slow[group] == nil {
+		n.slow[group] = map[string]string{}
+	}
+	n.slow[group][transactionalID] = reason
+}
+
+// Explain returns the clauses about a partition of a group, each after a semicolon, or "".
+func (n *Notices) Explain(group string, tp kafka.TopicPartition) (text string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if s, ok := n.lastSkips[groupPartition{group, tp}]; ok && time.Since(s.at) < skipMemory {
+		text = fmt.Sprintf("; it skipped %d offsets from %d on %v ago, because %d of them had been removed unread",
+			s.To-s.From, s.From, time.Since(s.at).Round(time.Millisecond), s.Removed())
+		if s.To > s.LogStart {
+			text += " and Reset is ResetLatest"
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(n.slow[group])) {
+		text += fmt.Sprintf("; Process %s %s", id, n.slow[group][id])
+	}
+	return text
+}
+
+// ExplainRemoved returns the clause about a committed offset that lies before the log start, or "".
+func ExplainRemoved(committed, logStart int64) string {
+	if committed >= logStart {
+		return ""
+	}
+	return fmt.Sprintf("; %d offsets from the committed one on have been removed, so a consumer that starts there follows its Reset, "+
+		"and by default skips all records", logStart-committed)
+}
+
+// LogStartAtEnd tells of a group that has no offset in a partition, and starts behind so many offsets. That is as intended for a new
+// group, so it is a warning only if mayHaveRun says that records may have come since an earlier run.
+func LogStartAtEnd(logger *slog.Logger, group string, tp kafka.TopicPartition, skipped int64, mayHaveRun bool) {
+	if skipped <= 0 {
+		return
+	}
+	level := slog.LevelInfo
+	if mayHaveRun {
+		level = slog.LevelWarn
+	}
+	logger.Log(context.Background(), level, "skipping the records so far, because the group has no committed offset here and Reset is "+
+		"not ResetEarliest", "group", kafka.Printable(group), "partition", tp, "skipped", skipped)
+}

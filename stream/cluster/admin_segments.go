@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/log"
+)
+
+// Kafka's default of segment.bytes cannot follow retention.bytes, so the client sets it. Its value has one byte more than the engine's,
+// which tells it from a size that the program has chosen.
+
+// fittedSize returns the segment.bytes that the client gives a topic with these settings, or "" if that needs none. all may lack
+// settings that have their defaults.
+func fittedSize(all map[string]string) string {
+	c := sizeSettings(all)
+	if !c.LimitsBytes() || c.FittingSegmentBytes() >= log.DefaultSegmentBytes {
+		return ""
+	}
+	return strconv.FormatInt(c.FittingSegmentBytes()+1, 10)
+}
+
+// sizeSettings parses the settings that concern a topic's size.
+func sizeSettings(all map[string]string) broker.Config {
+	some := map[string]string{}
+	for _, name := range []string{"cleanup.policy", "retention.bytes", "segment.bytes", "max.message.bytes"} {
+		if all[name] != "" {
+			some[name] = all[name]
+		}
+	}
+	c, _ := broker.ParseConfig(some) // the broker has accepted them
+	return c
+}
+
+// isFitted reports whether the client has set the segment.bytes among a topic's own settings.
+func isFitted(all, own map[string]string) bool {
+	return own["segment.bytes"] != "" && own["segment.bytes"] == fittedSize(all)
+}
+
+// affectsSegments reports whether a change of these settings can change the fittedSize.
+func affectsSegments(changed map[string]string) bool {
+	_, hasLimit := changed["retention.bytes"]
+	_, hasBatch := changed["max.message.bytes"]
+	return hasLimit || hasBatch
+}
+
+// fitSegments follows the creation or a change of a topic. If mayFit allows, it makes segment.bytes suit retention.bytes, and otherwise
+// warns if that is needed. The topic works either way, so an error is only logged.
+func (a admin) fitSegments(ctx context.Context, topic string, mayFit func(all, own map[string]string) bool) {
+	all, own, err := a.conn.settings(ctx, topicResource(topic))
+	if size := fittedSize(all); err == nil && mayFit(all, own) && size != own["segment.bytes"] {
+		if err = a.alterSettings(ctx, topicResource(topic), map[string]string{"segment.bytes": size}); err == nil {
+			return
+		}
+	}
+	if err != nil {
+		a.client.options.Logger.Warn("cannot make segment.bytes suit retention.bytes, so the topic may exceed its limit", "topic", topic,
+			"error", err)
+		return
+	}
+	c := sizeSettings(all)
+	c.WarnOfLargeSegments(a.client.options.Logger, topic)
+}
+
+// fitNewTopic is fitSegments for a topic that has just been created with these settings.
+func (a admin) fitNewTopic(ctx context.Context, topic string, settings map[string]string) {
+	if c := sizeSettings(settings); c.LimitsBytes() {
+		// A Runnel fits the segments itself.
+		a.fitSegments(ctx, topic, func(all, own map[string]string) bool {
+			now := sizeSettings(all)
+			return own["segment.bytes"] == "" && !a.client.options.leftToCluster["segment.bytes"] && now.SegmentBytes > now.FittingSegmentBytes()
+		})
+	}
+}
+
+// alterTopicSettings is alterSettings for a topic. Segments that the client has fitted follow the change.
+func (a admin) alterTopicSettings(ctx context.Context, topic string, want map[string]string) error {
+	if !affectsSegments(want) {
+		return a.alterSettings(ctx, topicResource(topic), want)
+	}
+	all, own, unread := a.conn.settings(ctx, topicResource(topic)) // that takes a right of its own
+	if err := a.alterSettings(ctx, topicResource(topic), want); err != nil || unread != nil {
+		return err
+	}
+	_, namesSize := want["segment.bytes"]
+	wasFitted := isFitted(all, own)
+	a.fitSegments(ctx, topic, func(_, _ map[string]string) bool { return wasFitted && !namesSize })
+	return nil
+}

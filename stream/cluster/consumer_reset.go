@@ -1,0 +1,262 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file finds the positions of partitions that have none. The consumer's lock is held, and is released during requests. A Seek or a
+// revocation may come meanwhile. The version of the partition shows that, and it then wins.
+
+// startsAtEnd reports whether a partition without a committed offset is read from its end.
+func (c *consumer) startsAtEnd() bool {
+	return c.config.Reset == stream.ResetLatest || c.config.Reset == stream.ResetNearest
+}
+
+// commitsResets reports whether the consumer stores where the reset policy has put it.
+func (c *consumer) commitsResets() bool {
+	return c.config.Group != "" && (!c.config.ManualCommit || c.forProcess)
+}
+
+// positionSearch is the state of initPositions.
+type positionSearch struct {
+	versions map[*partitionConsumer]int        // of the partitions that need a position
+	resets   map[int64][]stream.TopicPartition // by the end of the log that they need
+	// These are for the partitions in which a group may start at the end.
+	logStarts    stream.Offsets
+	isAdded      map[stream.TopicPartition]bool
+	hasCommitted map[string]bool // by topic
+}
+
+// initPositions sets missing positions from the committed offsets or the reset policy. A partition whose offset a
+// transaction holds, or that has no leader, stays without one.
+func (c *consumer) initPositions(ctx context.Context) (err error) {
+	if !c.mu.needsPositions {
+		return nil
+	}
+	search := &positionSearch{versions: map[*partitionConsumer]int{}, resets: map[int64][]stream.TopicPartition{}}
+	var tps []stream.TopicPartition
+	for tp, pc := range c.mu.partitions {
+		if pc.position < 0 && !pc.failed {
+			search.versions[pc] = pc.version
+			tps = append(tps, tp)
+		}
+	}
+
+	c.mu.needsPositions = len(tps) > 0
+	var committed stream.Offsets
+	if c.config.Group != "" && len(tps) > 0 {
+		c.unlocked(func() { committed, err = c.conn.committed(ctx, c.config.Group, tps, true) })
+		if err != nil {
+			return err
+		}
+	}
+	for pc, version := range search.versions {
+		switch at, ok := committed[pc.tp]; {
+		case pc.version != version || at.Offset == unstable:
+			delete(search.versions, pc)
+		case ok && !pc.outOfRange:
+			c.moveTo(pc, at.Offset, false)
+			pc.epoch = at.LeaderEpoch
+			pc.nextEpoch = at.LeaderEpoch
+			delete(search.versions, pc)
+		}
+	}
+
+	if err = c.surveyStarts(ctx, search); err == nil {
+		err = c.applyResets(ctx, search)
+	}
+	if errors.Is(err, kafka.ErrUnknownTopic) && c.mu.subscription != nil {
+		c.mu.subscription.expireIn(0)
+		return nil
+	}
+	return err
+}
+
+// applyResets applies the reset policy. That takes one ListOffsets for each end of the log.
+func (c *consumer) applyResets(ctx context.Context, search *positionSearch) (missing error) {
+	for pc, version := range search.versions {
+		if pc.version == version {
+			c.planReset(pc, search)
+		}
+	}
+	for to, tps := range search.resets {
+		var found stream.Offsets
+		var err error
+		c.unlocked(func() { found, err = c.conn.listOffsets(ctx, to, c.config.Isolation, tps) })
+		if errors.Is(err, kafka.ErrUnknownTopic) {
+			missing = err
+		} else if err != nil {
+			return err
+		}
+		for pc, version := range search.versions {
+			if at, ok := found[pc.tp]; ok && pc.version == version {
+				if to == atStart && pc.skip.Removed() > 0 {
+					pc.skip.LogStart = at.Offset // retention may have gone on
+				}
+				c.resetTo(pc, at.Offset, true, search)
+			}
+		}
+	}
+	return missing
+}
+
+// planReset applies the reset policy, or lists the partition under the end of the log that it needs.
+func (c *consumer) planReset(pc *partitionConsumer, search *positionSearch) {
+	s := c.mu.subscription
+	m := c.mu.member
+	tp := pc.tp
+
+	// ResetLatest must not skip records that came after the subscription. So a partition that is newer than it is read
+	// from its start, and another from where it was revoked or ended then.
+	isFirst := !pc.outOfRange
+	wantsOldest := c.config.Reset == stream.ResetNearest && pc.outOfRange && pc.skip.Removed() > 0
+	switch {
+	case c.config.Reset == stream.ResetNone:
+		c.fail(pc, kafka.ErrNoOffset)
+	case s.metadata.leader(tp) < 0:
+		s.expireIn(retryInterval)
+	case c.config.Reset == stream.ResetEarliest || wantsOldest || isFirst && (s.isNew(pc) || search.isAdded[tp]):
+		search.resets[atStart] = append(search.resets[atStart], tp)
+	case isFirst && m != nil && m.revoked[tp] != nil && m.revoked[tp].position >= 0:
+		c.moveTo(pc, m.revoked[tp].position, false)
+	case isFirst && pc.subscribedEnd >= 0:
+		c.resetTo(pc, pc.subscribedEnd, false, search)
+	default:
+		search.resets[atEnd] = append(search.resets[atEnd], tp)
+	}
+}
+
+// isNew reports whether a partition was created after the subscription.
+func (s *subscription) isNew(pc *partitionConsumer) bool {
+	return s.initial.check(pc.tp) != nil || s.initial[pc.tp.Topic].id != pc.topicID
+}
+
+// resetTo sets the position that the reset policy has chosen, reports what that skips, and has it committed soon. Otherwise the next
+// owner would start at a later log end.
+func (c *consumer) resetTo(pc *partitionConsumer, offset int64, verified bool, search *positionSearch) {
+	if pc.outOfRange {
+		pc.skip.To = max(offset, pc.skip.LogStart)
+		c.client.reportSkip(pc.skip)
+	} else if start, ok := search.logStarts[pc.tp]; ok {
+		mayHaveRun := search.hasCommitted[pc.tp.Topic] || !c.commitsResets()
+		client.LogStartAtEnd(c.client.options.Logger, c.config.Group, pc.tp, offset-start.Offset, mayHaveRun)
+	}
+	c.moveTo(pc, offset, verified)
+	if c.startsAtEnd() && c.commitsResets() {
+		pc.resetTo = offset
+		c.mu.lastCommit = time.Time{}
+	}
+}
+
+// reportSkip is client.Notices.ReportSkip.
+func (c *clusterClient) reportSkip(skip client.Skip) {
+	c.notices.ReportSkip(skip, c.options.Logger, func(group string, tp stream.TopicPartition, from, to, removed int64) {
+		if event := c.options.RecordsSkipped; event != nil {
+			c.logs.Notify(func() { c.callRecovering(func() { event(group, tp, from, to, removed) }) })
+		}
+	})
+}
+
+// surveyStarts looks at the partitions in which a group is about to skip the records so far.
+func (c *consumer) surveyStarts(ctx context.Context, search *positionSearch) (err error) {
+	s := c.mu.subscription
+	var tps []stream.TopicPartition
+	for pc := range search.versions {
+		if !pc.outOfRange && pc.subscribedEnd != 0 && !s.isNew(pc) && s.metadata.leader(pc.tp) >= 0 {
+			tps = append(tps, pc.tp)
+		}
+	}
+	if len(tps) == 0 || c.config.Group == "" || !c.startsAtEnd() {
+		return nil
+	}
+	if err := c.loadEarlierOffsets(ctx, s); err != nil {
+		return err
+	}
+	var ends stream.Offsets
+	c.unlocked(func() { search.logStarts, ends, err = c.conn.bounds(ctx, stream.ReadUncommitted, tps) })
+
+	search.isAdded = map[stream.TopicPartition]bool{}
+	search.hasCommitted = map[string]bool{}
+	for topic, numbers := range byTopic(tps) {
+		earlier := s.earlierIn(topic)
+		search.hasCommitted[topic] = len(earlier) > 0
+		known := knownPartitions(earlier)
+		for _, n := range numbers {
+			if tp := partition(topic, n); err == nil && known > 0 && n >= known {
+				from, end := search.logStarts[tp].Offset, ends[tp].Offset
+				c.unlocked(func() { search.isAdded[tp], err = c.client.isNewerThanRead(ctx, tp, from, end, earlier) })
+			}
+		}
+	}
+	return err
+}
+
+// loadEarlierOffsets fills s.earlier, unless that has been done.
+func (c *consumer) loadEarlierOffsets(ctx context.Context, s *subscription) (err error) {
+	if s.earlier != nil {
+		return nil
+	}
+	tps := s.partitions()
+	var offsets stream.Offsets
+	c.unlocked(func() { offsets, err = c.conn.committed(ctx, c.config.Group, tps, false) })
+	if err == nil {
+		s.earlier = offsets
+	}
+	return err
+}
+
+// earlierIn returns the part of s.earlier that lies in a topic.
+func (s *subscription) earlierIn(topic string) stream.Offsets {
+	inTopic := stream.Offsets{}
+	for tp, at := range s.earlier {
+		if tp.Topic == topic {
+			inTopic[tp] = at
+		}
+	}
+	return inTopic
+}
+
+// Kafka does not tell when a partition was added. One counts as added since the group's last run if it follows knownPartitions, and
+// isNewerThanRead holds.
+
+// knownPartitions returns n if a group has offsets in exactly the first n partitions of a topic, and otherwise 0.
+func knownPartitions(offsets stream.Offsets) int32 {
+	n := int32(len(offsets))
+	for tp := range offsets {
+		if tp.Partition >= n {
+			return 0
+		}
+	}
+	return n
+}
+
+// isNewerThanRead reports whether the first record among a partition's offsets [from, end) is at least as new as all that a group with
+// these offsets has passed.
+func (c *clusterClient) isNewerThanRead(
+	ctx context.Context, tp stream.TopicPartition, from, end int64, offsets stream.Offsets,
+) (bool, error) {
+	first := int64(-1)
+	err := c.scan(ctx, tp, from, end, fetchOptions{maxBytes: 16 << 10}, func(r *kgo.Record) bool {
+		first = atTime(r.Timestamp)
+		return false
+	})
+	if err == nil && first >= 0 {
+		var newer stream.Offsets
+		newer, err = c.conn.listOffsets(ctx, first+1, stream.ReadUncommitted, partitionsOf(offsets))
+		isPassed := func(other stream.TopicPartition) bool { return newer[other].Offset < offsets[other].Offset }
+		return err == nil && !slices.ContainsFunc(partitionsOf(newer), isPassed), err
+	}
+	if isAny(err, kafka.ErrOffsetOutOfRange, kafka.ErrCorrupt, ErrAccessDenied) { // the first record cannot tell, and the skip is logged
+		return false, nil
+	}
+	return false, err
+}
