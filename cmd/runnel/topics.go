@@ -19,7 +19,7 @@ func init() { register(topicsCommand) }
 
 func topicsCommand(a *app) *cobra.Command {
 	return family("topics", "List, describe, create, alter, compact and delete topics",
-		topicsList(a), topicsDescribe(a), topicsCreate(a), topicsAlter(a), topicsCompact(a), topicsDelete(a))
+		topicsList(a), topicsDescribe(a), topicsCreate(a), topicsAlter(a), topicsCompact(a), topicsErase(a), topicsDelete(a))
 }
 
 func topicsList(a *app) *cobra.Command {
