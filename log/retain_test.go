@@ -65,7 +65,8 @@ func (e *env) whole(l *Log) {
 	}
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
-		if !ok && i.Name == fileMetadata || suffix == suffixSnapshot && base == l.mu.lastSnapshot {
+		if !ok && i.Name == fileMetadata || suffix == suffixSnapshot && base == l.mu.lastSnapshot ||
+			suffix == suffixStart && base == l.StartOffset() {
 			continue
 		}
 		known := suffix == suffixLog || suffix == suffixIndex || suffix == suffixTimeIndex || suffix == suffixSnapshot

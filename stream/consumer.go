@@ -37,7 +37,7 @@ import (
 type consumer struct {
 	e *Engine
 	c ConsumerConfig
-	// forProcess says that transactions commit the progress. The consumer itself commits only where the reset policy has put it.
+	// forProcess says that transactions commit the progress. The consumer itself commits only moves that have passed no input.
 	forProcess bool
 
 	polling        chans.Mutex   // held to poll or to replace the assignment

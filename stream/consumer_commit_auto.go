@@ -94,7 +94,7 @@ func (c *consumer) autoCommitEnabled() bool { return c.c.Group != "" && !c.c.Man
 func (c *consumer) commitsResets() bool { return c.autoCommitEnabled() || c.forProcess }
 
 // autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
-// commits run one at a time and never move an offset back. For Process they cover only the jumps of the reset policy.
+// commits run one at a time and never move an offset back. For Process they cover only the offsets in resetTo.
 func (c *consumer) autoCommit(ctx context.Context) error {
 	if !c.commitsResets() || c.forProcess && !c.hasUncommittedReset() {
 		return nil
@@ -106,6 +106,32 @@ func (c *consumer) autoCommit(ctx context.Context) error {
 		c.interceptCommit(cs)
 	}
 	return err
+}
+
+// commitPastMarkers has the next step of an idle poll commit the positions that have passed markers or aborted records. Once retention
+// removed those, Process's next run would take its offset for out of range. All earlier input is committed, or has been sought back to.
+func (c *consumer) commitPastMarkers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, pc := range c.mu.partitions {
+		if pc.position > pc.covered {
+			pc.covered = pc.position
+			c.noteReset(pc)
+		}
+	}
+}
+
+// retriesReset reports whether a reset is uncommitted in one of these partitions. The next poll then tries again.
+func (c *consumer) retriesReset(partitions Offsets) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for tp := range partitions {
+		if pc := c.mu.byTP[tp]; pc != nil && pc.resetTo >= 0 {
+			c.resetUncommitted.Store(true)
+			return true
+		}
+	}
+	return false
 }
 
 func (c *consumer) hasUncommittedReset() bool {

@@ -17,8 +17,8 @@ type Reset int8
 const (
 	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. There are two exceptions. If a
 	// member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then. If
-	// a partition was created after this consumer or another member of its group subscribed, or was added since the group has
-	// committed in the topic, it is read from its first record.
+	// a partition was created after this consumer or another member of its group subscribed, or was added since the oldest of
+	// the group's offsets in the topic was committed, it is read from its first record.
 	//
 	// If the record at the position has been removed, it jumps to the log end, past the records that are left. See
 	// Events.RecordsSkipped.

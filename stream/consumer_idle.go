@@ -12,6 +12,9 @@ func (c *consumer) pollInLoop(ctx context.Context, dst []Record) (int, error) {
 	if n > 0 || err != nil || c.e.o.ReadOnly { // another engine's appends send no notification
 		return n, err
 	}
+	if c.forProcess {
+		c.commitPastMarkers()
+	}
 	return c.sleepWhileIdle(ctx, dst)
 }
 

@@ -25,7 +25,8 @@ type partitionConsumer struct {
 	// committed caches the group's committed offset; -1: none, unknownOffset: not looked up yet.
 	committed    int64
 	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
-	resetTo      int64 // where the reset policy has put it, until that is committed; otherwise -1
+	resetTo      int64 // see noteReset; -1 once that is committed
+	covered      int64 // for Process: the position that it was given, or the end of its last input
 	lastPolled   int64 // position before the records that the last Poll returned; -1: it returned none
 	fromStart    bool  // created after the subscription: start at the first record
 	pinned       bool  // the application has read or set the position since the last poll; revokeIdle leaves it
@@ -61,7 +62,7 @@ const unknownOffset = -2
 func newPartitionConsumer(p *broker.Partition) *partitionConsumer {
 	return &partitionConsumer{
 		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1,
-		committed: unknownOffset, lastPolled: -1, resetTo: -1,
+		committed: unknownOffset, lastPolled: -1, resetTo: -1, covered: -1,
 	}
 }
 
@@ -70,6 +71,7 @@ func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 	pc.closeCursor()
 	pc.position, pc.epoch = offset, epoch
 	pc.next, pc.nextEpoch = offset, epoch
+	pc.covered = offset
 }
 
 // seek sets a position chosen by the application and clears any failure.

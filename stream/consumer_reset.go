@@ -220,7 +220,7 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 	return nil
 }
 
-// noteReset has the position committed soon, which the reset policy has just set; c.mu is held.
+// noteReset has a position committed soon that no record has led to; c.mu is held.
 func (c *consumer) noteReset(pc *partitionConsumer) {
 	pc.resetTo = pc.position
 	c.resetUncommitted.Store(true)

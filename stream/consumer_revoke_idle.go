@@ -19,13 +19,13 @@ func (c *consumer) beginBody() {
 	}
 }
 
-// beginTransform is beginBody for a transaction of Process, whose records start at from. rewind ends it.
-func (c *consumer) beginTransform(from map[TopicPartition]int64) {
+// beginTransform is beginBody for a transaction of Process, whose records lie between from and to. rewind ends it.
+func (c *consumer) beginTransform(from map[TopicPartition]int64, to Offsets) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for tp, offset := range from {
 		if pc := c.mu.byTP[tp]; pc != nil {
-			pc.processing = offset
+			pc.processing, pc.covered = offset, to[tp].Offset
 		}
 	}
 	c.beginBody()

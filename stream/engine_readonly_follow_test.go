@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -21,9 +20,7 @@ func besideAWriter(t *testing.T, fn func(t *testing.T, writer, reader *stream.En
 			synctest.Test(t, func(t *testing.T) {
 				disk := vfs.NewSim(1)
 				open := func(isReadOnly bool) *stream.Engine {
-					o := stream.Options{ReadOnly: isReadOnly}
-					internals.SetFS(&o, disk)
-					eng := kit.Must(stream.Open("/data", &o))(t)
+					eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: isReadOnly}))(t)
 					t.Cleanup(func() { report(t, eng.Close()) })
 					return eng
 				}

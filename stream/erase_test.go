@@ -4,7 +4,6 @@ import (
 	"context"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -14,9 +13,7 @@ import (
 func TestEraseKeysLeavesNoBytes(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	var o stream.Options
-	internals.SetFS(&o, disk)
-	eng := kit.Must(stream.Open("/data", &o))(t)
+	eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk}))(t)
 	defer func() { report(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 3, Cleanup: stream.CleanupCompact}))
 	p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), TransactionalID: "x"})

@@ -24,10 +24,12 @@ import (
 // eviction, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before that doubles from
 // 100 ms to 1 s.
 //
-// fn's context ends when the transaction times out, which is TransactionTimeout after its first record. After that, or an eviction for
-// MaxPollInterval, the next transaction takes a quarter of the records. The number doubles again while there is time to spare.
+// fn's context ends when the transaction times out, which is TransactionTimeout after its first output, or soon after MaxPollInterval.
+// It is then repeated, whatever fn returns, with a quarter of the records. The number doubles again whenever twice as many would take
+// less than half of the time.
 //
-// With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing.
+// With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing. When it is idle, it also
+// commits past the markers and aborted records that follow its last input, so that their removal causes no reset.
 //
 // State in memory must follow the transactions: see ProcessConfig.OnTxnEnd.
 //
@@ -122,7 +124,7 @@ func (d *processDriver) Poll(ctx context.Context, max int) (int, error) {
 
 	d.records = records
 	d.from, d.to = offsetRanges(records) // before fn can modify the records
-	d.consumer.beginTransform(d.from)
+	d.consumer.beginTransform(d.from, d.to)
 	return len(records), nil
 }
 
@@ -140,6 +142,9 @@ func offsetRanges(rs []Record) (from map[TopicPartition]int64, to Offsets) {
 }
 
 func (d *processDriver) Begin(ctx context.Context) error {
+	if d.consumer.retriesReset(d.to) {
+		return client.ErrStartNotCommitted
+	}
 	tx, err := d.producer.Begin(ctx)
 	if err != nil {
 		return err

@@ -317,6 +317,8 @@ var commandCalls = []call{
 	commandLine("topics_alter,compaction", wholeTopic, "topics alter $DIR --topic t --config cleanup.policy=compact --dry-run"),
 	commandLine("topics_compact", constant, "topics compact $DIR --topic new$N").
 		afterCommands("topics create $DIR --topic new$N --delete-finished", "produce $DIR --topic new$N"),
+	commandLine("topics_erase", constant, "topics erase $DIR --topic new$N --key k").
+		afterCommands("topics create $DIR --topic new$N --config cleanup.policy=compact"),
 	commandLine("topics_delete", constant, "topics delete $DIR --topic new$N").
 		afterCommands("topics create $DIR --topic new$N", "produce $DIR --topic new$N"),
 	commandLine("perf_produce", constant, "perf produce $DIR --topic perf --num-records 100"),

@@ -172,7 +172,8 @@ func (h *offsetHolds) add(group string, n int) {
 	if h.byGroup == nil {
 		h.byGroup = map[string]int{}
 	}
-	if h.byGroup[group] += n; h.byGroup[group] == 0 {
+	h.byGroup[group] += n
+	if h.byGroup[group] == 0 {
 		delete(h.byGroup, group)
 	}
 }

@@ -195,7 +195,7 @@ func newManualClockBroker(t *testing.T) *manualClockBroker {
 	d := &manualClockBroker{T: t}
 	b, err := Open(Options{
 		FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30,
-		WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) },
+		Logger: slog.New(slog.DiscardHandler), WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) },
 	})
 	kit.Check(t, err)
 	t.Cleanup(func() { kit.Check(t, b.Close()) })

@@ -497,7 +497,7 @@ func (t *Topic) configure(given map[string]string) error {
 	return nil
 }
 
-// storeConfig makes settings the topic's own, and warns if they cannot keep its limit of size.
+// storeConfig makes settings the topic's own, and warns if its retention will keep more than they seem to say.
 func (t *Topic) storeConfig(given map[string]string) error {
 	c, err := parseFitting(given, t.info.FitsSegments)
 	if err != nil {
@@ -506,6 +506,9 @@ func (t *Topic) storeConfig(given map[string]string) error {
 	t.config.Store(&topicConfig{given, c})
 	if t.b.Cleans() {
 		c.WarnOfLargeSegments(t.b.o.Logger, t.Name())
+	}
+	if t.b.Cleans() && !c.Delete && (c.Retention >= 0 || c.RetentionBytes >= 0) {
+		t.b.o.Logger.Warn("the topic's retention has no effect, since its cleanup.policy lacks delete", "topic", t.Name())
 	}
 	return nil
 }

@@ -83,7 +83,8 @@ func (n *Notices) setSlow(group, transactionalID, reason string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if reason == "" {
-		if delete(n.slow[group], transactionalID); len(n.slow[group]) == 0 {
+		delete(n.slow[group], transactionalID)
+		if len(n.slow[group]) == 0 {
 			delete(n.slow, group)
 		}
 		return

@@ -20,6 +20,9 @@ var (
 	ErrAbortInProcess = fmt.Errorf("Txn.Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
 )
 
+// ErrStartNotCommitted is for ProcessDriver.Begin. If the input were processed and failed, the next run would start behind it.
+var ErrStartNotCommitted = fmt.Errorf("%w: where the group starts has not been committed yet", kafka.ErrTimeout)
+
 // ProcessDriver is the consumer and the transactional producer behind one call of Process. It holds one input, the
 // records of the last Poll, and one transaction at a time. One goroutine calls it.
 type ProcessDriver interface {

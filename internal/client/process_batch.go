@@ -18,6 +18,9 @@ const (
 	targetLoad = 0.5
 )
 
+// evictionDelay is the fraction of MaxPollInterval by which an eviction may be late. Until then a commit can still succeed.
+const evictionDelay = 8
+
 // call describes a call of the function.
 type call struct {
 	records int
@@ -61,59 +64,69 @@ func (p *Process) grow(c call) {
 	}
 }
 
-// callFunction calls the function with a context that also ends when its transaction times out. That is then the failure, whatever the
-// function returns: it may have left a part of its records undone.
+// callFunction calls the function with a context that also ends when its transaction can no longer commit. That is then the failure,
+// whatever the function returns: it may have left a part of its records undone.
 func (p *Process) callFunction(txnCtx context.Context, records int) (c call, failure error) {
 	// One context serves until a timeout, because a function may start work that outlasts its call.
 	if p.fnCtx == nil {
 		p.fnCtx, p.endFnCtx = context.WithCancelCause(txnCtx)
 	}
 	end := p.endFnCtx
-	clock := &txnClock{timeout: p.TxnTimeout, onTimeout: func() { end(p.errTimedOut()) }}
-	defer clock.stop() // also if the function panics
+	txnClock := &deadline{name: "TransactionTimeout", limit: p.TxnTimeout, end: end}
+	pollClock := &deadline{name: "MaxPollInterval", limit: kafka.SaturatingAdd(p.MaxPollInterval, p.MaxPollInterval/evictionDelay), end: end}
+	defer txnClock.stop() // also if the function panics
+	defer pollClock.stop()
 
-	began := time.Now()
-	failure = p.Driver.Transform(p.fnCtx, clock.start)
-	c = call{records: records, took: time.Since(began), wasOpen: clock.stop()}
-	if c.wasOpen < p.TxnTimeout {
+	pollClock.start()
+	failure = p.Driver.Transform(p.fnCtx, txnClock.start)
+	c = call{records: records, took: pollClock.stop(), wasOpen: txnClock.stop()}
+	var timeout error
+	switch {
+	case c.wasOpen >= txnClock.limit:
+		timeout = txnClock.err()
+	case c.took >= pollClock.limit:
+		timeout = pollClock.err()
+	default:
 		return c, failure
 	}
-	clock.onTimeout()
+	end(timeout)
 	p.fnCtx = nil
-	if kafka.IsFatal(failure) {
+	switch {
+	case kafka.IsFatal(failure):
 		return c, failure
+	case failure != nil: // only as text: the end of the context may have caused it, and it must not count as permanent
+		return c, fmt.Errorf("%w (the function has returned: %v)", timeout, failure)
 	}
-	return c, p.errTimedOut()
+	return c, timeout
 }
 
-func (p *Process) errTimedOut() error {
-	return fmt.Errorf("%w: TransactionTimeout, %v, has passed", kafka.ErrTxnAborted, p.TxnTimeout)
-}
-
-// txnClock measures for how long a transaction has been open. As for the coordinator, that begins with its first record or offsets.
-type txnClock struct {
-	timeout   time.Duration
-	onTimeout func()
+// deadline ends the function's context when a time limit has passed.
+type deadline struct {
+	name  string
+	limit time.Duration
+	end   context.CancelCauseFunc
 
 	first sync.Once
 	began time.Time
 	timer *time.Timer
 }
 
-// start may be called for each record, on any goroutine.
-func (c *txnClock) start() {
-	c.first.Do(func() {
-		c.began = time.Now()
-		c.timer = time.AfterFunc(c.timeout, c.onTimeout)
+func (d *deadline) err() error { return fmt.Errorf("%w: %s has passed", kafka.ErrTxnAborted, d.name) }
+
+// start begins the time, unless that is running. It may be called on any goroutine.
+func (d *deadline) start() {
+	d.first.Do(func() {
+		d.began = time.Now()
+		d.timer = time.AfterFunc(d.limit, func() { d.end(d.err()) })
 	})
 }
 
-// stop returns the time since the first start, or 0. It is below the timeout only if onTimeout is never called.
-func (c *txnClock) stop() time.Duration {
-	c.first.Do(func() {})
-	if c.timer == nil {
+// stop returns the time since the first start, or 0. It is below the limit only if the deadline never ends the context.
+func (d *deadline) stop() time.Duration {
+	d.first.Do(func() {})
+	if d.timer == nil {
 		return 0
 	}
-	c.timer.Stop()
-	return time.Since(c.began)
+	d.timer.Stop()
+	return time.Since(d.began)
 }

@@ -37,25 +37,30 @@ func (s *script) call(name string) error {
 	return err
 }
 
-func (s *script) Poll(context.Context) (bool, error) {
+func (s *script) Poll(context.Context, int) (int, error) {
 	if s.committed {
-		return false, kafka.ErrClosed
+		return 0, kafka.ErrClosed
 	}
-	return true, nil
+	return 1, nil
 }
 
-func (s *script) Begin(context.Context) error     { return s.call("begin") }
-func (s *script) Transform(context.Context) error { return s.call("fn") }
-func (s *script) Commit(context.Context) error    { return s.call("commit") }
-func (s *script) Abort(context.Context) error     { return s.call("abort") }
-func (s *script) InterceptCommit()                { s.committed = true }
-func (s *script) SeekBack()                       { _ = s.call("seek") }
-func (s *script) DropInput()                      {}
+func (s *script) Begin(context.Context) error             { return s.call("begin") }
+func (s *script) Transform(context.Context, func()) error { return s.call("fn") }
+func (s *script) SendOffsets(context.Context) error       { return nil }
+func (s *script) Commit(context.Context) error            { return s.call("commit") }
+func (s *script) Abort(context.Context) error             { return s.call("abort") }
+func (s *script) InterceptCommit()                        { s.committed = true }
+func (s *script) SeekBack()                               { _ = s.call("seek") }
+func (s *script) DropInput()                              {}
 
 func (s *script) Sleep(_ context.Context, delay time.Duration) error { return s.call(delay.String()) }
 
 func (s *script) CloseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithCancel(ctx)
+}
+
+func newProcess(driver ProcessDriver) *Process {
+	return &Process{Driver: driver, Logger: discard, Notices: new(Notices), MaxRecords: 1, TxnTimeout: time.Hour, MaxPollInterval: time.Hour}
 }
 
 func TestProcessSteps(t *testing.T) {
@@ -93,10 +98,9 @@ func TestProcessSteps(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			driver := &script{errs: c.errs}
-			p := Process{
-				Driver: driver, Permanent: []error{errNoACL}, Logger: discard,
-				OnTxnEnd: func(o TxnOutcome) { _ = driver.call(o.String()) },
-			}
+			p := newProcess(driver)
+			p.Permanent = []error{errNoACL}
+			p.OnTxnEnd = func(o TxnOutcome) { _ = driver.call(o.String()) }
 			if err := p.Run(t.Context()); !errors.Is(err, c.err) {
 				t.Errorf("Run returned %v, want %v", err, c.err)
 			}
@@ -114,7 +118,8 @@ func TestProcessDoesNotWaitInVainForACluster(t *testing.T) {
 		"begin fn commit abort abort": {"commit": strange, "abort": strange},
 	} {
 		driver := &script{errs: errs}
-		p := Process{Driver: driver, IsOnCluster: true, Logger: discard}
+		p := newProcess(driver)
+		p.IsOnCluster = true
 		if err := p.Run(t.Context()); !errors.Is(err, errBoom) {
 			t.Errorf("Run returned %v, want %v", err, errBoom)
 		}

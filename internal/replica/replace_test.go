@@ -25,7 +25,8 @@ func leftBehind(t *testing.T, store *memstore.Store, isKilled bool) *machine {
 	} else {
 		m.close()
 	}
-	newMachine(t, store).open().write("b").fill("later", 1100<<10).close()
+	// After an upload the next waits for its interval. Otherwise it could take a part of the records, and leave too few for an object.
+	newMachine(t, store).open().write("b").ship().fill("later", 1100<<10).close()
 	return m
 }
 

@@ -23,7 +23,7 @@ type consumer struct {
 	client *clusterClient
 	config stream.ConsumerConfig
 	eager  bool // an assignor expects every member to give up all partitions before it joins
-	// forProcess says that transactions commit the progress. The consumer itself commits only where the reset policy has put it.
+	// forProcess says that transactions commit the progress. The consumer itself commits only moves that have passed no input.
 	forProcess bool
 	conn       *conn
 	turn       chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu

@@ -329,6 +329,31 @@ func (c *consumer) commitResets(ctx context.Context) error {
 	return nil
 }
 
+// commitPastMarkers has commitResets cover the quiet partitions whose positions have passed markers or aborted records. Once retention
+// removed those, Process's next run would take its offset for out of range. It is only for a poll, at which all earlier input is
+// committed or has been sought back to. mu is held.
+func (c *consumer) commitPastMarkers() {
+	for _, pc := range c.mu.partitions {
+		if pc.position > pc.covered && pc.position == pc.lastSeen {
+			pc.resetTo, pc.covered = pc.position, pc.position
+		}
+		pc.lastSeen = pc.position
+	}
+}
+
+// retriesReset reports whether a reset is uncommitted in one of these partitions. The next poll then tries again.
+func (c *consumer) retriesReset(partitions stream.Offsets) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for tp := range partitions {
+		if pc := c.mu.partitions[tp]; pc != nil && pc.resetTo >= 0 {
+			c.mu.lastCommit = time.Time{}
+			return true
+		}
+	}
+	return false
+}
+
 // renewalInterval is the time between two calls of renewOffsets: half of Kafka's offsets.retention.check.interval.ms.
 const renewalInterval = 5 * time.Minute
 
@@ -342,7 +367,7 @@ func (c *consumer) renewOffsets(ctx context.Context) (err error) {
 	c.mu.lastRenewal = time.Now()
 	var quiet []stream.TopicPartition
 	for tp, pc := range c.mu.partitions {
-		if pc.position >= 0 && pc.position == pc.lastSeen && !pc.deleted {
+		if pc.position >= 0 && pc.position == pc.lastSeen && !pc.deleted && !pc.stopped() { // another may read a paused one
 			quiet = append(quiet, tp)
 		}
 		pc.lastSeen = pc.position
@@ -369,6 +394,9 @@ func (c *consumer) renewOffsets(ctx context.Context) (err error) {
 func (c *consumer) commitIfDue(ctx context.Context) error {
 	if time.Since(c.mu.lastCommit) < c.config.CommitInterval {
 		return nil
+	}
+	if c.forProcess {
+		c.commitPastMarkers()
 	}
 	// A poll goes on after a rebalance or a deleted topic, but not after another instance has fenced the member.
 	err := c.autoCommit(ctx)

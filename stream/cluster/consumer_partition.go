@@ -23,9 +23,10 @@ type partitionConsumer struct {
 	verified      bool        // position is known to lie in the log
 	unfinished    int64       // the first offset in a loop body, or -1
 	subscribedEnd int64       // from subscription.ends, or -1
-	resetTo       int64       // where the reset policy has put it, until that is committed; otherwise -1
+	resetTo       int64       // a position that no record has led to, until it is committed; otherwise -1
 	delivered     int64       // the offset after the last record that a poll has returned
-	lastSeen      int64       // the position at the last call of renewOffsets
+	covered       int64       // the same, or the position that it was given since
+	lastSeen      int64       // the position at the last call of renewOffsets or commitPastMarkers
 	isSought      bool        // the application has set the position, and no fetch has succeeded there
 	skip          client.Skip // with outOfRange: the jump, which lacks its To
 
@@ -53,7 +54,7 @@ func (c *consumer) add(tps []stream.TopicPartition) (added []stream.TopicPartiti
 		if c.mu.partitions[tp] == nil && !c.mu.closed {
 			pc := &partitionConsumer{
 				tp: tp, topicID: c.mu.subscription.metadata[tp.Topic].id, position: -1, epoch: -1, unfinished: -1,
-				subscribedEnd: -1, resetTo: -1, lastSeen: -1, nextEpoch: -1, leaderEpoch: -1, generation: c.identity().Generation,
+				subscribedEnd: -1, resetTo: -1, lastSeen: -1, covered: -1, nextEpoch: -1, leaderEpoch: -1, generation: c.identity().Generation,
 			}
 			if end, ok := c.mu.subscription.takeEnd(tp); ok {
 				pc.subscribedEnd = end.Offset
@@ -96,6 +97,7 @@ func (c *consumer) moveTo(pc *partitionConsumer, offset int64, verified bool) {
 	pc.verified = verified
 	pc.outOfRange = false
 	pc.isSought = false
+	pc.covered = offset
 	pc.resetTo = min(pc.resetTo, offset)
 	c.discard(pc)
 	c.clearFailure(pc)

@@ -261,7 +261,7 @@ func (c *consumer) take(call *pollCall) {
 		pc.buffered[0] = nil
 		pc.buffered = pc.buffered[1:]
 		pc.position = r.Offset + 1
-		pc.delivered = pc.position
+		pc.delivered, pc.covered = pc.position, pc.position
 		pc.epoch = r.LeaderEpoch
 		c.mu.lastPartition = pc.tp
 		c.mu.lastOffset = r.Offset

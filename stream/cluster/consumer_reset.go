@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -190,8 +191,10 @@ func (c *consumer) surveyStarts(ctx context.Context, search *positionSearch) (er
 		earlier := s.earlierIn(topic)
 		search.hasCommitted[topic] = len(earlier) > 0
 		known := knownPartitions(earlier)
+		maps.DeleteFunc(earlier, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return s.metadata.leader(tp) < 0 })
 		for _, n := range numbers {
-			if tp := partition(topic, n); err == nil && known > 0 && n >= known {
+			tp := partition(topic, n)
+			if err == nil && !s.manual && known > 0 && n >= known {
 				from, end := search.logStarts[tp].Offset, ends[tp].Offset
 				c.unlocked(func() { search.isAdded[tp], err = c.client.isNewerThanRead(ctx, tp, from, end, earlier) })
 			}
@@ -226,7 +229,7 @@ func (s *subscription) earlierIn(topic string) stream.Offsets {
 }
 
 // Kafka does not tell when a partition was added. One counts as added since the group's last run if it follows knownPartitions, and
-// isNewerThanRead holds.
+// isNewerThanRead holds. With Assign none does, since other consumers of a new group may just have begun the first partitions.
 
 // knownPartitions returns n if a group has offsets in exactly the first n partitions of a topic, and otherwise 0.
 func knownPartitions(offsets stream.Offsets) int32 {

@@ -252,3 +252,49 @@ func TestGroupLagLeavesOutAbortedRecords(t *testing.T) {
 		kit.Eq(t, "after its commit", lag().Records, either[int64](c, 4, 5)) // a cluster counts the marker
 	})
 }
+
+// An idle Process commits past the marker behind its last input, so that the marker's removal does not make its next run jump.
+func TestProcessCommitsPastMarkers(t *testing.T) {
+	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
+		ctx := t.Context()
+		create(t, c, "t", 1)
+		end, _ := processFromTheEnd(t, c, func([]stream.Record) error { return nil })
+		awaitOffsets(t, c, "g", 1)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "input"})
+		for _, finish := range []func(stream.Txn, context.Context) error{stream.Txn.Commit, stream.Txn.Abort} {
+			tx := kit.Must(p.Begin(ctx))(t)
+			kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+			kit.Check(t, finish(tx, ctx))
+			time.Sleep(20 * time.Second)
+		}
+		kit.Is(t, end(), context.Canceled)
+		kit.Check(t, c.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("t", 0): 4}))
+
+		fill(t, c, tp("t", 0), 0, 1)
+		_, ended := processFromTheEnd(t, c, func([]stream.Record) error { return errBoom })
+		kit.Receive(t, hang, "the record is delivered", ended)
+		kit.Eq(t, "events", o.events.String(), "")
+	})
+}
+
+// Process calls its function only once its start is stored, so a failure of both loses nothing.
+func TestProcessWaitsForTheCommitOfItsStart(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		create(t, e, "t", 1)
+		streamtest.FailNextCommit(t, e)
+		config := stream.ProcessConfig{
+			Producer: stream.ProducerConfig{TransactionalID: "starts"},
+			Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Listener: onAssigned(func() { fill(t, e, tp("t", 0), 0, 1) })},
+		}
+		kit.Is(t, e.Process(t.Context(), config, func(context.Context, stream.Txn, []stream.Record) error { return errBoom }), errBoom)
+		_, ended := processFromTheEnd(t, e, func([]stream.Record) error { return errBoom })
+		kit.Receive(t, hang, "the record is delivered again", ended)
+	})
+}
+
+// onAssigned is a listener that hears only of new partitions.
+type onAssigned func()
+
+func (f onAssigned) Assigned([]stream.TopicPartition) { f() }
+func (onAssigned) Revoked([]stream.TopicPartition)    {}
+func (onAssigned) Lost([]stream.TopicPartition)       {}

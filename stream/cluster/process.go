@@ -93,6 +93,9 @@ func (d *processDriver) notePositions(records []stream.Record) {
 }
 
 func (d *processDriver) Begin(ctx context.Context) error {
+	if d.consumer.retriesReset(d.from) {
+		return client.ErrStartNotCommitted
+	}
 	tx, err := d.producer.Begin(ctx)
 	if err != nil {
 		return err

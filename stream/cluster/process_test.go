@@ -115,6 +115,7 @@ func TestProcessThatSendsLast(t *testing.T) {
 		})
 		streamtest.WaitCaughtUp(t, c, "g", "t")
 		kit.Eq(t, "output", values(drain(t, c, stream.ReadCommitted, tp("out", 0))), numbers(0, 8))
+		kit.Contains(t, o.String(), "MaxPollInterval has passed (the function has returned: context canceled)")
 		kit.Eq(t, "warnings", o.Count("has used up MaxPollInterval (10s) on 8"), 1)
 	})
 }

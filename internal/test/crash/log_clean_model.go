@@ -341,7 +341,7 @@ func checkFiles(fsys vfs.FS, dir string, start int64) error {
 		switch known := slices.Contains(bases, base); {
 		case suffix == "snapshot" && !known:
 			extra++
-		case suffix == "log" || suffix == "metadata" ||
+		case suffix == "log" || suffix == "metadata" || suffix == "start" && base <= start ||
 			known && (suffix == "index" || suffix == "timeindex" || suffix == "snapshot"):
 			continue
 		default:

@@ -85,6 +85,9 @@ func TestUnexpectedDeletionsAreLogged(t *testing.T) {
 		time.Sleep(2 * time.Hour)
 		kit.Contains(t, log.String(), "committed offsets have expired", "group=behind partitions=1")
 
+		kit.Check(t, eng.Admin().AlterTopic(ctx, "t", map[string]string{"cleanup.policy": "compact"}))
+		kit.Contains(t, log.String(), "retention has no effect")
+
 		create(t, eng, "keyless", 1)
 		fill(t, eng, tp("keyless", 0), 0, 7)
 		kit.Check(t, eng.Admin().AlterTopic(ctx, "keyless", map[string]string{"cleanup.policy": "compact"}))
