@@ -107,6 +107,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 		m := busy(t, eng)
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
 		m.Standby = new(stream.StandbyMetrics)
+		m.SkippedRecords = map[string]int64{"billing": 3}
 		for _, f := range m.Families() {
 			kit.Eq(t, f.Name+" has samples", len(f.Samples) > 0, true)
 		}
