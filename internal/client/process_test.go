@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -127,4 +128,24 @@ func TestProcessDoesNotWaitInVainForACluster(t *testing.T) {
 			t.Errorf("calls: %s, want %s", got, want)
 		}
 	}
+}
+
+// lateScript's first call of the function sends, and returns nil when its context ends.
+type lateScript struct{ script }
+
+func (s *lateScript) Transform(ctx context.Context, onSend func()) error {
+	onSend()
+	if !slices.Contains(s.calls, "fn") {
+		<-ctx.Done()
+	}
+	return s.call("fn")
+}
+
+// Kafka would still commit for some seconds after the timeout, but the function may have stopped early.
+func TestProcessNeverCommitsAfterItsTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		driver := new(lateScript)
+		kit.Is(t, newProcess(driver).Run(t.Context()), kafka.ErrClosed)
+		kit.Eq(t, "calls", strings.Join(driver.calls, " "), "begin fn abort seek 100ms begin fn commit")
+	})
 }
