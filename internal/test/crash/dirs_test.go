@@ -127,6 +127,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithKinds {
 			t.Run(version+"/"+oldKinds, func(t *testing.T) { openOldKinds(t, filepath.Join(home, oldKinds)) })
 		}
+		if numberOfArchive(t, version) >= firstWithAdditions {
+			t.Run(version+"/"+oldAdditions, func(t *testing.T) { openOldAdditions(t, filepath.Join(home, oldAdditions)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -301,6 +304,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldSuccessionDir(t, filepath.Join(home, oldSuccession))
 	makeOldRecoveryDir(t, filepath.Join(home, oldRecovery))
 	makeOldKindsDir(t, filepath.Join(home, oldKinds))
+	makeOldAdditionsDir(t, filepath.Join(home, oldAdditions))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
