@@ -312,7 +312,7 @@ func (c *cleanScan) absent(r *batch.Record) error {
 	return nil
 }
 
-// checkFiles reports files in a partition's directory that belong to no segment, given the log start offset.
+// checkFiles reports files in a partition's directory that belong to no segment, given the log start offset, or 0.
 func checkFiles(fsys vfs.FS, dir string, start int64) error {
 	infos, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -341,7 +341,7 @@ func checkFiles(fsys vfs.FS, dir string, start int64) error {
 		switch known := slices.Contains(bases, base); {
 		case suffix == "snapshot" && !known:
 			extra++
-		case suffix == "log" || suffix == "metadata" || suffix == "start" && base <= start ||
+		case suffix == "log" || suffix == "metadata" || suffix == "start" && (base <= start || start == 0) ||
 			known && (suffix == "index" || suffix == "timeindex" || suffix == "snapshot"):
 			continue
 		default:
