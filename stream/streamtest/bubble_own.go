@@ -54,10 +54,18 @@ func (ws *bubbleWatches) add(t testing.TB) {
 		ws.byBubble = map[string]*ownWatch{}
 	}
 	ws.byBubble[bubble] = &ownWatch{stallWatch: stallWatch{limit: stallLimit}, test: t.Name()}
+
+	// A goroutine that is left can keep the bubble from ending. Otherwise no sample should disturb the tests that follow.
+	t.Cleanup(func() {
+		if explainStall(stacksByBubble()[bubble]) == "" {
+			ws.mu.Lock()
+			defer ws.mu.Unlock()
+			delete(ws.byBubble, bubble)
+		}
+	})
 }
 
-// sample returns which test stands still and why, or "". It drops the watches of bubbles that have ended. A cleanup of the test could
-// not do that, since a bubble may also hang after its test, when a goroutine is left.
+// sample returns which test stands still and why, or "". It drops the watches of bubbles that have ended.
 func (ws *bubbleWatches) sample() string {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -40,7 +40,7 @@ func TestStalledBubbleIsExplained(t *testing.T) {
 	}
 }
 
-// A bubble of the test's own is watched from the call of Kafka until its last goroutine has ended.
+// A bubble of the test's own is watched from the call of Kafka until it ends.
 func TestStallInAnOwnBubbleIsExplained(t *testing.T) {
 	var watches bubbleWatches
 	var mutex sync.Mutex
@@ -50,7 +50,8 @@ func TestStallInAnOwnBubbleIsExplained(t *testing.T) {
 		defer close(ended)
 		synctest.Test(t, func(t *testing.T) {
 			watches.add(t)
-			go mutex.Lock()
+			mutex.Lock()
+			defer mutex.Unlock()
 		})
 	}()
 	var stall string

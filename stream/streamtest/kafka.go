@@ -31,11 +31,12 @@ type KafkaBroker struct {
 // the test binary ends with the cause. In a bubble of Run, only the test fails.
 func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	t.Helper()
+	if inVirtualTime() {
+		ownBubbles.add(t) // first, so that its cleanup follows the engine's
+	}
 	eng := New(t, opts...)
 	var ln net.Listener
-	if inVirtualTime() {
-		ownBubbles.add(t)
-	} else {
+	if !inVirtualTime() {
 		var err error
 		if ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 			t.Logf("cannot listen on loopback, so only Dial reaches the broker: %v", err)
