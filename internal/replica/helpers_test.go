@@ -140,7 +140,10 @@ func (m *machine) write(value string) *machine {
 func (m *machine) fill(topic string, size int) *machine {
 	m.t.Helper()
 	value := noise(min(size, 64<<10))
-	for range size / len(value) {
+	for i := range size / len(value) {
+		if i < 2 { // an upload that is due must not take a part of the records that depends on the order of goroutines
+			synctest.Wait()
+		}
 		m.produce(stream.Record{Topic: topic, Value: value})
 	}
 	return m

@@ -78,7 +78,7 @@ func (m *machine) shipWithin(limit time.Duration) {
 // The copy and its restore take little more than the link needs for the data. On the slowest link, the first two transfers are lost. (R8)
 func TestSlowLinks(t *testing.T) {
 	size := kit.Size(25<<20, 48<<20)
-	for bitsPerSecond, lost := range map[int64]int64{3e6: 0, 5e5: 0, 3e4: 8 << 20} {
+	for bitsPerSecond, lost := range map[int64]int64{3e6: 0, 5e5: 0, 3e4: 16 << 20} {
 		runWithStore(t, fmt.Sprint(bitsPerSecond), func(t *testing.T, store *memstore.Store) {
 			link := newSlowStore(store, bitsPerSecond)
 			most := int64(size)*105/100 + lost

@@ -91,6 +91,7 @@ func (w workerClient) NewQueue(ctx context.Context, config stream.QueueConfig) (
 	// The worker's own call reports what is wrong with the configuration.
 	if !slices.Contains(c.queues, config.Group) && config.Validate() == nil && c.keeper.stand(config) == nil {
 		c.queues = append(c.queues, config.Group)
+		synctest.Wait() // it serves before it has joined the group, and the worker would begin a term too if it found that empty
 	}
 	defer synctest.Wait() // the keeper copies the records of new topics
 	return w.Client.NewQueue(ctx, config)
