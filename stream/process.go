@@ -25,8 +25,8 @@ import (
 // 100 ms to 1 s.
 //
 // fn's context ends when the transaction times out, which is TransactionTimeout after its first output, or soon after MaxPollInterval.
-// It is then repeated, whatever fn returns, with a quarter of the records. The number doubles again whenever twice as many would take
-// less than half of the time.
+// It is then repeated with a quarter of the records, so an error of fn's own counts only once it has a single record. The number
+// doubles again whenever twice as many would take less than half of the time.
 //
 // With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing. When it is idle, it also
 // commits past the markers and aborted records that follow its last input, so that their removal causes no reset.

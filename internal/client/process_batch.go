@@ -65,7 +65,7 @@ func (p *Process) grow(c call) {
 }
 
 // callFunction calls the function with a context that also ends when its transaction can no longer commit. That is then the failure,
-// whatever the function returns: it may have left a part of its records undone.
+// even if the function returns nil: it may have left a part of its records undone.
 func (p *Process) callFunction(txnCtx context.Context, records int) (c call, failure error) {
 	// One context serves until a timeout, because a function may start work that outlasts its call.
 	if p.fnCtx == nil {
@@ -91,8 +91,10 @@ func (p *Process) callFunction(txnCtx context.Context, records int) (c call, fai
 	}
 	end(timeout)
 	p.fnCtx = nil
+	// An error that does not name the context may still be due to its end. Only when no smaller batch is left to try does it stand.
+	isOwn := failure != nil && records == 1 && !isAny(failure, context.Canceled, context.DeadlineExceeded)
 	switch {
-	case kafka.IsFatal(failure):
+	case kafka.IsFatal(failure) || isOwn:
 		return c, failure
 	case failure != nil: // only as text: the end of the context may have caused it, and it must not count as permanent
 		return c, fmt.Errorf("%w (the function has returned: %v)", timeout, failure)

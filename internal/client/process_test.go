@@ -149,3 +149,11 @@ func TestProcessNeverCommitsAfterItsTimeout(t *testing.T) {
 		kit.Eq(t, "calls", strings.Join(driver.calls, " "), "begin fn abort seek 100ms begin fn commit")
 	})
 }
+
+// An error of the function's own ends Process, also if it comes after the timeout.
+func TestProcessReturnsALateError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		driver := &lateScript{script{errs: map[string][]error{"fn": {errBoom}}}}
+		kit.Is(t, newProcess(driver).Run(t.Context()), errBoom)
+	})
+}
