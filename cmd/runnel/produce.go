@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -115,13 +116,14 @@ func (p *consoleProducer) run(t *ops.Target) error {
 		p.a.out.Notef("type one record per line; Ctrl-D ends the input")
 	}
 	syncsRemotely := !typed && p.syncsRemotely(t)
+	isFile := canSeek(p.a.stdin) // before the reading begins
 	ctx, cancel := context.WithCancel(p.a.ctx)
 	defer cancel()
 	input := p.read(ctx)
 	needsConfirming := false
 	for more := true; more && err == nil; {
 		more, err = p.collect(input)
-		p.req.Unsynced = syncsRemotely && more && p.isInputAhead
+		p.req.Unsynced = syncsRemotely && more && (isFile || p.isInputAhead)
 		needsConfirming = needsConfirming || p.req.Unsynced
 		if sendErr := p.send(t); sendErr != nil { // it is about an earlier line
 			err = sendErr
@@ -136,6 +138,16 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	p.repeats.noteTotal(p.a.out.Notef)
 	return errors.Join(err, p.a.out.result(map[string]any{"topic": p.req.Topic, "produced": p.produced},
 		"%s produced to %s", english.Plural(p.produced, "record", ""), p.req.Topic))
+}
+
+// canSeek tells a file from a pipe. A file never waits for a writer, however slowly a busy machine reads it.
+func canSeek(input io.Reader) bool {
+	seeker, ok := input.(io.Seeker)
+	if !ok {
+		return false
+	}
+	_, err := seeker.Seek(0, io.SeekCurrent)
+	return err == nil
 }
 
 // syncsRemotely reports whether each request would wait for an upload. A program of an earlier release does not tell.
