@@ -54,11 +54,13 @@ func (m *maintenance) run() {
 	ticker := tick.Every(maintenanceInterval)
 	defer ticker.Stop()
 	for {
+		// A request can give up just after the outage has ended, with an error from before.
+		wasDown := w.health.get(storeFault) != nil
 		err := m.step()
 		if w.working.Err() != nil {
 			return
 		}
-		if isOutage(err) && w.health.get(storeFault) != nil {
+		if isOutage(err) && (wasDown || w.health.get(storeFault) != nil) {
 			err = nil // the outage is known, and the increment that ends it starts the next step
 		}
 		w.health.set(baseFault, err)
