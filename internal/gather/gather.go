@@ -22,9 +22,10 @@ import (
 const Many = 8
 
 const (
-	// The leader gives up after this many yields without a new caller. The second limit applies while Callers.Slow
-	// reports one.
-	maxIdleYields = 256
+	// maxIdleYields is the number of yields without a new caller after which the leader gives up, or sleeps for a slow caller.
+	// Each yield wakes a thread, which on a busy machine costs more than the caller's own work.
+	maxIdleYields = 64
+	// maxSlowYields takes the place of that sleep if a sync takes no time, which leaves none for a sleep either.
 	maxSlowYields = 16 << 10
 
 	// maxPenalty is the largest number of waits without sleep that follow a sleep in vain.
@@ -37,16 +38,17 @@ type Callers struct {
 	Arrived  func() int    // how many have come so far
 	SyncTime time.Duration // of the last sync; a sleep, and the yields, each take at most twice as long
 
-	// Slow reports whether a caller is known to come that takes longer than the others. It may be nil.
+	// Slow reports whether a caller is known to come that takes longer than the others. It may be nil. A caller
+	// that makes it false calls Wake.
 	Slow func() bool
 
 	// Pending reports whether the leader of Many callers should go on sleeping. A caller that makes it false calls Wake.
-	// If it is nil, the leader only yields.
+	// It may be nil.
 	Pending func() bool
-	// MinSleepLimit lets a sleep last longer than two syncs.
+	// MinSleepLimit lets that sleep last longer than two syncs.
 	MinSleepLimit time.Duration
 	// MayStayAway says that pending callers might not come. A sleep that ends by its timer can be a millisecond late, so
-	// after such a sleep the leader only yields for a number of waits.
+	// after such a sleep the leader only yields for a number of waits. A slow caller may always stay away.
 	MayStayAway bool
 }
 
@@ -61,34 +63,46 @@ type Waiter struct {
 // NewWaiter returns a Waiter whose leader can sleep.
 func NewWaiter() Waiter { return Waiter{wake: make(chan struct{}, 1)} }
 
-// Wake tells a sleeping leader that Callers.Pending may have changed. Any goroutine may call it, and it does not block.
+// Wake tells a sleeping leader that Callers.Pending or Callers.Slow may have changed. Any goroutine may call it, and it does not block.
 func (w *Waiter) Wake() { chans.Signal(w.wake) }
 
 // Wait returns when the callers have arrived, or when it no longer pays to wait for them.
 func (w *Waiter) Wait(c Callers) {
-	if w.sleepless > 0 {
-		w.sleepless--
-	} else if c.Pending != nil && c.Expected >= Many && c.SyncTime > 0 {
-		if timedOut := w.sleep(c); timedOut {
-			if c.MayStayAway {
-				w.sleepless = w.penalty
-				w.penalty = min(2*w.penalty+1, maxPenalty)
-			}
+	maySleep := w.sleepless == 0 && c.SyncTime > 0
+	w.sleepless = max(w.sleepless-1, 0)
+	if maySleep && c.Pending != nil && c.Expected >= Many {
+		if timedOut := w.sleep(c.Pending, max(2*c.SyncTime, c.MinSleepLimit), c.MayStayAway); timedOut {
 			return
 		}
-		w.penalty /= 2
 	}
-	yield(c)
+	if timedOut := yield(c); timedOut {
+		return
+	}
+	if maySleep && c.Slow != nil && c.Slow() {
+		w.sleep(c.Slow, 2*c.SyncTime, true)
+	}
 }
 
-// sleep blocks while callers are pending.
-func (w *Waiter) sleep(c Callers) (timedOut bool) {
-	if !c.Pending() {
+// sleep blocks while callers are pending, and notes whether that has paid.
+func (w *Waiter) sleep(pending func() bool, limit time.Duration, mayStayAway bool) (timedOut bool) {
+	timedOut = w.sleepWhile(pending, limit)
+	switch {
+	case !timedOut:
+		w.penalty /= 2
+	case mayStayAway:
+		w.sleepless = w.penalty
+		w.penalty = min(2*w.penalty+1, maxPenalty)
+	}
+	return timedOut
+}
+
+func (w *Waiter) sleepWhile(pending func() bool, limit time.Duration) (timedOut bool) {
+	if !pending() {
 		return false
 	}
-	timer := time.NewTimer(max(2*c.SyncTime, c.MinSleepLimit))
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
-	for c.Pending() {
+	for pending() {
 		select {
 		case <-w.wake:
 		case <-timer.C:
@@ -100,18 +114,22 @@ func (w *Waiter) sleep(c Callers) (timedOut bool) {
 
 // yield lets other goroutines run while callers are missing. A single caller never yields. That would wake a second
 // thread for each sync, which costs context switches and, under a CPU quota, stalls of 10 ms.
-func yield(c Callers) {
+func yield(c Callers) (timedOut bool) {
+	slowYields := maxIdleYields
+	if c.SyncTime == 0 {
+		slowYields = maxSlowYields
+	}
 	began := time.Now()
 	arrived := c.Arrived()
 	for idle := 0; ; idle++ {
 		awaitsMissing := arrived < c.Expected && idle < maxIdleYields
-		awaitsSlow := c.Slow != nil && idle < maxSlowYields && c.Slow()
+		awaitsSlow := c.Slow != nil && idle < slowYields && c.Slow()
 		if !awaitsMissing && !awaitsSlow {
-			return
+			return false
 		}
 		runtime.Gosched()
 		if time.Since(began) > 2*c.SyncTime {
-			return
+			return true
 		}
 		if n := c.Arrived(); n > arrived {
 			arrived = n

@@ -27,10 +27,10 @@ func TestYieldsEndInVirtualTime(t *testing.T) {
 		callers Callers
 		yields  int
 	}{
-		"a single caller":  {Callers{Expected: 1, SyncTime: syncTime}, 0},
-		"a missing caller": {Callers{Expected: 2, SyncTime: syncTime}, maxIdleYields},
-		"a slow caller":    {Callers{Expected: 1, SyncTime: syncTime, Slow: always}, maxSlowYields},
-		"an instant sync":  {Callers{Expected: Many, Pending: always, MinSleepLimit: time.Hour}, maxIdleYields},
+		"a single caller":                   {Callers{Expected: 1, SyncTime: syncTime}, 0},
+		"a missing caller":                  {Callers{Expected: 2, SyncTime: syncTime}, maxIdleYields},
+		"a slow caller and an instant sync": {Callers{Expected: 1, Slow: always}, maxSlowYields},
+		"an instant sync":                   {Callers{Expected: Many, Pending: always, MinSleepLimit: time.Hour}, maxIdleYields},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			yields := -1 // Arrived is called before the first yield, and after each
@@ -86,4 +86,37 @@ func TestSleepsInVainBecomeRare(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After a few yields the leader sleeps until a slow caller has come. If that takes too long again and again, as in the long rounds
+// of a queue with a backlog, it sleeps ever more rarely.
+func TestSleepForASlowCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWaiter()
+		var hasCome atomic.Bool
+		time.AfterFunc(syncTime/2, func() {
+			hasCome.Store(true)
+			w.Wake()
+		})
+		yields := -1
+		c := Callers{Expected: 1, SyncTime: syncTime, Slow: func() bool { return !hasCome.Load() }}
+		c.Arrived = func() int {
+			yields++
+			return 1
+		}
+		if took := timed(&w, c); took != syncTime/2 || yields != maxIdleYields {
+			t.Errorf("the wait took %v and %d yields", took, yields)
+		}
+
+		hasCome.Store(false)
+		var slept []int
+		for i := range 8 {
+			if timed(&w, c) > 0 {
+				slept = append(slept, i)
+			}
+		}
+		if want := []int{0, 1, 3, 7}; !slices.Equal(slept, want) {
+			t.Errorf("it slept in the waits %v, want %v", slept, want)
+		}
+	})
 }
