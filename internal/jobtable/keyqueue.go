@@ -109,6 +109,9 @@ func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 
 // followHeld keeps firstHeld true. Spans mostly leave it at the front, and new ones mostly come behind it.
 func (q *loadedKeyQueue) followHeld(old, job *Job) {
+	if old.State == Held && job.State == Finished {
+		q.heldReads = 0 // the jobs behind a cancelled one are likely to be cancelled too, and not to get a turn
+	}
 	read := q.firstHeld
 	switch {
 	case len(read) == 0 || old.State != Held && job.State != Held:

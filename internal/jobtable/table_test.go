@@ -164,11 +164,36 @@ func TestFirstHeldReadsAhead(t *testing.T) {
 		}
 		span := kit.Must(table.Get(offset))(t)
 		if i, isHeld := slices.BinarySearch(held, offset); isHeld {
-			kit.Check(t, table.Put(span, Job{Offset: offset}))
+			next := Job{Offset: offset, State: Fresh, Key: 1}
+			if rng.IntN(20) == 0 { // it is cancelled
+				next = Job{Offset: offset}
+			}
+			kit.Check(t, table.Put(span, next))
 			held = slices.Delete(held, i, i+1)
 		} else if offset < table.Next() {
 			kit.Check(t, table.Put(span, Job{Offset: offset, State: Held, Key: 1}))
 			held = slices.Insert(held, i, offset)
+		}
+	}
+}
+
+// While a key's backlog is cancelled, its slot is passed on now and then. The spans that would be read ahead never get it.
+func TestFirstHeldReadsNothingAheadOfACancel(t *testing.T) {
+	const turns, cancelledInBetween = 20, 50
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	for n := range int64(turns * cancelledInBetween) {
+		kit.Check(t, table.Append(Job{Offset: 2 * n, State: Held, Key: 1}))
+	}
+	store.checkpoint(topic)
+
+	for range turns {
+		first, _, err := table.FirstHeld(1)
+		kit.Check(t, err)
+		kit.Eq(t, "spans that were read", len(table.keyQueues.loaded[1].firstHeld), 1)
+		for n := range int64(cancelledInBetween) {
+			offset := first.Offset + 2*n
+			kit.Check(t, table.Put(kit.Must(table.Get(offset))(t), Job{Offset: offset}))
 		}
 	}
 }
