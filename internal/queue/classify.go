@@ -94,7 +94,7 @@ type classifier struct {
 	source jobtable.Job
 	// span is the last records, which the table does not have yet. Its state is Finished if there are none.
 	span jobtable.Job
-	// spanIsPlain says that the next record joins the span if it has no headers and the same key.
+	// spanIsPlain says that the next record joins the span if it is plain too, and has the same key.
 	spanIsPlain bool
 	lastKey     []byte
 	lastHash    int64
@@ -185,7 +185,7 @@ func (c *classifier) add(rec *records.Record) error {
 	if err != nil {
 		return err
 	}
-	isPlain := rec.HeaderCount() == 0 && !hasNotes
+	isPlain := rules.IsPlain(&rec.Record) && !hasNotes
 	if isPlain && c.spanIsPlain && hasSameKey && c.span.Extend(rec.Offset, rec.Timestamp) {
 		return nil
 	}

@@ -20,6 +20,16 @@ const NoDeadline = MaxDueMillis + 1
 // DueMillis returns a time as the NotBefore of a job.
 func DueMillis(t time.Time) int64 { return min(max(kafka.MillisUp(t), 0), MaxDueMillis) }
 
+// IsPlain reports whether a record has none of the headers that JobOf and DeadlineOf act on. A kind or a trace is no such header.
+func IsPlain(rec *batch.Record) bool {
+	for _, key := range [...]string{kafka.HeaderJobID, kafka.HeaderDue, kafka.HeaderDeadline, kafka.HeaderChild} {
+		if _, ok := rec.Header(key); ok {
+			return false
+		}
+	}
+	return true
+}
+
 // JobOf returns the unclassified job that a record's headers describe. The error is for a header that cannot be used. With isOld,
 // an earlier version has written the record, so any integer is a valid due time.
 func JobOf(rec *batch.Record, isOld bool) (jobtable.Job, error) {
