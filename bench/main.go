@@ -13,7 +13,7 @@
 // except those that need a kill, which the profile leaves out.
 //
 // The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
-// with other systems added, also for the suites clients/, workers/ and remote/. The program in figures
+// with other systems added, also for the suites clients/, workers/, remote/ and idle/. The program in figures
 // makes the figures of the manual.
 //
 // # Method
@@ -21,6 +21,9 @@
 // The systems take turns within each round, and a figure is the median of the rounds. The manual marks a figure whose
 // rounds overlap with those of the best alternative. Runnel has its default settings. The machine is only a rough guide,
 // and Runnel can exceed it in a short burst.
+//
+// Each system runs beside a live heap of 64 MiB, as it would in a real program. CPU time is that of the whole process, with the
+// benchmark's own checks, and without servers and the kernel's threads.
 //
 // A measurement lasts for -time. In the rows of synced calls, Runnel works for at least -sustain, so that it pays for a
 // background sync too. The default is too short for the syncs that the journal postpones; -sustain 12s includes them.

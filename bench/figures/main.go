@@ -2,9 +2,12 @@
 // files, together with the charts. It needs Linux, root, and a machine that does nothing else. Run it in the root of the
 // repository.
 //
-//	go run ./bench/figures -postgres URL  measure, and rewrite the pages; without a server, its rows are left out
-//	go run ./bench/figures -tiny          try every step with little work, and print the tables
-//	go run ./bench/figures -from DIR      rewrite the pages from the results of an earlier run
+//	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
+//	go run ./bench/figures -tiny                            try every step with little work, and print the tables
+//	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
+//
+// The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
+// on the PATH. No figure of an earlier run stays.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -30,26 +33,28 @@ var pages = []string{"docs/reference/benchmarks.md", "README.md"}
 const chartsDir = "docs/reference/charts"
 
 func main() {
-	tiny := flag.Bool("tiny", false, "try every step with little work; print the tables, and change no file")
+	var p plan
+	flag.BoolVar(&p.tiny, "tiny", false, "try every step with little work; print the tables, and change no file")
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
-	postgres := flag.String("postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
+	flag.StringVar(&p.postgres, "postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
+	flag.StringVar(&p.kafka, "kafka", "", "the `address` of a Kafka broker for the rows that need one")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(harness.ExitUsage)
 	}
-	if err := run(harness.Interruptible(), *from, *postgres, *tiny); err != nil {
+	if err := run(harness.Interruptible(), *from, p); err != nil {
 		fmt.Fprintln(os.Stderr, "figures:", err)
 		os.Exit(harness.ExitFailed)
 	}
 }
 
-func run(ctx context.Context, results, postgres string, tiny bool) (err error) {
+func run(ctx context.Context, results string, p plan) (err error) {
 	if _, err := os.Stat(pages[0]); err != nil {
 		return fmt.Errorf("run this command in the root of the repository: %w", err)
 	}
 	if results == "" {
-		if results, err = measure(ctx, postgres, tiny); err != nil {
+		if results, err = measure(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -67,7 +72,7 @@ func run(ctx context.Context, results, postgres string, tiny bool) (err error) {
 	if texts, err = replaceTables(texts, tables); err != nil {
 		return err
 	}
-	if tiny {
+	if p.tiny {
 		for _, name := range slices.Sorted(maps.Keys(tables)) {
 			fmt.Printf("## %s\n\n%s\n", name, tables[name])
 		}
@@ -93,7 +98,9 @@ func readPages() (texts []string, _ error) {
 // allTables returns the tables as Markdown, by the names of their marks.
 func allTables(results string) (map[string]string, error) {
 	file := func(name string) string { return filepath.Join(results, name) }
-	tables, err := versus.ManualTables(file(diskFile), file(memoryFile), file(clientFile))
+	tables, err := versus.ManualTables(versus.ManualRuns{
+		Disk: file(diskFile), Memory: file(memoryFile), Clients: file(clientFile), Servers: file(serverFile),
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 )
 
@@ -19,6 +20,7 @@ const (
 	diskFile        = "disk.json"
 	memoryFile      = "memory.json"
 	clientFile      = "clients.json"
+	serverFile      = "servers.json"
 	benchmarkSuffix = ".txt"
 )
 
@@ -30,8 +32,22 @@ type step struct {
 	command     []string
 }
 
+// A plan is what the command line says about the measurements.
+type plan struct {
+	postgres, kafka string
+	tiny            bool
+}
+
+// hasRemotePrograms reports whether the rows of the remote copy can run.
+func hasRemotePrograms() bool {
+	return !slices.ContainsFunc([]string{"minio", "litestream", "sqlite3"}, func(name string) bool {
+		_, err := exec.LookPath(name)
+		return err != nil
+	})
+}
+
 // measure runs all steps, and returns the directory of their results.
-func measure(ctx context.Context, postgres string, tiny bool) (results string, err error) {
+func measure(ctx context.Context, p plan) (results string, err error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return "", err
@@ -46,11 +62,24 @@ func measure(ctx context.Context, postgres string, tiny bool) (results string, e
 	}
 	fmt.Fprintln(os.Stderr, "figures: the results go to", results)
 	begin := time.Now()
-	for _, s := range slices.Concat(builds(programs), measurements(root, programs, postgres, tiny)) {
-		fmt.Fprintf(os.Stderr, "figures: [%v] %s\n", time.Since(begin).Round(time.Second), strings.Join(s.command, " "))
-		if err := s.run(ctx, results); err != nil {
-			return "", err
+	inTurn := func(steps ...step) error {
+		for _, s := range steps {
+			fmt.Fprintf(os.Stderr, "figures: [%v] %s\n", time.Since(begin).Round(time.Second), strings.Join(s.command, " "))
+			if err := s.run(ctx, results); err != nil {
+				return err
+			}
 		}
+		return nil
+	}
+	if err := inTurn(builds(programs)...); err != nil {
+		return "", err
+	}
+	lanes := [][]step{append(p.measurements(root, programs), p.withServers(root, programs))}
+	if p.tiny { // its figures mean nothing, and the rows with servers mostly wait
+		lanes = [][]step{p.measurements(root, programs), {p.withServers(root, programs)}}
+	}
+	if err := harness.Parallel(len(lanes), func(i int) error { return inTurn(lanes[i]...) }); err != nil {
+		return "", err
 	}
 	fmt.Fprintln(os.Stderr, "figures: measured in", time.Since(begin).Round(time.Second))
 	return results, nil
@@ -65,15 +94,19 @@ func builds(programs string) []step {
 	}
 }
 
-func measurements(root, programs, postgres string, tiny bool) []step {
-	// size chooses between the real value of an argument and its tiny one.
-	size := func(real, small string) string {
-		if tiny {
-			return small
-		}
-		return real
+// size chooses between the real value of an argument and its tiny one.
+func (p plan) size(real, small string) string {
+	if p.tiny {
+		return small
 	}
-	onExt4 := filepath.Join(root, "bench", "on-ext4")
+	return real
+}
+
+func onExt4In(root string) string { return filepath.Join(root, "bench", "on-ext4") }
+
+func (p plan) measurements(root, programs string) []step {
+	size := p.size
+	onExt4 := onExt4In(root)
 	peers := []string{
 		filepath.Join(programs, "peers"), "-json", "-time", "150ms", "-log", "500MB", "-large-log", "3GB",
 		"-n", size("1", "0.005"), "-rounds", size("3", "1"),
@@ -81,11 +114,11 @@ func measurements(root, programs, postgres string, tiny bool) []step {
 	benchmark := func(program string, args ...string) []string {
 		return append([]string{filepath.Join(programs, program+".test"), "-test.run", "^$"}, args...)
 	}
-	onDisk, inMemory, clients := versus.ManualRows()
+	rows := versus.ManualRows(false)
 	return []step{
-		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-postgres", postgres, "-run", onDisk})},
+		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-postgres", p.postgres, "-run", rows.Disk})},
 		{peersDir, memoryFile, slices.Concat(
-			[]string{"env", "TMPDIR=/dev/shm", onExt4, size("2", "1")}, peers, []string{"-run", inMemory},
+			[]string{"env", "TMPDIR=/dev/shm", onExt4, size("2", "1")}, peers, []string{"-run", rows.Memory},
 			[]string{"-systems", "^(Runnel|machine|bbolt|pebble|raft-wal|tidwall/wal|JetStream)$"},
 		)},
 		// A test's directories are in GOTMPDIR if that is set, and on-ext4 sets it to a place outside the image.
@@ -94,12 +127,24 @@ func measurements(root, programs, postgres string, tiny bool) []step {
 			benchmark("stream", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
 				"-test.bench", backlogBenchmarks(size("1M", "10k"))),
 		)},
-		{peersDir, clientFile, slices.Concat(peers, []string{"-run", clients, "-rounds", size("7", "1")})},
+		{peersDir, clientFile, slices.Concat(peers, []string{"-run", rows.Clients, "-rounds", size("7", "1")})},
 		{"stream/otel", "tracing" + benchmarkSuffix, benchmark("otel",
 			"-test.bench", "Overhead", "-test.benchtime", size("100000x", "100x"), "-test.count", size("3", "1"))},
 		{"stream/streamtest", "testing" + benchmarkSuffix, benchmark("streamtest",
 			"-test.bench", "New$", "-test.benchtime", size("1000x", "10x"))},
 	}
+}
+
+// withServers measures workers in other processes, and the remote copy.
+func (p plan) withServers(root, programs string) step {
+	// MinIO keeps its objects in TMPDIR, and must not compete for the disk.
+	const withTempInMemory = `dir=$TMPDIR; TMPDIR=/dev/shm exec "$@" -dir "$dir"`
+	return step{peersDir, serverFile, []string{
+		onExt4In(root), p.size("6", "4"), "sh", "-c", withTempInMemory, "sh", filepath.Join(programs, "peers"), "-json",
+		"-postgres", p.postgres, "-kafka", p.kafka, "-run", versus.ManualRows(hasRemotePrograms()).Servers,
+		"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"),
+		"-log", p.size("1GB", "10MB"), "-records", p.size("1000000", "10000"),
+	}}
 }
 
 func (s step) run(ctx context.Context, results string) (err error) {

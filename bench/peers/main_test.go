@@ -65,10 +65,10 @@ func TestRemoteRows(t *testing.T) {
 		t.Fatalf("exit status %d\n%s", status, &stderr)
 	}
 	t.Log(&stdout)
-	first := slices.IndexFunc(harness.Columns, func(c harness.Column) bool { return c.Metric == harness.CPUPerRecord })
+	first := slices.IndexFunc(harness.Columns, func(c harness.Column) bool { return c.Metric == harness.WritesPerHour })
 	for _, column := range harness.Columns[first:] {
 		kit.Contains(t, stdout.String(), column.Title)
 	}
-	kit.Contains(t, stdout.String(), "Rate", "p50", "p99")
+	kit.Contains(t, stdout.String(), "Rate", "CPU per record", "p50", "p99")
 	kit.Eq(t, "files left", len(kit.Must(os.ReadDir(dir))(t)), 0)
 }

@@ -6,13 +6,14 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/bench/peers/systems/river"
+	"github.com/runnelmq/runnel/bench/peers/systems/runnelidle"
 	"github.com/runnelmq/runnel/bench/peers/systems/runnelworkers"
 	"github.com/runnelmq/runnel/bench/systems/remotecopy"
 )
 
 func callersApart(r catalog.Row) bool { return r.Instances.CallersApart }
 
-// recentSystems are those of the suites catalog.Workers and catalog.Remote.
+// recentSystems are those of the suites catalog.Workers, catalog.Remote and catalog.Idle.
 var recentSystems = []versus.System{
 	{
 		Name: "Runnel, workers", Role: versus.Subject, Suite: catalog.Workers, OpenQueue: runnelworkers.OpenServed,
@@ -42,6 +43,10 @@ var recentSystems = []versus.System{
 	copySystem("Runnel, without a copy", versus.Limit, remotecopy.RunnelAlone, "Default settings."),
 	copySystem("SQLite, with Litestream", versus.Peer, remotecopy.Litestream, "Litestream has its default settings."),
 	copySystem("SQLite, without a copy", versus.Variant, remotecopy.SQLiteAlone, "Its shell, in WAL mode and with `synchronous=full`."),
+	{
+		Name: "Runnel, idle", Role: versus.Subject, Suite: catalog.Idle, Script: runnelidle.Measure,
+		How: "Default settings. The outbox is in SQLite.",
+	},
 }
 
 func copySystem(name string, role versus.Role, side remotecopy.Side, how string) versus.System {

@@ -52,6 +52,7 @@ const (
 	Clients Suite = "clients" // franz-go talks to a broker
 	Workers Suite = "workers" // the workers of a queue are spread over instances
 	Remote  Suite = "remote"  // a copy is kept in an object store
+	Idle    Suite = "idle"    // a service has nothing to do
 )
 
 // A Step is what a worker of a Relay row does with the records of one poll.
@@ -83,6 +84,7 @@ type Row struct {
 	Database   string      `json:"database,omitempty"`  // each job is enqueued in a transaction of this SQL database
 	Style      store.Style `json:"style,omitempty"`     // of the jobs; Database is then for the systems that need one
 	OneGroup   bool        `json:"one_group,omitempty"` // the clients commit through one consumer
+	Cores      float64     `json:"cores,omitempty"`     // the quota of CPU time; 0: none
 
 	Suite     Suite           `json:"suite,omitempty"`
 	Transport store.Transport `json:"transport,omitempty"` // to the broker
@@ -101,7 +103,7 @@ type Timed struct {
 	Reach      bool // part of -reach
 	Sustained  bool // Runnel works for at least -sustain, so that it pays for its background sync
 	OnDemand   bool // runs only if -run is given
-	Once       bool // one round, because it takes long to prepare
+	Once       bool // one round, because it takes long
 	TimeFactor int  // multiplies the time, so that there are enough calls for a tail; 0 means 1
 }
 

@@ -26,6 +26,7 @@ func Rows(sizes Sizes) []Row {
 		producing(), spread(), relays(), requests(), jobs(), workflows(), outboxes(),
 		consuming(sizes), groups(), transactions(), scaling(sizes),
 		inSuite(Clients, kafkaClients(sizes)), inSuite(Workers, workers(sizes)), inSuite(Remote, remoteCopy(sizes)),
+		inSuite(Idle, idleService()),
 	)
 	for i := range rows {
 		r := &rows[i]
@@ -130,12 +131,20 @@ func jobs() []Row {
 	tracked.Name = "jobs/%s/tracked"
 	tracked.Title = "enqueue and run jobs with an id, a due time and PerKey, %s"
 	tracked.Tracked = true
+	// All systems work for many periods of the quota. It needs root, so the row runs only on demand.
+	limited := busy(false)
+	limited.Name = "jobs/%s/half"
+	limited.Title += ", half a core"
+	limited.Cores = 0.5
+	limited.Timed = Timed{OnDemand: true, TimeFactor: 10}
 	idle := Row{
 		Name: "jobs/idle", Title: "delay of a job to an idle worker", Kind: IdleJob, Synced: true,
 		Timed: Timed{Reach: true, TimeFactor: 2},
 	}
 	return slices.Concat(
-		across(busy(false), clients("worker"), 1, 16),
+		across(busy(false), clients("worker"), 1, 4),
+		across(limited, clients("worker"), 4),
+		across(busy(false), clients("worker"), 16),
 		across(busy(true), clients("worker"), 64),
 		across(tracked, clients("worker"), 64),
 		[]Row{idle},

@@ -55,7 +55,7 @@ func workers(sizes Sizes) []Row {
 	takeover := func(name, title string) Row {
 		return Row{
 			Name: name, Title: fmt.Sprintf("pause when the keeper of %s scheduled jobs is %s", count(sizes.Records), title),
-			Kind: Scripted, Headline: harness.Slowest, Records: sizes.Records,
+			Kind: Scripted, Headline: harness.Slowest, Records: sizes.Records, Timed: Timed{Once: true},
 		}
 	}
 	rows := []Row{
@@ -80,7 +80,7 @@ func workers(sizes Sizes) []Row {
 // remoteCopy has the times of the manual if -time has its default. In outage and takeover, the time is Remote.Lease.
 func remoteCopy(sizes Sizes) []Row {
 	row := func(name, title string, headline harness.Metric, seconds int) Row {
-		return Row{Name: name, Title: title, Kind: Scripted, Headline: headline, Timed: Timed{TimeFactor: 5 * seconds}}
+		return Row{Name: name, Title: title, Kind: Scripted, Headline: headline, Timed: Timed{Once: true, TimeFactor: 5 * seconds}}
 	}
 	ofBytes := func(bytes int64, r Row) Row {
 		r.Title = fmt.Sprintf(r.Title, humanize.Bytes(uint64(bytes))+" in values of 1 KiB")
@@ -94,6 +94,7 @@ func remoteCopy(sizes Sizes) []Row {
 		return r
 	}
 	synced := row("synced/%s", "write and wait, %s", harness.Rate, 4)
+	synced.Timed.Once = false
 	acknowledge := row("acknowledge", "write and wait for the store, with Remote.Sync, 256 callers", harness.P50, 10)
 	acknowledge.Clients = 256
 	pause := func(name, where string) Row {
@@ -113,6 +114,14 @@ func remoteCopy(sizes Sizes) []Row {
 		ofJobs(row("takeover/jobs", "kills and a handover, with %s", harness.HandoverGap, 30)),
 		ofBytes(sizes.Log, row("takeover/records", "kills and a handover, with %s", harness.HandoverGap, 30)),
 	)
+}
+
+// idleService lasts for 30 s if -time has its default, so that it includes the engine's rarer chores.
+func idleService() []Row {
+	return []Row{{
+		Name: "service", Title: "an idle engine with ten queues, a scheduler and an outbox",
+		Kind: Scripted, Headline: harness.IdleCPU, Timed: Timed{Once: true, TimeFactor: 150},
+	}}
 }
 
 func count(n int) string { return humanize.Comma(int64(n)) }

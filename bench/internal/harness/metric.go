@@ -17,6 +17,8 @@ const (
 	Rate          Metric = "records_per_second"
 	PerRecord     Metric = "ns_per_record"
 	PerRead       Metric = "ns_per_record_read"
+	CPUPerRecord  Metric = "cpu_ns" // of the whole process, but of no server
+	IdleCPU       Metric = "cpu_per_second_ns"
 	P50           Metric = "p50_ns"
 	P99           Metric = "p99_ns"
 	P999          Metric = "p999_ns"
@@ -41,7 +43,6 @@ const (
 
 // The metrics of the remote copy.
 const (
-	CPUPerRecord  Metric = "cpu_ns"
 	WritesPerHour Metric = "put_or_list_per_hour"
 	ReadsPerHour  Metric = "get_per_hour"
 	SentPerByte   Metric = "sent_ratio"
@@ -71,6 +72,8 @@ type Column struct {
 var Columns = []Column{
 	{Rate, "Rate"},
 	{PerRecord, "Per record"},
+	{CPUPerRecord, "CPU per record"},
+	{IdleCPU, "CPU per second"},
 	{PerRead, "Per record read"},
 	{OpenTime, "Open"},
 	{P50, "p50"},
@@ -91,7 +94,6 @@ var Columns = []Column{
 	{OpenFiles, "Open files"},
 	{DiskFiles, "Files on disk"},
 	{Goroutines, "Goroutines"},
-	{CPUPerRecord, "CPU per record"},
 	{WritesPerHour, "PUT, POST or LIST an hour"},
 	{ReadsPerHour, "GET or HEAD an hour"},
 	{SentPerByte, "Sent per byte"},

@@ -13,7 +13,7 @@ const CountsLegend = `- Syncs are the process's syncs of files and directories, 
   flushes, and concurrent syncs can share one.
 `
 
-// Counters say what a stopwatch reads beside the time and the allocations. The zero value says: nothing.
+// Counters say what a stopwatch reads beside the times and the allocations. The zero value says: nothing.
 type Counters struct {
 	// Dir is a directory whose block device is watched, together with the syncs of this process; "": none.
 	Dir string
@@ -46,6 +46,7 @@ type Stopwatch struct {
 	counters Counters
 	// What was counted before Begin.
 	mallocs uint64
+	cpu     time.Duration
 	before  counts
 }
 
@@ -54,6 +55,7 @@ func Start(counters Counters) Stopwatch {
 	runtime.GC()
 	w := Stopwatch{counters: counters, before: counters.readSettled()}
 	w.mallocs = memStats().Mallocs
+	w.cpu = machine.OwnCPU()
 	w.Begin = time.Now()
 	return w
 }
@@ -61,12 +63,14 @@ func Start(counters Counters) Stopwatch {
 // Stop returns the figures of the records that were handled since Start.
 func (w Stopwatch) Stop(records int) Sample {
 	took := time.Since(w.Begin)
+	cpu := machine.OwnCPU() - w.cpu
 	mallocs := memStats().Mallocs - w.mallocs
 	after := w.counters.read()
 	after.bytes = w.counters.readSettled().bytes
 
 	s := Sample{Allocs: float64(mallocs) / float64(records)}
 	s.SetRate(records, took)
+	s.SetRatio(CPUPerRecord, int64(cpu), int64(records))
 	bytes := after.bytes - w.before.bytes
 	syncs := after.syncs - w.before.syncs
 	s.SetRatio(Syncs, syncs, int64(records))

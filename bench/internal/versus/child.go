@@ -10,9 +10,11 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // Each trial has a process of its own, so that no system inherits the heap or the goroutines of another.
@@ -47,6 +49,7 @@ func RunTrialIfChild(peers []System) {
 		var t trial
 		err := json.Unmarshal([]byte(spec), &t)
 		if err == nil {
+			defer runtime.KeepAlive(t.liveHeap())
 			err = errors.ErrUnsupported // the build for an old commit lacks some systems
 			for _, s := range withOwnSystems(peers) {
 				if s.Name == t.System {
@@ -70,7 +73,7 @@ func RunTrialIfChild(peers []System) {
 }
 
 // spawn runs the trial in a child, and takes over what the child had acknowledged.
-func (t *trial) spawn(ctx context.Context, program string) (harness.Sample, error) {
+func (t *trial) spawn(ctx context.Context, program string) (_ harness.Sample, err error) {
 	spec, err := json.Marshal(t)
 	if err != nil {
 		return nil, err
@@ -81,7 +84,16 @@ func (t *trial) spawn(ctx context.Context, program string) (harness.Sample, erro
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program)
 	cmd.Env = append(os.Environ(), trialVariable+"="+string(spec))
-	out, err := readAndKill(cmd, func() {})
+	enter := func(int) error { return nil }
+	if t.Cores > 0 {
+		quota, quotaErr := machine.NewQuota(t.Cores)
+		if quotaErr != nil {
+			return nil, quotaErr
+		}
+		defer func() { err = errors.Join(err, quota.Remove()) }()
+		enter = quota.Add
+	}
+	out, err := readAndKill(cmd, enter, func() {})
 	switch {
 	case err != nil:
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -94,8 +106,8 @@ func (t *trial) spawn(ctx context.Context, program string) (harness.Sample, erro
 	return out.Sample, nil
 }
 
-// readAndKill starts a child, reads its outcome, calls inspect, and ends the child with kill -9.
-func readAndKill(cmd *exec.Cmd, inspect func()) (out outcome, err error) {
+// readAndKill starts a child, calls started, reads its outcome, calls inspect, and ends the child with kill -9.
+func readAndKill(cmd *exec.Cmd, started func(pid int) error, inspect func()) (out outcome, err error) {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	if _, err := cmd.StdinPipe(); err != nil {
@@ -108,13 +120,16 @@ func readAndKill(cmd *exec.Cmd, inspect func()) (out outcome, err error) {
 	if err := cmd.Start(); err != nil {
 		return out, err
 	}
-	if err = json.NewDecoder(stdout).Decode(&out); err == nil {
+	if err = started(cmd.Process.Pid); err == nil {
+		err = json.NewDecoder(stdout).Decode(&out)
+	}
+	if err == nil {
 		inspect()
 	}
 	_ = cmd.Process.Kill() // it may have ended already
 	status := cmd.Wait()
 	if err != nil {
-		return out, fmt.Errorf("the process gave no result (%v): %.2000s", status, &stderr)
+		return out, fmt.Errorf("the process gave no result (%v; %v): %.2000s", err, status, &stderr)
 	}
 	return out, nil
 }

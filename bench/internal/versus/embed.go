@@ -74,7 +74,7 @@ func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sampl
 	})
 	s := harness.Sample{harness.BinaryBytes: float64(file.Size()), harness.Modules: float64(len(linked))}
 	cmd := exec.CommandContext(ctx, program, data)
-	_, err = readAndKill(cmd, func() {
+	_, err = readAndKill(cmd, func(int) error { return nil }, func() {
 		time.Sleep(t.Time)
 		if n := machine.Memory(cmd.Process.Pid); n > 0 {
 			s[harness.Memory] = float64(n)

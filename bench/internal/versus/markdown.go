@@ -14,6 +14,8 @@ import (
 const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come from the page cache.
 - Synced records survive a power cut. Written records survive kill -9.
 - Bulk rows warm up for half their time. A short time measures a burst, before most background syncs and compactions.
+- Each system runs beside a live heap of 64 MiB, as in a real program, except in growth/, embed, idle/ and remote/.
+- CPU is the user and system time of the process, with that of the benchmark's checks, but without that of a server.
 - Figures are medians of the rounds. Spread is the greatest result divided by the least.
 - A delay is a median. Records go in bursts of 50 each millisecond, and are timed from the start of their burst.
 - A tail is left out if a round has too few calls for it.
@@ -25,7 +27,7 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 - Setup is opening, creating the files and warming up.
 - Jobs come from as many producers as there are workers, and in workers/ from 256. Each producer waits for each enqueue.
 - In clients/, franz-go has one partition, acks=all, idempotence and no compression. Consuming counts from the first Fetch.
-- A gap is the time from the last acknowledged write of one instance to the first of the next. CPU leaves out MinIO.
+- A gap is the time from the last acknowledged write of one instance to the first of the next.
 - Memory is resident memory without mapped files.
 `
 
@@ -76,19 +78,19 @@ func (rep *report) summary() *harness.Table {
 	table := &harness.Table{
 		Title: "Summary",
 		Head: []string{
-			"Work", "Durability", "Runnel", "Syncs each", "Flushes each", "Disk each",
+			"Work", "Durability", "Runnel", "CPU each", "Syncs each", "Flushes each", "Disk each",
 			"Machine", "Best alternative", "Runnel is", "Key",
 		},
 	}
 	for _, r := range rep.Results {
-		other := r.alternative()
+		other := r.alternative(r.withCPU)
 		if other == "" && r.Growth() {
 			continue
 		}
 		subject := r.best(Subject)
 		counts := subject.Median
 		table.Add(r.Title, r.Durability(), r.figure(subject),
-			counts.Show(harness.Syncs), counts.Show(harness.Flushes), counts.Show(harness.DiskPerRecord),
+			counts.Show(harness.CPUPerRecord), counts.Show(harness.Syncs), counts.Show(harness.Flushes), counts.Show(harness.DiskPerRecord),
 			r.figure(r.best(Limit)), other, r.comparison(), r.Name)
 	}
 	return table

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 
@@ -198,11 +199,12 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 	return harness.Rounds(ctx, rounds, row.Name, sides)
 }
 
-// runTrial runs a trial in a child, or in this process if that is being profiled.
+// runTrial runs a trial in a child, or in this process if that is being profiled. Only a child can have a quota.
 func (r *runner) runTrial(ctx context.Context, c *contender, t trial) (harness.Sample, error) {
-	if !r.profiling() {
+	if !r.profiling() || t.Cores > 0 {
 		return t.spawn(ctx, c.program)
 	}
+	defer runtime.KeepAlive(t.liveHeap())
 	err := errors.Join(t.run(ctx, c.System), t.close())
 	return t.sample, err
 }

@@ -13,20 +13,22 @@ import (
 
 // The keys of the rows in each table of the manual.
 var (
-	syncedKeys = strings.Fields("P5/1 P5/16 P5/64 P5/64/p16 P5/64/p256 P5/4KiB P6 P6/p16 crash/p16 " +
+	syncedKeys = strings.Fields("P5/1 P5/1/p16 P5/16 P5/64 P5/64/p16 P5/64/p256 P5/4KiB P6 P6/p16 crash/p16 " +
 		"txn/p1 txn/p10 commit/64 wire/1 wire/8")
 	writtenKeys = strings.Fields("P4 P1 size/10B P3 size/100KiB P1/p16 partitions/100 P9 P11")
 	readKeys    = strings.Fields("P7 P8 P10")
-	jobKeys     = strings.Fields("jobs/1 jobs/16 jobs/64 jobs/64/tracked jobs/idle")
+	jobKeys     = strings.Fields("jobs/1 jobs/4 jobs/4/half jobs/16 jobs/64 jobs/64/tracked jobs/idle")
 	// The rows on PostgreSQL are left out of their table unless the run has had a server.
 	workflowKeys = strings.Fields("jobs/64/typed chain/64 chain/64/finish steps/sqlite/64 outbox/sqlite/64 outbox/sqlite/idle")
 	postgresKeys = strings.Fields("steps/postgresql/64 outbox/postgresql/64 outbox/postgresql/idle")
 	growthKeys   = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
-	quickKeys  = strings.Fields("P5/1 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
+	quickKeys  = strings.Fields("P5/1 P5/1/p16 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
 	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64/typed P1 P7")
 )
+
+const idleKey = "idle/service"
 
 // clientLines are the lines of the manual's table of Kafka clients. Each has a row on pipes and one on TCP.
 var clientLines = []struct{ title, key string }{
@@ -45,39 +47,60 @@ func clientKeys() (keys []string) {
 	return keys
 }
 
-// ManualRows returns the values of -run for the three runs that ManualTables needs.
-func ManualRows() (onDisk, inMemory, clients string) {
-	pattern := func(keys []string) string { return "^(" + strings.Join(keys, "|") + ")$" }
-	return pattern(slices.Concat(diskKeys(), postgresKeys)), pattern(quickKeys), pattern(clientKeys())
+// ManualRuns has a value for each of the runs that make the manual's tables.
+type ManualRuns struct {
+	Disk    string
+	Memory  string // on an image in memory
+	Clients string // Kafka clients
+	Servers string // workers in other processes, and the remote copy
+}
+
+// ManualRows returns the values of -run. The rows of the remote copy need MinIO and Litestream.
+func ManualRows(withRemote bool) ManualRuns {
+	pattern := func(keys ...[]string) string { return "^(" + strings.Join(slices.Concat(keys...), "|") + ")$" }
+	runs := ManualRuns{
+		Disk: pattern(diskKeys(), postgresKeys), Memory: pattern(quickKeys), Clients: pattern(clientKeys()),
+		Servers: pattern(workerKeys, takeoverKeys),
+	}
+	if withRemote {
+		runs.Servers = pattern(workerKeys, takeoverKeys, remoteKeys())
+	}
+	return runs
 }
 
 // diskKeys returns the rows that a run on the disk must have.
 func diskKeys() []string {
-	return slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed"})
+	return slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed", idleKey})
 }
 
-// ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads three files of -json: from
-// a disk, from an image in memory, and of the Kafka clients. It fails if a row is missing, or if a system has failed.
-func ManualTables(diskFile, memoryFile, clientFile string) (map[string]string, error) {
-	var disk, memory, clients report
-	if err := errors.Join(disk.load(diskFile), memory.load(memoryFile), clients.load(clientFile)); err != nil {
-		return nil, err
-	}
-	err := errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys), clients.checkComplete(clientKeys()))
+// ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads the files that the runs have written
+// with -json. It fails if a system has failed, or if a row is missing that needs no server.
+func ManualTables(files ManualRuns) (map[string]string, error) {
+	var disk, memory, clients, servers report
+	err := errors.Join(disk.load(files.Disk), memory.load(files.Memory), clients.load(files.Clients), servers.load(files.Servers))
 	if err != nil {
 		return nil, err
 	}
-	growth := []harness.Metric{harness.PerRecord, harness.OpenTime, harness.Memory, harness.OpenFiles}
+	err = errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys),
+		clients.checkComplete(clientKeys()), servers.checkComplete(workerKeys))
+	if err != nil {
+		return nil, err
+	}
+	growth := []harness.Metric{harness.PerRecord, harness.CPUPerRecord, harness.OpenTime, harness.Memory, harness.OpenFiles}
 	return map[string]string{
 		"machine":   disk.machineTable(),
 		"synced":    disk.beside(syncedKeys),
 		"written":   disk.beside(writtenKeys),
 		"reads":     disk.beside(readKeys),
 		"jobs":      disk.jobTable(),
+		"idle":      disk.idleSentence(),
+		"workers":   servers.workerTable(),
+		"remote":    servers.remoteTable(),
+		"takeover":  servers.takeoverTable(),
 		"workflows": disk.workflowTable(),
 		"quick":     quickTable(&disk, &memory),
 		"clients":   clients.clientTable(),
-		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.DiskPerRecord),
+		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.P999, harness.CPUPerRecord, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
 		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
 		"speed":     disk.readmeTable(),
@@ -103,25 +126,44 @@ func (rep *report) row(key string) result {
 	return result{}
 }
 
-// subjectFigure is Runnel's figure, with a mark if its rounds overlap with those of the best alternative.
+// withCPU is an entry's figure, followed by its CPU time for each record. Beside a delay, that would mostly count the pauses.
+func (r result) withCPU(e entry) string {
+	cpu := e.Median.Show(harness.CPUPerRecord)
+	if cpu == "" || r.headline() != harness.Rate && r.headline() != harness.PerRecord {
+		return r.figure(e)
+	}
+	return r.figure(e) + ", " + cpu
+}
+
+// subjectFigure is Runnel's figure and CPU time, with a mark if its rounds overlap with those of the best alternative.
 func (r result) subjectFigure() string {
 	subject := r.best(Subject)
 	if subject.Rounds.Overlaps(r.best(Peer).Rounds, r.headline()) {
-		return r.figure(subject) + ` \*`
+		return r.withCPU(subject) + ` \*`
 	}
-	return r.figure(subject)
+	return r.withCPU(subject)
 }
 
-// alternative is the best peer's figure with its name, and with its durability if that is not the row's.
-func (r result) alternative() string {
+// alternative shows the best peer with its name, and with its durability if that is not the row's.
+func (r result) alternative(show func(entry) string) string {
 	peer := r.best(Peer)
 	switch {
 	case r.figure(peer) == "":
 		return ""
 	case peer.Durability != r.Durability():
-		return fmt.Sprintf("%s (%s, %s)", r.figure(peer), peer.System, peer.Durability)
+		return fmt.Sprintf("%s (%s, %s)", show(peer), peer.System, peer.Durability)
 	}
-	return fmt.Sprintf("%s (%s)", r.figure(peer), peer.System)
+	return fmt.Sprintf("%s (%s)", show(peer), peer.System)
+}
+
+// entry returns that of a system, or the zero entry.
+func (r result) entry(system string) entry {
+	for _, e := range r.Entries {
+		if e.System == system {
+			return e
+		}
+	}
+	return entry{}
 }
 
 // ratio is Runnel's speed divided by that of the best alternative.
@@ -154,7 +196,7 @@ func (rep *report) workflowTable() string {
 	table := harness.Table{Head: []string{"Work", "Runnel", "Alternative", "Syncs each", "Key"}}
 	for _, key := range slices.Concat(workflowKeys, postgresKeys) {
 		if r := rep.row(key); r.Name != "" {
-			table.Add(r.Title, r.subjectFigure(), r.alternative(), r.best(Subject).Median.Show(harness.Syncs), key)
+			table.Add(r.Title, r.subjectFigure(), r.alternative(r.withCPU), r.best(Subject).Median.Show(harness.Syncs), key)
 		}
 	}
 	return table.Compact()
@@ -166,7 +208,7 @@ func (rep *report) beside(keys []string) string {
 	for _, key := range keys {
 		r := rep.row(key)
 		syncs := r.best(Subject).Median.Show(harness.Syncs)
-		table.Add(r.Title, r.subjectFigure(), r.alternative(), r.figure(r.best(Limit)), syncs, key)
+		table.Add(r.Title, r.subjectFigure(), r.alternative(r.withCPU), r.withCPU(r.best(Limit)), syncs, key)
 	}
 	return table.Compact()
 }
@@ -176,24 +218,26 @@ func (rep *report) jobTable() string {
 	table := harness.Table{Head: slices.Concat([]string{"Work", "Runnel"}, queues, []string{"Key"})}
 	for _, key := range jobKeys {
 		r := rep.row(key)
-		figures := map[string]string{}
-		for _, e := range r.Entries {
-			figures[e.System] = r.figure(e)
-		}
 		cells := []string{r.Title, r.subjectFigure()}
 		for _, name := range queues {
-			cells = append(cells, figures[name])
+			cells = append(cells, r.withCPU(r.entry(name)))
 		}
 		table.Add(append(cells, key)...)
 	}
 	return table.Compact()
 }
 
+func (rep *report) idleSentence() string {
+	perSecond := rep.row(idleKey).best(Subject).Median[harness.IdleCPU]
+	return fmt.Sprintf("An idle engine with ten queues, a scheduler and an outbox in SQLite takes %s of CPU time each second.\n",
+		harness.IdleCPU.Format(perSecond))
+}
+
 func (rep *report) clientTable() string {
 	table := harness.Table{Head: []string{"Work", "Runnel, in memory", "kfake, in memory", "Runnel, TCP", "kfake, TCP"}}
 	for _, line := range clientLines {
 		pipe, tcp := rep.row("clients/pipe/"+line.key), rep.row("clients/tcp/"+line.key)
-		table.Add(line.title, pipe.subjectFigure(), pipe.figure(pipe.best(Peer)), tcp.subjectFigure(), tcp.figure(tcp.best(Peer)))
+		table.Add(line.title, pipe.subjectFigure(), pipe.withCPU(pipe.best(Peer)), tcp.subjectFigure(), tcp.withCPU(tcp.best(Peer)))
 	}
 	return table.Compact()
 }
@@ -204,8 +248,8 @@ func quickTable(disk, memory *report) string {
 	}
 	for _, key := range quickKeys {
 		r := memory.row(key)
-		limit := r.figure(r.best(Limit))
-		table.Add(r.Title, r.subjectFigure(), r.alternative(), limit, r.ratio(), disk.row(key).ratio(), key)
+		limit := r.withCPU(r.best(Limit))
+		table.Add(r.Title, r.subjectFigure(), r.alternative(r.withCPU), limit, r.ratio(), disk.row(key).ratio(), key)
 	}
 	return table.Compact()
 }
@@ -214,7 +258,7 @@ func (rep *report) readmeTable() string {
 	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative"}}
 	for _, key := range readmeKeys {
 		r := rep.row(key)
-		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative())
+		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure))
 	}
 	e := rep.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())

@@ -92,6 +92,14 @@ var ownSystems = []System{
 	},
 	consumerMode("Reuse"),
 	{
+		Name: "Runnel, WithoutCancel", Role: Variant,
+		Open: func(ctx context.Context, c store.Config) (store.Log, error) {
+			return runnel.Open(context.WithoutCancel(ctx), c)
+		},
+		Only: func(r catalog.Row) bool { return r.Kind == catalog.Calls && r.Synced && r.Clients == 1 },
+		How:  "The caller's context cannot end, so it syncs on its own goroutine, as the alternatives do.",
+	},
+	{
 		Name: "machine", Role: Limit, Open: limit.Open,
 		Only: func(r catalog.Row) bool {
 			return r.Reads() || r.Kind == catalog.Calls && r.Partitions == 1 || r.Kind == catalog.IdleJob ||

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -47,9 +46,6 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 	t.gen = dataset.NewGenerator(t.Size)
 	t.sample = harness.Sample{}
 	t.begun = time.Now()
-	if t.Suite == catalog.Clients {
-		defer runtime.KeepAlive(make([]byte, clientBallast))
-	}
 	switch t.Kind {
 	case catalog.Jobs, catalog.IdleJob:
 		return t.jobs(ctx)

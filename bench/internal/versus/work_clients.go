@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
 )
-
-// clientBallast is the idle heap of a Kafka client, in bytes. Without it, the heap of a broker in the same process would
-// pace the client's garbage collector.
-const clientBallast = 256 << 20
 
 // fetch writes a log and times its first read. The time counts from the first Fetch on, when the client has connected.
 func (t *trial) fetch() error {
@@ -20,10 +18,12 @@ func (t *trial) fetch() error {
 	}
 	var tally dataset.Tally
 	t.start()
+	cpuBefore := machine.OwnCPU()
 	err := t.log.Scan(0, func(key, value []byte, offset int64) error {
 		tally.Add(key, value, offset)
 		if tally.Records == t.Records {
 			t.sample.SetRate(t.Records, time.Since(t.log.(store.Requester).FirstFetch()))
+			t.sample.SetRatio(harness.CPUPerRecord, int64(machine.OwnCPU()-cpuBefore), int64(t.Records))
 		}
 		return nil
 	})
