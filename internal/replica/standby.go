@@ -386,6 +386,12 @@ func (s *standby) ask(ctx context.Context, rank int64) error {
 	if s.askedIn == head.Term {
 		return nil
 	}
+	// A fresh download can take seconds to sync. That must not fall between the two writers, and must not fail there.
+	if s.download != nil {
+		if err := s.download.syncFiles(); err != nil {
+			return err
+		}
+	}
 	s.o.Logger.Info("asking the writer of the remote copy to hand over", "term", head.Term)
 	err := s.follower.create(ctx, briefly, handoverName(head.Term), handover{Rank: rank}.encode())
 	if err == nil {

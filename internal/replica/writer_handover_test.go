@@ -3,6 +3,7 @@ package replica_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // A writer whose copy has stalled hands over only when that has caught up, and says why it waits. (R5)
@@ -43,4 +45,19 @@ func TestHandoverWaitsForTheCopy(t *testing.T) {
 			kit.Eq(t, "the log has the cause", strings.Contains(line, cause), true)
 		})
 	}
+}
+
+// A successor syncs its download while the writer still works. So one whose disk fails does not take the engine from it.
+func TestSuccessorSyncsBeforeItAsks(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()
+		next := newMachine(t, store).withRemote(stream.Remote{Rank: 1})
+		next.options.LockTimeout = time.Minute
+		next.disk.Inject(vfs.Failing(vfs.OpSync, "00000000000000000000.log", errors.New("write error")))
+		kit.Contains(t, fmt.Sprint(next.tryOpen()), "write error")
+
+		time.Sleep(time.Minute)
+		writer.write("b").close()
+		kit.Eq(t, "records", restored(t, store, time.Time{}), "a b")
+	})
 }
