@@ -55,9 +55,33 @@ type Callers struct {
 // Waiter is the state of the wait for one group commit. Only one leader at a time may call Wait. The zero value serves
 // a leader that never sleeps.
 type Waiter struct {
-	wake      chan struct{} // capacity 1
-	penalty   int           // the value of sleepless after the next sleep in vain
-	sleepless int           // how many of the next waits only yield
+	wake chan struct{} // capacity 1
+	// One slow caller that stays away must not keep the leader from sleeping for all the others.
+	forPending, forSlow backoff
+}
+
+// backoff makes a kind of sleep rare while it is in vain.
+type backoff struct {
+	penalty   int // the value of sleepless after the next sleep in vain
+	sleepless int // how many of the next waits do without it
+}
+
+// allowsSleep counts a wait, and reports whether that may sleep.
+func (b *backoff) allowsSleep() bool {
+	if b.sleepless == 0 {
+		return true
+	}
+	b.sleepless--
+	return false
+}
+
+func (b *backoff) noteSleep(inVain bool) {
+	if !inVain {
+		b.penalty /= 2
+		return
+	}
+	b.sleepless = b.penalty
+	b.penalty = min(2*b.penalty+1, maxPenalty)
 }
 
 // NewWaiter returns a Waiter whose leader can sleep.
@@ -68,34 +92,22 @@ func (w *Waiter) Wake() { chans.Signal(w.wake) }
 
 // Wait returns when the callers have arrived, or when it no longer pays to wait for them.
 func (w *Waiter) Wait(c Callers) {
-	maySleep := w.sleepless == 0 && c.SyncTime > 0
-	w.sleepless = max(w.sleepless-1, 0)
-	if maySleep && c.Pending != nil && c.Expected >= Many {
-		if timedOut := w.sleep(c.Pending, max(2*c.SyncTime, c.MinSleepLimit), c.MayStayAway); timedOut {
+	if w.forPending.allowsSleep() && c.Pending != nil && c.Expected >= Many && c.SyncTime > 0 {
+		timedOut := w.sleepWhile(c.Pending, max(2*c.SyncTime, c.MinSleepLimit))
+		w.forPending.noteSleep(timedOut && c.MayStayAway)
+		if timedOut {
 			return
 		}
 	}
 	if timedOut := yield(c); timedOut {
 		return
 	}
-	if maySleep && c.Slow != nil && c.Slow() {
-		w.sleep(c.Slow, 2*c.SyncTime, true)
+	if c.Slow != nil && c.SyncTime > 0 && c.Slow() && w.forSlow.allowsSleep() {
+		w.forSlow.noteSleep(w.sleepWhile(c.Slow, 2*c.SyncTime))
 	}
 }
 
-// sleep blocks while callers are pending, and notes whether that has paid.
-func (w *Waiter) sleep(pending func() bool, limit time.Duration, mayStayAway bool) (timedOut bool) {
-	timedOut = w.sleepWhile(pending, limit)
-	switch {
-	case !timedOut:
-		w.penalty /= 2
-	case mayStayAway:
-		w.sleepless = w.penalty
-		w.penalty = min(2*w.penalty+1, maxPenalty)
-	}
-	return timedOut
-}
-
+// sleepWhile blocks while callers are pending, for at most limit.
 func (w *Waiter) sleepWhile(pending func() bool, limit time.Duration) (timedOut bool) {
 	if !pending() {
 		return false

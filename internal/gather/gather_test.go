@@ -118,5 +118,10 @@ func TestSleepForASlowCaller(t *testing.T) {
 		if want := []int{0, 1, 3, 7}; !slices.Equal(slept, want) {
 			t.Errorf("it slept in the waits %v, want %v", slept, want)
 		}
+
+		c.Expected, c.Pending = Many, always
+		if took := timed(&w, c); took != 2*syncTime {
+			t.Errorf("the next wait for many callers took %v", took)
+		}
 	})
 }
