@@ -12,10 +12,11 @@
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also the outbox on a PostgreSQL server
 //
-// Three suites have systems of their own, and run only if -run selects them:
+// Four suites have systems of their own, and run only if -run selects them:
 //
 //	go run -C bench/peers . -run ^clients/   franz-go on Runnel and on kfake; with -kafka, also on that broker
 //	go run -C bench/peers . -run ^workers/   workers with FullQueues; with -kafka also there, with -postgres beside River
+//	go run -C bench/peers . -run ^idle/      the CPU time of an idle service; it takes 45 s
 //	go run -C bench/peers . -run ^remote/    the remote copy beside Litestream
 //
 // The last needs the programs minio, litestream and sqlite3 on the PATH; with -systems Runnel, only the first. MinIO keeps

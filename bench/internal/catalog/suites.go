@@ -119,7 +119,7 @@ func remoteCopy(sizes Sizes) []Row {
 // idleService lasts for 30 s if -time has its default, so that it includes the engine's rarer chores.
 func idleService() []Row {
 	return []Row{{
-		Name: "service", Title: "an idle engine with ten queues, a scheduler and an outbox",
+		Name: "service", Title: "CPU time in each second of an idle engine with ten queues, a scheduler and an outbox",
 		Kind: Scripted, Headline: harness.IdleCPU, Timed: Timed{Once: true, TimeFactor: 150},
 	}}
 }

@@ -104,7 +104,7 @@ func (o *options) newTrial(r row, s System) trial {
 	if r.Database == store.PostgreSQL || s.Postgres {
 		t.Address = o.postgres
 	}
-	if r.Timed.Sustained && s.Role == Subject {
+	if r.Timed.Sustained && (s.Role == Subject || s.Role == Variant) {
 		t.Time = max(t.Time, o.sustain)
 	}
 	t.CountAll = (r.Synced || r.Timed.Reach) && !s.remote()

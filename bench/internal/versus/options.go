@@ -17,6 +17,7 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
 )
 
@@ -61,7 +62,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	fs.TextVar(&rowNames, "run", regexp.MustCompile(""), "run the rows whose names match this `regexp`")
 	fs.TextVar(&systemNames, "systems", regexp.MustCompile(""), "run the systems whose names match this `regexp`")
 	fs.IntVar(&o.rounds, "rounds", p.rounds, "`rounds` in which the systems take turns")
-	fs.DurationVar(&o.time, "time", 200*time.Millisecond, "`duration` of one measurement")
+	fs.DurationVar(&o.time, "time", 200*time.Millisecond, "`duration` of one measurement; some rows take a multiple, idle/ and remote/ a large one")
 	fs.DurationVar(&o.sustain, "sustain", 1200*time.Millisecond,
 		"least `duration` for Runnel in rows of synced calls, so that they include its background sync")
 	fs.IntVar(&o.records, "records", 1_000_000,
@@ -118,6 +119,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 		o.scale(*factor)
 	}
 	o.choose(systems, &rowNames, &systemNames)
+	o.dropRowsWithoutQuota(stderr)
 	switch {
 	case !validFactor:
 		err = fmt.Errorf("-n is %v and has to be above 0 and at most 1000", *factor)
@@ -131,6 +133,8 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 		err = errors.New("-rounds, -records and -time must be positive")
 	case o.sustain < 0:
 		err = errors.New("-sustain must not be negative")
+	case len(o.rows) == 0 && p.alone:
+		err = fmt.Errorf("-run and -systems match no row of this program; -h lists them, and some need %q", peersProgram.command)
 	case len(o.systems) == 0:
 		err = errors.New("-systems matches no system; Kafka needs -kafka, and -compare runs only Runnel")
 	case len(o.rows) == 0:
@@ -150,6 +154,23 @@ func (o *options) scale(factor float64) {
 	o.records = int(times(int64(o.records)))
 	o.log = byteSize(max(times(int64(o.log)), leastLog))
 	o.largeLog = byteSize(max(times(int64(o.largeLog)), leastLog))
+}
+
+// dropRowsWithoutQuota lets the other rows run on a host where no quota can be set.
+func (o *options) dropRowsWithoutQuota(stderr io.Writer) {
+	o.rows = slices.DeleteFunc(o.rows, func(r row) bool {
+		if r.Cores == 0 {
+			return false
+		}
+		quota, err := machine.NewQuota(r.Cores)
+		if err == nil {
+			err = quota.Remove()
+		}
+		if err != nil {
+			fmt.Fprintf(stderr, "%s: leaving out %s: %v\n", o.program.name, r.Name, err)
+		}
+		return err != nil
+	})
 }
 
 func (o *options) profiling() bool { return o.profiles != harness.Profiles{} }

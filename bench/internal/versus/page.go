@@ -28,7 +28,10 @@ var (
 	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64/typed P1 P7")
 )
 
-const idleKey = "idle/service"
+const (
+	idleKey  = "idle/service"
+	quotaKey = "jobs/4/half" // it is left out on a host where no quota can be set
+)
 
 // clientLines are the lines of the manual's table of Kafka clients. Each has a row on pipes and one on TCP.
 var clientLines = []struct{ title, key string }{
@@ -59,7 +62,7 @@ type ManualRuns struct {
 func ManualRows(withRemote bool) ManualRuns {
 	pattern := func(keys ...[]string) string { return "^(" + strings.Join(slices.Concat(keys...), "|") + ")$" }
 	runs := ManualRuns{
-		Disk: pattern(diskKeys(), postgresKeys), Memory: pattern(quickKeys), Clients: pattern(clientKeys()),
+		Disk: pattern(diskKeys(), postgresKeys, []string{quotaKey}), Memory: pattern(quickKeys), Clients: pattern(clientKeys()),
 		Servers: pattern(workerKeys, takeoverKeys),
 	}
 	if withRemote {
@@ -70,7 +73,8 @@ func ManualRows(withRemote bool) ManualRuns {
 
 // diskKeys returns the rows that a run on the disk must have.
 func diskKeys() []string {
-	return slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed", idleKey})
+	keys := slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed", idleKey})
+	return slices.DeleteFunc(keys, func(key string) bool { return key == quotaKey })
 }
 
 // ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads the files that the runs have written
@@ -218,6 +222,9 @@ func (rep *report) jobTable() string {
 	table := harness.Table{Head: slices.Concat([]string{"Work", "Runnel"}, queues, []string{"Key"})}
 	for _, key := range jobKeys {
 		r := rep.row(key)
+		if r.Name == "" {
+			continue
+		}
 		cells := []string{r.Title, r.subjectFigure()}
 		for _, name := range queues {
 			cells = append(cells, r.withCPU(r.entry(name)))
@@ -229,8 +236,8 @@ func (rep *report) jobTable() string {
 
 func (rep *report) idleSentence() string {
 	perSecond := rep.row(idleKey).best(Subject).Median[harness.IdleCPU]
-	return fmt.Sprintf("An idle engine with ten queues, a scheduler and an outbox in SQLite takes %s of CPU time each second.\n",
-		harness.IdleCPU.Format(perSecond))
+	return fmt.Sprintf("An idle engine with ten queues, a scheduler and an outbox in SQLite takes %s of CPU time each second (%s).\n",
+		harness.IdleCPU.Format(perSecond), idleKey)
 }
 
 func (rep *report) clientTable() string {

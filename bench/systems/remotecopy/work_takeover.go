@@ -73,6 +73,10 @@ func (t *trial) takeover(records, jobs int) (harness.Sample, error) {
 	if err != nil {
 		return nil, err
 	}
+	// In the minute after a handover, the lease is shorter. That minute is two of the default leases.
+	if err := t.sleep(time.Until(newer.first(ticked).Time.Add(t.time * 5 / 2))); err != nil {
+		return nil, err
+	}
 	newer.kill()
 	if err := errors.Join(standby.await(ticked), standby.stop()); err != nil {
 		return nil, err
