@@ -18,9 +18,11 @@ type Quota struct{ dir string }
 // NewQuota returns a control group with a number of cores. It needs Linux and root. The caller removes it.
 func NewQuota(cores float64) (*Quota, error) {
 	allowed := int(cores * quotaPeriod)
-	parent, file, limit := "/sys/fs/cgroup", "cpu.max", fmt.Sprint(allowed, " ", quotaPeriod)
+	parent := "/sys/fs/cgroup"
+	file, limit := "cpu.max", fmt.Sprint(allowed, " ", quotaPeriod)
 	if own, isVersion1 := ownCPUGroup(); isVersion1 {
-		parent, file, limit = own, "cpu.cfs_quota_us", strconv.Itoa(allowed)
+		parent = own
+		file, limit = "cpu.cfs_quota_us", strconv.Itoa(allowed)
 	}
 	dir, err := os.MkdirTemp(parent, "runnel-bench-")
 	if err != nil {
