@@ -168,7 +168,7 @@ func (w *Writer) readNotes(listed []remote.Object) {
 		}
 		seen, isKnown := before[id]
 		if !isKnown || number > seen.number {
-			seen = w.readNote(o.Name, number)
+			seen = w.readNote(o.Name, number, seen.note)
 		}
 		if before == nil { // only now is the writer's clock compared with the store's
 			seen.seenAt = seen.seenAt.Add(-max(time.UnixMilli(w.o.Now()).Sub(o.Time), 0))
@@ -186,9 +186,10 @@ func (w *Writer) readNotes(listed []remote.Object) {
 	}
 }
 
-// readNote returns an empty note if it cannot read one. Its standby may have a newer key.
-func (w *Writer) readNote(name string, number int64) seenNote {
-	seen := seenNote{number: number, seenAt: time.Now()}
+// readNote falls back on the standby's previous note, or on an empty one. The standby may have replaced it since the listing, or have a
+// newer key.
+func (w *Writer) readNote(name string, number int64, previous note) seenNote {
+	seen := seenNote{note: previous, number: number, seenAt: time.Now()}
 	if object, err := w.client.get(w.working, briefly, name); err == nil {
 		seen.note, _ = decodeJSON[note](name, object, kindNote)
 	}

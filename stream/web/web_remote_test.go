@@ -44,6 +44,7 @@ func TestStandby(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		h := web.Handler(eng, nil)
 		shows(t, get(t, h, "?"), "<dt>Standby</dt><dd>none")
+		time.Sleep(10 * time.Second) // so that the standby replaces no note at the instant at which the writer reads it
 		view := store.View()
 		standby := stream.Instance{Dir: "/standby", Options: stream.Options{Remote: &stream.Remote{Store: view, Rank: -7}}}
 		internals.SetFS(&standby.Options, vfs.NewSim(1))
