@@ -91,8 +91,12 @@ func (f *follower) reportPoints(ctx context.Context, inc *increment, report func
 
 // deletionsBy describes what an increment with changes removes from the head's state, sorted.
 func (f *follower) deletionsBy(ctx context.Context, inc *increment) (events []string, err error) {
-	for _, dir := range inc.changes.Removed {
-		events = append(events, meta.Deletion{Kind: meta.TopicDeleted, Name: dir[:max(strings.LastIndexByte(dir, '-'), 0)]}.Describe(""))
+	// Changes of the metadata name a deleted topic. Its directories may go an increment later, which is too late to go back to.
+	if inc.changes.ResetMetadata {
+		for _, dir := range inc.changes.Removed {
+			topic := dir[:max(strings.LastIndexByte(dir, '-'), 0)]
+			events = append(events, meta.Deletion{Kind: meta.TopicDeleted, Name: topic}.Describe(""))
+		}
 	}
 	for dir, change := range inc.changes.Logs {
 		if before := f.manifest.Logs[dir]; before != nil && change.ID == nil {
