@@ -83,11 +83,6 @@ func (p *Process) Run(ctx context.Context) error {
 	txnCtx, cancel := drainContext(ctx, p.DrainTimeout)
 	defer cancel()
 	defer p.Notices.setSlow(p.Group, p.ID, "")
-	defer func() {
-		if p.fnCtx != nil {
-			p.endFnCtx(context.Cause(txnCtx))
-		}
-	}()
 	p.batch = p.MaxRecords
 	for {
 		if err := p.runOnce(ctx, txnCtx); err != nil {

@@ -68,6 +68,7 @@ func (p *Process) grow(c call) {
 // even if the function returns nil: it may have left a part of its records undone.
 func (p *Process) callFunction(txnCtx context.Context, records int) (c call, failure error) {
 	// One context serves until a timeout, because a function may start work that outlasts its call.
+	// That work may outlast Process too, so its return does not end the context either.
 	if p.fnCtx == nil {
 		p.fnCtx, p.endFnCtx = context.WithCancelCause(txnCtx)
 	}
