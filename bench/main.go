@@ -22,8 +22,8 @@
 // rounds overlap with those of the best alternative. Runnel has its default settings. The machine is only a rough guide,
 // and Runnel can exceed it in a short burst.
 //
-// A trial runs beside a live heap of 64 MiB, as in a real program, unless it reports memory or is a script. CPU time is that of the whole process, with the
-// benchmark's own checks, and without servers and the kernel's threads.
+// A trial runs beside a live heap of 64 MiB, as in a real program, unless it reports memory or is a script.
+// CPU time is that of the whole process, with the benchmark's own checks, and without servers and the kernel's threads.
 //
 // A measurement lasts for -time. In the rows of synced calls, Runnel works for at least -sustain, so that it pays for a
 // background sync too. The default is too short for the syncs that the journal postpones; -sustain 12s includes them.

@@ -48,7 +48,7 @@ type Callers struct {
 	// MinSleepLimit lets that sleep last longer than two syncs.
 	MinSleepLimit time.Duration
 	// MayStayAway says that pending callers might not come. A sleep that ends by its timer can be a millisecond late, so
-	// after such a sleep the leader only yields for a number of waits. A slow caller may always stay away.
+	// after such a sleep the leader does without it for a number of waits. The sleep for a slow caller always has that rule.
 	MayStayAway bool
 }
 
