@@ -47,7 +47,7 @@ type Options struct {
 	IsCache bool
 }
 
-// Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
+// Store is the open key space. All methods are safe for concurrent use. After Close they return kafka.ErrClosed.
 //
 // A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it
 // again.
@@ -373,14 +373,18 @@ func (s *Store) pinDB() error {
 			return err
 		}
 		if s.current.TryRLock() {
-			if err := s.Err(); err != nil {
-				s.unpinDB()
-				return err
-			}
-			return nil
+			break
 		}
 		runtime.Gosched()
 	}
+	err := s.Err()
+	if err == nil && s.current.db == nil {
+		err = fmt.Errorf("metadata store: %w", kafka.ErrClosed)
+	}
+	if err != nil {
+		s.unpinDB()
+	}
+	return err
 }
 
 func (s *Store) unpinDB() { s.current.RUnlock() }

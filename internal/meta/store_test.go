@@ -320,3 +320,20 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		t.Fatal("the clean mark is there, and was not seen")
 	}
 }
+
+// A call of a queue may overlap with the engine's Close, and come too late.
+func TestClosedStoreRefusesCalls(t *testing.T) {
+	s := open(t, vfs.NewSim(7))
+	kit.Check(t, s.Close())
+	for name, fn := range map[string]func() error{
+		"get":      func() error { _, _, err := s.Offset(id(1, 0), "g"); return err },
+		"scan":     func() error { _, err := s.Topics(); return err },
+		"set":      func() error { return s.set(topicKey("t"), nil, true) },
+		"commit":   func() error { _, err := s.NewBatch().CommitNoWait(); return err },
+		"snapshot": func() error { _, err := s.Snapshot(); return err },
+	} {
+		if err := fn(); !errors.Is(err, kafka.ErrClosed) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -52,6 +53,19 @@ func TestFailedCopyIsTriedAgain(t *testing.T) {
 				[]string{"job 1 topic=jobs partition=0 offset=1 group=q delivery.count=1 message=bad"})
 		})
 	}
+}
+
+// The engine closes between an acknowledgement and the wait for its copy.
+func TestWaitForACopyAfterTheClose(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 1, func(f *fixture) {
+		f.engine.change(func() { f.engine.copyErr = errors.New("the topic refuses") })
+		ack := lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject}
+		f.answer(ack)
+		closed := f.queue
+		f.close()
+		f.wantError(closed.AwaitCopies(f.Context(), []lease.Ack{ack}), kafka.ErrClosed)
+		f.start(false)
+	})
 }
 
 func TestScanWaitsForTheCopiesOfPartitionsThatItLoads(t *testing.T) {

@@ -3,6 +3,7 @@ package deadletter
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/chans"
@@ -19,8 +20,10 @@ func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
 	defer q.Mu.Unlock()
 	for len(jobs) > 0 {
 		p := jobs[0].Partition
-		job, _ := p.Table.GetSingle(jobs[0].Offset) // the Flush that follows reports a failed store
+		job, err := p.Table.GetSingle(jobs[0].Offset)
 		switch {
+		case errors.Is(err, kafka.ErrClosed): // the Flush that follows reports any other error of the store
+			return kafka.OutcomeUnknown(err)
 		case p.IsDeleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
 			jobs = jobs[1:]
 		case c.stepDone == nil || job.State == jobtable.CopyFailed:
