@@ -157,3 +157,23 @@ func TestProcessReturnsALateError(t *testing.T) {
 		kit.Is(t, newProcess(driver).Run(t.Context()), errBoom)
 	})
 }
+
+// keepingScript keeps the function's context, as a function does that starts work in the background.
+type keepingScript struct {
+	script
+	ctx context.Context
+}
+
+func (s *keepingScript) Transform(ctx context.Context, _ func()) error {
+	s.ctx = ctx
+	return nil
+}
+
+func TestContextOfTheFunctionOutlastsProcess(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	driver := new(keepingScript)
+	kit.Is(t, newProcess(driver).Run(ctx), kafka.ErrClosed)
+	kit.Check(t, driver.ctx.Err())
+	cancel()
+	kit.Is(t, driver.ctx.Err(), context.Canceled)
+}

@@ -3,6 +3,7 @@ package web_test
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -41,6 +42,7 @@ func TestRemoteCopy(t *testing.T) {
 // The overview shows each standby, and does not call a writer healthy whose standby has fallen silent.
 func TestStandby(t *testing.T) {
 	store := memstore.New()
+	writersView := store.View()
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		h := web.Handler(eng, nil)
 		shows(t, get(t, h, "?"), "<dt>Standby</dt><dd>none")
@@ -53,8 +55,19 @@ func TestStandby(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		shows(t, get(t, h, "?"), "Healthy", "rank -7: following")
+
+		// To the writer, this is a standby that replaces each note between the listing and the read.
+		writersView.Inject(func(r memstore.Request) (fault memstore.Fault) {
+			if r.Op == memstore.Get && strings.Contains(r.Name, "standby") {
+				fault.Err = fs.ErrNotExist
+			}
+			return fault
+		})
+		time.Sleep(2 * time.Minute)
+		shows(t, get(t, h, "?"), "Healthy", "rank -7: following")
+
 		view.SetDown(true)
 		time.Sleep(10 * time.Minute)
 		shows(t, get(t, h, "?"), "Standby silent", "rank -7: silent for ")
-	}, streamtest.WithRemote(stream.Remote{Store: store}))
+	}, streamtest.WithRemote(stream.Remote{Store: writersView}))
 }
