@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -168,10 +169,13 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 			return nil, err
 		}
 		if q := a.e.b.Queues().Queue(name); q != nil {
-			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
-			if d, err := q.Stats(stats.FromLogs); err == nil {
+			d, err := q.Stats(stats.FromLogs)
+			if err == nil {
 				out[i] = a.queueInfo(name, d)
 				continue
+			}
+			if errors.Is(err, kafka.ErrClosed) { // or else it has been deleted, which consumerGroups reports
+				return nil, err
 			}
 		}
 		found, err := a.consumerGroups(ctx, name)
@@ -193,7 +197,11 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if d, err := q.Stats(stats.FromLogs); err == nil { // or it has been deleted meanwhile
+		d, err := q.Stats(stats.FromLogs)
+		if errors.Is(err, kafka.ErrClosed) {
+			return nil, err
+		}
+		if err == nil { // or it has been deleted meanwhile
 			out = append(out, a.queueInfo(q.Name(), d))
 		}
 	}

@@ -47,7 +47,8 @@ type Options struct {
 	IsCache bool
 }
 
-// Store is the open key space. All methods are safe for concurrent use. After Close they return kafka.ErrClosed.
+// Store is the open key space. All methods are safe for concurrent use. After Close, reads and writes return
+// kafka.ErrClosed, unless the store has failed. Recover must not be called then.
 //
 // A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it
 // again.

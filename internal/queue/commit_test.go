@@ -132,3 +132,15 @@ func TestFailedStoreStopsClassifying(t *testing.T) {
 		kit.Eq(f, "other jobs", len(f.acquireNow(100)), 99)
 	})
 }
+
+// A transaction that the engine's Close has given up on ends later, and its change finds no commit.
+func TestFlushAfterTheLastCommit(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		pin := kit.Must(f.take("0/1")[0].PinFinish(f.Context(), nil))(f)
+		closed := f.queue
+		f.close()
+		kit.Check(f, pin.Resolve(false))
+		f.wantError(closed.Flush(f.Context()), kafka.ErrClosed)
+		f.start(false)
+	})
+}

@@ -55,17 +55,24 @@ func TestFailedCopyIsTriedAgain(t *testing.T) {
 	}
 }
 
-// The engine closes between an acknowledgement and the wait for its copy.
-func TestWaitForACopyAfterTheClose(t *testing.T) {
-	withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 1, func(f *fixture) {
-		f.engine.change(func() { f.engine.copyErr = errors.New("the topic refuses") })
-		ack := lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject}
-		f.answer(ack)
-		closed := f.queue
-		f.close()
-		f.wantError(closed.AwaitCopies(f.Context(), []lease.Ack{ack}), kafka.ErrClosed)
-		f.start(false)
-	})
+// The store closes or fails between an acknowledgement and the wait for its copy.
+func TestWaitForACopyWithoutTheStore(t *testing.T) {
+	for _, cause := range []error{kafka.ErrClosed, kafka.ErrMetaFailed} {
+		withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 1, func(f *fixture) {
+			f.engine.change(func() { f.engine.copyErr = errors.New("the topic refuses") })
+			ack := lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject}
+			f.answer(ack)
+			f.coordinator.Close()
+			if cause == kafka.ErrMetaFailed {
+				f.store.Fail(errors.New("the disk is gone"))
+			}
+			f.close()
+			err := f.queue.AwaitCopies(f.Context(), []lease.Ack{ack})
+			f.wantError(err, cause)
+			f.wantError(err, kafka.ErrOutcomeUnknown)
+			f.start(false)
+		})
+	}
 }
 
 func TestScanWaitsForTheCopiesOfPartitionsThatItLoads(t *testing.T) {

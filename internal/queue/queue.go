@@ -209,5 +209,6 @@ func (q *Queue) stop(why error) error {
 			q.ledger.MarkUnsaved(t)
 		}
 	}
+	defer q.ledger.EndCommits()
 	return q.commit()
 }

@@ -22,7 +22,7 @@ type Stats struct {
 	Partitions []stats.Partition
 }
 
-// Stats counts the queue's jobs. If the queue has stopped, only its totals are set. With stats.FromStore, an error may also
+// Stats counts the queue's jobs. If the queue has stopped, only its totals are valid. With stats.FromStore, an error may also
 // say that some partitions are missing.
 func (q *Queue) Stats(source stats.Source) (s Stats, err error) {
 	if source == stats.FromLogs {
@@ -31,6 +31,11 @@ func (q *Queue) Stats(source stats.Source) (s Stats, err error) {
 	s, err = q.statsOfTables(source)
 	for i := range s.Partitions {
 		err = cmp.Or(err, s.Partitions[i].AddFromLog(source))
+	}
+	if source == stats.FromLogs {
+		q.ledger.Mu.Lock()
+		defer q.ledger.Mu.Unlock()
+		err = cmp.Or(err, q.ledger.Stopped) // the logs may have been closed before they were counted
 	}
 	return s, err
 }

@@ -3,7 +3,6 @@ package deadletter
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/chans"
@@ -22,20 +21,28 @@ func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
 		p := jobs[0].Partition
 		job, err := p.Table.GetSingle(jobs[0].Offset)
 		switch {
-		case errors.Is(err, kafka.ErrClosed): // the Flush that follows reports any other error of the store
+		case err != nil && !p.IsDeleted:
 			return kafka.OutcomeUnknown(err)
 		case p.IsDeleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
 			jobs = jobs[1:]
 		case c.stepDone == nil || job.State == jobtable.CopyFailed:
-			if err := cmp.Or(c.of(p).failure.Err, p.Obstacle(), q.Stopped); err != nil {
-				return fmt.Errorf("the dead record has no copy yet: %w", err)
-			}
-			return nil
+			return c.whyNoCopy(p)
 		default:
 			if err := c.awaitStep(ctx); err != nil {
 				return kafka.OutcomeUnknown(err)
 			}
 		}
+	}
+	return nil
+}
+
+func (c *Copier) whyNoCopy(p *ledger.Partition) error {
+	err := cmp.Or(c.of(p).failure.Err, p.Obstacle())
+	if err == nil && c.queue.Stopped != nil { // alone, that error would say that the acknowledgement has had no effect
+		err = kafka.OutcomeUnknown(c.queue.Stopped)
+	}
+	if err != nil {
+		return fmt.Errorf("the dead record has no copy yet: %w", err)
 	}
 	return nil
 }

@@ -109,6 +109,9 @@ func (q *Queue) MayCommitAttempts() bool {
 
 // CommitWithin returns the next commit, and has it begin after d at the latest.
 func (q *Queue) CommitWithin(d time.Duration) *Commit {
+	if q.refusedCommit != nil {
+		return q.refusedCommit
+	}
 	if q.nextCommit == nil {
 		q.nextCommit = &Commit{done: make(chan struct{})}
 	}
@@ -124,6 +127,18 @@ func (q *Queue) CommitWithin(d time.Duration) *Commit {
 	}
 	q.commitDelay = d
 	return q.nextCommit
+}
+
+// EndCommits follows the last commit of a stopped queue. Calls that wait for another, now or later, get an error.
+func (q *Queue) EndCommits() {
+	c := q.nextCommit
+	if c == nil {
+		c = &Commit{done: make(chan struct{})}
+	}
+	c.err = kafka.OutcomeUnknown(q.Stopped)
+	close(c.done)
+	q.nextCommit = nil
+	q.refusedCommit = c
 }
 
 // Commit has write store all changes, and tells those that wait for them. Only the dispatcher calls it while there is one.

@@ -94,6 +94,7 @@ type Queue struct {
 	unsaved       []*Topic
 	nextCommit    *Commit       // nil: none is awaited
 	runningCommit *Commit       // nil: none is running
+	refusedCommit *Commit       // nil until EndCommits
 	commitAt      time.Time     // when to commit even without a new lease; zero: no need
 	commitDelay   time.Duration // with which commitAt was set
 	commitTimer   wheel.Timer

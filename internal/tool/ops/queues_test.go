@@ -6,9 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // The compiler does not check the names in meta.QueueSettings. Each has a field in all structs that it is copied
@@ -31,5 +33,17 @@ func TestQueueSettingsReachTheTools(t *testing.T) {
 	for _, s := range meta.QueueSettings {
 		want := reflect.ValueOf(config).FieldByName(s.Name)
 		kit.Eq(t, s.Name, s.Text(&info), fmt.Sprint(want))
+	}
+}
+
+// An engine's Close stops the queues first. Until the rest follows, they must not seem to have been deleted.
+func TestClosingEngineHidesNoQueue(t *testing.T) {
+	e := streamtest.New(t)
+	q := kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+	kit.Check(t, q.Close(t.Context()))
+	internals.Broker(e).Queues().Close()
+	for _, names := range [][]string{nil, {"q"}} {
+		_, err := e.Admin().Groups(t.Context(), names...)
+		kit.Is(t, err, stream.ErrClosed)
 	}
 }
