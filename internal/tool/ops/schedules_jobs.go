@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/door"
@@ -113,6 +114,17 @@ func (r *recurring) key() []byte {
 	return r.Key
 }
 
+// hasSent reports whether a job with the schedule's key is one of its ticks. Several schedules may have been given the same key.
+func (r *recurring) hasSent(job *stream.Job) bool {
+	_, isTick := cron.Tick(job.Record)
+	return isTick && (r.Key == nil || r.isIDOfTick(job.ID) || bytes.Equal(job.Value, r.Value))
+}
+
+// isIDOfTick reports whether SkipIfOpen has given the id to a tick of this schedule.
+func (r *recurring) isIDOfTick(id string) bool {
+	return strings.HasPrefix(id, "cron/"+r.Scheduler+"/"+r.Name+"@")
+}
+
 // addJobs looks for the jobs of ticks in one queue, and keeps the newest.
 func (r *recurring) addJobs(ctx context.Context, b backend, queue string, states []stream.JobState) error {
 	ctx, cancel := context.WithTimeout(ctx, tickSearchTime)
@@ -122,8 +134,7 @@ func (r *recurring) addJobs(ctx context.Context, b backend, queue string, states
 		if err != nil {
 			return err
 		}
-		// Several recurring jobs may have been given the same key.
-		if _, isTick := cron.Tick(job.Record); !isTick || r.Key != nil && !bytes.Equal(job.Value, r.Value) {
+		if !r.hasSent(&job) {
 			continue
 		}
 		r.jobs = append(r.jobs, FoundJob{Text(queue), jobOf(&job)})
@@ -163,8 +174,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 		record = r.jobs[0].Record.toStream(r.Topic)
 		record.Timestamp = time.Time{}
 		record.Headers = slices.DeleteFunc(record.Headers, func(h stream.Header) bool {
-			isIDOfTick := h.Key == stream.HeaderJobID && bytes.HasPrefix(h.Value, []byte("cron/")) // see cron.Job.SkipIfOpen
-			return h.Key == tickHeader || isIDOfTick
+			return h.Key == tickHeader || h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value))
 		})
 	}
 	record.Headers = append(record.Headers, stream.Header{Key: tickHeader, Value: strconv.AppendInt(nil, now.UnixMilli(), 10)})
@@ -173,8 +183,11 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 
 // checkRuns refuses a record that would run beside an open one against the job's wish, or that a queue would drop as a duplicate.
 func (r *recurring) checkRuns(ctx context.Context, b backend, record Record) error {
-	isOpen := func(job FoundJob) bool { return job.Outcome == 0 }
-	if r.SkipIfOpen && slices.ContainsFunc(r.jobs, isOpen) {
+	// Only the ids of its ticks tell that a job of cron.Run has SkipIfOpen.
+	blocks := func(job FoundJob) bool {
+		return job.Outcome == 0 && (r.SkipIfOpen || r.Scheduler == "" && r.isIDOfTick(string(job.ID)))
+	}
+	if slices.ContainsFunc(r.jobs, blocks) {
 		return refusal("an earlier job of the schedule is still open, and the schedule has SkipIfOpen")
 	}
 	id := record.Header(stream.HeaderJobID)

@@ -2,6 +2,7 @@ package pages
 
 import (
 	"context"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -59,5 +60,37 @@ func TestScheduleOfRunCopiesItsLastTick(t *testing.T) {
 		s.sees(question, "Run report now?", "a copy of the last one")
 		kit.Contains(s.t, s.confirm(question), "The job is enqueued.")
 		s.requireCalls("report", "report")
+	})
+}
+
+// The id of a tick tells what the schedule does not: that cron.Run has SkipIfOpen, and whose job one with another value is.
+func TestRunNowSeesAnOpenTick(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		single := func(name, calls string) cron.Job {
+			j := s.daily(name, calls)
+			j.Schedule = "@every 1m"
+			j.SkipIfOpen = true
+			return j
+		}
+		silent := slog.New(slog.DiscardHandler)
+		ctx, stop := context.WithCancel(s.t.Context())
+		scheduler := kit.Must(cron.Open(ctx, s.client, cron.SchedulerConfig{Name: "main", Logger: silent}))(s.t)
+		kit.Check(s.t, scheduler.Set(ctx, single("stored", "shared sleep:nap")))
+		var runners sync.WaitGroup
+		runners.Go(func() {
+			_ = cron.Run(ctx, s.client, cron.Config{Jobs: []cron.Job{single("fixed", "sleep:nap")}, Logger: silent})
+		})
+		runners.Go(func() { _ = scheduler.Run(ctx) })
+		defer func() {
+			stop()
+			runners.Wait()
+			kit.Check(s.t, scheduler.Close(s.t.Context()))
+		}()
+		time.Sleep(2 * time.Minute)
+
+		kit.Check(s.t, scheduler.Set(ctx, single("stored", "shared sleep:longer")))
+		for _, name := range []string{"fixed", "stored"} {
+			s.sees("?schedule="+name+"&change=run", "That is not possible", "SkipIfOpen")
+		}
 	})
 }
