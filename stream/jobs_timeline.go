@@ -69,7 +69,8 @@ func newJobEvent(e *timeline.Entry) JobEvent {
 }
 
 // Timeline yields what has happened to the job with that Topic, Partition and Offset: its parent, its own events in their order, its
-// children, and its undos. Of a long one it has the first 100 and the last 400 events, and 200 children, the failed ones first.
+// children, and its undos. Of a long one it has the first 100 and the last 400 events, and 200 children: the failed ones first, but
+// with room for 20 open ones.
 //
 // A finished job keeps its timeline for QueueConfig.KeepFinished, but its values only with QueueConfig.KeepValues. While the disk is
 // short of room, only the calls of a workflow are recorded. Errors: ErrUnknownJob, also if the job there has another ID.

@@ -93,10 +93,21 @@ func withEnd(events []jobtable.Event, job *query.Job) []jobtable.Event {
 func (o *Operator) presentEvents(p *ledger.Partition, job *query.Job, isFinished bool) (events []jobtable.Event, err error) {
 	status := &job.Status
 	if !isFinished && status.ID != "" && !status.Is(jobtable.Cancelled) {
-		events, err = mail.UnreadEvents(o.queue, status.ID, true)
+		events, err = o.unreadEvents(status)
 	}
 	if l := o.leases.At(p.Key(status.Offset)); l != nil && !isFinished {
 		events = append(events, l.Events()...)
 	}
 	return events, err
+}
+
+// unreadEvents leaves out the messages of a dead job whose id an open job has, since that one will read them.
+func (o *Operator) unreadEvents(job *jobtable.Job) ([]jobtable.Event, error) {
+	if job.State.IsDead() {
+		holder, err := o.ids.OpenHolder(job.ID)
+		if err != nil || holder.Partition != nil {
+			return nil, err
+		}
+	}
+	return mail.UnreadEvents(o.queue, job.ID, true)
 }

@@ -74,7 +74,8 @@ func (l *childList) endCalls(events []jobtable.Event) {
 
 // events returns the chosen children by name, and a gap for the others.
 func (l *childList) events() []jobtable.Event {
-	chosen := slices.Concat(l.failed, l.open, l.succeeded)
+	maxFailed := maxChildren - min(len(l.open), minOpenChildren)
+	chosen := slices.Concat(l.failed[:min(len(l.failed), maxFailed)], l.open, l.succeeded)
 	chosen = chosen[:min(len(chosen), maxChildren)]
 	slices.SortStableFunc(chosen, func(a, b jobtable.Event) int { return strings.Compare(a.Name, b.Name) })
 	if others := l.all - int64(len(chosen)); others > 0 {

@@ -15,6 +15,10 @@ import (
 const (
 	firstShown, lastShown = 100, 400
 	maxChildren           = 200
+	// minOpenChildren places are kept for open children, however many have failed.
+	minOpenChildren = 20
+	// MaxWaitingUndos is how many of the undos that have not been enqueued yet are listed.
+	MaxWaitingUndos = maxChildren / 2
 	// MaxValue is how many bytes of a value an event has.
 	MaxValue = 1024
 )
@@ -91,7 +95,7 @@ func (r *Reader) add(kind jobtable.NoteKind, name string, value []byte) (err err
 
 // addUndo keeps the undos that run next, and the jobs of those that have run last.
 func (r *Reader) addUndo(n jobtable.Note) {
-	if n.Kind == jobtable.UndoNote && (!r.WithUndos || len(r.undos) >= maxChildren/2) {
+	if n.Kind == jobtable.UndoNote && (!r.WithUndos || len(r.undos) >= MaxWaitingUndos) {
 		return
 	}
 	n.Value = bytes.Clone(n.Value)

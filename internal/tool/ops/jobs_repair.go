@@ -77,6 +77,8 @@ type repair struct {
 	req    RepairRequest
 	job    *tracedJob
 	result Repaired
+
+	mayHaveMoreUndos bool // than the timelines list
 }
 
 // applyFunc does a repair, and returns how many jobs it has changed.
@@ -205,8 +207,8 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		if err := r.checkHasItsID(ctx); err != nil {
 			return nil, err
 		}
-		if deadline := job.NotAfter(); deadline != nil && *deadline <= r.now().UnixMilli() {
-			return nil, refusal("the job's deadline has passed, so it would only be cancelled, and its undos would run")
+		if err := r.checkDeadline(); err != nil {
+			return nil, err
 		}
 		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
 		if dead := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead)); dead > 0 {
@@ -218,6 +220,15 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 	}
 	r.noteWhenItRuns()
 	return r.change(door.RunNow), nil
+}
+
+// checkDeadline refuses to bring back a dead job whose time is over.
+func (r *repair) checkDeadline() error {
+	deadline := r.job.NotAfter()
+	if r.job.State == stream.JobDead && deadline != nil && *deadline <= r.now().UnixMilli() {
+		return refusal("the job's deadline has passed, so it would only be cancelled, and its undos would run")
+	}
+	return nil
 }
 
 // checkHasItsID refuses a dead job whose id an open job has, since all that goes by the id would reach that one.
@@ -265,15 +276,14 @@ func (r *repair) signal(ctx context.Context) (applyFunc, error) {
 	}
 	name := r.req.Name
 	_, isRepeat, err := r.note(ctx, string(r.queue), r.result.Job.place(), jobtable.SignalNote, string(name))
-	hasName := func(e *Event) bool { return e.Name == name }
 	switch {
 	case err != nil:
 		return nil, err
 	case isRepeat:
 		return nil, refusal("the job has a signal %s already, and would keep that; remove it first", quoted(name))
-	case slices.ContainsFunc(r.job.eventsOf(callnote.Await, jobtable.OutcomeTimedOut), hasName):
+	case r.job.hasAwait(name, jobtable.OutcomeTimedOut):
 		return nil, refusal("the job has given up waiting for the signal %s; first run it again from there", quoted(name))
-	case slices.ContainsFunc(r.job.eventsOf(callnote.Await, jobtable.OutcomeWaiting), hasName):
+	case r.job.hasAwait(name, jobtable.OutcomeWaiting):
 		r.effectf("The job waits for the signal %s, and goes on with its value.", quoted(name))
 	default:
 		r.effectf("The job keeps the signal until it asks for one of that name.")
@@ -285,6 +295,10 @@ func (r *repair) signal(ctx context.Context) (applyFunc, error) {
 		}
 		return 1, r.SignalJob(ctx, string(r.queue), string(r.job.ID), string(name), r.req.Value)
 	}, nil
+}
+
+func (j *tracedJob) hasAwait(name Text, outcome string) bool {
+	return slices.ContainsFunc(j.eventsOf(callnote.Await, outcome), func(e *Event) bool { return e.Name == name })
 }
 
 func (r *repair) send(ctx context.Context) (applyFunc, error) {
@@ -350,6 +364,9 @@ func (r *repair) removeSignal(ctx context.Context) (applyFunc, error) {
 }
 
 func (r *repair) removeMessage(ctx context.Context) (applyFunc, error) {
+	if err := r.checkHasItsID(ctx); err != nil {
+		return nil, err
+	}
 	r.effectf("The message is taken out of the box %s, and is never read. This cannot be undone.", quoted(r.req.Name))
 	_, apply, err := r.edit(ctx, operator.RemoveMessage, r.req.Name)
 	return apply, err
@@ -371,6 +388,9 @@ func (r *repair) endSleep(ctx context.Context) (applyFunc, error) {
 }
 
 func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
+	if err := r.checkDeadline(); err != nil {
+		return nil, err
+	}
 	repeated, apply, err := r.edit(ctx, operator.Rewind, r.req.Name)
 	r.effectf("The job forgets %s and all that it has done since, and runs again from there.", quoted(r.req.Name))
 	var steps []Text

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -33,7 +34,7 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	} else if open := r.openChildren(ctx, r.job); open > 0 {
 		r.effectf("It has %s, which this does not cancel.", english.Plural(open, "open child", "open children"))
 	}
-	undos := append(c.undos, namesOf(r.job.undosLeft())...)
+	undos := append(c.undos, r.undosOf(r.job)...)
 	if heldBack, isUndo := r.undosBehind(ctx); !isUndo || len(undos) > 0 {
 		r.describeUndos(undos)
 	} else {
@@ -79,10 +80,12 @@ func (r *repair) describeRelease(heldBack []Text) {
 	r.effectf("Then the next job with the id of the cancelled one may start.")
 }
 
-func namesOf(events []*Event) (names []Text) {
-	for _, e := range events {
+// undosOf returns the names of those that a job has left.
+func (r *repair) undosOf(job *tracedJob) (names []Text) {
+	for _, e := range job.undosLeft() {
 		names = append(names, e.Name)
 	}
+	r.mayHaveMoreUndos = r.mayHaveMoreUndos || len(names) >= timeline.MaxWaitingUndos
 	return names
 }
 
@@ -99,6 +102,10 @@ func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 
 func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int) (c casualties) {
 	c.children = r.openChildren(ctx, job) + len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead))
+	// A timeline leaves out the children that have succeeded before any other.
+	if job.leftOut(jobtable.EventChild) > 0 && job.last(jobtable.EventChild, jobtable.OutcomeSucceeded) == nil {
+		r.isIncomplete = true
+	}
 	for _, e := range job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting, jobtable.OutcomeDead) {
 		if depth > maxAncestors {
 			r.isIncomplete = true
@@ -111,7 +118,7 @@ func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int)
 		below := r.casualtiesBelow(ctx, child, depth+1)
 		c.descendants += below.children + below.descendants
 		c.undos = append(c.undos, below.undos...)
-		c.undos = append(c.undos, namesOf(child.undosLeft())...)
+		c.undos = append(c.undos, r.undosOf(child)...)
 	}
 	return c
 }
@@ -145,5 +152,8 @@ func (r *repair) describeUndos(undos []Text) {
 		r.effectf("These undos are dropped, and never run: %s.", listed(undos))
 	default:
 		r.effectf("These undos run: %s.", listed(undos))
+	}
+	if r.mayHaveMoreUndos {
+		r.effectf("A timeline lists only %d undos of a job, so these may not be all.", timeline.MaxWaitingUndos)
 	}
 }

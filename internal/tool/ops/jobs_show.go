@@ -200,6 +200,11 @@ func signalJob(ctx context.Context, b backend, req SignalRequest, out Out[Signal
 	if err != nil {
 		return err
 	}
+	// Scripts rely on the success of this command, so it warns where RepairJob refuses.
+	traced, _, err := trace(ctx, b, OneJob{Group: req.Group, ID: req.ID})
+	if err == nil && traced.hasAwait(req.Name, jobtable.OutcomeTimedOut) {
+		out.Notef("the job has given up waiting for this signal, which counts only after 'runnel queues rewind'")
+	}
 	if err := jobs.Signal(ctx, job.ID, string(req.Name), req.Value); err != nil {
 		return err
 	}

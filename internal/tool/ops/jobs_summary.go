@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/jobtable"
@@ -151,8 +152,8 @@ func (s summarizer) held(ctx context.Context, job *tracedJob) Sentence {
 
 // holdersOfKey returns the jobs that have the slots of a job's key, as events that point to them.
 func (s summarizer) holdersOfKey(ctx context.Context, job *tracedJob) (holders []*Event) {
-	// Those that are ready come last, since they may be many, and each costs the reading of its record.
-	for _, state := range []stream.JobState{stream.JobInWork, stream.JobRetrying, stream.JobReady} {
+	// The ready and the scheduled ones come last, since they may be many, and each costs the reading of its record.
+	for _, state := range []stream.JobState{stream.JobInWork, stream.JobRetrying, stream.JobReady, stream.JobScheduled} {
 		filter := stream.JobFilter{States: []stream.JobState{state}, Key: job.Record.Key, Topic: job.Topic, Partition: &job.Record.Partition}
 		if len(holders) >= s.info.PerKey {
 			break
@@ -160,6 +161,11 @@ func (s summarizer) holdersOfKey(ctx context.Context, job *tracedJob) (holders [
 		for holder, err := range s.jobs(s.queue).List(ctx, filter) {
 			if err != nil {
 				break
+			}
+			// Of the scheduled jobs, only a retry that has been rescheduled has a slot.
+			hasFailed := holder.Attempts > 0 || holder.LastError != ""
+			if state == stream.JobScheduled && (!hasFailed || holder.Suspended) {
+				continue
 			}
 			holders = append(holders, &Event{Outcome: jobtable.OutcomeWaiting, Job: new(jobOf(&holder)).Ref()})
 			if len(holders) == s.info.PerKey {
@@ -271,7 +277,8 @@ func (s summarizer) dead(ctx context.Context, job *tracedJob) Sentence {
 	sentence := say("died" + s.when(job.Ended))
 	switch call := job.lastCall(); {
 	case call == nil:
-	case call.Kind == callnote.Step && call.Outcome == jobtable.OutcomeFailed:
+	// The handler may have coped with the failure of a step, and died of something else.
+	case call.Kind == callnote.Step && call.Outcome == jobtable.OutcomeFailed && isPartOf(call.Error, job.LastError):
 		return sentence.words(" in the step ").name(call.Name).words(", after " + count(call.Count, "attempt")).failure(call.Error)
 	case call.Kind == callnote.All:
 		if child := job.last(jobtable.EventChild, jobtable.OutcomeDead); child != nil {
@@ -282,6 +289,11 @@ func (s summarizer) dead(ctx context.Context, job *tracedJob) Sentence {
 		sentence = sentence.words(", after " + count(job.Attempts, "attempt"))
 	}
 	return sentence.failure(Text(job.LastError))
+}
+
+// isPartOf reports whether an error is the cause of another. Only its beginning counts, since both may have been cut.
+func isPartOf(cause Text, err string) bool {
+	return strings.Contains(err, string(cause[:min(len(cause), 64)]))
 }
 
 // lastCall returns the last call of package job that the job still has, or nil.

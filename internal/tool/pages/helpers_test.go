@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -92,6 +93,16 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 		err = job.Undo(ctx, name, inner("step:"+name))
 	case "all":
 		_, err = job.All[struct{}](ctx, "parts", inner("sleep:idle"), inner(name))
+	case "many":
+		children := slices.Repeat([]stream.Record{inner(name)}, 210)
+		if strings.Contains(name, "broken") {
+			children[0] = inner("sleep:idle")
+		}
+		_, err = job.All[struct{}](ctx, "parts", children...)
+	case "ignore":
+		_ = s.call(ctx, "step", name)
+	case "reject":
+		err = stream.Reject(errors.New(name))
 	case "fail":
 		err = errors.New(name)
 	}

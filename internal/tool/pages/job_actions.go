@@ -81,11 +81,19 @@ func (v *visit) eventActions(address string, t *ops.Timeline) [][]action {
 			add("Remove", ops.ActionRemoveSignal, e.Name)
 		case e.Kind == callnote.Sleep && isIdle && e.Outcome == jobtable.OutcomeWaiting:
 			add("End the sleep", ops.ActionEndSleep, e.Name)
-		case mayRewind && hasEnded && (e.Kind == callnote.Step || e.Kind == callnote.Await) && !followsUndo(t.Events, i):
+		case mayRewind && hasEnded && isTargetOfRewind(t.Events, e) && !followsUndo(t.Events, i):
 			add("Run again", ops.ActionRewind, e.Name)
 		}
 	}
 	return actions
+}
+
+// isTargetOfRewind reports whether a rewind to the event's name begins there. It prefers a step to an Await of that name.
+func isTargetOfRewind(events []ops.Event, e ops.Event) bool {
+	isNamesake := func(other ops.Event) bool {
+		return other.Kind == callnote.Step && other.Name == e.Name && other.Outcome != jobtable.OutcomeDropped
+	}
+	return e.Kind == callnote.Step || e.Kind == callnote.Await && !slices.ContainsFunc(events, isNamesake)
 }
 
 func followsUndo(events []ops.Event, i int) bool { return i > 0 && events[i-1].Kind == callnote.Undo }

@@ -1,11 +1,13 @@
 package pages
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
@@ -55,10 +57,29 @@ func TestNothingIsSentToAnotherJobOfTheID(t *testing.T) {
 			kit.Contains(s.t, s.confirm(dead+"&change="+change, "name", "approval", "value", "true"), "a later job has the id")
 		}
 		s.sees(next, "waits for the signal approval")
+
+		kit.Check(s.t, job.Send(s.t.Context(), s.queue, "order", "inbox", "", "for the next"))
+		settle()
+		kit.Eq(s.t, "the dead job shows the message", strings.Contains(s.get(dead), "for the next"), false)
+		kit.Contains(s.t, s.confirm(strings.Replace(s.linkTo(next, "Remove"), next, dead, 1)), "a later job has the id")
+
 		time.Sleep(49 * time.Hour)
 		s.sees(next+"&change=signal&name=approval", "has given up waiting")
+
+		// The command has to succeed, as released.
+		var notes noteList
+		request := ops.SignalRequest{Group: "q", ID: "order", Name: "approval", Value: []byte("true")}
+		kit.Check(s.t, ops.SignalJob.Run(s.t.Context(), ops.InProgram(s.client, &notes), request, func(ops.Signalled) error { return nil }))
+		kit.Contains(s.t, strings.Join(notes, " "), "has given up waiting")
 	})
 }
+
+// noteList is an ops.Observer.
+type noteList []string
+
+func (l *noteList) Progress(ops.Progress) {}
+
+func (l *noteList) Notef(format string, args ...any) { *l = append(*l, fmt.Sprintf(format, args...)) }
 
 func TestMessageButtons(t *testing.T) {
 	eachShop(t, stream.QueueConfig{}, func(s *shop) {
@@ -91,6 +112,12 @@ func TestRunAgainNamesTheEffectsThatItRepeats(t *testing.T) {
 		s.requireCalls("pay", "quote", "mail")
 		kit.Contains(s.t, s.confirm(question), "runs again from that step", "step quote dropped")
 		s.requireCalls("pay", "quote", "mail", "quote", "mail")
+
+		// A rewind goes by the name, and prefers the step.
+		twins := s.start("twins", "step:ok await:ok sleep:nap")
+		kit.Check(s.t, job.Signal(s.t.Context(), s.queue, "twins", "ok", true))
+		settle()
+		kit.Eq(s.t, "buttons for that name", strings.Count(s.get(twins), "change=rewind&amp;name=ok"), 1)
 	})
 }
 
@@ -117,6 +144,17 @@ func TestCancelSaysWhatItReaches(t *testing.T) {
 	}
 }
 
+// A timeline lists only some of the children and the undos.
+func TestCancelSaysThatItMayReachMore(t *testing.T) {
+	kit.Slow(t)
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.sees(s.start("undone", "many:undo:refund+step:pay sleep:nap")+"&change=cancel", "these may not be all")
+		bereaved := s.start("bereaved", "many:step:broken")
+		s.sees(bereaved+"&change=cancel-tree", "it may have more jobs")
+		s.sees(bereaved, "waits for its child parts/00000, which is in the sleep idle")
+	})
+}
+
 // The button in an old list does not hit a job that has moved on.
 func TestButtonOfAListKeepsToItsState(t *testing.T) {
 	eachShop(t, stream.QueueConfig{}, func(s *shop) {
@@ -137,8 +175,10 @@ func TestQuestionsWarnOfWhatFollows(t *testing.T) {
 		s.sees(order+"&change=rewind&name=quote", `These signals stay, and count again at once: "ok".`)
 
 		deadline := stream.NotAfter(time.Now().Add(time.Minute))
-		late := kit.Must(script.Enqueue(s.t.Context(), s.queue, "undo:refund step:broken", stream.JobID("late"), deadline))(s.t)
+		late := kit.Must(script.Enqueue(s.t.Context(), s.queue, "undo:refund step:pay step:broken", stream.JobID("late"), deadline))(s.t)
 		time.Sleep(2 * time.Minute)
-		s.sees(jobAddress("q", late.Topic, late.Partition, late.Offset)+"&change=run", "That is not possible", "deadline has passed")
+		for _, change := range []string{"run", "rewind&name=broken"} {
+			s.sees(jobAddress("q", late.Topic, late.Partition, late.Offset)+"&change="+change, "That is not possible", "deadline has passed")
+		}
 	})
 }

@@ -17,6 +17,7 @@ func TestSentenceSaysWhatAJobWaitsFor(t *testing.T) {
 			{"asker", "await:approval", "This job waits for the signal approval, and gives up in 2 days."},
 			{"reader", "receive:next", "This job waits for a message in the box inbox."},
 			{"dead", "step:pay step:broken", "ago in the step broken, after 1 attempt: declined"},
+			{"coping", "ignore:broken reject:unpaid", "ago, after 1 attempt: unpaid"},
 			{"holder", "shared step:flaky", "after 1 failed attempt: 503 in call"},
 			{"held", "shared", "This job waits for its key, held by holder, which tries the step flaky again in "},
 			{"top", "all:all:fail:jammed", "This job waits for 2 of its 2 children, among them parts/00001, " +
@@ -27,6 +28,8 @@ func TestSentenceSaysWhatAJobWaitsFor(t *testing.T) {
 		} {
 			s.sees(s.start(c[0], c[1]), c[2])
 		}
+		kit.Must(s.queue.Jobs().Reschedule(s.t.Context(), stream.JobFilter{ID: "holder"}, time.Now().Add(time.Hour)))(s.t)
+		s.sees(s.start("behind", "shared"), "held by holder, which waits for its time")
 		kit.Must(s.queue.Jobs().Cancel(s.t.Context(), stream.JobFilter{ID: "busy"}))(s.t)
 		kit.Check(s.t, s.queue.Jobs().Pause(s.t.Context()))
 		s.sees(s.start("late", ""), "This job is ready, but its queue is paused.")
