@@ -209,6 +209,7 @@ func TestTopicsThatAnOperatorHasCreated(t *testing.T) {
 		r.createTopicsAhead(stream.TopicConfig{Retention: time.Hour, RetentionBytes: 1 << 30})
 		in := r.connect()
 		kit.Is(r, in.jobs.Pause(r.ctx), stream.ErrUnknownGroup)
+		r.ok(r.newWatcher().Monitor.Metrics().Err)
 		kit.Says(r, in.tryOpen(plain), stream.ErrInvalidConfig, "set retention.bytes=-1 and retention.ms=-1")
 		r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{"retention.bytes": "-1", "retention.ms": "-1"}))
 

@@ -112,7 +112,7 @@ func (l *link) isDeserted(ctx context.Context) bool {
 		return false
 	}
 	exists, _ := l.exists(ctx)
-	return exists
+	return exists && !l.isMadeAhead(ctx)
 }
 
 // openView returns nil if the link is closed.
