@@ -30,7 +30,7 @@ const (
 	opRestart       = "restart"  // the partition is copied again; the switch deletes the first copy
 	opImport        = "import"   // Queue, whose topics have these Names, is about to be imported
 	opFinalSettings = "release"  // the topic is about to get its retention and compaction
-	opSwitched      = "switched" // the topic now belongs to the program
+	opSwitched      = "switched" // the topic now belongs to the program; if it is shared, only these Names in it do
 )
 
 // entry is one record of the journal. Op says which of the other fields count.
@@ -60,6 +60,7 @@ type topicState struct {
 	sourceID, targetID         [16]byte
 	hasFinalSettings, switched bool
 	settings                   []string // the names of those that came from the source
+	ownNames                   []string // in a shared topic
 	partitions                 map[int32]*partitionState
 }
 
@@ -264,6 +265,7 @@ func (j *journal) apply(e entry) error {
 		t.hasFinalSettings = true
 	case e.Op == opSwitched:
 		t.switched = true
+		t.ownNames = append(t.ownNames, e.Names...)
 	default:
 		return fmt.Errorf("%.20q is unknown or out of place", e.Op)
 	}

@@ -32,6 +32,8 @@ type sharing struct {
 	clash string
 	// loss is what the program does without the records.
 	loss string
+	// hasActiveKeys says that a key does harm if only the cluster still has it.
+	hasActiveKeys bool
 }
 
 var (
@@ -54,6 +56,8 @@ var (
 		trait: func(_ string, value []byte) string { return string(value[min(len(value), scheduleStateBytes):]) },
 		clash: "the cluster's scheduler of that name has another job %s; at the source, set this one under another name, and remove the old",
 		loss:  "the scheduler would lack its jobs",
+
+		hasActiveKeys: true,
 	}
 )
 
@@ -102,7 +106,10 @@ type sharedTopic struct {
 	targetID [16]byte
 	// isStaged says that an earlier release has begun to copy it as an ordinary topic, and has turned its compaction off.
 	isStaged bool
+	// rehearsed are the names that an earlier switch has added. Compaction may since have removed all that shows them to be the source's.
+	rehearsed []string
 
+	ownNames  []string        // the source's, sorted
 	additions []keyedRecord   // in the order of the source
 	foreign   map[string]bool // the names that other services have on the cluster
 	clashes   []string        // one text for each of those that the source uses too
@@ -205,6 +212,8 @@ func (r *run) inspectOneShared(ctx context.Context, t *sharedTopic, startsOver b
 			t.isStaged = name == t.Name
 		case !startsOver:
 			return true, checkUnwritten(&t.Topic, state)
+		default:
+			t.rehearsed = append(t.rehearsed, state.ownNames...)
 		}
 	}
 	needsCompaction := t.Config["cleanup.policy"] == "compact" && !t.isStaged
@@ -359,7 +368,14 @@ func (r *run) planAdditions(ctx context.Context, t *sharedTopic) error {
 			delete(t.foreign, trait[0])
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(source.names())) {
+	for _, name := range t.rehearsed {
+		delete(t.foreign, name)
+		if t.hasActiveKeys && !source.has(name) {
+			source.add(keyedRecord{key: name})
+		}
+	}
+	t.ownNames = slices.Sorted(maps.Keys(source.names()))
+	for _, name := range t.ownNames {
 		if t.foreign[name] {
 			t.clashes = append(t.clashes, fmt.Sprintf("topic %s: "+t.clash, t.Name, kafka.Printable(name)))
 		}
@@ -502,6 +518,9 @@ func (r *run) addAllShared(ctx context.Context, shared []*sharedTopic) error {
 	return nil
 }
 
+// namesPerEntry keeps an entry of the journal small, though a scheduler may have a million jobs.
+const namesPerEntry = 32
+
 // markShared notes how far the source's records were added, so that a later run leaves alone what the program has made of them.
 func (r *run) markShared(ctx context.Context, shared []*sharedTopic) error {
 	var entries []entry
@@ -511,6 +530,9 @@ func (r *run) markShared(ctx context.Context, shared []*sharedTopic) error {
 			entry{Op: opDedicate, Topic: name, SourceID: t.ID, TargetID: t.targetID},
 			entry{Op: opChunk, Topic: name, Span: Span{From: end, Next: end}},
 			entry{Op: opSwitched, Topic: name})
+		for names := range slices.Chunk(t.ownNames, namesPerEntry) {
+			entries = append(entries, entry{Op: opSwitched, Topic: name, Names: names})
+		}
 		if t.isStaged {
 			entries = append(entries, entry{Op: opChunk, Topic: t.Name, Span: Span{From: end, Next: end}}, entry{Op: opSwitched, Topic: t.Name})
 		}

@@ -297,3 +297,41 @@ func TestSharedTopicOfAnEarlierRun(t *testing.T) {
 		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=b"})
 	})
 }
+
+// After a rehearsal, compaction can remove all that the source's records have in common with those on the cluster.
+func TestSwitchLongAfterARehearsal(t *testing.T) {
+	withPair(t, func(p *pair) {
+		const schedules = "_runnel_schedules.default"
+		withScheduler := func(e *stream.Engine, change func(*cron.Scheduler) error) {
+			s := kit.Must(cron.Open(p.ctx, e, cron.SchedulerConfig{}))(p)
+			kit.Check(p, errors.Join(change(s), s.Close(p.ctx)))
+		}
+		daily := func(name, topic string) cron.Job { return cron.Job{Name: name, Schedule: "@daily", Topic: topic} }
+		withScheduler(p.dst.Engine, func(s *cron.Scheduler) error { return s.Set(p.ctx, daily("theirs", "other")) })
+		withScheduler(p.src, func(s *cron.Scheduler) error { return s.Set(p.ctx, daily("removed", "t"), daily("changed", "t")) })
+		p.write("a")
+		p.put(p.src, outboxTopic, "shop/1=a")
+		p.finish()
+		kit.Check(p, p.dst.Admin().DeleteTopic(p.ctx, "t"))
+
+		p.put(p.src, outboxTopic, "shop/2=b", "shop/1")
+		withScheduler(p.src, func(s *cron.Scheduler) error {
+			return errors.Join(s.Remove(p.ctx, "removed"), s.Set(p.ctx, daily("changed", "new")))
+		})
+		for range 3 {
+			kit.Must(p.src.Compact(p.ctx, outboxTopic))(p)
+			kit.Must(p.src.Compact(p.ctx, schedules))(p)
+			time.Sleep(25 * time.Hour)
+		}
+		p.finish()
+		kit.Eq(p, "the outbox", p.held(outboxTopic), []string{"shop/1=a", "shop/2=b"})
+		var jobs []string
+		for status, err := range cron.List(p.ctx, p.dst.Engine) {
+			if status.Name != "marker" { // see isMarker
+				kit.Check(p, err)
+				jobs = append(jobs, status.Name+" "+status.Topic)
+			}
+		}
+		kit.Eq(p, "jobs", jobs, []string{"changed new", "theirs other"})
+	})
+}
