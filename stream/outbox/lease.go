@@ -194,6 +194,9 @@ func (r *relay) refreshClaim(ctx context.Context) error {
 
 // forgetGone deletes the rows of the relays that have ended for good.
 func (r *relay) forgetGone(ctx context.Context) error {
+	if !r.status.HasLease { // the tables have gone since the last beat
+		return nil
+	}
 	for _, p := range r.roster.peers {
 		if r.roster.isPresent(p) {
 			continue

@@ -11,10 +11,12 @@ func (t tables) hasLease(ctx context.Context) (bool, error) {
 	query := `SELECT count(*) = 2 FROM sqlite_master WHERE name IN (?, ?)`
 	args := []any{t.name + "_relays", t.name + "_lease"}
 	if t.dialect == Postgres {
+		// Tables in another schema of the search_path than the rows are those of another outbox.
 		query = `SELECT count(*) = 8
-			FROM unnest(ARRAY[to_regclass(?), to_regclass(?)]) AS t, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS p
-			WHERE has_table_privilege(t::oid, p)`
-		args = []any{t.quoted("_relays"), t.quoted("_lease")}
+			FROM pg_catalog.pg_class AS t, pg_catalog.pg_class AS own, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS p
+			WHERE t.oid IN (to_regclass(?), to_regclass(?)) AND own.oid = to_regclass(?)
+			AND t.relnamespace = own.relnamespace AND has_table_privilege(t.oid, p)`
+		args = []any{t.quoted("_relays"), t.quoted("_lease"), t.quoted("")}
 	}
 	has, _, err := selectOne(ctx, t, oneColumn[bool], query, args...)
 	return has, err

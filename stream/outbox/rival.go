@@ -80,6 +80,13 @@ func (s *session) awaitNeglect(ctx context.Context) error {
 		if err := s.noteProgress(ctx); err != nil {
 			return err
 		}
+		// A row that waits for its topic is not pending, and would stay behind if the rival had gone.
+		if err := s.loadMissingTopics(ctx); err != nil {
+			return err
+		}
+		if _, err := s.retryMissingTopics(ctx, nil); err != nil {
+			return err
+		}
 		rows, _, err := s.tables.readPending(ctx, 1, 0)
 		if err != nil {
 			return fmt.Errorf("read the pending rows: %w", err)

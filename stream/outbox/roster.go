@@ -74,10 +74,19 @@ func (r *roster) update(now time.Time, rows []member) {
 	// An engine that the table knows is not the successor of the other engines there. All may have been stopped together. And a new
 	// engine cannot tell which of several it succeeds, if any.
 	if isFirstLook && (engines[r.self.engine] || len(engines) > 1) {
+		hasCopies := r.hasCopies()
 		for _, p := range r.peers {
-			p.isExpected = p.engine != r.self.engine
+			p.isExpected = p.engine != r.self.engine || hasCopies
 		}
 	}
+}
+
+// hasCopies reports whether several engines with the id of this one have run side by side, as one from a backup and its original do.
+func (r *roster) hasCopies() bool {
+	return r.has(func(p *peer) bool {
+		isCopy := func(other *peer) bool { return other.engine == p.engine && !other.sharesEngine(&p.member) }
+		return p.engine == r.self.engine && r.has(isCopy)
+	})
 }
 
 // giveUp takes a peer for gone, unless it beats again.

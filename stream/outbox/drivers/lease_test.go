@@ -183,6 +183,16 @@ func TestSecondInstanceFromABackup(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		a.want("1", "2")
 		b.want("1", "3")
+
+		// Both restart, and the copy comes back first.
+		b.stop()
+		a.stop()
+		b.start()
+		time.Sleep(time.Second)
+		a.start()
+		time.Sleep(3 * time.Minute)
+		a.want("1", "2")
+		b.want("1", "3")
 	})
 }
 
@@ -583,5 +593,45 @@ func TestNewReplicaStartsWhileTheLeaderRestarts(t *testing.T) {
 		a.start()
 		time.Sleep(3 * time.Minute)
 		c.want("2")
+	})
+}
+
+// A leader that stands by for a relay without the lease also looks after the rows that wait for their topic.
+func TestTopicComesAfterTheRivalHasGone(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.join(w.eng)
+		w.exec("ALTER TABLE runnel_outbox_lease RENAME TO hidden")
+		w.start()
+		w.wantLogged("without a lease")
+		w.exec("ALTER TABLE hidden RENAME TO runnel_outbox_lease")
+		w.addRecords(stream.Record{Topic: "late"})
+		w.add("1")
+		time.Sleep(3 * time.Second)
+		w.add("2")
+		w.wantLogged("standing by while it sends")
+		time.Sleep(3 * time.Second)
+		w.stop()
+		kit.Eq(w.t, "rows that wait for a topic", w.count("error IS NOT NULL"), 1)
+
+		kit.Check(w.t, w.eng.Admin().CreateTopic(w.t.Context(), "late", stream.TopicConfig{}))
+		time.Sleep(time.Minute)
+		kit.Eq(w.t, "records", len(streamtest.ReadAll(w.t, w.eng, "late")), 1)
+	})
+}
+
+// A migration takes the lease's tables away while the leader still knows of a relay that has stopped.
+func TestLeaseGoesWhileTheRelayRuns(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.config.Grace = time.Second
+		leader := w.join(w.eng)
+		w.deliver("1")
+		other := w.join(w.eng)
+		time.Sleep(handover)
+		other.stop()
+		time.Sleep(takeover)
+		w.dropLease()
+		w.add("2")
+		time.Sleep(3 * time.Minute)
+		leader.want("1", "2")
 	})
 }

@@ -159,3 +159,15 @@ func TestTablesLaterInTheSearchPath(t *testing.T) {
 	kit.Eq(t, "tables of a role that may create none", tablesAfterSchema(first), 0)
 	kit.Eq(t, "tables of an owner, as in release 9c9eeab6", tablesAfterSchema("test"), 4)
 }
+
+// The lease of another service's outbox, later in the search_path, is not that of tables which release 9c9eeab6 has made.
+func TestLeaseOfAnotherSchemaIsNotUsed(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	first := "first_" + w.Place
+	w.exec("CREATE SCHEMA " + first)
+	db := w.connectWith("search_path=", "search_path="+first+",")
+	kit.Must(db.Exec(string(kit.Must(os.ReadFile("testdata/released/postgres.sql"))(t))))(t)
+	relay := startRelay(outbox.New(db, w.config), w.newEngine())
+	defer relay.stop()
+	w.wantLogged("without a lease")
+}
