@@ -238,7 +238,8 @@ func (r *repair) checkHasItsID(ctx context.Context) error {
 	}
 	holder, err := r.jobs(r.queue).Get(ctx, string(r.job.ID))
 	isTaken := err == nil && placeOf(&holder) != r.result.Job.place()
-	if isTaken && (r.req.Action != ActionRun || holder.Outcome == 0) {
+	reachesHolder := r.req.Action == ActionSignal || r.req.Action == ActionSend || holder.Outcome == 0
+	if isTaken && reachesHolder {
 		return refusal("a later job has the id of this one")
 	}
 	return err
