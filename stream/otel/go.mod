@@ -6,7 +6,7 @@ go 1.26.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20261230015233-f1493f9cf6b7
+	github.com/runnelmq/runnel v0.0.0-20261230022708-5db06fe3100c
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
