@@ -81,7 +81,8 @@ func (r *roster) update(now time.Time, rows []member) {
 	}
 }
 
-// hasCopies reports whether several engines with the id of this one have run side by side, as one from a backup and its original do.
+// hasCopies reports whether the table has several openings of an engine with this one's id, as of a backup and its original. The rows
+// that two crashes in a row leave look the same.
 func (r *roster) hasCopies() bool {
 	return r.has(func(p *peer) bool {
 		isCopy := func(other *peer) bool { return other.engine == p.engine && !other.sharesEngine(&p.member) }

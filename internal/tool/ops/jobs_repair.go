@@ -231,7 +231,8 @@ func (r *repair) checkDeadline() error {
 	return nil
 }
 
-// checkHasItsID refuses a dead job whose id an open job has, since all that goes by the id would reach that one.
+// checkHasItsID refuses a dead job whose id an open job has, since all that goes by the id would reach that one. For a signal or a
+// message, any later job counts.
 func (r *repair) checkHasItsID(ctx context.Context) error {
 	if r.job.ID == "" {
 		return nil
