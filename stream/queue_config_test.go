@@ -413,6 +413,40 @@ func TestQueueRate(t *testing.T) {
 	}
 }
 
+// A job that reaches nobody uses up no start. A worker's call to its keeper ends after a minute, so at one job a minute
+// it could lose every start.
+func TestQueueRateCountsOnlyDeliveries(t *testing.T) {
+	const syncTime = 100 * time.Millisecond
+	mishaps := map[string]func(r *queueRig, q stream.Queue){
+		"the caller gives up": func(r *queueRig, q stream.Queue) { r.receiveWithin(syncTime/2, q, 1, "") },
+		"the job is cancelled": func(r *queueRig, q stream.Queue) {
+			time.AfterFunc(syncTime/2, func() { r.cancel(stream.JobFilter{ID: "first"}, 1) })
+		},
+	}
+	for name, mishap := range mishaps {
+		t.Run(name, func(t *testing.T) {
+			withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
+				q := r.queue(stream.QueueConfig{Rate: 1.0 / 3600})
+				r.enqueue("", "1", stream.JobID("first"))
+				r.enqueue("", "2")
+				r.sim.Inject(func(op vfs.Op) error {
+					if op.Kind == vfs.OpSync {
+						time.Sleep(syncTime)
+					}
+					return nil
+				})
+				defer r.sim.Inject(nil)
+
+				mishap(r, q)
+				ctx, cancel := context.WithTimeout(r.ctx, time.Second)
+				defer cancel()
+				kit.Eq(t, "deliveries", len(kit.Must(q.Receive(ctx, 2))(t)), 1)
+				r.receiveWithin(59*time.Minute, q, 1, "")
+			})
+		})
+	}
+}
+
 func TestQueuePrioritize(t *testing.T) {
 	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 		create(t, r.direct(), "urgent", 1)

@@ -122,6 +122,7 @@ func (r *Request) cancel() {
 	}
 	for _, l := range r.leases {
 		l.End(lease.Ack{Type: lease.Return})
+		r.member.pacer.Undo()
 	}
 	r.leases = nil
 	r.ended = true

@@ -140,6 +140,9 @@ func (s *Set) Settle(commitErr error) Served {
 			if commitErr != nil || l.Job().Is(jobtable.Cancelled) && !l.Job().MayStillSucceed() {
 				l.End(lease.Ack{Type: lease.Return})
 			}
+			if l.HasEnded() {
+				r.member.pacer.Undo()
+			}
 			return l.HasEnded()
 		})
 		if len(r.leases) == 0 {
