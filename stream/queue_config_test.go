@@ -413,8 +413,7 @@ func TestQueueRate(t *testing.T) {
 	}
 }
 
-// A job that reaches nobody uses up no start. A worker's call to its keeper ends after a minute, so at one job a minute
-// it could lose every start.
+// A job that reaches nobody uses up no start.
 func TestQueueRateCountsOnlyDeliveries(t *testing.T) {
 	const syncTime = 100 * time.Millisecond
 	mishaps := map[string]func(r *queueRig, q stream.Queue){
@@ -429,13 +428,7 @@ func TestQueueRateCountsOnlyDeliveries(t *testing.T) {
 				q := r.queue(stream.QueueConfig{Rate: 1.0 / 3600})
 				r.enqueue("", "1", stream.JobID("first"))
 				r.enqueue("", "2")
-				r.sim.Inject(func(op vfs.Op) error {
-					if op.Kind == vfs.OpSync {
-						time.Sleep(syncTime)
-					}
-					return nil
-				})
-				defer r.sim.Inject(nil)
+				defer r.slowSyncs(syncTime)()
 
 				mishap(r, q)
 				ctx, cancel := context.WithTimeout(r.ctx, time.Second)
@@ -445,6 +438,18 @@ func TestQueueRateCountsOnlyDeliveries(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A worker's call to its keeper waits for a minute. A job that is being stored at its end is delivered, since its start has
+// been counted. At one job a minute, that is when each job starts.
+func TestRatePerKeyLosesNoStartAtTheEndOfAWait(t *testing.T) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
+		const syncTime = 100 * time.Millisecond
+		q := r.queue(stream.QueueConfig{RatePerKey: 1.0 / 3600})
+		r.enqueue("key", "1", stream.NotBefore(time.Now().Add(time.Minute-syncTime/2)))
+		defer r.slowSyncs(syncTime)()
+		r.receiveWithin(time.Minute+time.Second, q, 1, "1#1")
+	})
 }
 
 func TestQueuePrioritize(t *testing.T) {

@@ -23,6 +23,17 @@ func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
 	r.sim.Inject(vfs.Failing(kind, part, err))
 }
 
+// slowSyncs lets each sync take that long, until restore is called.
+func (r *queueRig) slowSyncs(d time.Duration) (restore func()) {
+	r.sim.Inject(func(op vfs.Op) error {
+		if op.Kind == vfs.OpSync {
+			time.Sleep(d)
+		}
+		return nil
+	})
+	return func() { r.sim.Inject(nil) }
+}
+
 // While the store is down nothing is delivered and no attempt is used. Answers are stored when it is back.
 func TestQueueOutlastsFailedStore(t *testing.T) {
 	for kind, cause := range map[vfs.OpKind]error{vfs.OpSync: syscall.EIO, vfs.OpWrite: vfs.ErrNoSpace} {

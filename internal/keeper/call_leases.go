@@ -83,16 +83,13 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 		return nil, err
 	}
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, in.slowed(takeTime))
-		defer cancel()
-		order := member.Order{MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, IsStanding: !t.needsWholeLease}
+		order := member.Order{
+			MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, Wait: in.slowed(takeTime), IsStanding: !t.needsWholeLease,
+		}
 		leases, err = session.member.Take(ctx, t.number, order)
 		return err
 	})
-	if errors.Is(err, context.DeadlineExceeded) {
-		return nil, nil
-	}
-	if err != nil {
+	if err != nil || len(leases) == 0 {
 		return nil, err
 	}
 	if t.grant, err = t.grantFor(ctx, in, leases[0].FirstDeadline); err != nil {

@@ -104,7 +104,8 @@ func (m *Member) Acquire(ctx context.Context, max int) ([]*lease.Lease, error) {
 	return r.await()
 }
 
-// Take is Acquire for numbered leases. number is positive, and new for each call. The order needs no Partitions or Wait.
+// Take is Acquire for numbered leases. number is positive, and new for each call. The order needs no Partitions.
+// If it has a Wait, that ends the call as it ends Session.Take.
 func (m *Member) Take(ctx context.Context, number int64, o Order) ([]*lease.Lease, error) {
 	r := m.newRequest(ctx, o.MaxJobs)
 	r.terms.Number = number

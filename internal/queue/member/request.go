@@ -48,6 +48,9 @@ func (r *Request) await() ([]*lease.Lease, error) {
 
 // result waits for the end of a request that has been submitted. It takes the lock.
 func (r *Request) result() ([]*lease.Lease, error) {
+	if r.order != nil && r.order.Wait > 0 {
+		defer time.AfterFunc(r.order.Wait, r.askForLastLook).Stop()
+	}
 	select {
 	case <-r.done:
 	case <-r.ctx.Done():
@@ -80,6 +83,18 @@ func (r *Request) submit() bool {
 		q.Wake()
 	}
 	return true
+}
+
+// askForLastLook has the next round end the request if it finds no job. A request that simply gave up would lose the
+// jobs whose attempts are being stored, and so never get one from a disk that is slower than its wait.
+func (r *Request) askForLastLook() {
+	q := r.member.set.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	if !r.ended {
+		r.isLastLook = true
+		q.Wake()
+	}
 }
 
 // giveUp ends a request whose context has ended, and returns the error for its caller. It returns nil if the request

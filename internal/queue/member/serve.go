@@ -106,9 +106,6 @@ func (r *Request) fill(choose Chooser) (isDrained bool) {
 
 // EndLastLooks ends the requests that Serve has left without jobs, and that wait no longer.
 func (s *Set) EndLastLooks() {
-	if s.sessions == 0 {
-		return
-	}
 	s.requests = slices.DeleteFunc(s.requests, func(r *Request) bool {
 		if r.isLastLook {
 			r.timedOut = true

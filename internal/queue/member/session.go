@@ -89,7 +89,7 @@ func (s *Set) EndSessions(topics []string) {
 	}
 }
 
-// Order says what a session asks for.
+// Order says what a session or a worker asks for.
 type Order struct {
 	// Partitions has the wanted partitions by topic id. Those that the queue does not have are ignored. It must not change.
 	Partitions map[[16]byte]map[int32]bool
@@ -113,10 +113,6 @@ func (s *Session) Take(ctx context.Context, o Order) ([]*lease.Lease, error) {
 	r.isLastLook = o.Wait <= 0
 	if !r.submit() {
 		return nil, kafka.ErrClosed
-	}
-
-	if o.Wait > 0 {
-		defer time.AfterFunc(o.Wait, r.askForLastLook).Stop()
 	}
 	return r.result()
 }
@@ -151,18 +147,6 @@ func (m *Member) isFull() bool {
 		return m.holder.InWork() >= fewSessionLeases
 	}
 	return m.holder.InWork() >= maxSessionLeases
-}
-
-// askForLastLook has the next round end the request if it finds no job. A request that simply gave up would lose the
-// jobs whose attempts are being stored, and so never get one from a disk that is slower than its wait.
-func (r *Request) askForLastLook() {
-	q := r.member.set.queue
-	q.Mu.Lock()
-	defer q.Mu.Unlock()
-	if !r.ended {
-		r.isLastLook = true
-		q.Wake()
-	}
 }
 
 // MakeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
