@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// takeTime limits the wait of a take. The worker adds that wait to the lease, by a clock that may run at another speed.
+	// takeTime is how long a take waits before its last look. It is short, because the worker adds the wait to the lease,
+	// by a clock that may run at another speed.
 	takeTime = time.Minute
 	// maxReplyBytes is the size of records at which a reply takes no further job.
 	maxReplyBytes = 1 << 20

@@ -108,6 +108,7 @@ func (r *Request) fill(choose Chooser) (isDrained bool) {
 func (s *Set) EndLastLooks() {
 	s.requests = slices.DeleteFunc(s.requests, func(r *Request) bool {
 		if r.isLastLook {
+			s.core.NoteFreeWorker()
 			r.timedOut = true
 			r.cancel()
 		}
