@@ -413,7 +413,7 @@ func TestQueueRate(t *testing.T) {
 	}
 }
 
-// A job that reaches nobody uses up no start.
+// A job that reaches no caller uses up no start.
 func TestQueueRateCountsOnlyDeliveries(t *testing.T) {
 	const syncTime = 100 * time.Millisecond
 	mishaps := map[string]func(r *queueRig, q stream.Queue){

@@ -39,5 +39,5 @@ func (p *Pacer) Start(now time.Time) {
 	p.next = from.Add(p.interval)
 }
 
-// Undo takes back the last start, whose job has reached nobody. The next job can then start in its place.
+// Undo takes back the last start, whose job has reached no caller. The next job can then start in its place.
 func (p *Pacer) Undo() { p.next = p.next.Add(-p.interval) }
