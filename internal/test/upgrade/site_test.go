@@ -142,9 +142,12 @@ func (s *site) end() {
 	s.stopServer()
 }
 
+// wantKeeper checks that the chosen instance still has the queue. The election prefers a worker of the checkout, so that may have
+// taken it from the release.
 func (s *site) wantKeeper() {
 	s.Helper()
-	if s.listener == nil && !s.instances[s.keeper].isKeeper.Load() {
+	mayBeReplaced := s.keeper == released && slices.Contains(s.workers, checkout)
+	if s.listener == nil && !mayBeReplaced && !s.instances[s.keeper].isKeeper.Load() {
 		s.Fatalf("the %s instance has lost the queue by itself", s.keeper)
 	}
 }
