@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Limits for classic members. The values are Kafka's defaults.

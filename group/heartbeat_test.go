@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // A refused heartbeat changes nothing (E2).

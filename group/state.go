@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/gather"
+	"github.com/runnelmq/runnel/internal/base/gather"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // groupCommit is the group commit of one log. At most one sync of its file runs. Callers that need a later sync join

@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // GC holds the parameters of Log.CollectGarbage.

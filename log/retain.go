@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 

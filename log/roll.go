@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 )
 
 // TopicChange says what Admin.EnsureTopic did. The zero value means that the topic was already as requested.

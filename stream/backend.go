@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"

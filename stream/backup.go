@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 

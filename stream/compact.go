@@ -3,7 +3,7 @@ package stream
 import (
 	"context"
 
-	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 )
 
 // CompactInfo is the result of Engine.Compact.

@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // commitSync commits cs after all earlier asynchronous commits. id is the consumer's identity when cs was collected.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // commitQueue orders a consumer's commits. One goroutine runs the asynchronous ones and exits when none is left.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (c *consumer) Seek(tp TopicPartition, offset int64) error {

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // subscription is a list of topics or a pattern, from which the assignment is derived.

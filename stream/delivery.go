@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/notes"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record

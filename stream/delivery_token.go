@@ -1,7 +1,7 @@
 package stream
 
 import (
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/identity"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // ErrNotErased means that EraseKeys has written its tombstones, but the topic still has values of the keys.

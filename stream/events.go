@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 )
 
 // Events tells the program what happened to its data. Nil funcs are skipped. A panic in one is recovered and logged.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) {

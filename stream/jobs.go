@@ -9,14 +9,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // The names of the headers that a queue acts on. Consumers and groups ignore them. If a record has one twice, the last

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Ticket names the job that stands for an enqueued record, for ever. Store all its fields, for example as JSON. After a restore or a

@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // maxJobPage bounds the memory and the time of one call of Jobs.Page or Jobs.CountDead.

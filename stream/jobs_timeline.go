@@ -5,9 +5,9 @@ import (
 	"iter"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // JobEvent is an entry of a job's timeline. Its bytes belong to the caller. Later releases may add kinds and outcomes.

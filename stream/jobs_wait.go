@@ -3,8 +3,8 @@ package stream
 import (
 	"context"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/queue/wait"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Wait returns the job that Get would return, once it is durably finished or dead. If the job is replaced, Wait goes on

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // MetadataLoss says what Engine.SkipCorruptMetadata has given up. The damaged keys cannot be identified exactly, so the

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // bufferPool limits the bytes that a producer buffers (buffer.memory). Waiters are served in arrival order, however

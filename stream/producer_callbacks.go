@@ -3,8 +3,8 @@ package stream
 import (
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/usercode"
-	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
 // callbacks runs a producer's callbacks one at a time, in queue order. Its goroutine exits when the queue is empty.

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, error) {

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 func (p *producer) ProduceSync(ctx context.Context, r *Record) (rec Receipt, err error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -18,7 +19,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // DeadLetter is a record that a queue has given up. Its bytes belong to the caller.

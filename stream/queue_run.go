@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/member"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Reject returns the error with which a handler of Queue.Run makes its record dead at once. It may be wrapped further.

@@ -11,12 +11,12 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/replica"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream/remote"
 )

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 )
 
 // Codec turns values into bytes and back. It is used by several goroutines.

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/sabotage"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // EndRequest asks for the end of a transaction (EndTxn).

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // These functions panic if an invariant of the package doc is broken. t.busy is held.

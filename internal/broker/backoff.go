@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // retrier runs a repair until it succeeds. The first attempt starts at once. Create one with newRetrier.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
 // A repair that fails, or does not last, is repeated after a pause that doubles from 100 ms to 10 s.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
-	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
 // flusher syncs appends that no caller waits for: SyncInterval after the first one, or when a partition has SyncBytes

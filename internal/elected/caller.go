@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/tick"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
-	"github.com/runnelmq/runnel/internal/tick"
 	"github.com/runnelmq/runnel/stream"
 )
 

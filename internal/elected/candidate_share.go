@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // A keeper stays through rebalances, so the first instance of a service would keep all its queues. Instead it puts each of them up for

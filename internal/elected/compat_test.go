@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/test/kit"

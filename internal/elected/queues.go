@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"

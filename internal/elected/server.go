@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/stream"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -5,7 +5,7 @@ package journal
 import (
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 )
 
 // These functions panic if an invariant of the package doc is broken. mu is held.

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/gather"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 

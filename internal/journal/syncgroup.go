@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/gather"
+	"github.com/runnelmq/runnel/internal/base/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 )

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/rules"

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/wait"
-	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"

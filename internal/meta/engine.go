@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 )
 
 const (

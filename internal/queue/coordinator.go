@@ -9,7 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
@@ -17,7 +18,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Host is the engine around the queues.

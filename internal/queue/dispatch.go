@@ -3,7 +3,7 @@ package queue
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 )
 
 // dispatch runs rounds until the queue has neither members nor notifications.

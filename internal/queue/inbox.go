@@ -3,7 +3,7 @@ package queue
 import (
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -23,7 +24,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 const leaseTime = 30 * time.Second

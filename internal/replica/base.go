@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 var errBaseOutdated = errors.New("a capture has replaced all metadata while the base was built")

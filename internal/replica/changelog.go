@@ -5,7 +5,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 const (

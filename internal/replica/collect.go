@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream/remote"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // A store says nothing about a transfer until that has ended. So the time that one may take, and the number that run together,

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream/remote"
 )

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	objects "github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	objects "github.com/runnelmq/runnel/internal/object"
 	"github.com/runnelmq/runnel/stream/remote"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/test/kit"

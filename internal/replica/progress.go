@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // Barrier stands for all that was written before it was taken. It is the serial of the first capture that is sure to see

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/internal/vfs"

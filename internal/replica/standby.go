@@ -7,10 +7,10 @@ import (
 	"math"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 const (

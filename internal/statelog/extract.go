@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )

@@ -3,7 +3,7 @@ package statelog
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

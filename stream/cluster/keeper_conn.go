@@ -13,9 +13,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/runnelmq/runnel/internal/base/tick"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
-	"github.com/runnelmq/runnel/internal/tick"
 )
 
 const (

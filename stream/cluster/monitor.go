@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"

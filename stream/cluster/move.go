@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/tool/move"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/mail"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Send durably puts a value into a mailbox of the job with this id, as JSON, and wakes the job. Receive takes it from there. The job has

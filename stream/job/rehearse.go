@@ -13,15 +13,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -3,8 +3,8 @@ package job
 import (
 	"context"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // A call that has to wait returns an error, and in an errgroup that cancels the steps beside it. A retry and a stop are no reason to

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"

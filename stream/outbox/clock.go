@@ -3,7 +3,7 @@ package outbox
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 )
 
 // pruneClock keeps a jump of the wall clock from deleting what Once remembers, and the rows that a restore would need.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/identity"
-	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 

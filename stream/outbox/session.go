@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )

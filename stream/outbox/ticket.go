@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/object"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 

@@ -14,8 +14,8 @@ import (
 	"hash/crc32"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/object"
 )
 
 // Encrypt returns a store that seals each object with AES-256-GCM before it reaches store. The names, sizes and times of

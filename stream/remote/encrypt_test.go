@@ -9,8 +9,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/object"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

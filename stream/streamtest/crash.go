@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/test/history"
 )
 

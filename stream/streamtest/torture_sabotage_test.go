@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 )
 
 // The built-in checks of Torture notice an engine that breaks its promises.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/log"
 )

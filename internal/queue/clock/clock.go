@@ -5,7 +5,7 @@ package clock
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
 // MaxDelay caps leases and delays, so that sums of times do not overflow.

@@ -13,11 +13,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 const (

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"iter"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // A record is a duplicate if, when it arrived, a job with its id was open or had been accepted within DedupWindow. The

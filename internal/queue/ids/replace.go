@@ -3,6 +3,7 @@ package ids
 import (
 	"bytes"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -10,7 +11,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // A record with kafka.HeaderReplace takes its id from the job that has it. That is decided when the record is classified,

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -14,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Lease is the right to acknowledge one delivery of a job. The queue does not change its exported fields.

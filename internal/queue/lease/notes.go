@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
@@ -14,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // lock takes the queue's lock if the lease holds. Errors: kafka.ErrLeaseLost, ErrClosed.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -14,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // A handler can finish its job, or set a note, together with records that it produces. The caller of this package runs

@@ -3,7 +3,7 @@ package ledger
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // On Kafka a queue starts before its store has the history. Until that has arrived, the store is right only about the jobs that have

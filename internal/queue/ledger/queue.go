@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -16,7 +17,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Never is a time, or an offset, that does not come.

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Options are the settings that belong to one member.

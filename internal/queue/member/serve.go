@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/gather"
+	"github.com/runnelmq/runnel/internal/base/gather"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"

@@ -17,8 +17,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/gather"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -20,7 +21,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // The limits of notes and results.

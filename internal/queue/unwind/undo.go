@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // maxEnqueuing bounds the undos of a queue that wait for a transaction, each of which has a goroutine.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 )
 
 // catch is the test that detects a switch, the -scale that this takes, and the start of the failure message.

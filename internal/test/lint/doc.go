@@ -27,9 +27,9 @@
 //	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
-//	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather  internal/clockguard
-//	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity  internal/hidden
-//	    internal/chans ─> internal/kafka  internal/test/kit    base
+//	0   internal/vfs  internal/batch  internal/base/wheel  internal/base/tick  internal/jobtable  internal/base/gather  internal/base/clockguard
+//	    internal/base/usercode  internal/tool/stats  internal/tool/notation  internal/base/object  internal/identity  internal/base/hidden
+//	    internal/base/chans ─> internal/kafka  internal/test/kit    base
 //
 // The rules, test files apart:
 //

@@ -68,7 +68,7 @@ func readTree(t *testing.T) map[string]string {
 		return err
 	})
 	kit.Check(t, err)
-	for _, name := range []string{"internal/test/lint/doc.go", "internal/wheel/wheel.go"} {
+	for _, name := range []string{"internal/test/lint/doc.go", "internal/base/wheel/wheel.go"} {
 		if sources[name] == "" {
 			t.Errorf("%s was not read", name)
 		}

@@ -28,30 +28,30 @@ const (
 
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
-	"internal/kafka":    base,
-	"internal/chans":    base,
-	"internal/callnote": base,
-	"internal/sabotage": base,
-	"internal/test/kit": base,
+	"internal/kafka":         base,
+	"internal/base/chans":    base,
+	"internal/callnote":      base,
+	"internal/base/sabotage": base,
+	"internal/test/kit":      base,
 
-	"internal/usercode":   0,
-	"internal/tool/stats": 0,
+	"internal/base/usercode": 0,
+	"internal/tool/stats":    0,
 
 	"internal/tool/notation": 0,
 
-	"internal/vfs":   0,
-	"internal/batch": 0,
-	"internal/wheel": 0,
-	"internal/tick":  0,
+	"internal/vfs":        0,
+	"internal/batch":      0,
+	"internal/base/wheel": 0,
+	"internal/base/tick":  0,
 
-	"internal/gather": 0,
+	"internal/base/gather": 0,
 
-	"internal/clockguard": 0,
+	"internal/base/clockguard": 0,
 
-	"internal/jobtable": 0,
-	"internal/object":   0,
-	"internal/identity": 0,
-	"internal/hidden":   0,
+	"internal/jobtable":    0,
+	"internal/base/object": 0,
+	"internal/identity":    0,
+	"internal/base/hidden": 0,
 
 	"index":            1,
 	"internal/meta":    1,
@@ -150,9 +150,9 @@ func isQueueImport(from, to string) bool {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
-	"internal/chans":   {"internal/kafka"},
-	"internal/meta":    {"internal/journal"},
-	"internal/journal": {"internal/datadir"},
+	"internal/base/chans": {"internal/kafka"},
+	"internal/meta":       {"internal/journal"},
+	"internal/journal":    {"internal/datadir"},
 
 	"stream":              {"internal/broker", "internal/backup", "internal/replica", "internal/door"},
 	"internal/internals":  {"stream", "internal/broker", "internal/door"},

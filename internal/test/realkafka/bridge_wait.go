@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // watch tells a waiting request that another one may have changed its response.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 )
 
 // Each switch of the outbox makes its test find wrong records. The other tests run with no switch on.

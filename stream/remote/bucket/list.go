@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/runnelmq/runnel/internal/object"
+	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/stream/remote"
 )
 

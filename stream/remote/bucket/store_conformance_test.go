@@ -13,8 +13,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/object"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream/remote"
 )

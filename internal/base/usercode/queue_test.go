@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Functions run in order, also after one has ended its goroutine, and can tell that they are inside the queue.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 const (

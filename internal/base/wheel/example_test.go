@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
 // A request with a timeout is completed by the answer or by the timer, whichever comes first.

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/tick"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/tick"
 )
 
 // A late receiver gets one tick for all that it has missed, and the next on time. Many are late at once, for the race detector.

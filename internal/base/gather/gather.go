@@ -13,7 +13,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // Many is the number of callers from which the leader sleeps instead of yielding. A goroutine that only yields keeps its

@@ -3,8 +3,8 @@ package usercode_test
 import (
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func unwindingAtDepth(depth int) bool {

@@ -1,0 +1,13 @@
+// Package base has no code. The packages below it are small tools that every layer may use, and that know nothing of logs or
+// queues. They import only internal/kafka and package chans.
+//
+//	chans        sleeps, wake-ups and locks that a context can end, and that let virtual time advance
+//	tick         a ticker that is safe in virtual time
+//	wheel        a hierarchical timing wheel
+//	gather       the wait for further callers before a sync, which logs, the journal and queues share
+//	clockguard   notices a jump of the wall clock, for retention, queues and the outbox
+//	usercode     runs the application's callbacks
+//	hidden       the part of a public struct that only this module can reach
+//	object       the names and sizes that every object store accepts
+//	sabotage     switches that break a promise on purpose, to show that a test notices
+package base
