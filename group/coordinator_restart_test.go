@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

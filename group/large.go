@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // A target and a save each take time in proportion to the group. A small group pays that for each change, and so

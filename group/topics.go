@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Topics shows the coordinator which topics exist. It is called with a group locked.

@@ -3,7 +3,7 @@ package index
 import (
 	"errors"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 const (

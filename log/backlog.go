@@ -3,9 +3,9 @@ package log
 import (
 	"math"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With

@@ -10,8 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // cleaner writes the segment that replaces a group of segments.

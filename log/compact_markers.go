@@ -1,6 +1,6 @@
 package log
 
-import "github.com/runnelmq/runnel/internal/batch"
+import "github.com/runnelmq/runnel/internal/storage/batch"
 
 // Compaction removes a marker in two steps, as Kafka does. The pass that leaves no batch of its transaction gives it a
 // delete horizon. A later pass removes it, with its entry in the transaction index, once that time has come. Groups are

@@ -6,9 +6,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // pass is one pass of a log's compaction, or one GC run.

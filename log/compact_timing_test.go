@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // What BenchmarkCompact compacts: full segments of records with random keys of 16 bytes and values of 100, in batches

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // Compaction keeps the last committed record of each key, even before aborted or open ones. It removes aborted records,

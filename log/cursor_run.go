@@ -1,8 +1,8 @@
 package log
 
 import (
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // NextRun returns the batches that follow the last one in one piece, and advances the cursor. A log that was written a

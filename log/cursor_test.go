@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // tracked is a cursor that keeps reading while the log is compacted.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // FetchRequest asks for batches as they are stored, on behalf of a Kafka client.

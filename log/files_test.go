@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // The file budget syncs the active segment before closing its file, because WaitDurable treats a closed file as

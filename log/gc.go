@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // GC holds the parameters of Log.CollectGarbage.

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // garbageEstimate is what a GC run has found in a sealed segment. While the number of needed offsets stays about the

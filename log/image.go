@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Gate pauses the appends of many logs. An append passes it just before its bytes are written, after any roll or sync,

@@ -2,7 +2,7 @@
 
 package log
 
-import "github.com/runnelmq/runnel/internal/batch"
+import "github.com/runnelmq/runnel/internal/storage/batch"
 
 func (*Log) assertOffsets(int64)                     {}
 func (*Log) assertPublishable(*segment, batch.Batch) {}

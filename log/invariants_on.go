@@ -5,7 +5,7 @@ package log
 import (
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // These functions panic if an invariant of the package doc is violated. They need the build tag invariants.

@@ -9,10 +9,10 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/journal"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // A log is durable up to an offset if its segment is synced that far, or if the engine's journal has the rest. This

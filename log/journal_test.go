@@ -5,10 +5,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/journal"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/journal"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 const firstSegment = "/d/topics/t-0/00000000000000000000.log"

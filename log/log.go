@@ -10,9 +10,9 @@ import (
 	"github.com/google/btree"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/journal"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Defaults and limits, with Kafka's names.

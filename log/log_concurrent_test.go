@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // Readers that spin on the log end during appends, rolls and syncs see complete batches in order, and nothing after the

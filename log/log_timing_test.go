@@ -3,8 +3,8 @@ package log
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // timingRecords fills one batch of about 16 KiB with records of a 16-byte key and a 100-byte value.

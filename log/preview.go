@@ -1,8 +1,8 @@
 package log
 
 import (
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // StartAfter returns the log start offset that Retain would leave. It changes nothing, and works in a read-only log.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // retainedBatches is how many batches are remembered for each producer, to detect duplicates.

@@ -9,9 +9,9 @@ import (
 	"path"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // A read-only log writes nothing. It ignores what recovery would remove, and treats a .swap as finished. A writer may

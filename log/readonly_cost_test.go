@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // A read-only log finds its end and a recent time without reading the batches before, or the indexes of older segments.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

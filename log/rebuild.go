@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // RebuildCheckpoints derives the log start offset of a closed log from its files, and its recovery point if pointLost

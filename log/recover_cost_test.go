@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // countingFS counts the bytes that are read from segments. It knows exactly how far each has been written.

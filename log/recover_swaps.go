@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // completeSwaps finishes an interrupted compaction and lists the directory again. A .swap replaces its sources. A

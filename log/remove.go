@@ -5,7 +5,7 @@ import (
 	"path"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // HasFiles reports whether dir holds files of a log other than partition.metadata.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // roll seals the active segment, if there is one, and creates the next, with room for a batch of size bytes. The

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // An offset sketch estimates what Log.Backlog reads from the files: how many records follow an offset, and how old

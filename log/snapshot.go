@@ -9,7 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // A producer snapshot holds the state of all producers before the offset in its name. It is Kafka's file, version 1,

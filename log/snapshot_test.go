@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/google/btree"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // txnChange is the effect of a batch on its producer's transaction.

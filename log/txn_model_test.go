@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // txnWritten is a batch or a marker as it was appended.

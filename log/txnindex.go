@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // TxnIndex is the checksum of a sealed segment's transaction index. The file has none of its own.

@@ -6,7 +6,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Unshare prepares a file for changes in place. If a backup may share it by a hard link, a copy of its first keep bytes

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // walker reads batches of one segment file. What it returns aliases the file or the walker's buffer and is valid until

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // engineAttempt implements door.Attempt on an engine. It contains its delivery, so that a job costs one allocation for both.

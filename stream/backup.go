@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // BackupOptions configures Engine.BackupWith and Restore.

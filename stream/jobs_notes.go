@@ -6,9 +6,9 @@ import (
 	"iter"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // JobOutcome says how a job has ended. It is 0 for one that is open.

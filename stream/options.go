@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Options configures an engine. The zero value is valid.

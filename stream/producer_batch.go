@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // batchEntry tracks one record of a batch. A duplicate has an entry but no bytes, and shares the outcome of its

@@ -9,9 +9,9 @@ import (
 
 	"github.com/runnelmq/runnel/txn"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Compression is the codec for batches (compression.type). The codec limits a producer's throughput: snappy and lz4 are

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/wheel"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // partitionProducer buffers one producer's records for one partition and appends them to the log. Only one goroutine

@@ -8,10 +8,10 @@ import (
 
 	"github.com/runnelmq/runnel/log"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Limits on the batches that one drain appends. A caller of Produce has other work, and a sender has other partitions.

@@ -12,13 +12,13 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // DeadLetter is a record that a queue has given up. Its bytes belong to the caller.

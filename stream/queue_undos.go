@@ -5,8 +5,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // undosOf returns the records of a note as a queue keeps them. The last undo runs first, and the records of one call in their order.

@@ -2,7 +2,7 @@
 
 package txn
 
-import "github.com/runnelmq/runnel/internal/meta"
+import "github.com/runnelmq/runnel/internal/storage/meta"
 
 // The assertions need the build tag invariants.
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // These functions panic if an invariant of the package doc is broken. t.busy is held.

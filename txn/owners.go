@@ -3,7 +3,7 @@ package txn
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // dropOwners removes the entries of the owners map that the record old needed and the current record does not. The

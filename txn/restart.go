@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // This file decides what becomes of external producers and their open transactions when the process starts again.

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // State is the state of a transactional id. The names are Kafka's.

@@ -8,10 +8,10 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/tool/offline"
 	"github.com/runnelmq/runnel/internal/tool/ops"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 func init() { register(dumpCommand) }

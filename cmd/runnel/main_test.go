@@ -5,9 +5,9 @@ import (
 	"os"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realminio"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // asCommandVariable makes the test binary act as the command.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )

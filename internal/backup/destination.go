@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // destination is the directory that a backup goes to. At every moment it holds the older backup or the new one, whole.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // fileList is the contents of BACKUP; see docs/dev/format.md.

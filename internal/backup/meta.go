@@ -7,9 +7,9 @@ import (
 	"path"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // fileTables, in the staging directory, holds the tables of the store while that is built.

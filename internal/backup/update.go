@@ -7,7 +7,7 @@ import (
 	"io"
 	"path"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/log"
 )
 

@@ -6,8 +6,8 @@ import (
 	"path"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
 )
 
 // verify reads the metadata of the staged directory, and every record that no earlier backup has verified.

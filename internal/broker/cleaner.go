@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // CleanOptions says how old records are removed.

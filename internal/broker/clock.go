@@ -6,7 +6,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // clock returns wall time in milliseconds, for timestamps. It reads the monotonic clock, which costs half as much, and

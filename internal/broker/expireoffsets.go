@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // expiryInterval is the time between two expiry checks of offsets (offsets.retention.check.interval.ms), and of

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // GroupAdmin describes consumer groups, and removes them and their offsets. Their state is in the store and the coordinator.

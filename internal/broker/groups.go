@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // newCoordinator returns the coordinator of the groups that meta keeps.

@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // A committed offset past the log end is clamped and reported when the log opens. It must not become valid because the

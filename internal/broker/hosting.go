@@ -1,8 +1,8 @@
 package broker
 
 import (
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Hosting turns an engine into the cache of a queue whose records and state are kept on Kafka. It has no topics, and its store

@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/backup"
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/journal"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/log"
 )
 

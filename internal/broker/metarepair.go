@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )

@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"math"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Nothing in this file opens a log or reads one.

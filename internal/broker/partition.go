@@ -10,9 +10,9 @@ import (
 
 	"github.com/runnelmq/runnel/log"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Partition is one partition of a Topic. Its log is opened on first use. All methods are safe for concurrent use.

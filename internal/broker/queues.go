@@ -9,12 +9,12 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Calls of a queue do not hold Broker.lifecycle: they open logs, which takes it. Close stops the queues first instead.

@@ -3,9 +3,9 @@ package broker
 import (
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )

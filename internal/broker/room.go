@@ -8,8 +8,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/history"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // When work finds the disk short of room, the cleaner has the oldest history of the queues give way, and frees its records and

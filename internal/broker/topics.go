@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // MaxPartitions is the greatest number of partitions of one topic.

@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Transactions begins, ends and describes transactions. It keeps the broker open during each call of their coordinator.

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // faults runs transactions while failures are injected.

@@ -31,7 +31,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -41,6 +40,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Backend has the queues of one client, by name. Most methods are those of stream.Jobs.

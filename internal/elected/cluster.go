@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -15,7 +15,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -24,6 +23,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )

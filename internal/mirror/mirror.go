@@ -18,8 +18,8 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Mirror has the methods of queue.Host, except for Copy. Its zero value has no topics. It is safe for concurrent use, but only one

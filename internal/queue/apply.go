@@ -1,13 +1,13 @@
 package queue
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // This file joins package rules to the table: it gathers the facts of an event, stores the result, and does what follows.

@@ -3,10 +3,10 @@ package queue
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // rotation has the partitions of a topic take turns.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // lazyCommitDelay is ledger.CommitDelay for classifying and maintenance. The next process would come to the same results.

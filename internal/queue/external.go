@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Workers in other processes come through these calls: Kafka clients as external members with sessions (package member), and Queue

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // CheckInvariants returns an error if the queue breaks an invariant of the package doc. It reads all jobs, and is for

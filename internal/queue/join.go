@@ -6,9 +6,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Member is a member with its queue.

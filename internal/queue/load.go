@@ -3,13 +3,13 @@ package queue
 import (
 	"math"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // A partition's state comes into memory in the three steps of ledger.PartitionCore: Load, Attach and Recover.

@@ -3,7 +3,6 @@ package queue
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/keys"
@@ -11,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // task is one small step of the work that no caller asks for. It reports whether it had something to do.

@@ -1,10 +1,10 @@
 package queue
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // migrate moves the runs of an earlier version into the table. After a repair, they may overlap or leave gaps.

@@ -3,7 +3,6 @@ package queue
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
@@ -12,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // candidate is a job that may start now.

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ids"
@@ -18,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/queue/wait"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // This file joins the parts to each other and to the round. All that a part may ask of this package is here.

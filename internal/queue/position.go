@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Start is the offset at which a queue begins in a partition. It has the topic's id, because the topic can be deleted and

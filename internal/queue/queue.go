@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/history"
@@ -22,6 +21,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/queue/wait"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Queue is the state that all members of one name share. Exported methods are safe for concurrent use. The others need the lock

@@ -3,8 +3,8 @@ package queue
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // smallTable is the number of spans that a table may gain on any disk.

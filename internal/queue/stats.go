@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Stats is a queue at one moment.

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // A queue that is not open can be carried over to copies of its topics. Only this engine knows when the records have arrived,

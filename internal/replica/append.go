@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/tick"
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 var (

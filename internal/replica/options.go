@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backup"
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/stream/remote"
 )

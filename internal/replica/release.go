@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Release sends the last increment, which lets a standby take over at once. The engine must have stopped all work. Release

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // replaceData starts the download into a directory that the copy has left behind. It changes nothing until it has read all that the

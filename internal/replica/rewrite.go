@@ -6,8 +6,8 @@ import (
 	"path"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/log"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/runnelmq/runnel/internal/test/kit"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
 

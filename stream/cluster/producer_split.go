@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // splitter writes a batch that the broker has refused for its size, or for some of its records. That happens if the

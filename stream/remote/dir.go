@@ -15,7 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/object"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Dir returns a store that keeps each object in a file of its name below path, such as on a second disk or a network

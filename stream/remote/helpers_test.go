@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // The test of what all stores promise is in package bucket, which can import them all.

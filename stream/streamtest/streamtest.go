@@ -32,7 +32,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 

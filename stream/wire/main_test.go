@@ -3,8 +3,8 @@ package wire_test
 import (
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 func TestMain(m *testing.M) {

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // groupSetting is one of Kafka's settings of a share group, or the engine's own.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // The values of share.auto.offset.reset.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 func TestMain(m *testing.M) {

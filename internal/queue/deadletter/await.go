@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // AwaitCopies waits until the copier has tried those of the jobs that need a copy. It returns the error of one that

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/identity"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Copy is a record for a dead-letter topic.

@@ -3,9 +3,9 @@ package history
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ForgetExpired removes the oldest finished jobs, if their time is over.

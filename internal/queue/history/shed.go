@@ -6,10 +6,10 @@ import (
 	"math"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // All is the histories of all queues of an engine, for a host that is short of room. Only one may be used at a time.

@@ -3,8 +3,8 @@ package ids
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Holder is a job that has an id, and where it is.

@@ -12,11 +12,11 @@ package ids
 import (
 	"cmp"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/succession"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Core is what the package needs of package queue, beyond the ledger.

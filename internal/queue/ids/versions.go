@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A dead job frees its id, so an id can have many dead jobs: its versions. They stay until they are dismissed, but only the last

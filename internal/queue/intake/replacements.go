@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ReadReplacements precedes the producing of a record that replaces a job. The queue reads those that other partitions have, so

@@ -1,8 +1,8 @@
 package keys
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A held job that is overdue (see rules.Debounce) goes before those of its key that have become due later.

@@ -1,9 +1,9 @@
 package keys
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // With a rate, the first start of a key opens a window, in which only a burst of its jobs may start; see rules.Rate. Once those have,

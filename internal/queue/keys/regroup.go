@@ -3,10 +3,10 @@ package keys
 import (
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Grouping knows which settings the slots of a partition follow. When those change, all jobs ask for their slots

@@ -10,9 +10,9 @@ import (
 	"encoding/binary"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Hash returns jobtable.Job.Key. Two keys with the same hash share their slots, which breaks neither order nor limit.

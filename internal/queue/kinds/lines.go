@@ -3,10 +3,10 @@ package kinds
 import (
 	"bytes"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own, and to a worker that

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Sweep is a running call of Cancel. Its scan covers the records that were there when it began. A selected job that finishes

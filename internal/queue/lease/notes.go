@@ -10,11 +10,11 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // lock takes the queue's lock if the lease holds. Errors: kafka.ErrLeaseLost, ErrClosed.

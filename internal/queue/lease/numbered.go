@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/wheel"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A Queue value in another process takes numbered leases. The number is stored with the attempt, so such a lease outlives its

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // MaxRunTime returns for how long an external member's heartbeats renew a lease. It is 0 for a queue that only external

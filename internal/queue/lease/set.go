@@ -19,13 +19,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/poison"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Core is what the package needs of package queue, beyond the ledger.

@@ -1,6 +1,6 @@
 package ledger
 
-import "github.com/runnelmq/runnel/internal/jobtable"
+import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
 // Limits bound the memory of the queues, and how long one holds its lock. They change no result, only when it comes.
 type Limits struct {

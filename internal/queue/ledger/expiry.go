@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/clockguard"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Dead jobs, remembered ids and the history expire by the wall clock: from then on no call sees them. But they are removed

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Host is what the parts of a queue need of the engine.

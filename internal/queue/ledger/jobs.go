@@ -1,8 +1,8 @@
 package ledger
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ApplyToAll is Apply until all of part has had the event.

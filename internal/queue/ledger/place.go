@@ -3,8 +3,8 @@ package ledger
 import (
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Place is where a job is.

@@ -3,7 +3,7 @@ package ledger
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Goal says up to where a partition is classified.

@@ -13,10 +13,10 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // The limits of mail.

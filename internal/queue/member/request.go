@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Request is a wait for jobs.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/gather"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A round serves the requests in these steps: BeginRound, Serve, EndLastLooks, the commit, Settle, HandOut, and without the lock

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Configure makes a new member's settings the queue's, now or later or not at all, as its options say.

@@ -1,8 +1,8 @@
 package notes
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A parent has a note for each child, and each child has a link to its parent. The end of a child leaves a report in its

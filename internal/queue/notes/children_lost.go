@@ -1,9 +1,9 @@
 package notes
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A child leaves no report if its topic is deleted or its offsets are set. A parent finds that out with Book.Child, but one

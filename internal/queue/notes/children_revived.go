@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A parent keeps the first end of each child, since its handler may have acted on that. The exception is a parent that has died

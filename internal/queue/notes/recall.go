@@ -2,8 +2,8 @@ package notes
 
 import (
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ReadMemory returns a job's totals, and the notes of its handler from a name on. It stops once those have maxBytes, or when the

@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // This file has what an operator can change in the notes of a job that is not in work. After an error nothing has changed.

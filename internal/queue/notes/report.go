@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads

@@ -4,10 +4,10 @@ import (
 	"cmp"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // parent is the job that a report goes to. It may be finished, and still have its notes.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -22,6 +21,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Parts are the other parts of the queue that an operator uses.

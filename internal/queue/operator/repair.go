@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/callnote"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -14,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Repair is a change of what one job remembers.

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Send durably puts a letter into its box, unless it is a repeat, and wakes the job with its id.

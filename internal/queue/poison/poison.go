@@ -9,9 +9,9 @@ package poison
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // One in candidateShare of a rank may be in work.

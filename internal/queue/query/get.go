@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Get returns the job with an id: the open one, or else the one that has ended last. That is never a replaced one.

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // NoteTotals counts the notes and children of the job at a place. Errors: kafka.ErrUnknownJob for a place outside the queue.

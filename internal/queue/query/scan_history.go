@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // inHistory returns the finished job at an offset, without its record. Errors: ledger.ErrHistoryPending.

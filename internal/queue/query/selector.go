@@ -1,13 +1,13 @@
 package query
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // selector applies a query to the spans of one partition, and reads their records.

@@ -3,7 +3,7 @@ package records
 import (
 	"sort"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Batch finds the records of a batch by offset, without decoding it from its start each time.

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Record is a record with its partition. Its bytes stay valid, are shared, and must not be changed.

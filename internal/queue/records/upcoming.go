@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // upcoming is the offsets that are read next out of order. Retries come in any order, so with more of them than the cache holds

@@ -1,6 +1,6 @@
 package rules
 
-import "github.com/runnelmq/runnel/internal/jobtable"
+import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
 // A steady stream of replacements would keep a job from ever running, or from ever finishing. So the limit in their header ends
 // that: once it has run out, the job is overdue. A replacement then inherits its place in the line, or lets its attempt finish.

@@ -3,7 +3,7 @@ package rules
 import (
 	"cmp"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // EventKind is what can happen to a job. The comments name the states in which it happens.

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // MaxDueMillis bounds due times, so that their difference to a clock cannot overflow.

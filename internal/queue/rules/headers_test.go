@@ -3,8 +3,8 @@ package rules
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

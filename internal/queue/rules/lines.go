@@ -3,7 +3,7 @@ package rules
 import (
 	"hash/fnv"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // FirstLine is the least ReadyBatch of a job that is set aside for a worker of its kind. No count of batches gets that far.

@@ -1,6 +1,6 @@
 package rules
 
-import "github.com/runnelmq/runnel/internal/jobtable"
+import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
 // OutcomeOf returns how an event has ended a job, or jobtable.NoOutcome. old has the status that the job had.
 func OutcomeOf(old, job *jobtable.Job, e *Event) jobtable.Outcome {

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // MaxReason is the greatest length in bytes of the error text that a job keeps.

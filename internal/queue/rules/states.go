@@ -1,6 +1,6 @@
 package rules
 
-import "github.com/runnelmq/runnel/internal/jobtable"
+import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
 // These are the states of the table that users see as one. Page lists them in this order.
 var (

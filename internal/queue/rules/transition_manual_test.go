@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

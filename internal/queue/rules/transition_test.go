@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // HoldEnds samples the times at which the held jobs of a partition became ready, which no job stores. The oldest sample comes

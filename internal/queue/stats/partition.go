@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Partition is a queue's state in one partition.

@@ -5,10 +5,10 @@ package stats
 import (
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Totals is what has happened in a queue since the engine was opened. What is no event is counted by the part that causes it.

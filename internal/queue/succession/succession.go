@@ -13,7 +13,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Store keeps the successors of one partition.

@@ -3,7 +3,7 @@ package succession
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 

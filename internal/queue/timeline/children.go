@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/callnote"
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // childList chooses the children that a timeline shows. Those that have failed come first, and those that have succeeded last.

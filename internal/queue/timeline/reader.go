@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/callnote"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A timeline has the first and the last of a job's events, and some of its children.

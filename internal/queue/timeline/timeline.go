@@ -10,9 +10,9 @@ package timeline
 import (
 	"cmp"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A job keeps its first events for good, and its later ones take turns in the other slots.

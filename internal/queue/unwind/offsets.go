@@ -1,8 +1,8 @@
 package unwind
 
 import (
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // maxListed bounds the memory of an offsetList.

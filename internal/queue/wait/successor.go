@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // followSuccessor goes on from a job that was replaced to the first one after it that was not. The id may have had further jobs

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // A file system that is mounted again has another cache id, although boot id, device and mount point are the same.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 

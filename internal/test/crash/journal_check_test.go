@@ -11,9 +11,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/tool/offline"
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // An imageFile is a saved failure: an image of any kind, and its disk.

@@ -1,6 +1,6 @@
 package crash
 
-import "github.com/runnelmq/runnel/internal/vfs"
+import "github.com/runnelmq/runnel/internal/storage/vfs"
 
 // syncFS calls back just before a file's Sync starts and just before it returns. Another goroutine's append at either
 // moment must not count as durable.

@@ -26,16 +26,16 @@
 //	2   log  group  txn  internal/test/memstore
 //	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says
 //	1   index  internal/client
-//	    internal/meta ─> internal/journal ─> internal/datadir
-//	0   internal/vfs  internal/batch  internal/base/wheel  internal/base/tick  internal/jobtable  internal/base/gather  internal/base/clockguard
+//	    internal/storage/meta ─> internal/storage/journal ─> internal/storage/datadir
+//	0   internal/storage/vfs  internal/storage/batch  internal/base/wheel  internal/base/tick  internal/storage/jobtable  internal/base/gather  internal/base/clockguard
 //	    internal/base/usercode  internal/tool/stats  internal/tool/notation  internal/base/object  internal/identity  internal/base/hidden
 //	    internal/base/chans ─> internal/kafka  internal/test/kit    base
 //
 // The rules, test files apart:
 //
-//	layers 0 to 3   pebble is imported by internal/meta and internal/vfs only
+//	layers 0 to 3   pebble is imported by internal/storage/meta and internal/storage/vfs only
 //	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
-//	                files are used by internal/vfs only
+//	                files are used by internal/storage/vfs only
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	queue's parts   set only the fields of the ledger that ledger_test.go lists

@@ -92,7 +92,7 @@ func TestRulesBite(t *testing.T) {
 		sideways = "is in the same layer"
 		unplaced = "is in no layer"
 		pebble   = "pebble is for"
-		system   = "is for internal/vfs"
+		system   = "is for internal/storage/vfs"
 		exit     = "os.Exit is for"
 		stdlog   = "the standard log is for"
 		franz    = "franz-go is for"
@@ -103,11 +103,11 @@ func TestRulesBite(t *testing.T) {
 	own := func(pkg string) string { return imports(`"` + module + "/" + pkg + `"`) }
 	uses := func(imp, expr string) string { return imports(`"`+imp+`"`) + "\nvar _ = " + expr }
 	for _, tc := range []struct{ file, src, want string }{
-		{"index/a.go", own("internal/vfs"), ""},
-		{"internal/vfs/a.go", own("internal/kafka"), ""},
-		{"internal/vfs/a.go", own("index"), up},
-		{"internal/vfs/a.go", own("internal/batch"), sideways},
-		{"internal/kafka/a.go", own("internal/vfs"), up},
+		{"index/a.go", own("internal/storage/vfs"), ""},
+		{"internal/storage/vfs/a.go", own("internal/kafka"), ""},
+		{"internal/storage/vfs/a.go", own("index"), up},
+		{"internal/storage/vfs/a.go", own("internal/storage/batch"), sideways},
+		{"internal/kafka/a.go", own("internal/storage/vfs"), up},
 		{"group/a.go", own("log"), sideways},
 		{"txn/a.go", own("group"), sideways},
 		{"log/a.go", own("index"), ""},
@@ -138,7 +138,7 @@ func TestRulesBite(t *testing.T) {
 		{"stream/a.go", own("bench"), up},
 		{"log/a.go", "//go:build ignore && never\n\n" + own("stream"), up},
 		{"internal/util/a.go", "package util", unplaced},
-		{"internal/vfs/errorfs/a.go", "package errorfs", unplaced},
+		{"internal/storage/vfs/errorfs/a.go", "package errorfs", unplaced},
 		{"a.go", "package runnel", unplaced},
 		{"stream/a.go", own("internal/util"), unplaced},
 		{"stream/a.go", imports(`"` + module + `"`), unplaced},
@@ -146,26 +146,26 @@ func TestRulesBite(t *testing.T) {
 
 		{"log/a.go", imports(`"github.com/cockroachdb/pebble/v2"`), pebble},
 		{"stream/a.go", imports(`_ "github.com/cockroachdb/pebble/v2/vfs"`), pebble},
-		{"internal/meta/a.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
-		{"internal/vfs/a.go", imports(`"github.com/cockroachdb/pebble/v2/vfs"`), ""},
+		{"internal/storage/meta/a.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
+		{"internal/storage/vfs/a.go", imports(`"github.com/cockroachdb/pebble/v2/vfs"`), ""},
 		{"log/a_test.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
 		{"bench/a.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
 
-		{"internal/batch/a.go", imports(`"unsafe"`), system},
+		{"internal/storage/batch/a.go", imports(`"unsafe"`), system},
 		{"log/a.go", imports(`"golang.org/x/sys/unix"`), system},
 		{"log/a.go", imports(`mm "github.com/edsrzf/mmap-go"`), system},
 		{"log/a.go", imports(`"syscall"`), system},
-		{"internal/vfs/a.go", imports(`("unsafe"; "golang.org/x/sys/unix"; "github.com/edsrzf/mmap-go")`), ""},
+		{"internal/storage/vfs/a.go", imports(`("unsafe"; "golang.org/x/sys/unix"; "github.com/edsrzf/mmap-go")`), ""},
 		{"log/a_test.go", imports(`"unsafe"`), ""},
 		{"stream/streamtest/a.go", imports(`"unsafe"`), ""},
 		{"log/a.go", uses("os", "os.Open"), system},
-		{"internal/meta/a.go", uses("os", "func() { os.MkdirAll(``, 0) }"), system},
+		{"internal/storage/meta/a.go", uses("os", "func() { os.MkdirAll(``, 0) }"), system},
 		{"stream/a.go", imports(`sys "os"`) + "\nvar _, _ = sys.ReadFile(``)", system},
 		{"index/a.go", uses("path/filepath", "filepath.Glob"), system},
 		{"log/a.go", uses("path/filepath", "filepath.Join(``)"), ""},
 		{"log/a.go", uses("os", "os.Getpid()"), ""},
 		{"log/a.go", "package p\nvar os struct{ Open int }\nvar _ = os.Open", ""},
-		{"internal/vfs/a.go", uses("os", "os.OpenFile"), ""},
+		{"internal/storage/vfs/a.go", uses("os", "os.OpenFile"), ""},
 		{"log/a_test.go", uses("os", "os.ReadFile"), ""},
 		{"cmd/runnel/a.go", uses("os", "os.ReadFile"), ""},
 		{"log/a.go", imports(`. "os"`), dot},
@@ -175,7 +175,7 @@ func TestRulesBite(t *testing.T) {
 		{"stream/a.go", imports(`"log/slog"`), ""},
 		{"cmd/runnel/a.go", imports(`"log"`), ""},
 		{"stream/cluster/a.go", uses("os", "os.Exit"), exit},
-		{"internal/vfs/a.go", uses("os", "os.Exit"), exit},
+		{"internal/storage/vfs/a.go", uses("os", "os.Exit"), exit},
 		{"internal/test/crash/a_test.go", uses("os", "os.Exit"), ""},
 		{"cmd/runnel/a.go", uses("os", "os.Exit"), ""},
 

@@ -29,6 +29,7 @@ const (
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
 	"internal/kafka":         base,
+	"internal/storage":       0,
 	"internal/base/chans":    base,
 	"internal/callnote":      base,
 	"internal/base/sabotage": base,
@@ -39,24 +40,24 @@ var layers = map[string]int{
 
 	"internal/tool/notation": 0,
 
-	"internal/vfs":        0,
-	"internal/batch":      0,
-	"internal/base/wheel": 0,
-	"internal/base/tick":  0,
+	"internal/storage/vfs":   0,
+	"internal/storage/batch": 0,
+	"internal/base/wheel":    0,
+	"internal/base/tick":     0,
 
 	"internal/base/gather": 0,
 
 	"internal/base/clockguard": 0,
 
-	"internal/jobtable":    0,
-	"internal/base/object": 0,
-	"internal/identity":    0,
-	"internal/base/hidden": 0,
+	"internal/storage/jobtable": 0,
+	"internal/base/object":      0,
+	"internal/identity":         0,
+	"internal/base/hidden":      0,
 
-	"index":            1,
-	"internal/meta":    1,
-	"internal/datadir": 1,
-	"internal/journal": 1,
+	"index":                    1,
+	"internal/storage/meta":    1,
+	"internal/storage/datadir": 1,
+	"internal/storage/journal": 1,
 
 	"internal/client": 1,
 	"stream/remote":   1,
@@ -150,9 +151,9 @@ func isQueueImport(from, to string) bool {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
-	"internal/base/chans": {"internal/kafka"},
-	"internal/meta":       {"internal/journal"},
-	"internal/journal":    {"internal/datadir"},
+	"internal/base/chans":      {"internal/kafka"},
+	"internal/storage/meta":    {"internal/storage/journal"},
+	"internal/storage/journal": {"internal/storage/datadir"},
 
 	"stream":              {"internal/broker", "internal/backup", "internal/replica", "internal/door"},
 	"internal/internals":  {"stream", "internal/broker", "internal/door"},
@@ -306,12 +307,12 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {
-		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/meta" && f.pkg != "internal/vfs" {
-			f.report(spec.Pos(), "pebble is for internal/meta and internal/vfs")
+		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/storage/meta" && f.pkg != "internal/storage/vfs" {
+			f.report(spec.Pos(), "pebble is for internal/storage/meta and internal/storage/vfs")
 		}
 		for _, system := range []string{"github.com/edsrzf/mmap-go", "golang.org/x/sys", "syscall", "unsafe", "io/ioutil"} {
-			if within(imp, system) && f.pkg != "internal/vfs" {
-				f.report(spec.Pos(), "%s is for internal/vfs", imp)
+			if within(imp, system) && f.pkg != "internal/storage/vfs" {
+				f.report(spec.Pos(), "%s is for internal/storage/vfs", imp)
 			}
 		}
 	}
@@ -351,7 +352,7 @@ func (f *file) checkUses(imp, name string) {
 	exit := imp == "os" && !f.test && f.layer <= adapters
 	short := imp == "testing"
 	var files []string
-	if !f.test && f.layer <= library && f.pkg != "internal/vfs" {
+	if !f.test && f.layer <= library && f.pkg != "internal/storage/vfs" {
 		files = fileFuncs[imp]
 	}
 	if !exit && !short && files == nil {
@@ -371,7 +372,7 @@ func (f *file) checkUses(imp, name string) {
 		case exit && used == "Exit":
 			f.report(sel.Pos(), "os.Exit is for programs")
 		case slices.Contains(files, used):
-			f.report(sel.Pos(), "%s.%s is for internal/vfs", imp, used)
+			f.report(sel.Pos(), "%s.%s is for internal/storage/vfs", imp, used)
 		}
 		return true
 	})

@@ -4,7 +4,7 @@ import (
 	"math"
 	"sort"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // indexedRuns is the most runs that a lookup in an offsetIndex decodes. A chunk of small transactions has tens of thousands,

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // A job's Token, and its key for the outbox's Once, rest on the offset at which its record was first stored. So in the topics of

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
 

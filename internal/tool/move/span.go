@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 	"iter"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Span describes the committed records at the source offsets [From, Next).

@@ -4,7 +4,7 @@ import (
 	"path"
 
 	"github.com/runnelmq/runnel/internal/backup"
-	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
 )
 
 // checkBackup compares the files of a backup with its list. What is not listed takes no part in the survey: a repair

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/index"
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/log"
 )
 

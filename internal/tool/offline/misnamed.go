@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/log"
 )
 

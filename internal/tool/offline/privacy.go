@@ -3,8 +3,8 @@ package offline
 import (
 	"path"
 
-	"github.com/runnelmq/runnel/internal/datadir"
-	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // keepPrivate makes a new file or directory, and all in it, as private as p. That fails only on a file system

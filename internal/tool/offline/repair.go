@@ -9,10 +9,10 @@ import (
 	"path"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // Repair is Check, and then performs the actions of all findings. It first finishes a repair that was interrupted.

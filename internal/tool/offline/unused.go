@@ -3,9 +3,9 @@ package offline
 import (
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // traces holds the partitions of which a directory has any sign. The others have never been used, and a topic may have

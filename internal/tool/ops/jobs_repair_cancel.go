@@ -6,8 +6,8 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/callnote"
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/stream"
 )

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 

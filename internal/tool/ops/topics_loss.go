@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/callnote"
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )

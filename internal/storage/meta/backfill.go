@@ -1,0 +1,157 @@
+package meta
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// The cache of a queue on Kafka can be used before it has its history: the keys of finished jobs, and the copies of their records.
+// It then gets an extract of all other keys first, and the history later by a backfill. See package statelog.
+
+// NeededRecords returns the first offset from a given one on whose record the queue needs to run its jobs.
+type NeededRecords func(p PartitionID, from int64) int64
+
+// skipHistory returns nil for a key that belongs into an extract, and otherwise the next one that may.
+func skipHistory(key, value []byte, needed NeededRecords) (next []byte) {
+	if !isCopyKey(key) {
+		prefix, rest := cutTablePrefix(key)
+		if end := jobtable.EndOfHistory(rest); end != "" {
+			return slices.Concat(prefix, []byte(end))
+		}
+		return nil
+	}
+	if len(value) < batch.HeaderSize {
+		return nil // its reader reports that
+	}
+	p := PartitionID{TopicID(key[1:]), int32(binary.BigEndian.Uint32(key[partitionPrefix-4:]))}
+	if first := p.copyKey(needed(p, batch.Batch(value).BaseOffset())); bytes.Compare(first, key) > 0 {
+		return first
+	}
+	return nil
+}
+
+func isCopyKey(key []byte) bool { return len(key) == partitionPrefix+8 && key[0] == spaceMirror }
+
+// cutTablePrefix returns nothing for a key that is not of a job table.
+func cutTablePrefix(key []byte) (prefix, rest []byte) {
+	if len(key) <= partitionPrefix || key[0] != spaceJobs {
+		return nil, nil
+	}
+	length := partitionPrefix + 1 + int(key[partitionPrefix])
+	if len(key) < length || int32(binary.BigEndian.Uint32(key[partitionPrefix-4:])) == jobtable.AllPartitions {
+		return nil, nil
+	}
+	return key[:length], key[length:]
+}
+
+// mayBeHistory reports whether an extract can lack a key.
+func mayBeHistory(key []byte) bool {
+	_, rest := cutTablePrefix(key)
+	return isCopyKey(key) || jobtable.EndOfHistory(rest) != ""
+}
+
+// backfill has the keys that have been set or deleted since the extract began. Their earlier changes are outdated.
+type backfill struct {
+	keys   map[string]struct{}
+	ranges []span
+}
+
+func (f *backfill) note(changes []byte) error {
+	return eachChange(changes, func(kind byte, key, value []byte) {
+		if kind == changeDeleteRange {
+			f.ranges = append(f.ranges, span{bytes.Clone(key), bytes.Clone(value)})
+		} else if mayBeHistory(key) {
+			f.keys[string(key)] = struct{}{}
+		}
+	})
+}
+
+func (f *backfill) lacks(key []byte) bool {
+	if !mayBeHistory(key) {
+		return false
+	}
+	_, isCurrent := f.keys[string(key)]
+	return !isCurrent && !slices.ContainsFunc(f.ranges, func(r span) bool { return r.contains(key) })
+}
+
+// BeginBackfill precedes the replay of an extract into an empty store with a Recorder. EndBackfill must follow.
+func (s *Store) BeginBackfill() {
+	s.order.Lock()
+	defer s.order.Unlock()
+	s.backfill = &backfill{keys: map[string]struct{}{}}
+}
+
+// EndBackfill frees the memory of a backfill, if there is one.
+func (s *Store) EndBackfill() {
+	s.order.Lock()
+	defer s.order.Unlock()
+	s.backfill = nil
+}
+
+// Backfill is Replay for the changes before the extract, while the store is in use. It applies only those that the store lacks,
+// and the Recorder gets none. It passes over deletions of ranges, so there must be none before the extract.
+func (s *Store) Backfill(changes []byte) error {
+	err := s.write(func(db *pebble.DB) error {
+		s.order.Lock()
+		defer s.order.Unlock()
+		b := s.NewBatch()
+		invalid := eachChange(changes, func(kind byte, key, value []byte) {
+			switch {
+			case kind == changeSet && s.backfill.lacks(key):
+				b.set(key, value)
+			case kind == changeDelete && s.backfill.lacks(key):
+				b.delete(key)
+			}
+		})
+		if invalid != nil {
+			return invalid
+		}
+		return db.Apply(&b.b, pebble.NoSync)
+	})
+	if err != nil {
+		return err
+	}
+	return s.awaitFlushes()
+}
+
+// DeletesRange reports whether one of the changes does, as far as they are valid.
+func DeletesRange(changes []byte) (found bool) {
+	_ = eachChange(changes, func(kind byte, _, _ []byte) { found = found || kind == changeDeleteRange })
+	return found
+}
+
+// eachChange is readChanges for changes that are in memory. It copies nothing.
+func eachChange(changes []byte, fn func(kind byte, key, value []byte)) error {
+	for r := changes; len(r) > 0; {
+		kind := r[0]
+		if kind != changeSet && kind != changeDelete && kind != changeDeleteRange {
+			return errInvalidChange
+		}
+		key, rest, ok := cutString(r[1:])
+		var value []byte
+		if ok && kind != changeDelete {
+			value, rest, ok = cutString(rest)
+		}
+		if !ok {
+			return errInvalidChange
+		}
+		fn(kind, key, value)
+		r = rest
+	}
+	return nil
+}
+
+// cutString undoes appendString.
+func cutString(b []byte) (s, rest []byte, ok bool) {
+	length, n := binary.Uvarint(b)
+	if n <= 0 || length > uint64(len(b)-n) {
+		return nil, nil, false
+	}
+	return b[n : n+int(length)], b[n+int(length):], true
+}

@@ -1,0 +1,116 @@
+package meta
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// spaceJobs has the same prefixes as spaceQueueState: a partition and a queue's name. Package jobtable defines what
+// follows them, except for kindLostJobs.
+const (
+	spaceJobs    = 0x0b
+	kindLostJobs = 'x'
+)
+
+func (p PartitionID) jobsPrefix(queue string) []byte {
+	prefix := p.floorKey(queue)
+	prefix[0] = spaceJobs
+	return prefix
+}
+
+// checkJobKey returns an error if a key of spaceJobs does not decode.
+func checkJobKey(k, v []byte) error {
+	if len(k) <= partitionPrefix || len(k) <= partitionPrefix+1+int(k[partitionPrefix]) {
+		return corrupt("job", k)
+	}
+	partition := int32(binary.BigEndian.Uint32(k[partitionPrefix-4:]))
+	suffix := k[partitionPrefix+1+int(k[partitionPrefix]):]
+	if suffix[0] == kindLostJobs {
+		_, err := getInt64("mark of lost jobs", v)
+		return err
+	}
+	return jobtable.CheckKey(partition, suffix, v)
+}
+
+// NewJobTopic opens the jobs of a queue in a topic; see jobtable.NewTopic.
+func (s *Store) NewJobTopic(topic TopicID, queue string, limits jobtable.Limits) *jobtable.Topic {
+	return jobtable.NewTopic(jobStore{s}, jobsPrefixes(topic, queue), limits)
+}
+
+func jobsPrefixes(topic TopicID, queue string) func(partition int32) []byte {
+	return func(partition int32) []byte { return PartitionID{topic, partition}.jobsPrefix(queue) }
+}
+
+// StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.
+func (b *Batch) StageJobs(t *jobtable.Topic) []*jobtable.Table { return t.Stage(jobBatch{b}) }
+
+// SetJobVoucher adds a voucher of a queue's job in p to the batch.
+func (b *Batch) SetJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) {
+	b.set(append(p.jobsPrefix(queue), r.Key()...), r.Encode())
+}
+
+// HasJobVoucher reports whether a batch with SetJobVoucher has been committed, and the voucher not removed since.
+func (s *Store) HasJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) (bool, error) {
+	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
+}
+
+// SetUndoJob adds the job that an undo of the job at an offset has become to the batch.
+func (b *Batch) SetUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo, job *jobtable.UndoJob) {
+	b.set(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), job.Encode())
+}
+
+// HasUndoJob reports whether a batch with SetUndoJob has been committed.
+func (s *Store) HasUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo) (bool, error) {
+	return s.get(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), func([]byte) error { return nil })
+}
+
+// deleteNotesFrom adds the removal of the notes of a queue's jobs in p, from an offset on, to the batch.
+func (b *Batch) deleteNotesFrom(p PartitionID, queue string, offset int64) {
+	for _, keys := range jobtable.NotesFrom(offset) {
+		b.deleteRange(append(p.jobsPrefix(queue), keys.From...), append(p.jobsPrefix(queue), keys.To...))
+	}
+}
+
+// jobBatch implements jobtable.Batch.
+type jobBatch struct{ b *Batch }
+
+func (j jobBatch) Set(key, value []byte)       { j.b.set(key, value) }
+func (j jobBatch) Delete(key []byte)           { j.b.delete(key) }
+func (j jobBatch) DeletePrefix(prefix []byte)  { j.b.deletePrefix(prefix) }
+func (j jobBatch) DeleteRange(from, to []byte) { j.b.deleteRange(from, to) }
+
+// jobStore implements jobtable.Store.
+type jobStore struct{ s *Store }
+
+func (j jobStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
+	return j.s.get(key, fn)
+}
+
+// Scan returns an error for keys that may be lost only in the part that it has read.
+func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	before := j.s.knownDamage()
+	read := span{from, to}
+	next := bytes.Clone(from) // a second attempt goes on from here
+	err := j.s.readIsolating(func(db *pebble.DB) error {
+		it, err := db.NewIter(&pebble.IterOptions{LowerBound: bytes.Clone(next), UpperBound: to})
+		if err != nil {
+			return readError(err)
+		}
+		for ok := it.First(); ok; ok = it.Next() {
+			next = append(append(next[:0], it.Key()...), 0)
+			if !fn(it.Key(), it.Value()) {
+				read.To = next
+				break
+			}
+		}
+		return readError(it.Close())
+	})
+	if err != nil {
+		return err
+	}
+	return j.s.checkLost(before, read)
+}

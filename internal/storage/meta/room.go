@@ -1,0 +1,99 @@
+package meta
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// TableBytes returns how many bytes a compaction needs once all changes are in tables, and the size of the tables that are only
+// being written or deleted.
+func (s *Store) TableBytes() (toCompact, transient int64, err error) {
+	err = s.read(func(db *pebble.DB) error {
+		metrics := db.Metrics()
+		live := metrics.Total().TablesSize
+		toCompact = min(live+int64(metrics.WAL.Size), MaxCompactionBytes)
+		all, err := s.tableFileBytes()
+		transient = max(all-live, 0)
+		return err
+	})
+	return toCompact, transient, err
+}
+
+func (s *Store) tableFileBytes() (bytes int64, err error) {
+	files, err := s.o.FS.List(s.o.Dir)
+	for _, file := range files {
+		if strings.HasSuffix(file.Name, ".sst") {
+			bytes += file.Size
+		}
+	}
+	return bytes, err
+}
+
+// DiskUsage returns about how many bytes of the tables hold these keys; 0 if that is not known.
+func (s *Store) DiskUsage(keys jobtable.KeyRange) int64 {
+	var bytes uint64
+	_ = s.read(func(db *pebble.DB) (err error) {
+		bytes, err = db.EstimateDiskUsage(keys.From, keys.To)
+		return err
+	})
+	return int64(bytes)
+}
+
+// Compact gives the space of the deleted keys in a range back to the disk, if that has room for a compaction. Pebble would wait
+// for further writes. Only one call may run at a time.
+func (s *Store) Compact(keys jobtable.KeyRange) (hadRoom bool, err error) {
+	toCompact, transient, err := s.TableBytes()
+	if err != nil {
+		return false, err
+	}
+	if free, _, err := s.o.FS.Free(s.o.Dir); err == nil && free < toCompact-transient {
+		return false, nil
+	}
+	reopening := make(chan struct{})
+	s.endCompact.Store(new(sync.OnceFunc(func() { close(reopening) })))
+	return true, s.read(func(db *pebble.DB) error { return s.compact(db, keys, reopening) })
+}
+
+// grantInterval is how often compact looks whether the scheduler has held it up.
+const grantInterval = 10 * time.Millisecond
+
+var errCompactionsPaused = fmt.Errorf("%w: it is not compacted while it has damage", kafka.ErrMetaFailed)
+
+// compact gives up only when the tables are about to be replaced or opened again. Otherwise pebble would remember the compaction
+// that has been cancelled, and panic at its next grant.
+func (s *Store) compact(db *pebble.DB, keys jobtable.KeyRange, reopening <-chan struct{}) error {
+	compactions := s.current.compactions
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- db.Compact(ctx, keys.From, keys.To, false) }()
+
+	for s.Err() == nil && compactions.running.Load() {
+		select {
+		case err := <-done:
+			return readError(err)
+		case <-reopening:
+		case <-time.After(grantInterval):
+			// One level may find its room still taken by the tables of the last, and nothing would ask for it again.
+			metrics := db.Metrics()
+			compactions.ignoresRoom.Store(metrics.Compact.NumInProgress == 0 && metrics.Table.ObsoleteCount == 0)
+			compactions.grantWaiting()
+			compactions.ignoresRoom.Store(false)
+		}
+	}
+	if s.Err() != nil {
+		compactions.pause()
+	}
+	cancel()
+	<-done
+	return cmp.Or(s.Err(), errCompactionsPaused)
+}

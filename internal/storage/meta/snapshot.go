@@ -1,0 +1,165 @@
+package meta
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+)
+
+// Snapshot is the contents of a store at one instant, for a backup.
+//
+// The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the other local keys.
+type Snapshot struct {
+	source *Store
+	it     *pebble.Iterator // nil after Close
+}
+
+// Snapshot fixes an instant without waiting for the disk. Call Create or Close soon: a failed store is not reopened
+// before.
+func (s *Store) Snapshot() (*Snapshot, error) {
+	if err := s.pinDB(); err != nil {
+		return nil, err
+	}
+	it, err := s.current.db.NewIter(nil)
+	if err != nil {
+		s.unpinDB()
+		return nil, readError(err)
+	}
+	return &Snapshot{source: s, it: it}, nil
+}
+
+// Close gives up the snapshot. It returns the error that has ended reading it. A second call does nothing.
+func (snap *Snapshot) Close() error {
+	if snap.it == nil {
+		return nil
+	}
+	defer snap.source.unpinDB()
+	err := snap.it.Close()
+	snap.it = nil
+	return errors.Join(readError(err), snap.source.Err())
+}
+
+// snapshotTableBytes is how many bytes of keys and values go into one table. Verify holds a whole table in memory.
+const snapshotTableBytes = 1 << 20
+
+// writeTables writes the contents to out, as tables one after the other, and closes the snapshot.
+func (snap *Snapshot) writeTables(out vfs.File, format sstable.TableFormat) (tables []*io.SectionReader, err error) {
+	defer func() { err = errors.Join(err, snap.Close()) }()
+	var pos int64
+	for snap.it.First(); snap.it.Valid() && snap.source.Err() == nil; {
+		var table objstorage.MemObj
+		w := sstable.NewWriter(&table, tableOptions().MakeWriterOptions(0, format))
+		size, err := snap.fillTable(w)
+		if err := errors.Join(err, w.Close()); err != nil || size == 0 {
+			return tables, err
+		}
+		n, err := out.WriteAt(table.Data(), pos)
+		if err != nil {
+			return nil, err
+		}
+		tables = append(tables, io.NewSectionReader(out, pos, int64(n)))
+		pos += int64(n)
+	}
+	return tables, nil
+}
+
+// fillTable writes the next keys, and returns their size.
+func (snap *Snapshot) fillTable(w *sstable.Writer) (size int, err error) {
+	for it := snap.it; it.Valid() && size < snapshotTableBytes; it.Next() {
+		key := it.Key()
+		if isLocalKey(key) {
+			continue
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return 0, readError(err)
+		}
+		if err := w.Set(key, value); err != nil {
+			return 0, err
+		}
+		size += len(key) + len(value)
+	}
+	return size, nil
+}
+
+// isLocalKey reports whether a key is true only of this directory, and not of a copy.
+func isLocalKey(key []byte) bool {
+	isCacheID := bytes.Equal(key, keyCacheID) || partitionKind(key) == kindCacheID
+	return isCacheID || bytes.Equal(key, keyClean) || bytes.Equal(key, keyLineage)
+}
+
+// load gives the empty store s, which is in memory, the contents of the snapshot. They stay in spill.
+func (snap *Snapshot) load(s *Store, spill vfs.File) error {
+	return s.read(func(db *pebble.DB) error {
+		tables, err := snap.writeTables(spill, db.TableFormat())
+		if err != nil || len(tables) == 0 {
+			return err
+		}
+		names := make([]string, len(tables))
+		for i, table := range tables {
+			names[i] = path.Join(s.o.Dir, fmt.Sprint("snapshot-", i))
+			if err := vfs.Borrow(s.o.FS, names[i], table, nil); err != nil {
+				return err
+			}
+		}
+		return db.Ingest(context.Background(), names)
+	})
+}
+
+// Create creates a store with the snapshot's contents in an empty directory of memory, which came from vfs.NewMemory.
+// The contents themselves go to the empty file spill, which must stay open while the store's files are used. The store
+// has no ballast. Call Create only once.
+func (snap *Snapshot) Create(memory vfs.FS, dir string, spill vfs.File) (*Store, error) {
+	s, err := Open(Options{FS: memory, Dir: dir, Create: true, NoCompactions: true})
+	if err != nil {
+		return nil, err
+	}
+	if err := snap.load(s, spill); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	if err := s.markAsCopy(time.Now()); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// markAsCopy prepares a store whose original may have gone on since the given time.
+func (s *Store) markAsCopy(taken time.Time) error {
+	next, err := s.nextProducerID()
+	if err != nil {
+		return err
+	}
+	// The original goes on issuing ids, and external producers keep them across a restore.
+	if err := s.set(keyProducerID, putInt64(next+idMargin), false); err != nil {
+		return err
+	}
+	return s.markOutdated(taken)
+}
+
+// Generation returns a word that changes each time the store in dir is opened, by any version. It is the name of the
+// file in which pebble notes its options then.
+func Generation(fsys vfs.FS, dir string) (newest string, err error) {
+	names, err := fsys.Pebble().List(dir)
+	for _, n := range names {
+		if strings.HasPrefix(n, "OPTIONS-") && (len(n) > len(newest) || len(n) == len(newest) && n > newest) {
+			newest = n
+		}
+	}
+	return newest, err
+}
+
+// ClosedCleanly reports whether the store has the clean mark, which MarkOpen removes.
+func (s *Store) ClosedCleanly() (bool, error) {
+	return s.get(keyClean, func([]byte) error { return nil })
+}
