@@ -2,7 +2,7 @@ package stream
 
 import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
-	"github.com/runnelmq/runnel/internal/identity"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 )
 
 // deliveryOrigin is what a delivery stands for, whatever becomes of its fields.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"strconv"
 
-	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/stream"
 )
 

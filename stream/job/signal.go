@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/stream"
 )
 

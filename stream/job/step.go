@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 )
 
 // Step is Try without a memory of failures: if fn fails, Step returns that error and saves nothing, and the name may be used again.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/identity"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 )
 
 // WithStepFaults has Torture try every fault at every step of the workload's workflows; see package job. It learns the steps from

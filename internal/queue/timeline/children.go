@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 

@@ -28,7 +28,7 @@
 //	1   index  internal/client
 //	    internal/storage/meta ─> internal/storage/journal ─> internal/storage/datadir
 //	0   internal/storage/vfs  internal/storage/batch  internal/base/wheel  internal/base/tick  internal/storage/jobtable  internal/base/gather  internal/base/clockguard
-//	    internal/base/usercode  internal/tool/stats  internal/tool/notation  internal/base/object  internal/identity  internal/base/hidden
+//	    internal/base/usercode  internal/tool/stats  internal/tool/notation  internal/base/object  internal/queue/identity  internal/base/hidden
 //	    internal/base/chans ─> internal/kafka  internal/test/kit    base
 //
 // The rules, test files apart:

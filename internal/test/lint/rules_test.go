@@ -31,7 +31,6 @@ var layers = map[string]int{
 	"internal/kafka":         base,
 	"internal/storage":       0,
 	"internal/base/chans":    base,
-	"internal/callnote":      base,
 	"internal/base/sabotage": base,
 	"internal/test/kit":      base,
 
@@ -51,7 +50,6 @@ var layers = map[string]int{
 
 	"internal/storage/jobtable": 0,
 	"internal/base/object":      0,
-	"internal/identity":         0,
 	"internal/base/hidden":      0,
 
 	"index":                    1,
@@ -138,6 +136,8 @@ var queueParts = map[string][]string{
 	"clock":      nil,
 	"stall":      nil,
 	"succession": nil,
+	"callnote":   nil,
+	"identity":   nil,
 }
 
 // isQueueImport reports whether queueParts allows an import.

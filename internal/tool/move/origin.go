@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 

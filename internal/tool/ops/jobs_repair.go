@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	"github.com/runnelmq/runnel/internal/callnote"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"

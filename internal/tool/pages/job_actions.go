@@ -3,7 +3,7 @@ package pages
 import (
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/callnote"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
