@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 

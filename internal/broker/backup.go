@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/copies/backup"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/meta"

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"path"
 
-	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/copies/backup"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/meta"

@@ -8,9 +8,9 @@ import (
 	"iter"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/copies/backup"
+	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/log"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/replica"
 )
 
 // Syncs reports whether acknowledgements wait for the object store.

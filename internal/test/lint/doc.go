@@ -5,7 +5,7 @@
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
 // import stream/streamtest, stream/cluster, stream/cron, stream/inspect, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
 // realkafka, realminio and storedflows of internal/test, and internal/elected, from any layer.
-// The tests of internal/replica may import all of their own layer.
+// The tests of internal/copies/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install  internal/test/fleet  internal/test/small  internal/test/upgrade
@@ -21,7 +21,7 @@
 //	    stream/cluster ─> internal/tool/move
 //	    stream/cluster, stream/wire ─> internal/keeper
 //	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
-//	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
+//	3   internal/internals ─> stream ─> internal/broker ─> internal/copies/replica ─> internal/copies/backup
 //	    internal/internals, stream ─> internal/door
 //	2   log  group  txn  internal/test/memstore
 //	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says

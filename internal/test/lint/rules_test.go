@@ -29,6 +29,7 @@ const (
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
 	"internal/kafka":         base,
+	"internal/copies":        3,
 	"internal/storage":       0,
 	"internal/base/chans":    base,
 	"internal/base/sabotage": base,
@@ -68,12 +69,12 @@ var layers = map[string]int{
 
 	"internal/test/memstore": 2,
 
-	"internal/internals": 3,
-	"internal/door":      3,
-	"internal/backup":    3,
-	"internal/replica":   3,
-	"internal/broker":    3,
-	"stream":             3,
+	"internal/internals":      3,
+	"internal/door":           3,
+	"internal/copies/backup":  3,
+	"internal/copies/replica": 3,
+	"internal/broker":         3,
+	"stream":                  3,
 
 	"stream/wire":               4,
 	"internal/keeper":           4,
@@ -155,11 +156,11 @@ var sameLayer = map[string][]string{
 	"internal/storage/meta":    {"internal/storage/journal"},
 	"internal/storage/journal": {"internal/storage/datadir"},
 
-	"stream":              {"internal/broker", "internal/backup", "internal/replica", "internal/door"},
-	"internal/internals":  {"stream", "internal/broker", "internal/door"},
-	"internal/broker":     {"internal/backup", "internal/replica"},
-	"internal/replica":    {"internal/backup"},
-	"internal/test/crash": {"internal/tool/offline"},
+	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/door"},
+	"internal/internals":      {"stream", "internal/broker", "internal/door"},
+	"internal/broker":         {"internal/copies/backup", "internal/copies/replica"},
+	"internal/copies/replica": {"internal/copies/backup"},
+	"internal/test/crash":     {"internal/tool/offline"},
 
 	"stream/streamtest": {"stream/wire", "internal/test/history"},
 	"stream/outbox":     {"stream/job"},
@@ -338,7 +339,7 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
 	case slices.Contains(sameLayer[f.pkg], to), isQueueImport(f.pkg, to):
 	case f.test && slices.Contains(helpers, to):
-	case f.test && f.pkg == "internal/replica" && n == f.layer: // its tests copy whole engines
+	case f.test && f.pkg == "internal/copies/replica" && n == f.layer: // its tests copy whole engines
 	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
 	case n == f.layer:
 		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)

@@ -3,7 +3,7 @@ package offline
 import (
 	"path"
 
-	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/copies/backup"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
