@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
 // ErrAccessDenied means that the cluster refused the credentials, or that its ACLs forbid the operation.

@@ -15,15 +15,15 @@ import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/door"
-	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/workers/elected"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// With Options.FullQueues, internal/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
+// With Options.FullQueues, internal/workers/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
 // and otherwise one of the instances.
 
 // connectFullQueues finds out which of the two it is.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/tick"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
 // keeperLink implements keeper.Transport with one connection to a Runnel. The seeds may name the server and its standbys, of

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
 // api is one kind of request, with the versions that are served.

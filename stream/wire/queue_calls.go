@@ -7,7 +7,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
 // queueCalls serves a connection of cluster.Options.FullQueues. Each call has a goroutine, and one more writes the responses

@@ -4,7 +4,7 @@
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
 // import stream/streamtest, stream/cluster, stream/cron, stream/inspect, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
-// realkafka, realminio and storedflows of internal/test, and internal/elected, from any layer.
+// realkafka, realminio and storedflows of internal/test, and internal/workers/elected, from any layer.
 // The tests of internal/copies/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
@@ -13,14 +13,14 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/backend ─> stream/cluster, stream/wire, internal/elected, internal/test/realkafka
+//	    internal/test/backend ─> stream/cluster, stream/wire, internal/workers/elected, internal/test/realkafka
 //	    internal/test/storedflows ─> stream/job
 //	    internal/test/realminio
 //	    stream/outbox ─> stream/job
 //	    stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
-//	    stream/cluster, stream/wire ─> internal/keeper
-//	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
+//	    stream/cluster, stream/wire ─> internal/workers/keeper
+//	    stream/cluster ─> internal/workers/elected ─> internal/workers/keeper, internal/workers/mirror, internal/workers/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/copies/replica ─> internal/copies/backup
 //	    internal/internals, stream ─> internal/door
 //	2   log  group  txn  internal/test/memstore

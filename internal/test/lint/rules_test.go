@@ -29,6 +29,7 @@ const (
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
 	"internal/kafka":         base,
+	"internal/workers":       4,
 	"internal/copies":        3,
 	"internal/storage":       0,
 	"internal/base/chans":    base,
@@ -77,10 +78,10 @@ var layers = map[string]int{
 	"stream":                  3,
 
 	"stream/wire":               4,
-	"internal/keeper":           4,
-	"internal/elected":          4,
-	"internal/mirror":           4,
-	"internal/statelog":         4,
+	"internal/workers/keeper":   4,
+	"internal/workers/elected":  4,
+	"internal/workers/mirror":   4,
+	"internal/workers/statelog": 4,
 	"stream/cluster":            4,
 	"stream/prom":               4,
 	"stream/cron":               4,
@@ -162,18 +163,18 @@ var sameLayer = map[string][]string{
 	"internal/copies/replica": {"internal/copies/backup"},
 	"internal/test/crash":     {"internal/tool/offline"},
 
-	"stream/streamtest": {"stream/wire", "internal/test/history"},
-	"stream/outbox":     {"stream/job"},
-	"stream/inspect":    {"internal/tool/ops"},
-	"stream/cluster":    {"internal/tool/move", "internal/keeper", "internal/elected"},
-	"internal/elected":  {"internal/keeper", "internal/mirror", "internal/statelog"},
-	"stream/wire":       {"internal/keeper"},
-	"internal/tool/ops": {"internal/tool/move", "stream/cron"},
+	"stream/streamtest":        {"stream/wire", "internal/test/history"},
+	"stream/outbox":            {"stream/job"},
+	"stream/inspect":           {"internal/tool/ops"},
+	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
+	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
+	"stream/wire":              {"internal/workers/keeper"},
+	"internal/tool/ops":        {"internal/tool/move", "stream/cron"},
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": {"internal/tool/ops"},
 
-	"internal/test/backend":     {"stream/cluster", "stream/wire", "internal/elected", "internal/test/realkafka"},
+	"internal/test/backend":     {"stream/cluster", "stream/wire", "internal/workers/elected", "internal/test/realkafka"},
 	"internal/test/storedflows": {"stream/job"},
 }
 
@@ -181,7 +182,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backend",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/elected", "stream/inspect", "internal/test/storedflows",
+	"internal/workers/elected", "stream/inspect", "internal/test/storedflows",
 }
 
 // fileFuncs are the functions that touch files.

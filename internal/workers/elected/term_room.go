@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/statelog"
 	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -14,11 +14,11 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
-	"github.com/runnelmq/runnel/internal/mirror"
 	"github.com/runnelmq/runnel/internal/queue"
-	"github.com/runnelmq/runnel/internal/statelog"
 	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
+	"github.com/runnelmq/runnel/internal/workers/mirror"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/tick"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 

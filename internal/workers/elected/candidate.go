@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/statelog"
 	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 )
 
 // Import creates a queue, all or nothing. It replaces one of that name that is not open. fill writes the queue's settings, floors

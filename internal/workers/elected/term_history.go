@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/statelog"
 	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 )
 
 // The history can be a thousand times the rest of a queue's state. So a term begins without it, and reads it while jobs run.

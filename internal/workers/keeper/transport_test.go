@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
-	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/wire"

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
 )
 

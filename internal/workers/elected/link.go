@@ -9,8 +9,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
-	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
+	"github.com/runnelmq/runnel/internal/workers/statelog"
 	"github.com/runnelmq/runnel/stream"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 
