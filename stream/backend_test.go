@@ -21,7 +21,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -54,7 +54,7 @@ func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 // One job goes through every method of the door, with the same results on each backend. The scenarios of this package have the
 // edge cases, the crashes and the races, through the public methods.
 func TestDoor(t *testing.T) {
-	backend.EachAlone(t, func(t *testing.T, kind backend.Kind) { runQueueRig(t, kind, 0, checkDoor) }) // Each may skip some
+	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) { runQueueRig(t, kind, 0, checkDoor) }) // Each may skip some
 }
 
 func checkDoor(t *testing.T, r *queueRig) {

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/runnelmq/runnel/internal/storage/vfs"
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(lockChild); dir != "" {
 		holdEngine(dir)
 	}
-	goleak.VerifyTestMain(backend.Main{M: m})
+	goleak.VerifyTestMain(backendtest.Main{M: m})
 }
 
 // ignoreBroker excuses the goroutine that waits for the process of -kafka.

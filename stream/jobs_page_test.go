@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -133,7 +133,7 @@ func TestJobPagesAsAModel(t *testing.T) {
 			}
 		}
 	}
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		rounds := kit.Rounds(6, 200)
 		if kind.IsElected() { // each page takes several requests
 			rounds = kit.Rounds(1, 10)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/storage/vfs"
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -21,21 +21,21 @@ import (
 type queueRig struct {
 	t       *testing.T
 	ctx     context.Context
-	kind    backend.Kind
+	kind    backendtest.Kind
 	o       stream.Options // an elected keeper takes only WallClock and Logger
 	sim     *vfs.Sim
-	eng     *stream.Engine   // on sim; nil if the keeper is elected
-	cluster *backend.Cluster // nil unless it is
-	worker  stream.Client    // nil if the handlers run in the engine's process
-	skew    atomic.Int64     // of the wall clock, in ns
-	removed atomic.Int64     // sum of Events.QueueRecordsRemoved
+	eng     *stream.Engine       // on sim; nil if the keeper is elected
+	cluster *backendtest.Cluster // nil unless it is
+	worker  stream.Client        // nil if the handlers run in the engine's process
+	skew    atomic.Int64         // of the wall clock, in ns
+	removed atomic.Int64         // sum of Events.QueueRecordsRemoved
 }
 
 var jobs0 = tp("jobs", 0)
 
 // withQueueRig runs fn on each backend, with this many records in the one partition of "jobs".
 func withQueueRig(t *testing.T, records int, fn func(t *testing.T, r *queueRig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) { runQueueRig(t, kind, records, fn) })
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) { runQueueRig(t, kind, records, fn) })
 }
 
 // An exemption says why a scenario does not run on each backend, or not in the same way.
@@ -53,18 +53,18 @@ const (
 	seesPastTxns         exemption = "on Kafka, the queue sees nothing behind an open transaction"
 )
 
-// each is backend.Each for a scenario with this exemption.
-func (why exemption) each(t *testing.T, fn func(t *testing.T, kind backend.Kind)) {
+// each is backendtest.Each for a scenario with this exemption.
+func (why exemption) each(t *testing.T, fn func(t *testing.T, kind backendtest.Kind)) {
 	if why == countsMemory {
-		backend.EachAlone(t, fn)
+		backendtest.EachAlone(t, fn)
 	} else {
-		backend.Each(t, fn)
+		backendtest.Each(t, fn)
 	}
 }
 
 // withRunnelRig is withQueueRig for what holds only if a Runnel runs the queue.
 func withRunnelRig(t *testing.T, why exemption, records int, fn func(t *testing.T, r *queueRig)) {
-	why.each(t, func(t *testing.T, kind backend.Kind) {
+	why.each(t, func(t *testing.T, kind backendtest.Kind) {
 		if kind.IsElected() {
 			t.Skip(why)
 		}
@@ -74,8 +74,8 @@ func withRunnelRig(t *testing.T, why exemption, records int, fn func(t *testing.
 
 // withEngineRig is withQueueRig for what holds only if the handlers run in the engine's process.
 func withEngineRig(t *testing.T, why exemption, records int, fn func(t *testing.T, r *queueRig)) {
-	why.each(t, func(t *testing.T, kind backend.Kind) {
-		if kind != backend.Engine {
+	why.each(t, func(t *testing.T, kind backendtest.Kind) {
+		if kind != backendtest.Engine {
 			t.Skip(why)
 		}
 		runQueueRig(t, kind, records, fn)
@@ -90,7 +90,7 @@ func (r *queueRig) differs(why exemption) bool {
 	return r.cluster != nil
 }
 
-func runQueueRig(t *testing.T, kind backend.Kind, records int, fn func(t *testing.T, r *queueRig)) {
+func runQueueRig(t *testing.T, kind backendtest.Kind, records int, fn func(t *testing.T, r *queueRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &queueRig{t: t, ctx: t.Context(), kind: kind}
 		r.o = stream.Options{
@@ -99,7 +99,7 @@ func runQueueRig(t *testing.T, kind backend.Kind, records int, fn func(t *testin
 		}
 		r.o.Events.QueueRecordsRemoved = func(_ string, _ stream.TopicPartition, n int64) { r.removed.Add(n) }
 		if kind.IsElected() {
-			r.cluster = backend.NewCluster(t, kind, &r.o)
+			r.cluster = backendtest.NewCluster(t, kind, &r.o)
 		} else {
 			r.sim = vfs.NewSim(1)
 		}
@@ -122,7 +122,7 @@ func (r *queueRig) start() {
 	r.eng = kit.Must(stream.Open("/data", &r.o))(r.t)
 	synctest.Wait() // recovered records count as durable after a sync in the background
 	r.worker = nil
-	if r.kind == backend.Worker && !r.o.ReadOnly {
+	if r.kind == backendtest.Worker && !r.o.ReadOnly {
 		o := &cluster.Options{Dial: wire.Dialer(r.eng), FullQueues: true, Logger: r.o.Logger}
 		r.worker = kit.Must(cluster.Connect(r.ctx, []string{"runnel:9092"}, o))(r.t)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -14,11 +14,11 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-func TestMain(m *testing.M) { os.Exit(backend.Main{M: m}.Run()) }
+func TestMain(m *testing.M) { os.Exit(backendtest.Main{M: m}.Run()) }
 
 // withEachBackend is withRig wherever a full queue can run. The rig has no engine.
 func withEachBackend(t *testing.T, fn func(r *rig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		synctest.Test(t, func(t *testing.T) {
 			client := clientOf(t, kind)
 			streamtest.CreateTopic(t, client, "jobs", 2)
@@ -27,12 +27,12 @@ func withEachBackend(t *testing.T, fn func(r *rig)) {
 	})
 }
 
-func clientOf(t *testing.T, kind backend.Kind) stream.Client {
+func clientOf(t *testing.T, kind backendtest.Kind) stream.Client {
 	if kind.IsElected() {
-		return backend.NewCluster(t, kind, &stream.Options{}).Start()
+		return backendtest.NewCluster(t, kind, &stream.Options{}).Start()
 	}
 	server := streamtest.Kafka(t)
-	if kind == backend.Engine {
+	if kind == backendtest.Engine {
 		return server.Engine
 	}
 	worker := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial, FullQueues: true}))(t)

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -29,7 +29,7 @@ func withGuide(t *testing.T, fn func(ctx context.Context, r *rig, q *job.Queue))
 
 // withClient is withGuide for code that opens its own queue.
 func withClient(t *testing.T, fn func(ctx context.Context, r *rig, eng stream.Client)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		synctest.Test(t, func(t *testing.T) {
 			r := &rig{T: t}
 			r.connect(kind, stream.Options{})

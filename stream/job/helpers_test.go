@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // the heap is small, and the scenarios on a cluster allocate much
-	os.Exit(backend.Main{M: m}.Run())
+	os.Exit(backendtest.Main{M: m}.Run())
 }
 
 const day = 24 * time.Hour
@@ -44,9 +44,9 @@ var (
 // rig is a queue "jobs" in virtual time. Its backoff is a minute.
 type rig struct {
 	*testing.T
-	eng     *stream.Engine   // nil if the keeper is elected
-	cluster *backend.Cluster // nil unless it is
-	client  stream.Client    // the engine, or a worker
+	eng     *stream.Engine       // nil if the keeper is elected
+	cluster *backendtest.Cluster // nil unless it is
+	client  stream.Client        // the engine, or a worker
 	config  job.Config
 	q       *job.Queue
 	stop    func()
@@ -81,13 +81,13 @@ func (r *rig) wantLog(want int, texts ...string) {
 
 // withRig runs fn on each backend.
 func withRig(t *testing.T, config job.Config, fn func(r *rig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) { runRig(t, kind, stream.Options{}, config, fn) })
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) { runRig(t, kind, stream.Options{}, config, fn) })
 }
 
 // withDaysRig is withRig for a scenario that the other backends would spend long on, with calls or days of heartbeats.
 func withDaysRig(t *testing.T, config job.Config, fn func(r *rig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
-		if kind != backend.Engine {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
+		if kind != backendtest.Engine {
 			kit.LongOnly(t, "takes long on this backend")
 		}
 		runRig(t, kind, stream.Options{}, config, fn)
@@ -96,7 +96,7 @@ func withDaysRig(t *testing.T, config job.Config, fn func(r *rig)) {
 
 // withDiskRig is withRig for a scenario that makes the disk of an engine fail.
 func withDiskRig(t *testing.T, config job.Config, fn func(r *rig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		if kind.IsElected() {
 			t.Skip("it breaks or fills the files of an engine")
 		}
@@ -104,7 +104,7 @@ func withDiskRig(t *testing.T, config job.Config, fn func(r *rig)) {
 	})
 }
 
-func runRig(t *testing.T, kind backend.Kind, options stream.Options, config job.Config, fn func(r *rig)) {
+func runRig(t *testing.T, kind backendtest.Kind, options stream.Options, config job.Config, fn func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		config.Name = "jobs"
 		config.Queue.Backoff = func(int) time.Duration { return time.Minute }
@@ -116,20 +116,20 @@ func runRig(t *testing.T, kind backend.Kind, options stream.Options, config job.
 	})
 }
 
-func (r *rig) connect(kind backend.Kind, options stream.Options) {
+func (r *rig) connect(kind backendtest.Kind, options stream.Options) {
 	options.Logger = r.config.Logger
-	if kind == backend.Engine { // it has none, as in the README
+	if kind == backendtest.Engine { // it has none, as in the README
 		options.Logger = slog.New(slog.DiscardHandler)
 	}
 	if kind.IsElected() {
-		r.cluster = backend.NewCluster(r.T, kind, &options)
+		r.cluster = backendtest.NewCluster(r.T, kind, &options)
 		r.client = r.cluster.Start()
 		return
 	}
 	server := streamtest.Kafka(r.T, streamtest.WithOptions(options))
 	r.eng = server.Engine
 	r.client = server.Engine
-	if kind == backend.Worker {
+	if kind == backendtest.Worker {
 		o := &cluster.Options{Dial: server.Dial, FullQueues: true, Logger: r.config.Logger}
 		r.client = kit.Must(cluster.Connect(r.Context(), []string{"runnel:9092"}, o))(r)
 		r.Cleanup(func() { kit.Check(r, r.client.Close()) })

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -112,7 +112,7 @@ func TestRatePerKeyOutlastsARestartAndCanBeChanged(t *testing.T) {
 }
 
 func TestLargeTenantHoldsUpNoOtherAndCostsNoMemory(t *testing.T) {
-	runRig(t, backend.Engine, stream.Options{}, job.Config{Queue: stream.QueueConfig{RatePerKey: 2}}, func(r *rig) {
+	runRig(t, backendtest.Engine, stream.Options{}, job.Config{Queue: stream.QueueConfig{RatePerKey: 2}}, func(r *rig) {
 		jobs := kit.Size(100_000, 1_000_000)
 		starts := &startTimes{times: map[string][]time.Time{}}
 		starts.handle(r.q, 0)

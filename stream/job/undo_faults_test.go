@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -31,7 +31,7 @@ func TestUndosRunOnceThroughFaults(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runRig(t, backend.Engine, stream.Options{MinFree: 1 << 20}, job.Config{Workers: 4}, func(r *rig) {
+			runRig(t, backendtest.Engine, stream.Options{MinFree: 1 << 20}, job.Config{Workers: 4}, func(r *rig) {
 				r.handleRefunds()
 				r.enqueue("b", stream.NotAfter(time.Now().Add(time.Minute)))
 				r.run(r.saga)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -85,7 +85,7 @@ func TestSleepGoesByTheClockOfTheEngine(t *testing.T) {
 		r.enqueue("a")
 		r.wantResult("a", "2h0m0s")
 	}
-	backend.Each(t, func(t *testing.T, kind backend.Kind) { runRig(t, kind, options, job.Config{}, scenario) })
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) { runRig(t, kind, options, job.Config{}, scenario) })
 }
 
 func TestAwait(t *testing.T) {
@@ -267,7 +267,7 @@ func TestWorkflowsUnderPowerCuts(t *testing.T) {
 		}
 		kit.Eq(r, "finished jobs", finished, 8)
 	}
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		rounds := kit.Rounds(3, 200)
 		if kind.IsElected() { // a new keeper costs more than a restart
 			rounds = kit.Rounds(1, 5)
@@ -407,7 +407,7 @@ func TestSignalAfterTheDeadlineDoesNotCount(t *testing.T) {
 }
 
 func TestSleepStaysOverWhenTheClockIsSetBack(t *testing.T) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		var skew atomic.Int64
 		options := stream.Options{WallClock: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }}
 		runRig(t, kind, options, job.Config{}, func(r *rig) {

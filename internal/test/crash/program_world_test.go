@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/storage/vfs"
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -44,8 +44,8 @@ type flowWorld struct {
 	hasServer bool
 	dir       string
 	disk      *vfs.Sim
-	eng       *stream.Engine   // nil after the move
-	cluster   *backend.Cluster // nil before it
+	eng       *stream.Engine       // nil after the move
+	cluster   *backendtest.Cluster // nil before it
 	backup    *flowBackup
 	process   *flowProcess
 	leftovers sync.WaitGroup
@@ -299,7 +299,7 @@ func (w *flowWorld) restore() {
 func (w *flowWorld) move(meanwhile func()) {
 	w.stop()
 	meanwhile()
-	w.cluster = backend.NewCluster(w.T, backend.Elected, &stream.Options{Logger: flowLogger})
+	w.cluster = backendtest.NewCluster(w.T, backendtest.Elected, &stream.Options{Logger: flowLogger})
 	kit.Must(cluster.Move(w.Context(), w.eng, w.cluster.Start(), cluster.MoveOptions{Switch: true, FullQueues: true}))(w)
 	kit.Check(w, w.eng.Close())
 	w.eng = nil

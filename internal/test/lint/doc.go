@@ -13,7 +13,7 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/backend ─> stream/cluster, stream/wire, internal/workers/elected, internal/test/realkafka
+//	    internal/test/backendtest ─> stream/cluster, stream/wire, internal/workers/elected, internal/test/realkafka
 //	    internal/test/storedflows ─> stream/job
 //	    internal/test/realminio
 //	    stream/outbox ─> stream/job

@@ -91,7 +91,7 @@ var layers = map[string]int{
 	"stream/inspect":            4,
 	"stream/web":                4,
 	"internal/tool/pages":       4,
-	"internal/test/backend":     4,
+	"internal/test/backendtest": 4,
 	"internal/test/crash":       4,
 	"internal/test/history":     4,
 	"internal/tool/move":        4,
@@ -174,13 +174,13 @@ var sameLayer = map[string][]string{
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": {"internal/tool/ops"},
 
-	"internal/test/backend":     {"stream/cluster", "stream/wire", "internal/workers/elected", "internal/test/realkafka"},
+	"internal/test/backendtest": {"stream/cluster", "stream/wire", "internal/workers/elected", "internal/test/realkafka"},
 	"internal/test/storedflows": {"stream/job"},
 }
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
-	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backend",
+	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
 	"internal/workers/elected", "stream/inspect", "internal/test/storedflows",
 }
@@ -305,7 +305,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.test {
 		return
 	}
-	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backend" && f.pkg != "internal/test/storedflows" {
+	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backendtest" && f.pkg != "internal/test/storedflows" {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {

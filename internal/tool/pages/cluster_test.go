@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -21,7 +21,7 @@ func pageOf(t *testing.T, c stream.Client, hide func(*stream.Record)) *shop {
 
 // The page of a cluster names the keeper and the workers, shows a job's record through Hide, and claims nothing of topics or disks.
 func TestScreensOfACluster(t *testing.T) {
-	for kind, keeper := range map[backend.Kind]string{backend.Worker: "Keeper the server", backend.Elected: "Keeper keeper"} {
+	for kind, keeper := range map[backendtest.Kind]string{backendtest.Worker: "Keeper the server", backendtest.Elected: "Keeper keeper"} {
 		t.Run(string(kind), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := connect(t, kind)
@@ -53,7 +53,7 @@ func TestScreensOfACluster(t *testing.T) {
 // Without a keeper the page shows the jobs, and does not become the keeper. A queue that has lost its state hides no other.
 func TestClusterWithoutAKeeper(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, kafka := t.Context(), backend.NewCluster(t, backend.Elected, &stream.Options{})
+		ctx, kafka := t.Context(), backendtest.NewCluster(t, backendtest.Elected, &stream.Options{})
 		c := kafka.Start()
 		lost := kit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "lost", Topics: []string{"other"}}))(t)
 		for name, q := range map[string]stream.Queue{"mail": withJobs(t, c), "lost": lost} {
@@ -75,7 +75,7 @@ func TestClusterWithoutAKeeper(t *testing.T) {
 // A client without FullQueues gets the backlog of its share groups and the schedules, and learns why there is no more.
 func TestScreensOfShareGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		engine := connect(t, backend.Engine).(*stream.Engine)
+		engine := connect(t, backendtest.Engine).(*stream.Engine)
 		kit.Check(t, withJobs(t, engine).Close(t.Context()))
 		c := kit.Must(cluster.Connect(t.Context(), []string{"runnel:9092"}, &cluster.Options{Dial: wire.Dialer(engine)}))(t)
 		defer c.Close()

@@ -17,7 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -44,7 +44,7 @@ var script = job.Kind[string]{Name: "script", Backoff: func(int) time.Duration {
 
 // eachShop runs a test on each backend, in virtual time.
 func eachShop(t *testing.T, config stream.QueueConfig, test func(*shop)) {
-	backend.EachAlone(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) {
 		synctest.Test(t, func(t *testing.T) {
 			silent := slog.New(slog.DiscardHandler)
 			s := &shop{t: t, client: connect(t, kind)}

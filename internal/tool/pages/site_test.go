@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -20,7 +20,7 @@ import (
 
 // The screens and the operations for queues, jobs and schedules need only a client.
 func TestQueuesOnEachBackend(t *testing.T) {
-	backend.EachAlone(t, func(t *testing.T, kind backend.Kind) {
+	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) {
 		synctest.Test(t, func(t *testing.T) {
 			c := connect(t, kind)
 			ctx := t.Context()
@@ -62,7 +62,7 @@ func TestQueuesOnEachBackend(t *testing.T) {
 			result(t, v, ops.PauseQueue, ops.QueuePause{Group: "mail", Paused: true})
 			kit.Eq(t, "paused", result(t, v, ops.ListQueues, queue).Paused, true)
 			_, err := all(v, ops.DescribeTopics, ops.TopicsRequest{})
-			kit.Eq(t, "topics need an engine", errors.Is(err, stream.ErrUnsupported), kind != backend.Engine)
+			kit.Eq(t, "topics need an engine", errors.Is(err, stream.ErrUnsupported), kind != backendtest.Engine)
 
 			kit.Check(t, q.Close(ctx))
 			v.takeNotes()
@@ -77,13 +77,13 @@ func TestQueuesOnEachBackend(t *testing.T) {
 }
 
 // connect returns a client of a new backend.
-func connect(t *testing.T, kind backend.Kind) stream.Client {
+func connect(t *testing.T, kind backendtest.Kind) stream.Client {
 	if kind.IsElected() {
-		return backend.NewCluster(t, kind, &stream.Options{}).Start()
+		return backendtest.NewCluster(t, kind, &stream.Options{}).Start()
 	}
 	engine := kit.Must(stream.OpenMemory(nil))(t)
 	t.Cleanup(func() { kit.Check(t, engine.Close()) })
-	if kind == backend.Engine {
+	if kind == backendtest.Engine {
 		return engine
 	}
 	c := kit.Must(cluster.Connect(t.Context(), []string{"runnel:9092"}, &cluster.Options{Dial: wire.Dialer(engine), FullQueues: true}))(t)

@@ -1,7 +1,7 @@
-// Package backend lets one scenario of a queue run wherever a queue can, always in virtual time.
+// Package backendtest lets one scenario of a queue run wherever a queue can, always in virtual time.
 //
 // It defines the flags -kafka and -kafka.version. A package whose tests use it runs Main in its TestMain.
-package backend
+package backendtest
 
 import (
 	"context"
