@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -17,14 +17,14 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
-// An engine's Admin is its door.Backend. This file has the methods for whole queues, and the optional parts of the door.
+// An engine's Admin is its backend.Backend. This file has the methods for whole queues, and those of the optional interfaces.
 
-type backend = door.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount]
+type jobsBackend = backend.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount]
 
 var _ interface {
-	backend
-	door.Local
-	door.Host[QueueConfig, Delivery]
+	jobsBackend
+	backend.Local
+	backend.Host[QueueConfig, Delivery]
 } = admin{}
 
 func (a admin) QueueNames(context.Context) (names []string, _ error) {
@@ -52,7 +52,7 @@ func (a admin) PauseJobs(ctx context.Context, name string, paused bool) error {
 	return a.e.confirm(ctx, q.Operator.SetPaused(ctx, paused))
 }
 
-func (a admin) OpenIntake(ctx context.Context, name, topic string) (door.Intake, error) {
+func (a admin) OpenIntake(ctx context.Context, name, topic string) (backend.Intake, error) {
 	q, err := a.queue(ctx, name)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (a admin) OpenIntake(ctx context.Context, name, topic string) (door.Intake,
 	return engineIntake{a.e, q}, q.Intake.CheckTopic(topic)
 }
 
-// engineIntake implements door.Intake.
+// engineIntake implements backend.Intake.
 type engineIntake struct {
 	engine *Engine
 	queue  *queue.Queue
@@ -103,13 +103,13 @@ func (a admin) ReadAhead(name string) error {
 	return q.Reader.CatchUp()
 }
 
-func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
+func (a admin) TopicUse(name, topic string) (backend.TopicUse, error) {
 	q, err := a.e.b.QueueAdmin.Queue(name)
 	if err != nil {
-		return door.TopicUse{}, err
+		return backend.TopicUse{}, err
 	}
 	d, err := q.Stats(stats.FromLogs)
-	use := door.TopicUse{IsOpen: slices.Contains(d.Missing, topic)}
+	use := backend.TopicUse{IsOpen: slices.Contains(d.Missing, topic)}
 	for _, p := range d.Partitions {
 		if p.Topic == topic {
 			use.IsOpen = use.IsOpen || p.Members > 0
@@ -123,10 +123,10 @@ func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
 // Engine is for internals.EngineOf.
 func (a admin) Engine() *Engine { return a.e }
 
-func (a admin) Pace(ctx context.Context, name string) (door.Pace, error) {
+func (a admin) Pace(ctx context.Context, name string) (backend.Pace, error) {
 	q, err := a.e.b.QueueAdmin.Queue(name)
 	if err != nil {
-		return door.Pace{}, err
+		return backend.Pace{}, err
 	}
 	if _, members := q.Use(); members == 0 {
 		partitions, _ := q.Reader.PartitionsOf(ctx, &query.Filter{})
@@ -135,7 +135,7 @@ func (a admin) Pace(ctx context.Context, name string) (door.Pace, error) {
 		}
 	}
 	d, err := q.Stats(stats.FromLogs)
-	return door.Pace{OldestReady: a.e.oldestReady(&d), Accepted: d.Counts.Accepted}, err
+	return backend.Pace{OldestReady: a.e.oldestReady(&d), Accepted: d.Counts.Accepted}, err
 }
 
 func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error) {

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// engineAttempt implements door.Attempt on an engine. It contains its delivery, so that a job costs one allocation for both.
+// engineAttempt implements backend.Attempt on an engine. It contains its delivery, so that a job costs one allocation for both.
 type engineAttempt struct {
 	delivery Delivery
 	lease    *lease.Lease

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -25,7 +25,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// This file has the methods of an engine's door.Backend that find and change jobs.
+// This file has the methods of an engine's backend.Backend that find and change jobs.
 
 func (a admin) GetJob(ctx context.Context, name, id string) (Job, error) {
 	if id == "" {
@@ -161,7 +161,7 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]Dea
 	return counts, nil
 }
 
-func (a admin) ChangeJobs(ctx context.Context, name string, change door.Change, f JobFilter, at time.Time) (int, error) {
+func (a admin) ChangeJobs(ctx context.Context, name string, change backend.Change, f JobFilter, at time.Time) (int, error) {
 	if err := f.checkForChange(); err != nil {
 		return 0, err
 	}
@@ -173,9 +173,9 @@ func (a admin) ChangeJobs(ctx context.Context, name string, change door.Change, 
 	switch order, cancels := change.Order(); {
 	case cancels:
 		n, err = q.Operator.CancelBy(ctx, filter, order)
-	case change == door.RunNow:
+	case change == backend.RunNow:
 		n, err = q.Operator.RunNow(ctx, filter)
-	case change == door.Reschedule:
+	case change == backend.Reschedule:
 		n, err = q.Operator.Reschedule(ctx, filter, at)
 	}
 	return a.e.confirmCount(ctx, n, err)

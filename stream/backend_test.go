@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	api "github.com/runnelmq/runnel/internal/backend" // a variable has its name
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -26,11 +26,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Each method of the door is called in this file, on a variable that is named after its interface.
+// Each method of package backend is called in this file, on a variable that is named after its interface.
 func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 	suite := string(kit.Must(os.ReadFile("backend_test.go"))(t))
 	methods := 0
-	for _, path := range kit.Must(filepath.Glob("../internal/door/*.go"))(t) {
+	for _, path := range kit.Must(filepath.Glob("../internal/backend/*.go"))(t) {
 		var receiver string
 		for node := range ast.Preorder(kit.Must(parser.ParseFile(token.NewFileSet(), path, nil, 0))(t)) {
 			switch node := node.(type) {
@@ -48,10 +48,10 @@ func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 			}
 		}
 	}
-	kit.Eq(t, "found the door", methods > 0, true)
+	kit.Eq(t, "found the interfaces", methods > 0, true)
 }
 
-// One job goes through every method of the door, with the same results on each backend. The scenarios of this package have the
+// One job goes through every method of package backend, with the same results on each backend. The scenarios of this package have the
 // edge cases, the crashes and the races, through the public methods.
 func TestDoor(t *testing.T) {
 	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) { runQueueRig(t, kind, 0, checkDoor) }) // Each may skip some
@@ -73,7 +73,7 @@ func checkDoor(t *testing.T, r *queueRig) {
 	kit.Is(t, err, stream.ErrInvalidConfig)
 	parent := enqueueThroughDoor(r, kit.Must(backend.OpenIntake(ctx, "q", "jobs"))(t))
 	kit.Eq(t, "job", kit.Must(backend.GetJob(ctx, "q", "p"))(t).Offset, parent.Offset)
-	finder := door.Finder(backend)
+	finder := api.Finder(backend)
 	name, state, err := finder.FindOpenJob(ctx, "jobs", "p")
 	kit.Eq(t, "open job", fmt.Sprint(name, " ", state, " ", err), "q ready <nil>")
 
@@ -121,26 +121,26 @@ func checkDoor(t *testing.T, r *queueRig) {
 	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
 	kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
 	kit.Eq(t, "errors", kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t), []stream.DeadCount{{ErrorKind: "down", Jobs: 1}})
-	_, err = backend.ChangeJobs(ctx, "q", door.Cancel, stream.JobFilter{}, time.Time{})
+	_, err = backend.ChangeJobs(ctx, "q", api.Cancel, stream.JobFilter{}, time.Time{})
 	kit.Is(t, err, stream.ErrInvalidConfig)
-	kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", door.RunNow, dead, time.Time{}))(t), 1)
+	kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", api.RunNow, dead, time.Time{}))(t), 1)
 	page, next, err := backend.PageJobs(ctx, "q", stream.JobReady, "", 1)
 	kit.Eq(t, "page", fmt.Sprint(len(page), next != "", err), "1 true <nil>")
 
 	r.ok(attempt.Finish(ctx, []byte("done"), nil))
 	kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", wait.Ticket{At: &parent}))(t).Result), "done")
 
-	local, isLocal := backend.(door.Local)
-	host, isHost := backend.(door.Host[stream.QueueConfig, stream.Delivery])
+	local, isLocal := backend.(api.Local)
+	host, isHost := backend.(api.Host[stream.QueueConfig, stream.Delivery])
 	kit.Eq(t, "optional parts", []bool{isLocal, isHost}, []bool{r.worker == nil, r.worker == nil})
 	if isLocal {
 		checkOptionalParts(r, local, host)
 	} else {
-		checkCluster(r, backend.(door.Cluster[stream.QueueInfo]))
+		checkCluster(r, backend.(api.Cluster[stream.QueueInfo]))
 	}
 }
 
-func checkCluster(r *queueRig, cluster door.Cluster[stream.QueueInfo]) {
+func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 	t, ctx := r.t, r.ctx
 	kit.Eq(t, "all names", kit.Must(cluster.AllQueueNames(ctx))(t), []string{"q"})
 	kit.Eq(t, "share group", kit.Must(cluster.IsShareGroup(ctx, "q"))(t), false)
@@ -150,7 +150,7 @@ func checkCluster(r *queueRig, cluster door.Cluster[stream.QueueInfo]) {
 }
 
 // enqueueThroughDoor stores the job "p", a duplicate and a replacement. It returns the place of the last.
-func enqueueThroughDoor(r *queueRig, intake door.Intake) ledger.Place {
+func enqueueThroughDoor(r *queueRig, intake api.Intake) ledger.Place {
 	t, ctx := r.t, r.ctx
 	at := func(offset int64) ledger.Place { return ledger.Place{TopicPartition: jobs0, Offset: offset} }
 	r.ok(intake.CheckDeadlines(ctx))
@@ -166,14 +166,14 @@ func enqueueThroughDoor(r *queueRig, intake door.Intake) ledger.Place {
 	return at(2)
 }
 
-func checkOptionalParts(r *queueRig, local door.Local, host door.Host[stream.QueueConfig, stream.Delivery]) {
+func checkOptionalParts(r *queueRig, local api.Local, host api.Host[stream.QueueConfig, stream.Delivery]) {
 	t, ctx := r.t, r.ctx
 	r.skew.Add(int64(time.Hour))
 	kit.Eq(t, "wall clock", local.WallClock().UnixMilli(), time.Now().Add(time.Hour).UnixMilli())
 	kit.Eq(t, "streamtest's virtual time", local.InVirtualTime(), false)
 	kit.Eq(t, "probe", local.StepProbe(), nil)
 	r.ok(local.ReadAhead("q"))
-	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), door.TopicUse{IsOpen: true, OpenJobs: 2})
+	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), api.TopicUse{IsOpen: true, OpenJobs: 2})
 	kit.Eq(t, "accepted", kit.Must(host.Pace(ctx, "q"))(t).Accepted, 1)
 
 	member := kit.Must(host.JoinQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}, member.Options{}))(t)

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 )
@@ -45,7 +45,7 @@ type deliveryInside struct {
 	origin  deliveryOrigin
 }
 
-type attempt = door.Attempt[Record, ChildJob]
+type attempt = backend.Attempt[Record, ChildJob]
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
@@ -147,8 +147,8 @@ func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	return d.attempt().Saved(name)
 }
 
-// Door returns the attempt, for package job.
-func (in *deliveryInside) Door() (attempt, error) {
+// CheckedAttempt returns the attempt, for package job.
+func (in *deliveryInside) CheckedAttempt() (attempt, error) {
 	if in.Attempt == nil {
 		return nil, errNoEngine
 	}

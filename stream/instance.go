@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -169,7 +169,7 @@ func (in *Instance) Metrics() Metrics {
 		return eng.Metrics()
 	}
 	m := Metrics{At: time.Now()}
-	*hidden.Of(&m) = new(door.KnownMetrics)
+	*hidden.Of(&m) = new(backend.KnownMetrics)
 	if isRunning && eng == nil && in.Options.Remote != nil {
 		m.Standby = &standby
 	}

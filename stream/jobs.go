@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/query"
@@ -257,13 +257,13 @@ type jobsPart = hidden.Part[jobsInside]
 
 // jobsInside is what the other packages of this module can reach of a Jobs.
 type jobsInside struct {
-	Backend backend // nil for a share group
+	Backend jobsBackend // nil for a share group
 }
 
 // newJobs takes any Admin. Those of an engine and of cluster.Options.FullQueues are backends.
 func newJobs(a Admin, queue string) *Jobs {
 	j := &Jobs{queue: queue}
-	hidden.Of(j).Backend, _ = a.(backend)
+	hidden.Of(j).Backend, _ = a.(jobsBackend)
 	return j
 }
 
@@ -280,7 +280,7 @@ func JobsOf(c Client, queue string) *Jobs {
 	return newJobs(c.Admin(), queue)
 }
 
-func (j *Jobs) backend() backend { return hidden.Of(j).Backend }
+func (j *Jobs) backend() jobsBackend { return hidden.Of(j).Backend }
 
 // check returns an error unless there is a backend.
 func (j *Jobs) check() error {
@@ -290,8 +290,8 @@ func (j *Jobs) check() error {
 	return nil
 }
 
-// Door returns the backend, for package job and the tools.
-func (*jobsInside) Door(j *Jobs) (backend, error) { return j.backend(), j.check() }
+// CheckedBackend returns the backend, for package job and the tools.
+func (*jobsInside) CheckedBackend(j *Jobs) (jobsBackend, error) { return j.backend(), j.check() }
 
 // Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
 // the one that ended last among those that are dead or in the history. It never returns a replaced job.
@@ -320,14 +320,14 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 // escape by finishing with its next round during the call. Its children go on, and its undos run; see job.Undo.
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, door.Cancel, f, time.Time{})
+	return j.change(ctx, backend.Cancel, f, time.Time{})
 }
 
 // CancelTree is Cancel for the selected jobs and their descendants, open or dead. Those are their children, the next rounds of those,
 // and so on down; other records of Finish and Save are not. Once the call has returned, none of them starts, even after a crash. The
 // number includes the descendants, except those whose handlers were just committing records, which are cancelled a moment later.
 func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, door.CancelTree, f, time.Time{})
+	return j.change(ctx, backend.CancelTree, f, time.Time{})
 }
 
 // RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
@@ -336,17 +336,17 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 // that has the header Replace. One whose id an open job blocks is finished as a duplicate. Those two are logged, and not counted.
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, door.RunNow, f, time.Time{})
+	return j.change(ctx, backend.RunNow, f, time.Time{})
 }
 
 // Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns
 // their number, also with an error. No crash loses a job. One that has had an attempt keeps its slot (see
 // QueueConfig.PerKey). Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Reschedule(ctx context.Context, f JobFilter, at time.Time) (int, error) {
-	return j.change(ctx, door.Reschedule, f, at)
+	return j.change(ctx, backend.Reschedule, f, at)
 }
 
-func (j *Jobs) change(ctx context.Context, change door.Change, f JobFilter, at time.Time) (int, error) {
+func (j *Jobs) change(ctx context.Context, change backend.Change, f JobFilter, at time.Time) (int, error) {
 	if err := cmp.Or(f.checkForChange(), j.check()); err != nil {
 		return 0, err
 	}

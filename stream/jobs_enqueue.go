@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -102,7 +102,7 @@ func produceJob(ctx context.Context, p Producer, r *Record) (Ticket, error) {
 	return ticketOf(p, r, receipt), nil
 }
 
-func enqueueUnique(ctx context.Context, in door.Intake, p Producer, r *Record) (Ticket, error) {
+func enqueueUnique(ctx context.Context, in backend.Intake, p Producer, r *Record) (Ticket, error) {
 	jobOf, stop := in.Watch(r.jobID())
 	defer stop()
 	t, err := produceJob(ctx, p, r)
@@ -128,7 +128,7 @@ func enqueueUnique(ctx context.Context, in door.Intake, p Producer, r *Record) (
 // released programs count on that.
 const maxSuccessionWait = 3 * time.Second
 
-func enqueueReplacement(ctx context.Context, in door.Intake, p Producer, r *Record) (Ticket, error) {
+func enqueueReplacement(ctx context.Context, in backend.Intake, p Producer, r *Record) (Ticket, error) {
 	limit := maxSuccessionWait
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/4)

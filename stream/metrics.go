@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -58,7 +58,7 @@ type Metrics struct {
 	knownPart
 }
 
-type knownPart = hidden.Part[*door.KnownMetrics] // nil: all figures are known
+type knownPart = hidden.Part[*backend.KnownMetrics] // nil: all figures are known
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
 // are those of [kafka.Histogram]:

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/txn"
@@ -82,7 +82,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	door.AnswerProbe(ctx, admin{e})
+	backend.AnswerProbe(ctx, admin{e})
 	syncTimeout := c.DeliveryTimeout > 0
 	ackers := maxAckers
 	if e.b.Remote.Syncs() {

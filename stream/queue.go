@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -89,7 +89,7 @@ type queueClient struct {
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
-	opening := door.OpeningOf(ctx)
+	opening := backend.OpeningOf(ctx)
 	options := member.Options{Backoff: &backoff, DefersSettings: opening.DefersSettings, Drops: opening.Drops}
 	member, err := e.joinQueue(ctx, &c, options)
 	if err != nil {

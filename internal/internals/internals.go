@@ -5,10 +5,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -50,13 +50,13 @@ func ResolveOffset(
 	return s.Resolve(committed, start, end, atTime)
 }
 
-// The interfaces of package door, with the types of package stream.
+// The interfaces of package backend, with the types of package stream.
 type (
-	Backend = door.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]
-	Attempt = door.Attempt[stream.Record, stream.ChildJob]
-	Host    = door.Host[stream.QueueConfig, stream.Delivery]
-	Cluster = door.Cluster[stream.QueueInfo]
-	Survey  = door.Survey[stream.QueueInfo]
+	Backend = backend.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]
+	Attempt = backend.Attempt[stream.Record, stream.ChildJob]
+	Host    = backend.Host[stream.QueueConfig, stream.Delivery]
+	Cluster = backend.Cluster[stream.QueueInfo]
+	Survey  = backend.Survey[stream.QueueInfo]
 )
 
 // EngineOf returns the engine behind a client, even one that is wrapped, or nil.
@@ -79,11 +79,11 @@ func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, ""))
 // HostOf returns the Host of an engine.
 func HostOf(eng *stream.Engine) Host { return BackendOf(eng).(Host) }
 
-// AttemptOf returns the door of a delivery. Errors: kafka.ErrUnsupported.
-func AttemptOf(d *stream.Delivery) (Attempt, error) { return hidden.Of(d).Door() }
+// AttemptOf returns the backend's side of a delivery. Errors: kafka.ErrUnsupported.
+func AttemptOf(d *stream.Delivery) (Attempt, error) { return hidden.Of(d).CheckedAttempt() }
 
-// BackendOfJobs returns the door of a queue's jobs. Errors: kafka.ErrUnsupported.
-func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).Door(j) }
+// BackendOfJobs returns the backend of a queue's jobs. Errors: kafka.ErrUnsupported.
+func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).CheckedBackend(j) }
 
 // SaveNote is Delivery.Save for the note of a workflow's call.
 func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
@@ -91,7 +91,7 @@ type fullQueue struct {
 
 func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
 	q := &fullQueue{client: c, name: config.Group, closing: make(chans.Mutex, 1)}
-	opening := door.OpeningOf(ctx)
+	opening := backend.OpeningOf(ctx)
 	err := config.Validate()
 	if err == nil && c.elected != nil {
 		q.leave, err = c.elected.Open(ctx, config, opening)
@@ -140,7 +140,7 @@ func (q *fullQueue) handOver(ctx context.Context, limit time.Duration) {
 // insideCallback is false, because Close waits for a handler no longer than DrainTimeout.
 func (q *fullQueue) insideCallback() bool { return false }
 
-// fullAdmin asks the keeper about queues. It is the client's door.Backend.
+// fullAdmin asks the keeper about queues. It is the client's backend.Backend.
 type fullAdmin struct {
 	admin
 	*keeper.Client

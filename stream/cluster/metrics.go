@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -44,7 +44,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	}
 	m.Err = errors.Join(errs...)
 
-	known := &door.KnownMetrics{Client: knownByClient, Queues: map[string][]string{}}
+	known := &backend.KnownMetrics{Client: knownByClient, Queues: map[string][]string{}}
 	*hidden.Of(&m) = known
 	for name := range m.Queues {
 		i := slices.Index(names, name)

@@ -2,7 +2,7 @@ package cluster
 
 import "slices"
 
-// These lists name the metrics that a client knows; see door.KnownMetrics. Only the process that runs a queue reports the others.
+// These lists name the metrics that a client knows; see backend.KnownMetrics. Only the process that runs a queue reports the others.
 var (
 	knownByAll    = []string{"metrics_incomplete"}
 	knownByClient = slices.Concat(knownByAll, []string{"log_append_batches_total", "log_append_records_total", "log_append_bytes_total"})

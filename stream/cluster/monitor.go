@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -46,7 +46,7 @@ const monitorTimeout = 5 * time.Second
 // its backlog is still being read.
 func (m *Monitor) Metrics() stream.Metrics {
 	metrics := stream.Metrics{At: time.Now(), Queues: map[string]stream.QueueMetrics{}}
-	known := &door.KnownMetrics{Client: knownByAll, Queues: map[string][]string{}}
+	known := &backend.KnownMetrics{Client: knownByAll, Queues: map[string][]string{}}
 	*hidden.Of(&metrics) = known
 	if m.cluster == nil {
 		metrics.Err = fmt.Errorf("%w: a Monitor needs a client from Connect", kafka.ErrInvalidConfig)

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
@@ -70,8 +70,8 @@ func producerDefaults(c stream.ProducerConfig) stream.ProducerConfig {
 
 func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (stream.Producer, error) {
 	ctx = usercode.OrBackground(ctx)
-	if backend, ok := c.Admin().(door.Finder); ok {
-		door.AnswerProbe(ctx, backend)
+	if finder, ok := c.Admin().(backend.Finder); ok {
+		backend.AnswerProbe(ctx, finder)
 	}
 	err := errors.Join(cfg.Validate(), checkLength("Name or TransactionalID", cfg.Name, cfg.TransactionalID))
 	if err != nil {

@@ -10,13 +10,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file implements door.Cluster, for Monitor, the command and the page.
+// This file implements backend.Cluster, for Monitor, the command and the page.
 
 var _ internals.Cluster = admin{}
 
@@ -61,7 +61,7 @@ func (a admin) IsShareGroup(ctx context.Context, name string) (bool, error) {
 }
 
 func (a admin) SurveyQueues(ctx context.Context, names ...string) (_ []internals.Survey, err error) {
-	ctx = door.OnlyLooking(ctx)
+	ctx = backend.OnlyLooking(ctx)
 	isAll := len(names) == 0
 	if isAll {
 		if names, err = a.AllQueueNames(ctx); err != nil {
@@ -106,18 +106,18 @@ func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey
 }
 
 // keeperOf asks the group and not the keeper, so it works with every release.
-func (a admin) keeperOf(ctx context.Context, queue string) door.Keeper {
+func (a admin) keeperOf(ctx context.Context, queue string) backend.Keeper {
 	if a.client.elected == nil {
-		return door.Keeper{State: door.KeeperIsServer}
+		return backend.Keeper{State: backend.KeeperIsServer}
 	}
 	switch g, err := a.conn.describeClassicGroup(ctx, queue); {
 	case err != nil && !errors.Is(err, kafka.ErrUnknownGroup):
-		return door.Keeper{State: door.KeeperUnknown}
+		return backend.Keeper{State: backend.KeeperUnknown}
 	case len(g.Members) == 0:
-		return door.Keeper{State: door.KeeperAbsent}
+		return backend.Keeper{State: backend.KeeperAbsent}
 	case g.chosen == nil:
-		return door.Keeper{State: door.KeeperElecting}
+		return backend.Keeper{State: backend.KeeperElecting}
 	default:
-		return door.Keeper{State: door.KeeperElected, MemberID: g.chosen.MemberID, ClientID: g.chosen.ClientID, Host: g.chosen.Host}
+		return backend.Keeper{State: backend.KeeperElected, MemberID: g.chosen.MemberID, ClientID: g.chosen.ClientID, Host: g.chosen.Host}
 	}
 }

@@ -6,25 +6,25 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // probe finds the backend behind a client, however that is wrapped.
 type probe struct {
-	found atomic.Pointer[door.Finder] // nil until a producer has been opened, and on a cluster without full queues
+	found atomic.Pointer[backend.Finder] // nil until a producer has been opened, and on a cluster without full queues
 }
 
 // newProducer opens a producer, and notes which backend has answered.
 func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
-	return c.NewProducer(door.WithProbe(ctx, func(backend door.Finder) { p.found.Store(&backend) }), config)
+	return c.NewProducer(backend.WithProbe(ctx, func(backend backend.Finder) { p.found.Store(&backend) }), config)
 }
 
-func (p *probe) backend() door.Finder { return *cmp.Or(p.found.Load(), new(door.Finder)) }
+func (p *probe) backend() backend.Finder { return *cmp.Or(p.found.Load(), new(backend.Finder)) }
 
 // inVirtualTime reports whether streamtest runs the engine in virtual time.
 func (p *probe) inVirtualTime() bool {
-	local, ok := p.backend().(door.Local)
+	local, ok := p.backend().(backend.Local)
 	return ok && local.InVirtualTime()
 }
 

@@ -81,11 +81,11 @@ func attemptOf(ctx context.Context) (*attempt, error) {
 
 // now returns a time that the queue's clock has surely reached. Deadlines are compared with it, and counted from Delivery.Now.
 func (a *attempt) now() time.Time {
-	door := hidden.Of(a.delivery).Attempt
-	if door == nil {
+	current := hidden.Of(a.delivery).Attempt
+	if current == nil {
 		return a.delivery.Now()
 	}
-	earliest, _ := door.Now()
+	earliest, _ := current.Now()
 	return earliest
 }
 

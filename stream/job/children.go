@@ -75,7 +75,7 @@ func (c *call) readChildren(n int) (children []stream.ChildJob, haveEnded bool, 
 	}
 	children = make([]stream.ChildJob, 0, n)
 	for len(children) < n {
-		next, err := c.past.door.Children(names[len(children):])
+		next, err := c.past.source.Children(names[len(children):])
 		if err != nil {
 			return nil, false, err
 		}

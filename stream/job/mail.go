@@ -73,7 +73,7 @@ func takeMessage[T any](ctx context.Context, c *call, before callnote.Wait, box 
 	for {
 		note := before
 		note.Box = box
-		message, err := c.look(&note, timeout, c.past.door.PeekMessage, box)
+		message, err := c.look(&note, timeout, c.past.source.PeekMessage, box)
 		if err != nil {
 			return before, c.fail(err)
 		}

@@ -13,7 +13,7 @@ import (
 // note that this attempt has saved.
 type past struct {
 	once   sync.Once
-	door   internals.Attempt
+	source internals.Attempt
 	memory client.Memory // with all notes
 	err    error
 }
@@ -26,13 +26,13 @@ func (a *attempt) recall() (*past, error) {
 }
 
 func (p *past) read(d *stream.Delivery) (err error) {
-	if p.door, err = internals.AttemptOf(d); err != nil {
+	if p.source, err = internals.AttemptOf(d); err != nil {
 		return err
 	}
-	p.memory, err = p.door.Recall("")
+	p.memory, err = p.source.Recall("")
 	for next := p.memory.Next; next != "" && err == nil; {
 		var more client.Memory
-		more, err = p.door.Recall(next)
+		more, err = p.source.Recall(next)
 		p.memory.Notes = append(p.memory.Notes, more.Notes...)
 		next = more.Next
 	}

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -99,7 +99,7 @@ type Queue struct {
 		warnings map[[2]string]bool
 		kinds    []kinds.Kind       // that have handlers
 		runs     int                // calls of Run that have not returned
-		declare  func([]kinds.Kind) // see door.Opening; nil on a share group
+		declare  func([]kinds.Kind) // see backend.Opening; nil on a share group
 	}
 }
 
@@ -148,15 +148,15 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	opening := door.Opening{DefersSettings: true, Drops: logger, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
-	if q.queue, err = newQueue(door.WithOpening(ctx, opening), c, &config); err != nil {
+	opening := backend.Opening{DefersSettings: true, Drops: logger, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
+	if q.queue, err = newQueue(backend.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
 	}
 	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {
 		return nil, errors.Join(err, q.queue.Close(ctx))
 	}
 	q.jobs = cmp.Or(stream.JobsOf(c, config.Name), new(stream.Jobs)) // a user's fake of a client may have none
-	if local, ok := hidden.Of(q.jobs).Backend.(door.Local); ok {
+	if local, ok := hidden.Of(q.jobs).Backend.(backend.Local); ok {
 		q.probe = local.StepProbe()
 	}
 	client.QueueFields{

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
@@ -104,15 +104,15 @@ func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsa
 	if !job.HasNotes {
 		return r, nil
 	}
-	backend, err := internals.BackendOfJobs(q.jobs)
+	jobs, err := internals.BackendOfJobs(q.jobs)
 	if err != nil {
 		return nil, err
 	}
-	if local, ok := backend.(door.Local); ok {
+	if local, ok := jobs.(backend.Local); ok {
 		r.copy.now = local.WallClock
 	}
 	at := ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
-	events, err := backend.JobTimeline(ctx, q.config.Group, at, job.ID)
+	events, err := jobs.JobTimeline(ctx, q.config.Group, at, job.ID)
 	if err != nil && !errors.Is(err, stream.ErrUnsupported) {
 		return nil, err
 	}

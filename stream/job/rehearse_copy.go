@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// jobCopy is what a job remembered at one moment. It implements door.Attempt, and refuses all changes.
+// jobCopy is what a job remembered at one moment. It implements backend.Attempt, and refuses all changes.
 type jobCopy struct {
 	notes    map[string][]byte
 	children map[string]stream.ChildJob

@@ -44,7 +44,7 @@ func (c *call) enterStep() error {
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
 	ctx = context.WithValue(ctx, stepKey{}, c.attempt)
 	c.began = c.now().UnixMilli()
-	c.past.door.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
+	c.past.source.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
 	if c.watcher != nil {
 		return c.watcher.runStep(c, func() error { return fn(ctx) })
 	}

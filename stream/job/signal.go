@@ -22,7 +22,7 @@ func Await[T any](ctx context.Context, name string, timeout time.Duration) (valu
 	}
 	defer c.end(&err)
 	if note.Outcome == "" {
-		signal, err := c.look(&note, timeout, c.past.door.PeekSignal, name)
+		signal, err := c.look(&note, timeout, c.past.source.PeekSignal, name)
 		if err != nil {
 			return value, c.fail(err)
 		}

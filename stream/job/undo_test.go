@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -167,7 +167,7 @@ func TestOperatorCanCancelWithoutUndoing(t *testing.T) {
 			return r.saga(ctx, j)
 		})
 		kit.Advance(time.Second)
-		n, err := r.backend().ChangeJobs(r.Context(), "jobs", door.CancelTreeWithoutUndo, stream.JobFilter{ID: "parent"}, time.Time{})
+		n, err := r.backend().ChangeJobs(r.Context(), "jobs", backend.CancelTreeWithoutUndo, stream.JobFilter{ID: "parent"}, time.Time{})
 		kit.Eq(r, "cancelled jobs", fmt.Sprint(n, err), "2 <nil>")
 		kit.Advance(time.Minute)
 		r.wantEvents("")

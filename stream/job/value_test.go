@@ -103,7 +103,7 @@ func FuzzDecode(f *testing.F) {
 
 // A child that cannot be read is not one that is unknown, which would count as removed.
 func TestErrorInReadingAChildIsNoOutcome(t *testing.T) {
-	c := call{attempt: &attempt{past: past{door: new(unreadableChildren)}}}
+	c := call{attempt: &attempt{past: past{source: new(unreadableChildren)}}}
 	_, _, err := c.readChildren(1)
 	kit.Is(t, err, stream.ErrStorage)
 }

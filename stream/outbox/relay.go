@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -112,7 +112,7 @@ func randomID() int64 { return 1 + rand.Int64N(sessionLimit-1) }
 func (o *Outbox) newRelay(client stream.Client) *relay {
 	reports := internals.OutboxReportsOf(client)
 	self := member{relay: randomID()}
-	if _, isEmbedded := internals.BackendOf(client).(door.Local); isEmbedded {
+	if _, isEmbedded := internals.BackendOf(client).(backend.Local); isEmbedded {
 		self.embedded = reports.ClientID()
 	}
 	return &relay{

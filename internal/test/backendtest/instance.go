@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -57,7 +57,7 @@ func (c *Cluster) newInstance(clientID string) *instance {
 // stand makes the instance a candidate for a queue, as NewQueue does, but gives the queue no worker and no settings.
 func (in *instance) stand(config stream.QueueConfig) error {
 	config.Topics = nil // the worker warns of missing ones
-	leave, err := in.queues.Open(context.Background(), config, door.Opening{})
+	leave, err := in.queues.Open(context.Background(), config, backend.Opening{})
 	if err == nil {
 		in.leaves[config.Group] = leave
 	}

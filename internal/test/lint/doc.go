@@ -22,7 +22,7 @@
 //	    stream/cluster, stream/wire ─> internal/workers/keeper
 //	    stream/cluster ─> internal/workers/elected ─> internal/workers/keeper, internal/workers/mirror, internal/workers/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/copies/replica ─> internal/copies/backup
-//	    internal/internals, stream ─> internal/door
+//	    internal/internals, stream ─> internal/backend
 //	2   log  group  txn  internal/test/memstore
 //	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says
 //	1   index  internal/client

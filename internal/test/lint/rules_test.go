@@ -71,7 +71,7 @@ var layers = map[string]int{
 	"internal/test/memstore": 2,
 
 	"internal/internals":      3,
-	"internal/door":           3,
+	"internal/backend":        3,
 	"internal/copies/backup":  3,
 	"internal/copies/replica": 3,
 	"internal/broker":         3,
@@ -157,8 +157,8 @@ var sameLayer = map[string][]string{
 	"internal/storage/meta":    {"internal/storage/journal"},
 	"internal/storage/journal": {"internal/storage/datadir"},
 
-	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/door"},
-	"internal/internals":      {"stream", "internal/broker", "internal/door"},
+	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/backend"},
+	"internal/internals":      {"stream", "internal/broker", "internal/backend"},
 	"internal/broker":         {"internal/copies/backup", "internal/copies/replica"},
 	"internal/copies/replica": {"internal/copies/backup"},
 	"internal/test/crash":     {"internal/tool/offline"},

@@ -5,38 +5,38 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// backend is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster.
-type backend struct {
+// backendClient is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster.
+type backendClient struct {
 	internals.Backend // nil for a cluster without FullQueues
 	client            stream.Client
 	cluster           internals.Cluster // nil for an engine
 
 	// These are nil for a cluster. An operation leaves out what only they know, or returns errNeedsEngine.
-	local  door.Local
+	local  backend.Local
 	engine *stream.Engine // for topics and consumer groups
 }
 
 var errNeedsEngine = fmt.Errorf("%w: this needs a data directory, or the program that has it open", stream.ErrUnsupported)
 
-func backendOf(c stream.Client) (backend, error) {
-	b := backend{Backend: internals.BackendOf(c), client: c, cluster: internals.ClusterOf(c), engine: internals.EngineOf(c)}
+func backendOf(c stream.Client) (backendClient, error) {
+	b := backendClient{Backend: internals.BackendOf(c), client: c, cluster: internals.ClusterOf(c), engine: internals.EngineOf(c)}
 	if b.engine == nil && b.cluster == nil {
 		return b, fmt.Errorf("%w: the client is neither an engine nor from cluster.Connect", stream.ErrUnsupported)
 	}
-	b.local, _ = b.Backend.(door.Local)
+	b.local, _ = b.Backend.(backend.Local)
 	return b, nil
 }
 
-func (b backend) jobs(queue Text) *stream.Jobs { return stream.JobsOf(b.client, string(queue)) }
+func (b backendClient) jobs(queue Text) *stream.Jobs { return stream.JobsOf(b.client, string(queue)) }
 
 // meansQueue reports whether to take a name for a queue's, and not a consumer group's. Only an engine offers groups here, so for
 // a cluster the caller goes on to learn why it has no such queue.
-func (b backend) meansQueue(ctx context.Context, name Text) bool {
+func (b backendClient) meansQueue(ctx context.Context, name Text) bool {
 	if b.engine == nil {
 		return name != ""
 	}
@@ -45,7 +45,7 @@ func (b backend) meansQueue(ctx context.Context, name Text) bool {
 }
 
 // now returns the time by which jobs fall due. For a cluster, this machine's clock has to do.
-func (b backend) now() time.Time {
+func (b backendClient) now() time.Time {
 	if b.local != nil {
 		return b.local.WallClock()
 	}
@@ -53,7 +53,7 @@ func (b backend) now() time.Time {
 }
 
 // topicUse has only the counts for a cluster, which come with the result of describeQueue there.
-func (b backend) topicUse(queue, topic string, peeked *stream.QueueInfo) (use door.TopicUse, _ error) {
+func (b backendClient) topicUse(queue, topic string, peeked *stream.QueueInfo) (use backend.TopicUse, _ error) {
 	if b.local != nil {
 		return b.local.TopicUse(queue, topic)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -36,9 +36,9 @@ func (req SignalRequest) queueName() Text  { return req.Group }
 
 // defineOnJobs is defineOnBackend for an operation that a share group does not have. fn can count on b.Backend.
 func defineOnJobs[Request jobsRequest, Result any](
-	name string, access Access, fn func(context.Context, backend, Request, Out[Result]) error,
+	name string, access Access, fn func(context.Context, backendClient, Request, Out[Result]) error,
 ) Op[Request, Result] {
-	return defineOnBackend(name, access, func(ctx context.Context, b backend, req Request, out Out[Result]) error {
+	return defineOnBackend(name, access, func(ctx context.Context, b backendClient, req Request, out Out[Result]) error {
 		queue := string(req.queueName())
 		switch isShareGroup, err := b.isShareGroup(ctx, queue); {
 		case err != nil:
@@ -52,7 +52,7 @@ func defineOnJobs[Request jobsRequest, Result any](
 	})
 }
 
-func (b backend) isShareGroup(ctx context.Context, name string) (bool, error) {
+func (b backendClient) isShareGroup(ctx context.Context, name string) (bool, error) {
 	if b.cluster == nil {
 		return false, nil
 	}
@@ -60,7 +60,7 @@ func (b backend) isShareGroup(ctx context.Context, name string) (bool, error) {
 }
 
 // describeQueue is PeekQueue, and also knows share groups.
-func (b backend) describeQueue(ctx context.Context, name string) (stream.QueueInfo, error) {
+func (b backendClient) describeQueue(ctx context.Context, name string) (stream.QueueInfo, error) {
 	switch isShareGroup, err := b.isShareGroup(ctx, name); {
 	case err != nil:
 		return stream.QueueInfo{}, err
@@ -78,7 +78,7 @@ func (b backend) describeQueue(ctx context.Context, name string) (stream.QueueIn
 }
 
 // queueNamesOnCluster is GroupRequest.names for queues. A queue that cannot answer still has a name, so that it can be deleted.
-func (b backend) queueNamesOnCluster(ctx context.Context, name string) ([]string, error) {
+func (b backendClient) queueNamesOnCluster(ctx context.Context, name string) ([]string, error) {
 	names, err := b.cluster.AllQueueNames(ctx)
 	if err != nil || name == "" {
 		return names, err
@@ -90,7 +90,7 @@ func (b backend) queueNamesOnCluster(ctx context.Context, name string) ([]string
 }
 
 // queuesWithJobs returns the names of the queues that b.Backend has, and notes the share groups that this leaves out.
-func (b backend) queuesWithJobs(ctx context.Context, o Observer) (names []string, err error) {
+func (b backendClient) queuesWithJobs(ctx context.Context, o Observer) (names []string, err error) {
 	if b.Backend != nil {
 		if names, err = b.QueueNames(ctx); err != nil || b.cluster == nil {
 			return names, err
@@ -110,7 +110,7 @@ func (b backend) queuesWithJobs(ctx context.Context, o Observer) (names []string
 }
 
 // noteIgnoredHeaders warns of each share group on a topic that is about to get records with ids or due times.
-func (b backend) noteIgnoredHeaders(ctx context.Context, topic string, o Observer) {
+func (b backendClient) noteIgnoredHeaders(ctx context.Context, topic string, o Observer) {
 	names, _ := b.cluster.AllQueueNames(ctx) // a producer needs no right on groups
 	for _, name := range names {
 		if isShareGroup, _ := b.isShareGroup(ctx, name); !isShareGroup {
@@ -122,24 +122,24 @@ func (b backend) noteIgnoredHeaders(ctx context.Context, topic string, o Observe
 	}
 }
 
-// Keeper says which process runs a queue of a cluster; see door.Keeper.
+// Keeper says which process runs a queue of a cluster; see backend.Keeper.
 type Keeper struct {
-	State    door.KeeperState `json:"state"`
-	ID       Text             `json:"member,omitzero"`
-	ClientID Text             `json:"client_id,omitzero"`
-	Host     Text             `json:"host,omitzero"`
+	State    backend.KeeperState `json:"state"`
+	ID       Text                `json:"member,omitzero"`
+	ClientID Text                `json:"client_id,omitzero"`
+	Host     Text                `json:"host,omitzero"`
 }
 
 // String returns words that can follow "the keeper is".
 func (k *Keeper) String() string {
 	switch k.State {
-	case door.KeeperIsServer:
+	case backend.KeeperIsServer:
 		return "the server"
-	case door.KeeperElecting:
+	case backend.KeeperElecting:
 		return "being elected"
-	case door.KeeperAbsent:
+	case backend.KeeperAbsent:
 		return "none, since no instance has the queue open"
-	case door.KeeperElected:
+	case backend.KeeperElected:
 		name := kafka.Printable(string(k.ClientID))
 		if host := strings.TrimPrefix(string(k.Host), "/"); host != "" {
 			name += " at " + kafka.Printable(host)
@@ -163,7 +163,7 @@ func queueOfSurvey(s *internals.Survey, o Observer) Queue {
 }
 
 // surveyQueues surveys the queue with this name, or without a name all.
-func (b backend) surveyQueues(ctx context.Context, name Text) ([]internals.Survey, error) {
+func (b backendClient) surveyQueues(ctx context.Context, name Text) ([]internals.Survey, error) {
 	if name == "" {
 		return b.cluster.SurveyQueues(ctx)
 	}
@@ -175,7 +175,7 @@ func (b backend) surveyQueues(ctx context.Context, name Text) ([]internals.Surve
 }
 
 // listQueuesOfCluster goes on after a queue that does not answer.
-func listQueuesOfCluster(ctx context.Context, b backend, name Text, out Out[Queue]) error {
+func listQueuesOfCluster(ctx context.Context, b backendClient, name Text, out Out[Queue]) error {
 	surveys, err := b.surveyQueues(ctx, name)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func listQueuesOfCluster(ctx context.Context, b backend, name Text, out Out[Queu
 // overviewTime is how long an overview of all queues waits for the slowest.
 const overviewTime = 5 * time.Second
 
-func showOverviewOfCluster(ctx context.Context, b backend, req OverviewRequest, out Out[Overview]) error {
+func showOverviewOfCluster(ctx context.Context, b backendClient, req OverviewRequest, out Out[Overview]) error {
 	if req.Only == "" {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, overviewTime)

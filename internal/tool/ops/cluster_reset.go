@@ -15,7 +15,7 @@ import (
 )
 
 // resetOnCluster is resetQueue through a client. It counts records by reading them.
-func (r offsetResetter) resetOnCluster(ctx context.Context, b backend, req ResetRequest, out Out[OffsetReset]) error {
+func (r offsetResetter) resetOnCluster(ctx context.Context, b backendClient, req ResetRequest, out Out[OffsetReset]) error {
 	name := string(req.Group)
 	if !req.Queue {
 		return errNeedsEngine
@@ -43,7 +43,7 @@ func (r offsetResetter) resetOnCluster(ctx context.Context, b backend, req Reset
 	}
 	defer consumer.Close(context.WithoutCancel(ctx)) // it has nothing to commit
 
-	plan := clusterReset{backend: b, req: req, floors: groups[0].Offsets, consumer: consumer, observer: out}
+	plan := clusterReset{backendClient: b, req: req, floors: groups[0].Offsets, consumer: consumer, observer: out}
 	if err := plan.addMoves(ctx); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ const countWait = 20 * time.Millisecond
 
 // clusterReset plans the reset of a queue.
 type clusterReset struct {
-	backend
+	backendClient
 	req      ResetRequest
 	floors   stream.Offsets // of the queue
 	consumer stream.Consumer

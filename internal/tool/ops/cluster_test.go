@@ -28,7 +28,7 @@ func (k olderKeeper) ListJobs(ctx context.Context, queue string, f stream.JobFil
 	return k.Backend.ListJobs(ctx, queue, f)
 }
 
-func runOnBackend[Request, Result any](t *testing.T, b backend, op Op[Request, Result], req Request) (results []Result, _ error) {
+func runOnBackend[Request, Result any](t *testing.T, b backendClient, op Op[Request, Result], req Request) (results []Result, _ error) {
 	err := op.fn(t.Context(), b, req, Out[Result]{new(noteList), func(r Result) error {
 		results = append(results, r)
 		return nil

@@ -29,7 +29,7 @@ type GroupRequest struct {
 }
 
 // names returns the selected names, sorted. It opens no log.
-func (req GroupRequest) names(ctx context.Context, b backend) ([]string, error) {
+func (req GroupRequest) names(ctx context.Context, b backendClient) ([]string, error) {
 	switch name := string(req.Group); {
 	case req.Queue && b.cluster != nil:
 		return b.queueNamesOnCluster(ctx, name)
@@ -59,7 +59,7 @@ func consumerGroupNames(e *stream.Engine, name string) (names []string, _ error)
 	return names, err
 }
 
-func groupNames(ctx context.Context, b backend, req GroupRequest, out Out[Text]) error {
+func groupNames(ctx context.Context, b backendClient, req GroupRequest, out Out[Text]) error {
 	names, err := req.names(ctx, b)
 	for i := 0; err == nil && i < len(names); i++ {
 		err = out.Send(Text(names[i]))
@@ -237,7 +237,7 @@ func explanationOf(group string, x stream.Explanation) Explanation {
 	return Explanation{Text(group), x.Topic, x.Partition, Text(x.Member), x.Text}
 }
 
-func explainGroups(ctx context.Context, b backend, req GroupRequest, out Out[Explanation]) error {
+func explainGroups(ctx context.Context, b backendClient, req GroupRequest, out Out[Explanation]) error {
 	req.Queue = req.Queue || b.meansQueue(ctx, req.Group)
 	names, err := req.names(ctx, b)
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -20,9 +20,9 @@ type GroupChanged struct {
 // groupDeleter says what the deletion of a group or a queue destroys, and then deletes it if execute is set.
 type groupDeleter struct{ execute bool }
 
-func (d groupDeleter) run(ctx context.Context, b backend, req GroupRequest, out Out[GroupChanged]) error {
+func (d groupDeleter) run(ctx context.Context, b backendClient, req GroupRequest, out Out[GroupChanged]) error {
 	name := string(req.Group)
-	ctx = door.OnlyLooking(ctx) // a deletion needs no keeper
+	ctx = backend.OnlyLooking(ctx) // a deletion needs no keeper
 	if _, err := req.names(ctx, b); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (d groupDeleter) run(ctx context.Context, b backend, req GroupRequest, out 
 }
 
 // noteForgotten says what a group or a queue knows that its deletion destroys. It fails for one that is in use.
-func noteForgotten(ctx context.Context, b backend, name string, out Out[GroupChanged]) error {
+func noteForgotten(ctx context.Context, b backendClient, name string, out Out[GroupChanged]) error {
 	infos, err := b.client.Admin().Groups(ctx, name)
 	if err != nil {
 		return err

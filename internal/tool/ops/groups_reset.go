@@ -55,7 +55,7 @@ func (m *OffsetReset) topicPartition() stream.TopicPartition {
 
 type offsetResetter struct{ execute bool }
 
-func (r offsetResetter) run(ctx context.Context, b backend, req ResetRequest, out Out[OffsetReset]) error {
+func (r offsetResetter) run(ctx context.Context, b backendClient, req ResetRequest, out Out[OffsetReset]) error {
 	if req.Offset == nil && req.Time == nil && req.Shift == nil {
 		return errors.New("no position to reset to")
 	}

@@ -34,7 +34,7 @@ type TopicRemoved struct {
 
 type topicRemover struct{ execute bool }
 
-func (r topicRemover) run(ctx context.Context, b backend, req RemoveTopicRequest, out Out[TopicRemoved]) error {
+func (r topicRemover) run(ctx context.Context, b backendClient, req RemoveTopicRequest, out Out[TopicRemoved]) error {
 	name := string(req.Group)
 	isQueue := req.Queue || b.meansQueue(ctx, req.Group)
 	survey := req.surveyGroup
@@ -55,7 +55,7 @@ func (r topicRemover) run(ctx context.Context, b backend, req RemoveTopicRequest
 }
 
 // surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
-func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backend, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
+func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backendClient, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
 	info, err := b.describeQueue(ctx, name)
 	if err != nil || !slices.Contains(info.Topics, req.Topic) {
@@ -76,7 +76,7 @@ func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backend, out Ou
 
 // surveyGroup is surveyQueue for a consumer group.
 func (req RemoveTopicRequest) surveyGroup(
-	_ context.Context, b backend, out Out[TopicRemoved],
+	_ context.Context, b backendClient, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {
 	if b.engine == nil {
 		return nil, errNeedsEngine

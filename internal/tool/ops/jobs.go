@@ -55,7 +55,7 @@ func (req JobRequest) filter() stream.JobFilter {
 }
 
 // jobs returns the queue's jobs. It refuses a topic that the queue does not have, which would look like one without jobs.
-func (req JobRequest) jobs(ctx context.Context, b backend) (*stream.Jobs, error) {
+func (req JobRequest) jobs(ctx context.Context, b backendClient) (*stream.Jobs, error) {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err == nil && req.Topic != "" && !slices.Contains(info.Topics, req.Topic) {
 		err = notItsTopic(string(req.Group), req.Topic)
@@ -128,7 +128,7 @@ func jobOf(j *stream.Job) Job {
 	}
 }
 
-func listJobs(ctx context.Context, b backend, req JobRequest, out Out[Job]) error {
+func listJobs(ctx context.Context, b backendClient, req JobRequest, out Out[Job]) error {
 	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func listJobs(ctx context.Context, b backend, req JobRequest, out Out[Job]) erro
 }
 
 // listHistory is listJobs for the finished jobs. It refuses a queue without a history, which would look like an idle one.
-func listHistory(ctx context.Context, b backend, req JobRequest, out Out[Job]) error {
+func listHistory(ctx context.Context, b backendClient, req JobRequest, out Out[Job]) error {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err != nil {
 		return err
@@ -248,7 +248,7 @@ func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest
 	return sums, failed.err()
 }
 
-func (c jobChange) plan(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
+func (c jobChange) plan(ctx context.Context, b backendClient, req JobRequest, out Out[JobsChanged]) error {
 	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
@@ -260,7 +260,7 @@ func (c jobChange) plan(ctx context.Context, b backend, req JobRequest, out Out[
 	return out.Send(sums)
 }
 
-func (c jobChange) execute(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
+func (c jobChange) execute(ctx context.Context, b backendClient, req JobRequest, out Out[JobsChanged]) error {
 	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
@@ -279,7 +279,7 @@ type QueuePause struct {
 	Paused bool `json:"paused"` // false resumes
 }
 
-func pauseQueue(ctx context.Context, b backend, req QueuePause, out Out[QueuePause]) error {
+func pauseQueue(ctx context.Context, b backendClient, req QueuePause, out Out[QueuePause]) error {
 	if err := b.PauseJobs(ctx, string(req.Group), req.Paused); err != nil {
 		return err
 	}

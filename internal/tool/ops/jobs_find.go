@@ -31,7 +31,7 @@ var (
 	allStates        = append([]stream.JobState{stream.JobFinished}, unfinishedStates...)
 )
 
-func findJobs(ctx context.Context, b backend, req FindRequest, out Out[FoundJob]) error {
+func findJobs(ctx context.Context, b backendClient, req FindRequest, out Out[FoundJob]) error {
 	text := string(req.Text)
 	if text == "" {
 		return refusal("a search needs an id, the beginning of one, or a key")
@@ -68,7 +68,7 @@ func findJobs(ctx context.Context, b backend, req FindRequest, out Out[FoundJob]
 }
 
 // listByPrefix is ListJobs. If the keeper is too old for JobFilter.IDPrefix, it fetches all jobs and selects them itself.
-func (b backend) listByPrefix(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
+func (b backendClient) listByPrefix(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
 	return func(yield func(stream.Job, error) bool) {
 		isRefused := false
 		for job, err := range b.ListJobs(ctx, queue, f) {

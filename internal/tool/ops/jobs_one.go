@@ -30,7 +30,7 @@ func filterAt(at ledger.Place) stream.JobFilter {
 	return stream.JobFilter{Topic: at.Topic, Partition: &at.Partition, Offset: &at.Offset}
 }
 
-func (req OneJob) find(ctx context.Context, b backend, queue *stream.QueueInfo) (stream.Job, error) {
+func (req OneJob) find(ctx context.Context, b backendClient, queue *stream.QueueInfo) (stream.Job, error) {
 	jobs := b.jobs(req.Group)
 	if req.ID != "" {
 		return jobs.Get(ctx, string(req.ID))
@@ -54,7 +54,7 @@ func (req OneJob) find(ctx context.Context, b backend, queue *stream.QueueInfo) 
 
 // findEnding returns a job that has been cancelled or replaced, and still waits for its handler or its undos. It may be in no list,
 // but it has a timeline.
-func (req OneJob) findEnding(ctx context.Context, b backend) (stream.Job, error) {
+func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, error) {
 	job := stream.Job{Record: stream.Record{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset}, State: stream.JobFinished}
 	events, err := b.JobTimeline(ctx, string(req.Group), placeOf(&job), "")
 	if err != nil && !errors.Is(err, stream.ErrUnknownJob) && !errors.Is(err, stream.ErrUnsupported) {

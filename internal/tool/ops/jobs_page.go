@@ -29,7 +29,7 @@ type JobPage struct {
 	Next string `json:"next,omitzero"`
 }
 
-func pageJobs(ctx context.Context, b backend, req JobPageRequest, out Out[JobPage]) error {
+func pageJobs(ctx context.Context, b backendClient, req JobPageRequest, out Out[JobPage]) error {
 	jobs, next, err := b.jobs(req.Group).Page(ctx, req.State, req.From, req.Limit)
 	page := JobPage{Next: next}
 	for i := range jobs {
@@ -44,7 +44,7 @@ type DeadCount struct {
 	Jobs      int  `json:"jobs"`
 }
 
-func countDeadJobs(ctx context.Context, b backend, req JobPageRequest, out Out[[]DeadCount]) error {
+func countDeadJobs(ctx context.Context, b backendClient, req JobPageRequest, out Out[[]DeadCount]) error {
 	found, err := b.jobs(req.Group).CountDead(ctx, req.Limit)
 	if err != nil {
 		return err

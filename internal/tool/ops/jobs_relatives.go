@@ -108,7 +108,7 @@ func (j *tracedJob) leftOut(kind string) (n int) {
 
 // relatives reads the jobs around one job, each of them once.
 type relatives struct {
-	backend
+	backendClient
 	queue Text
 	info  stream.QueueInfo
 
@@ -119,18 +119,18 @@ type relatives struct {
 }
 
 // trace reads one job, and prepares the reading of its relatives.
-func trace(ctx context.Context, b backend, req OneJob) (*tracedJob, *relatives, error) {
+func trace(ctx context.Context, b backendClient, req OneJob) (*tracedJob, *relatives, error) {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err != nil {
 		return nil, nil, err
 	}
-	r := &relatives{backend: b, queue: req.Group, info: info, known: map[ledger.Place]*tracedJob{}, isFailing: map[ledger.Place]bool{}}
+	r := &relatives{backendClient: b, queue: req.Group, info: info, known: map[ledger.Place]*tracedJob{}, isFailing: map[ledger.Place]bool{}}
 	job, err := r.read(ctx, req)
 	return job, r, err
 }
 
 func (r *relatives) read(ctx context.Context, req OneJob) (*tracedJob, error) {
-	found, err := req.find(ctx, r.backend, &r.info)
+	found, err := req.find(ctx, r.backendClient, &r.info)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/mail"
@@ -103,7 +103,7 @@ func Reason(err error) string {
 	return strings.Replace(err.Error(), stream.ErrInvalidConfig.Error()+": ", "", 1)
 }
 
-func prepareRepair(ctx context.Context, b backend, req RepairRequest) (Repaired, applyFunc, error) {
+func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Repaired, applyFunc, error) {
 	prepare := repairs[req.Action]
 	if prepare == nil {
 		return Repaired{}, nil, fmt.Errorf("%w: this Runnel does not know the repair %.40q", stream.ErrUnsupported, req.Action)
@@ -128,7 +128,7 @@ func (req RepairRequest) suitsOlderKeeper() bool {
 	return req.Action == ActionRun || req.Action == ActionSignal || req.Action == ActionCancel && !req.SkipsUndo
 }
 
-func planRepairJob(ctx context.Context, b backend, req RepairRequest, out Out[Repaired]) error {
+func planRepairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[Repaired]) error {
 	result, _, err := prepareRepair(ctx, b, req)
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func planRepairJob(ctx context.Context, b backend, req RepairRequest, out Out[Re
 	return out.Send(result)
 }
 
-func repairJob(ctx context.Context, b backend, req RepairRequest, out Out[Repaired]) error {
+func repairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[Repaired]) error {
 	result, apply, err := prepareRepair(ctx, b, req)
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func listed(names []Text) string {
 }
 
 // change returns how to apply a change to the job, as long as that is in the state of the request.
-func (r *repair) change(change door.Change) applyFunc {
+func (r *repair) change(change backend.Change) applyFunc {
 	filter := filterAt(r.result.Job.place())
 	if r.req.State != 0 {
 		filter.States = []stream.JobState{r.req.State}
@@ -219,7 +219,7 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		r.effectf("The job starts as soon as a worker and its key are free.")
 	}
 	r.noteWhenItRuns()
-	return r.change(door.RunNow), nil
+	return r.change(backend.RunNow), nil
 }
 
 // checkDeadline refuses to bring back a dead job whose time is over.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -43,13 +43,13 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 
 	switch {
 	case isTree && r.req.SkipsUndo:
-		return r.change(door.CancelTreeWithoutUndo), nil
+		return r.change(backend.CancelTreeWithoutUndo), nil
 	case isTree:
-		return r.change(door.CancelTree), nil
+		return r.change(backend.CancelTree), nil
 	case r.req.SkipsUndo:
-		return r.change(door.CancelWithoutUndo), nil
+		return r.change(backend.CancelWithoutUndo), nil
 	}
-	return r.change(door.Cancel), nil
+	return r.change(backend.Cancel), nil
 }
 
 // undosBehind returns those that wait for the job, if that is an undo itself.

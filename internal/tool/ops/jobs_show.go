@@ -75,7 +75,7 @@ type Child struct {
 	Error     string            `json:"error,omitzero"`
 }
 
-func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart]) error {
+func showJob(ctx context.Context, b backendClient, req ShowJobRequest, out Out[JobPart]) error {
 	name := string(req.Group)
 	info, err := b.PeekQueue(ctx, name)
 	if err != nil {
@@ -104,7 +104,7 @@ func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart
 }
 
 // note returns one note or signal of a job.
-func (b backend) note(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, name string) ([]byte, bool, error) {
+func (b backendClient) note(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, name string) ([]byte, bool, error) {
 	for n, err := range b.ListNotes(ctx, queue, at, kind, name) {
 		if err != nil || n.Name != name {
 			return nil, false, err
@@ -114,7 +114,7 @@ func (b backend) note(ctx context.Context, queue string, at ledger.Place, kind j
 	return nil, false, nil
 }
 
-func (req ShowJobRequest) sendLists(ctx context.Context, b backend, at ledger.Place, out Out[JobPart]) error {
+func (req ShowJobRequest) sendLists(ctx context.Context, b backendClient, at ledger.Place, out Out[JobPart]) error {
 	notes := b.ListNotes(ctx, string(req.Group), at, jobtable.HandlerNote, string(req.NotesFrom))
 	err := sendList(notes, req.Limit, out, func(n client.Note) (_ JobPart, isWanted bool) {
 		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != callnote.Progress
@@ -178,7 +178,7 @@ type Signalled struct {
 	IsRepeat bool `json:"repeat"`
 }
 
-func signalJob(ctx context.Context, b backend, req SignalRequest, out Out[Signalled]) error {
+func signalJob(ctx context.Context, b backendClient, req SignalRequest, out Out[Signalled]) error {
 	jobs, err := JobRequest{Group: req.Group}.jobs(ctx, b)
 	if err != nil {
 		return err

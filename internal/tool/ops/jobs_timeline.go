@@ -50,7 +50,7 @@ const (
 	shownDescendants = 8 // below each child
 )
 
-func showTimeline(ctx context.Context, b backend, req OneJob, out Out[Timeline]) error {
+func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Timeline]) error {
 	job, r, err := trace(ctx, b, req)
 	if err != nil {
 		return err

@@ -2,7 +2,7 @@
 // opened, or inside the program that owns the directory: for stream/web, or through the socket of stream/inspect. That program
 // links this package, so nothing here parses flags or prints.
 //
-// The operations on queues, jobs and schedules use package door, and so also run on a client of a cluster (cluster.go).
+// The operations on queues, jobs and schedules use package backend, and so also run on a client of a cluster (cluster.go).
 //
 // An operation takes one request and sends any number of results. Both cross the socket as JSON:
 //
@@ -17,7 +17,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -75,7 +75,7 @@ type programObserver struct{ Observer }
 type Op[Request, Result any] struct {
 	Access Access
 	name   string
-	fn     func(context.Context, backend, Request, Out[Result]) error
+	fn     func(context.Context, backendClient, Request, Out[Result]) error
 }
 
 // handlers are the operations by name, as the server calls them.
@@ -85,7 +85,7 @@ var handlers = map[string]func(context.Context, *stream.Engine, []byte, *replier
 func define[Request, Result any](
 	name string, access Access, fn func(context.Context, *stream.Engine, Request, Out[Result]) error,
 ) Op[Request, Result] {
-	return defineOnBackend(name, access, func(ctx context.Context, b backend, req Request, out Out[Result]) error {
+	return defineOnBackend(name, access, func(ctx context.Context, b backendClient, req Request, out Out[Result]) error {
 		if b.engine == nil {
 			return errNeedsEngine
 		}
@@ -95,7 +95,7 @@ func define[Request, Result any](
 
 // defineOnBackend registers an operation. fn must validate its request, and return soon after its context ends.
 func defineOnBackend[Request, Result any](
-	name string, access Access, fn func(context.Context, backend, Request, Out[Result]) error,
+	name string, access Access, fn func(context.Context, backendClient, Request, Out[Result]) error,
 ) Op[Request, Result] {
 	op := Op[Request, Result]{access, name, fn}
 	handlers[name] = func(ctx context.Context, e *stream.Engine, body []byte, r *replier) error {
@@ -128,7 +128,7 @@ func (op Op[Request, Result]) runOn(
 		return err
 	}
 	if op.Access < Write {
-		ctx = door.OnlyLooking(ctx)
+		ctx = backend.OnlyLooking(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

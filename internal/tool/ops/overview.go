@@ -78,7 +78,7 @@ type QueueSummary struct {
 // Backlog counts the jobs that are due and neither finished nor dead.
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
-func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[Overview]) error {
+func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out Out[Overview]) error {
 	e := b.engine
 	if e == nil {
 		return showOverviewOfCluster(ctx, b, req, out)

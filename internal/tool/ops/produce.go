@@ -49,7 +49,7 @@ type Produced struct {
 	Prefix int `json:"prefix"`
 }
 
-func produce(ctx context.Context, b backend, req ProduceRequest, out Out[Produced]) error {
+func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[Produced]) error {
 	if req.Confirms && b.engine != nil {
 		return b.engine.WaitRemote(ctx)
 	}

@@ -102,7 +102,7 @@ func openJobs(s stream.QueueStats) int64 {
 	return s.Ready + s.Scheduled + s.Held + s.InWork + s.Waiting
 }
 
-func listQueues(ctx context.Context, b backend, req GroupRequest, out Out[Queue]) error {
+func listQueues(ctx context.Context, b backendClient, req GroupRequest, out Out[Queue]) error {
 	if b.cluster != nil {
 		return listQueuesOfCluster(ctx, b, req.Group, out)
 	}
@@ -144,7 +144,7 @@ type DeadLetter struct {
 	Attempts int    `json:"attempts"`
 }
 
-func deadLetters(ctx context.Context, b backend, req DeadRequest, out Out[DeadLetter]) error {
+func deadLetters(ctx context.Context, b backendClient, req DeadRequest, out Out[DeadLetter]) error {
 	var failed failures
 	for d, err := range b.jobs(req.Group).List(ctx, req.filter()) {
 		failed.add(err)
@@ -164,7 +164,7 @@ type Redriven struct {
 	Records int  `json:"redriven"`
 }
 
-func redrive(ctx context.Context, b backend, req DeadRequest, out Out[Redriven]) error {
+func redrive(ctx context.Context, b backendClient, req DeadRequest, out Out[Redriven]) error {
 	n, err := b.jobs(req.Group).RunNow(ctx, req.filter())
 	if err != nil && n == 0 {
 		return err

@@ -33,7 +33,7 @@ type Schedule struct {
 // overdueAfter is how late a tick has to be to count as a problem. A scheduler reads the clock once a minute.
 const overdueAfter = 2 * time.Minute
 
-func listSchedules(ctx context.Context, b backend, req SchedulesRequest, out Out[Schedule]) error {
+func listSchedules(ctx context.Context, b backendClient, req SchedulesRequest, out Out[Schedule]) error {
 	filter := strings.ToLower(string(req.Filter))
 	now := b.now()
 	var producers map[string]stream.ProducerMetrics

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -58,7 +58,7 @@ type recurring struct {
 	jobs   []FoundJob
 }
 
-func (req OneSchedule) find(ctx context.Context, b backend) (cron.Status, error) {
+func (req OneSchedule) find(ctx context.Context, b backendClient) (cron.Status, error) {
 	var named []cron.Status
 	var unreadable error
 	for status, err := range cron.List(ctx, b.client) {
@@ -81,7 +81,7 @@ func (req OneSchedule) find(ctx context.Context, b backend) (cron.Status, error)
 	return cron.Status{}, cmp.Or(unreadable, fmt.Errorf("%w: there is no recurring job %s", stream.ErrUnknownJob, quoted(req.Name)))
 }
 
-func (req OneSchedule) read(ctx context.Context, b backend, o Observer) (*recurring, error) {
+func (req OneSchedule) read(ctx context.Context, b backendClient, o Observer) (*recurring, error) {
 	status, err := req.find(ctx, b)
 	if err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func (r *recurring) isIDOfTick(id string) bool {
 }
 
 // addJobs looks for the jobs of ticks in one queue, and keeps the newest.
-func (r *recurring) addJobs(ctx context.Context, b backend, queue string, states []stream.JobState) error {
+func (r *recurring) addJobs(ctx context.Context, b backendClient, queue string, states []stream.JobState) error {
 	ctx, cancel := context.WithTimeout(ctx, tickSearchTime)
 	defer cancel()
 	finished := 0
@@ -152,7 +152,7 @@ func (r *recurring) addJobs(ctx context.Context, b backend, queue string, states
 	return nil
 }
 
-func showSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleDetails]) error {
+func showSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[ScheduleDetails]) error {
 	r, err := req.read(ctx, b, out)
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 }
 
 // checkRuns refuses a record that would run beside an open one against the job's wish, or that a queue would drop as a duplicate.
-func (r *recurring) checkRuns(ctx context.Context, b backend, record Record) error {
+func (r *recurring) checkRuns(ctx context.Context, b backendClient, record Record) error {
 	// Only the ids of its ticks tell that a job of cron.Run has SkipIfOpen.
 	blocks := func(job FoundJob) bool {
 		return job.Outcome == 0 && (r.SkipIfOpen || r.Scheduler == "" && r.isIDOfTick(string(job.ID)))
@@ -208,7 +208,7 @@ func (r *recurring) checkRuns(ctx context.Context, b backend, record Record) err
 	return nil
 }
 
-func prepareRun(ctx context.Context, b backend, req OneSchedule, o Observer) (run ScheduleRun, record stream.Record, _ error) {
+func prepareRun(ctx context.Context, b backendClient, req OneSchedule, o Observer) (run ScheduleRun, record stream.Record, _ error) {
 	r, err := req.read(ctx, b, o)
 	if err != nil {
 		return run, record, err
@@ -232,7 +232,7 @@ func prepareRun(ctx context.Context, b backend, req OneSchedule, o Observer) (ru
 	return run, record, r.checkRuns(ctx, b, recordOf(&record))
 }
 
-func planRunSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleRun]) error {
+func planRunSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[ScheduleRun]) error {
 	run, _, err := prepareRun(ctx, b, req, out)
 	if err != nil {
 		return err
@@ -240,8 +240,8 @@ func planRunSchedule(ctx context.Context, b backend, req OneSchedule, out Out[Sc
 	return out.Send(run)
 }
 
-func runSchedule(ctx context.Context, b backend, req OneSchedule, out Out[ScheduleRun]) error {
-	run, record, err := prepareRun(door.OnlyLooking(ctx), b, req, out)
+func runSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[ScheduleRun]) error {
+	run, record, err := prepareRun(backend.OnlyLooking(ctx), b, req, out)
 	if err != nil {
 		return err
 	}

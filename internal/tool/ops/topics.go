@@ -47,7 +47,7 @@ func (t Topic) MaxMessageBytes() int {
 }
 
 // fittedSegmentBytes returns Topic.FittedSegmentBytes.
-func (b backend) fittedSegmentBytes(info stream.TopicInfo) int64 {
+func (b backendClient) fittedSegmentBytes(info stream.TopicInfo) int64 {
 	if b.engine == nil {
 		return 0
 	}
@@ -58,7 +58,7 @@ func (b backend) fittedSegmentBytes(info stream.TopicInfo) int64 {
 	return t.Settings().SegmentBytes
 }
 
-func listTopics(ctx context.Context, b backend, req TopicsRequest, out Out[Topic]) error {
+func listTopics(ctx context.Context, b backendClient, req TopicsRequest, out Out[Topic]) error {
 	topics, err := b.client.Admin().Topics(ctx, req.Topics...)
 	for _, t := range topics {
 		if b.engine != nil && internals.Broker(b.engine).LockedByOther() {

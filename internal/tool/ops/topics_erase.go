@@ -22,7 +22,7 @@ type KeysErased struct {
 	Tombstones int    `json:"tombstones"`
 }
 
-func eraseKeys(ctx context.Context, b backend, req EraseRequest, out Out[KeysErased]) error {
+func eraseKeys(ctx context.Context, b backendClient, req EraseRequest, out Out[KeysErased]) error {
 	info, err := stream.EraseKeys(ctx, b.client, req.Topic, req.Keys...)
 	if err != nil {
 		return err

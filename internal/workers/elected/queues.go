@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
@@ -112,7 +112,7 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 // Open precedes the opening of a worker with a valid configuration. It creates the queue's topics if it is new, makes the client
 // a candidate, and waits until the queue has a keeper, however long that reads. leave follows the worker's Close, once. If the
 // client is the keeper then, it serves until a successor has taken over or that context ends.
-func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening door.Opening) (leave func(context.Context), err error) {
+func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (leave func(context.Context), err error) {
 	l, err := qs.use(config.Group)
 	if err != nil {
 		return nil, err

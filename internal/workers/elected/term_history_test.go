@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -225,7 +225,7 @@ func TestViewBeforeTheHistoryIsRead(t *testing.T) {
 		kit.Eq(r, "scheduled jobs", cluster.NewMonitor(tool.Client).Metrics().Queues["q"].Scheduled, 1)
 		time.Sleep(time.Second)
 		kit.Eq(r, "the monitor has read the history", hasRead.Load(), false)
-		kit.Eq(r, "result", string(kit.Must(tool.jobs.Get(door.OnlyLooking(r.ctx), "old0"))(r).Result), "old0")
+		kit.Eq(r, "result", string(kit.Must(tool.jobs.Get(backend.OnlyLooking(r.ctx), "old0"))(r).Result), "old0")
 		kit.Eq(r, "it has not become the keeper", r.keeper.Load() != tool, true)
 	})
 }

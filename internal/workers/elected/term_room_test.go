@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -111,7 +111,7 @@ func TestViewWithLittleRoom(t *testing.T) {
 
 		r.shrinkDisk(9 << 20)
 		w := r.newWatcher()
-		_, err := w.jobs.Get(door.OnlyLooking(r.ctx), "0")
+		_, err := w.jobs.Get(backend.OnlyLooking(r.ctx), "0")
 		kit.Says(r, err, stream.ErrStorage, tooLittleRoom)
 	})
 }

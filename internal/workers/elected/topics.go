@@ -30,7 +30,7 @@ type site struct {
 	queue                 string // also the name of its group
 	state, calls, replies string // its topics
 	transactionalID       string
-	drops                 atomic.Pointer[slog.Logger] // the last of a door.Opening, while a queue is open
+	drops                 atomic.Pointer[slog.Logger] // the last of a backend.Opening, while a queue is open
 }
 
 func newSite(o *Options, queue string) *site {

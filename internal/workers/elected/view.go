@@ -8,15 +8,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/internal/workers/statelog"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A view answers the calls of door.OnlyLooking while a queue has no keeper. It is a term that neither joins the group nor claims the
+// A view answers the calls of backend.OnlyLooking while a queue has no keeper. It is a term that neither joins the group nor claims the
 // state, and that cannot write to the cluster. It follows the queue's topics, and ends as soon as the state topic grows.
 
 // viewIdleTime is idleTime for a link with a view. It outlasts the time between two scrapes, since a new view reads the whole state.
@@ -83,7 +83,7 @@ func (v *viewer) idleTime() time.Duration {
 
 // callOrLook is call, unless a view can answer.
 func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
-	if !door.IsOnlyLooking(ctx) || !keeper.OnlyReads(request) {
+	if !backend.IsOnlyLooking(ctx) || !keeper.OnlyReads(request) {
 		defer l.viewer.use()()
 		return l.call(ctx, request)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -141,7 +141,7 @@ func TestViewWritesNothing(t *testing.T) {
 		w.measure()
 		time.Sleep(2 * time.Minute)
 		kit.Eq(r, "dead", w.measure().Dead, 1)
-		dead := kit.Must(w.jobs.Get(door.OnlyLooking(r.ctx), "invalid"))(r)
+		dead := kit.Must(w.jobs.Get(backend.OnlyLooking(r.ctx), "invalid"))(r)
 		kit.Eq(r, "state", dead.State, stream.JobDead)
 		kit.Eq(r, "joins and writes", w.joins.Load()+w.writes.Load(), 0)
 
@@ -157,7 +157,7 @@ func TestChangeBesideAView(t *testing.T) {
 		r.produce(job("a"), job("b"))
 		w := r.newWatcher()
 		kit.Eq(r, "ready", w.measure().Ready, 2)
-		kit.Eq(r, "cancelled", kit.Must(w.jobs.Cancel(door.OnlyLooking(r.ctx), stream.JobFilter{ID: "a"}))(r), 1)
+		kit.Eq(r, "cancelled", kit.Must(w.jobs.Cancel(backend.OnlyLooking(r.ctx), stream.JobFilter{ID: "a"}))(r), 1)
 		for range 6 {
 			kit.Eq(r, "ready afterwards", w.measure().Ready, 1)
 			time.Sleep(15 * time.Second)

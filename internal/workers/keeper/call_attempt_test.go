@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -53,7 +53,7 @@ func TestRepeatedFinishThatIsNotDurable(t *testing.T) {
 				transport := &impatientKeeper{server: keeper.NewServer(s.eng)}
 				client := keeper.NewClient(transport, slog.New(slog.DiscardHandler), time.Second)
 				config := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, KeepFinished: time.Hour}
-				q := kit.Must(client.NewWorker(s.Context(), config, door.Opening{}))(s)
+				q := kit.Must(client.NewWorker(s.Context(), config, backend.Opening{}))(s)
 				defer transport.server.Close()
 				defer q.Close(s.Context())
 				s.enqueue("a", "")

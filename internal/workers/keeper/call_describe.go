@@ -32,7 +32,7 @@ func (d *describeCall) group(queue string) stream.GroupInfo {
 	return g
 }
 
-// PeekQueue implements door.Backend.
+// PeekQueue implements backend.Backend.
 func (c *Client) PeekQueue(ctx context.Context, queue string) (stream.QueueInfo, error) {
 	g, err := c.DescribeQueue(ctx, queue)
 	return *cmp.Or(g.Queue, &stream.QueueInfo{}), err

@@ -6,21 +6,21 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
-// intake implements door.Intake with the calls in this file.
+// intake implements backend.Intake with the calls in this file.
 type intake struct {
 	client *Client
 	queue  string
 }
 
-// OpenIntake implements door.Backend.
-func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (door.Intake, error) {
+// OpenIntake implements backend.Backend.
+func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (backend.Intake, error) {
 	return intake{c, queue}, c.checkLately(ctx, queue, topic, &checkTopicCall{topic: topic})
 }
 

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The calls in this file are methods of door.Backend. The Admin of a cluster embeds the Client, and adds the few that it lacks.
+// The calls in this file are methods of backend.Backend. The Admin of a cluster embeds the Client, and adds the few that it lacks.
 
 // jobArguments names a job by its id, its place, or both.
 type jobArguments struct {
@@ -121,13 +121,13 @@ func (d *countDeadCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// ChangeJobs implements door.Backend. A second copy could select other jobs, so a call without a reply is not repeated.
+// ChangeJobs implements backend.Backend. A second copy could select other jobs, so a call without a reply is not repeated.
 func (c *Client) ChangeJobs(
-	ctx context.Context, queue string, change door.Change, f stream.JobFilter, at time.Time,
+	ctx context.Context, queue string, change backend.Change, f stream.JobFilter, at time.Time,
 ) (int, error) {
 	wide := wideChangeCall{changeCall{change: change, filter: f, at: at}}
 	request := call(&wide)
-	if change <= door.Reschedule && f.IDPrefix == "" {
+	if change <= backend.Reschedule && f.IDPrefix == "" {
 		request = &wide.changeCall
 	}
 	err := c.write(ctx, queue, request, func(s stall) bool { return wide.changed == 0 && c.unlessSent(s) })
@@ -135,7 +135,7 @@ func (c *Client) ChangeJobs(
 }
 
 type changeCall struct {
-	change door.Change
+	change backend.Change
 	filter stream.JobFilter
 	at     time.Time
 
@@ -151,7 +151,7 @@ func (h *changeCall) arguments(c *codec) {
 func (h *changeCall) results(c *codec) { number(c, &h.changed) }
 
 func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
-	if h.change < door.Cancel || h.change > door.CancelTreeWithoutUndo {
+	if h.change < backend.Cancel || h.change > backend.CancelTreeWithoutUndo {
 		return errMalformed
 	}
 	h.changed, err = in.backend.ChangeJobs(ctx, in.queueName, h.change, h.filter, h.at)
@@ -216,7 +216,7 @@ func (c *Client) JobNotes(ctx context.Context, queue, id string, at *ledger.Plac
 	return notes, nil
 }
 
-// ListNotes implements door.Backend. The keeper sends all notes of the job.
+// ListNotes implements backend.Backend. The keeper sends all notes of the job.
 func (c *Client) ListNotes(
 	ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string,
 ) iter.Seq2[client.Note, error] {
@@ -250,7 +250,7 @@ func (n *notesCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// FindOpenJobAt is door.Finder for one keeper. Where each queue has its own, it asks that of the queue keeperOf.
+// FindOpenJobAt is backend.Finder for one keeper. Where each queue has its own, it asks that of the queue keeperOf.
 func (c *Client) FindOpenJobAt(ctx context.Context, keeperOf, topic, id string) (queue, state string, err error) {
 	find := findOpenCall{topic: topic, id: id}
 	err = c.read(ctx, keeperOf, &find)

@@ -40,7 +40,7 @@ func (s *session) declare(d declaration) {
 	}
 }
 
-// declare is that of door.Opening.
+// declare is that of backend.Opening.
 func (w *Worker) declare(list []kinds.Kind) {
 	if len(list) > maxKinds {
 		list = nil

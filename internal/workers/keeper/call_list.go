@@ -16,7 +16,7 @@ func (c *Client) ListJobs(ctx context.Context, queue string, f stream.JobFilter)
 	}
 }
 
-// ListChildren implements door.Backend. The keeper also sends the children before first.
+// ListChildren implements backend.Backend. The keeper also sends the children before first.
 func (c *Client) ListChildren(ctx context.Context, queue string, parent ledger.Place, first string) iter.Seq2[stream.ChildJob, error] {
 	return func(yield func(stream.ChildJob, error) bool) {
 		c.list(ctx, queue, listCall{parent: &parent}, func(i listItem) bool {
@@ -26,7 +26,7 @@ func (c *Client) ListChildren(ctx context.Context, queue string, parent ledger.P
 	}
 }
 
-// CountChildren implements door.Backend. It reads all children.
+// CountChildren implements backend.Backend. It reads all children.
 func (c *Client) CountChildren(ctx context.Context, queue string, parent ledger.Place) (all, open int64, _ error) {
 	for child, err := range c.ListChildren(ctx, queue, parent, "") {
 		if err != nil {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // MeasureQueue is PeekQueue with the figures that a description lacks. Those are nil if the keeper is of 9c9eeab6.
-func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *door.Pace, error) {
+func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *backend.Pace, error) {
 	var request paceCall
 	if err := c.read(ctx, queue, &request); err != nil {
 		return stream.QueueInfo{}, nil, err
@@ -20,14 +20,14 @@ func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueIn
 // paceCall also describes the queue, since a second call to a busy keeper could make a scrape late.
 type paceCall struct {
 	describeWithKindsCall
-	pace *door.Pace
+	pace *backend.Pace
 }
 
 func (p *paceCall) older() call { return &p.describeWithKindsCall }
 
 func (p *paceCall) results(c *codec) {
 	p.describeWithKindsCall.results(c)
-	optional(c, &p.pace, func(c *codec, pace *door.Pace) {
+	optional(c, &p.pace, func(c *codec, pace *backend.Pace) {
 		number(c, &pace.OldestReady)
 		number(c, &pace.Accepted)
 		c.text(&pace.Lagging)

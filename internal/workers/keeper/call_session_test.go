@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,7 +26,7 @@ func TestDeferredSettings(t *testing.T) {
 		}
 		in.queue(stream.QueueConfig{PerKey: 1})
 		config := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, PerKey: 2, DeadLetter: "out"}
-		q := kit.Must(in.NewQueue(door.WithOpening(ctx, door.Opening{DefersSettings: true}), config))(s)
+		q := kit.Must(in.NewQueue(backend.WithOpening(ctx, backend.Opening{DefersSettings: true}), config))(s)
 		wantAfterRestart(1, "")
 		go q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
 		wantAfterRestart(2, "out")

@@ -14,7 +14,7 @@ import (
 
 // The calls in this file are what package job needs of an attempt, beyond the methods of stream.Delivery.
 
-// attempt returns the door of the keeper's own delivery for a lease.
+// attempt returns the attempt of the keeper's own delivery for a lease.
 func (in *incoming) attempt(id lease.ID) (internals.Attempt, error) {
 	d, err := in.delivery(id)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -45,7 +45,7 @@ type remoteQueues struct {
 }
 
 func (c remoteQueues) NewQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
-	return c.keeper.NewWorker(ctx, config, door.OpeningOf(ctx))
+	return c.keeper.NewWorker(ctx, config, backend.OpeningOf(ctx))
 }
 
 var (
@@ -159,7 +159,7 @@ func TestWorkflowOnAnOlderKeeper(t *testing.T) {
 		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, `undo "undo"`, "older Runnel")
 
 		older := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
-		_, err := older.ChangeJobs(t.Context(), "q", door.Cancel, stream.JobFilter{IDPrefix: "other"}, time.Time{})
+		_, err := older.ChangeJobs(t.Context(), "q", backend.Cancel, stream.JobFilter{IDPrefix: "other"}, time.Time{})
 		kit.Is(t, err, kafka.ErrUnsupported)
 		kit.Is(t, kit.Must(older.OpenIntake(t.Context(), "q", "q"))(t).CheckDeadlines(t.Context()), kafka.ErrUnsupported)
 		value, _, err := older.JobNote(t.Context(), "q", "a", "step:step")

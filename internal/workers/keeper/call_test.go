@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -80,7 +80,7 @@ func sampleCalls() []call {
 		&listCall{cursor: 1, filter: filter, page: page{[]listItem{{job: job}}, true}},
 		&pageCall{stream.JobDead, "from", 1, []stream.Job{job}, "next"},
 		&countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
-		&changeCall{door.Reschedule, filter, at, 1},
+		&changeCall{backend.Reschedule, filter, at, 1},
 		&pauseCall{paused: true},
 		&signalCall{id: "id", name: "n", value: []byte("v")},
 		&notesCall{jobArguments{"id", &place}, headers},
@@ -111,10 +111,10 @@ func sampleCalls() []call {
 			Message: 5, IsInner: true,
 		}}}},
 		&noteCall{"id", "n", []byte("v"), true},
-		&wideChangeCall{changeCall{change: door.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
+		&wideChangeCall{changeCall{change: backend.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
 		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
 		&checkDeadlinesCall{},
-		&paceCall{pace: &door.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
+		&paceCall{pace: &backend.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
 		&declareCall{worker: "w", declared: declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},

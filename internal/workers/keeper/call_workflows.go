@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 )
 
-// The calls in this file are the methods of door.Backend that read and repair workflows.
+// The calls in this file are the methods of backend.Backend that read and repair workflows.
 
-// SendMessage implements door.Backend. A letter without a key is not sent again after a lost reply.
+// SendMessage implements backend.Backend. A letter without a key is not sent again after a lost reply.
 func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Letter) error {
 	goesOn := c.isBrief
 	if letter.Key == "" {
@@ -38,7 +38,7 @@ func (s *sendCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.SendMessage(ctx, in.queueName, s.letter)
 }
 
-// RepairJob implements door.Backend. A second copy could drop the steps that the first has repeated.
+// RepairJob implements backend.Backend. A second copy could drop the steps that the first has repeated.
 func (c *Client) RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error) {
 	request := repairCall{repair: r}
 	if r.IsDryRun {
@@ -71,7 +71,7 @@ func (r *repairCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// JobTimeline implements door.Backend.
+// JobTimeline implements backend.Backend.
 func (c *Client) JobTimeline(ctx context.Context, queue string, at ledger.Place, id string) ([]timeline.Entry, error) {
 	request := timelineCall{at: at, id: id}
 	err := c.read(ctx, queue, &request)
@@ -109,7 +109,7 @@ func (t *timelineCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// JobNote implements door.Backend.
+// JobNote implements backend.Backend.
 func (c *Client) JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, _ error) {
 	request := noteCall{id: id, name: name}
 	if err := c.read(ctx, queue, &request); !errors.Is(err, kafka.ErrUnsupported) {

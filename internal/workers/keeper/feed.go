@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -89,7 +89,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	return request.serve(ctx, in)
 }
 
-func (in *incoming) catchUpFor(ctx context.Context, change door.Change) error {
+func (in *incoming) catchUpFor(ctx context.Context, change backend.Change) error {
 	if _, cancels := change.Order(); cancels { // the queue catches up by itself, once no job can escape it
 		return nil
 	}

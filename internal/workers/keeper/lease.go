@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// heldJob is a worker's view of one attempt. It implements door.Attempt.
+// heldJob is a worker's view of one attempt. It implements backend.Attempt.
 type heldJob struct {
 	worker      *Worker
 	run         *run // nil: it is from Receive, and only Renew renews it

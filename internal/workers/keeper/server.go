@@ -53,7 +53,7 @@ func NewServer(engine *stream.Engine) *Server {
 // Peer describes where a call comes from.
 type Peer struct {
 	ClientID, Host string       // for the descriptions of a queue
-	Drops          *slog.Logger // see door.Opening; nil for another process
+	Drops          *slog.Logger // see backend.Opening; nil for another process
 }
 
 // incoming is the surroundings of a call that is being served.

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -43,7 +43,7 @@ type Worker struct {
 	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
 	rejoins    atomic.Int64   // how often it has opened its session again
 
-	defersSettings atomic.Bool // see door.Opening
+	defersSettings atomic.Bool // see backend.Opening
 
 	mu struct {
 		sync.Mutex
@@ -63,7 +63,7 @@ type Worker struct {
 }
 
 // NewWorker is stream.Client.NewQueue.
-func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, opening door.Opening) (*Worker, error) {
+func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (*Worker, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-// Package door declares all that package stream and the tools may ask of a backend, which is whatever runs a queue. It is not for
+// Package backend declares all that package stream and the tools may ask of a backend, which is whatever runs a queue. It is not for
 // users, so its interfaces may gain methods.
 //
 //	the backend                  Backend                   Attempt               stream.Queue
@@ -23,7 +23,7 @@
 // # Adding a method
 //
 // Implement it in stream/backend*.go and, with a call, in package keeper. TestDoor in package stream fails until it has a case.
-package door
+package backend
 
 import (
 	"context"
