@@ -99,7 +99,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	l.assertPublishable(s, b)
 	l.end.Store(last + 1)
 	if t.ended {
-		first := l.firstOpen()
+		first := l.mu.open.firstOffset()
 		l.assertStableMoves(first)
 		l.firstUnstable.Store(first)
 	}

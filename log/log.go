@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/btree"
-
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/journal"
@@ -215,11 +213,11 @@ type Log struct {
 		closed    bool
 		marked    bool // dirty mark is set and the directory exists
 		producers producers
-		open      *btree.BTreeG[openTxn] // transactions; nil: none since the log was opened
-		opened    int64                  // log end offset when the log was opened
-		appended  int64                  // the last log append time
-		recent    *producer              // of the last append, and most likely of the next
-		snapshot  int64                  // position in the active segment at which a producer snapshot was last taken
+		open      openTxns
+		opened    int64     // log end offset when the log was opened
+		appended  int64     // the last log append time
+		recent    *producer // of the last append, and most likely of the next
+		snapshot  int64     // position in the active segment at which a producer snapshot was last taken
 		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
 		lastSnapshot  int64
 		spareSnapshot spareSnapshot

@@ -56,7 +56,7 @@ func (l *Log) resolveTxns() error {
 		}
 		l.hasMarkers.Store(true)
 		if outcome != Undecided {
-			l.mu.open.Delete(openTxn{first: t.First})
+			l.mu.open.remove(t.First)
 		}
 		if outcome == Aborted {
 			l.resolved.unmarked = append(l.resolved.unmarked, index.AbortedTxn{
@@ -64,7 +64,7 @@ func (l *Log) resolveTxns() error {
 			})
 		}
 	}
-	l.firstUnstable.Store(l.firstOpen())
+	l.firstUnstable.Store(l.mu.open.firstOffset())
 	if !l.hasMarkers.Load() {
 		return nil
 	}

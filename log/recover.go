@@ -422,7 +422,7 @@ func (l *Log) loadProducers(snapshots []int64) error {
 			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.hasMarkers.Load()}, l.owner(from))}, true)
 		}
 	}
-	l.firstUnstable.Store(l.firstOpen())
+	l.firstUnstable.Store(l.mu.open.firstOffset())
 	return l.rebuildTxnIndexes()
 }
 

@@ -4,8 +4,14 @@ import "github.com/google/btree"
 
 // segmentList is an immutable snapshot of the segments, ordered by base offset.
 type segmentList struct {
-	tree   *btree.BTreeG[segmentEntry]
+	// tree hides the type that segmentTreeOf returns. For each package, Go compiles all methods of every generic type that the
+	// package can reach, even through unexported fields (golang/go#56718), so each package of a user would compile the B-tree.
+	tree   any
 	active *segment // nil before the first append
+}
+
+func segmentTreeOf(r *segmentList) *btree.BTreeG[segmentEntry] {
+	return r.tree.(*btree.BTreeG[segmentEntry])
 }
 
 // segmentEntry keys a segment by its base offset, so that a lookup need not allocate a segment.
@@ -22,14 +28,14 @@ func newSegmentList() *segmentList {
 
 // with returns a segment list that also has s, as its active segment.
 func (r *segmentList) with(s *segment) *segmentList {
-	t := r.tree.Clone()
+	t := segmentTreeOf(r).Clone()
 	t.ReplaceOrInsert(segmentEntry{s.base, s})
 	return &segmentList{tree: t, active: s}
 }
 
 // without returns a segment list that lacks these sealed segments.
 func (r *segmentList) without(gone []*segment) *segmentList {
-	t := r.tree.Clone()
+	t := segmentTreeOf(r).Clone()
 	for _, s := range gone {
 		t.Delete(segmentEntry{base: s.base})
 	}
@@ -39,26 +45,26 @@ func (r *segmentList) without(gone []*segment) *segmentList {
 // swapped returns a segment list in which s replaces these sealed segments.
 func (r *segmentList) swapped(old []*segment, s *segment) *segmentList {
 	next := r.without(old)
-	next.tree.ReplaceOrInsert(segmentEntry{s.base, s})
+	segmentTreeOf(next).ReplaceOrInsert(segmentEntry{s.base, s})
 	return next
 }
 
-func (r *segmentList) len() int { return r.tree.Len() }
+func (r *segmentList) len() int { return segmentTreeOf(r).Len() }
 
 // each calls fn with the segments, oldest first.
 func (r *segmentList) each(fn func(s *segment)) {
-	r.tree.Ascend(func(p segmentEntry) bool { fn(p.s); return true })
+	segmentTreeOf(r).Ascend(func(p segmentEntry) bool { fn(p.s); return true })
 }
 
 // first returns the oldest segment, or nil.
 func (r *segmentList) first() *segment {
-	p, _ := r.tree.Min()
+	p, _ := segmentTreeOf(r).Min()
 	return p.s
 }
 
 // at returns the segment with this base offset, or nil.
 func (r *segmentList) at(base int64) *segment {
-	p, _ := r.tree.Get(segmentEntry{base: base})
+	p, _ := segmentTreeOf(r).Get(segmentEntry{base: base})
 	return p.s
 }
 
@@ -77,13 +83,13 @@ func (r *segmentList) find(offset int64) (s *segment) {
 	if r.active != nil && r.active.base <= offset {
 		return r.active
 	}
-	r.tree.DescendLessOrEqual(segmentEntry{base: offset}, func(p segmentEntry) bool { s = p.s; return false })
+	segmentTreeOf(r).DescendLessOrEqual(segmentEntry{base: offset}, func(p segmentEntry) bool { s = p.s; return false })
 	return s
 }
 
 // before returns the segment n places before the one with this base offset, or nil.
 func (r *segmentList) before(base int64, n int) (s *segment) {
-	r.tree.DescendLessOrEqual(segmentEntry{base: base}, func(p segmentEntry) bool {
+	segmentTreeOf(r).DescendLessOrEqual(segmentEntry{base: base}, func(p segmentEntry) bool {
 		if n--; n < 0 {
 			s = p.s
 		}
@@ -94,7 +100,7 @@ func (r *segmentList) before(base int64, n int) (s *segment) {
 
 // after returns the segment after the one with this base offset, or nil.
 func (r *segmentList) after(base int64) (s *segment) {
-	r.tree.AscendGreaterOrEqual(segmentEntry{base: base + 1}, func(p segmentEntry) bool { s = p.s; return false })
+	segmentTreeOf(r).AscendGreaterOrEqual(segmentEntry{base: base + 1}, func(p segmentEntry) bool { s = p.s; return false })
 	return s
 }
 

@@ -2,9 +2,6 @@ package log
 
 import (
 	"fmt"
-	"math"
-
-	"github.com/google/btree"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -61,23 +58,10 @@ func (p *producer) abortIfMarkerLost(b batch.Batch) (t txnChange) {
 	return t
 }
 
-// openTxn is an open transaction.
-type openTxn struct {
-	first int64
-	p     *producer
-}
-
-func newOpenTxns() *btree.BTreeG[openTxn] {
-	return btree.NewG(8, func(a, b openTxn) bool { return a.first < b.first })
-}
-
 // addOpenTxn records an open transaction. mu is held.
 func (l *Log) addOpenTxn(p *producer) {
-	if l.mu.open == nil {
-		l.mu.open = newOpenTxns()
-	}
-	l.mu.open.ReplaceOrInsert(openTxn{p.first, p})
-	l.firstUnstable.Store(l.firstOpen())
+	l.mu.open.add(p.first, p)
+	l.firstUnstable.Store(l.mu.open.firstOffset())
 }
 
 // trackTxn updates the open transactions before a batch is published. An abort goes into the index of s, unless s is
@@ -90,7 +74,7 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 	case !t.marker:
 		return
 	case t.ended:
-		l.mu.open.Delete(openTxn{first: t.first})
+		l.mu.open.remove(t.first)
 	}
 	l.hasMarkers.Store(true)
 	if s == nil {
@@ -107,26 +91,8 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 	}
 	x.Append(index.AbortedTxn{
 		ProducerID: p.id, FirstOffset: t.first, LastOffset: b.BaseOffset(),
-		LastStableOffset: min(l.firstOpen(), stableAfter(b)),
+		LastStableOffset: min(l.mu.open.firstOffset(), stableAfter(b)),
 	})
-}
-
-// noneOpen is the value of firstOpen when no transaction is open.
-const noneOpen = math.MaxInt64
-
-// firstOpen is the first offset of the oldest open transaction. mu is held.
-func (l *Log) firstOpen() int64 {
-	if l.mu.open == nil {
-		return noneOpen
-	}
-	return firstOf(l.mu.open)
-}
-
-func firstOf(open *btree.BTreeG[openTxn]) int64 {
-	if t, ok := open.Min(); ok {
-		return t.first
-	}
-	return noneOpen
 }
 
 // LastStableOffset is the offset up to which every transaction is decided: that of the oldest open one, or the log end
@@ -201,12 +167,8 @@ type OpenTxn struct {
 func (l *Log) OpenTxns() (ts []OpenTxn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.open == nil {
-		return nil
-	}
-	l.mu.open.Ascend(func(t openTxn) bool {
+	l.mu.open.each(func(t openTxn) {
 		ts = append(ts, OpenTxn{t.p.id, t.p.epoch, t.first, t.p.time})
-		return true
 	})
 	return ts
 }

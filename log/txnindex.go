@@ -171,23 +171,23 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 	if err != nil {
 		return nil, err
 	}
-	open := newOpenTxns()
+	var open openTxns
 	for _, p := range ps {
 		if p.first >= 0 {
-			open.ReplaceOrInsert(openTxn{p.first, p})
+			open.add(p.first, p)
 		}
 	}
 	x := index.NewAborted(s.base)
 	track := func(p *producer, b batch.Batch, t txnChange) {
 		switch {
 		case t.began:
-			open.ReplaceOrInsert(openTxn{t.first, p})
+			open.add(t.first, p)
 		case t.ended:
-			open.Delete(openTxn{first: t.first})
+			open.remove(t.first)
 			if at == s && !t.commit {
 				x.Append(index.AbortedTxn{
 					ProducerID: p.id, FirstOffset: t.first, LastOffset: b.BaseOffset(),
-					LastStableOffset: min(firstOf(open), stableAfter(b)),
+					LastStableOffset: min(open.firstOffset(), stableAfter(b)),
 				})
 			}
 		}

@@ -3,9 +3,8 @@ package replica
 import (
 	"sync"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 const (
@@ -18,7 +17,7 @@ const (
 
 // changeLog holds the changes of the metadata that the copy lacks. It implements meta.Recorder.
 type changeLog struct {
-	encoder *zstd.Encoder
+	encoder batch.ZstdEncoder
 	filled  chan struct{} // signals a chunk to compress
 
 	mu struct {

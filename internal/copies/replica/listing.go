@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/klauspost/compress/zstd"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // listing is what an increment stores as compressed JSON.
@@ -35,7 +35,7 @@ func costOf(text []byte) int64 {
 }
 
 // compressListing returns frames that a reader accepts. It pads a listing that compresses too well.
-func compressListing(encoder *zstd.Encoder, text []byte) ([]byte, error) {
+func compressListing(encoder batch.ZstdEncoder, text []byte) ([]byte, error) {
 	cost := costOf(text)
 	if cost > maxListingCost {
 		return nil, fmt.Errorf("the list of the copy's files has %d bytes, which no restore could read", len(text))

@@ -12,6 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
@@ -32,8 +33,8 @@ type reader struct {
 	*client
 	cached      map[objectID][]byte // bodies
 	cachedBytes int
-	spool       *spool        // nil: none
-	decoder     *zstd.Decoder // created on first use; it has no goroutine
+	spool       *spool            // nil: none
+	decoder     batch.ZstdDecoder // created on first use; it has no goroutine
 }
 
 // objectError says which object a read has failed on.
@@ -115,12 +116,13 @@ func (r *reader) readMetadata(ctx context.Context, extents []extent, use func(io
 }
 
 // decompress calls use with the contents of zstd frames.
-func (r *reader) decompress(frames io.Reader, use func(io.Reader) error) (err error) {
+func (r *reader) decompress(frames io.Reader, use func(io.Reader) error) error {
 	if r.decoder == nil {
-		r.decoder, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(zstdWindow))
+		decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(zstdWindow))
 		if err != nil {
 			return err
 		}
+		r.decoder = decoder
 	}
 	if err := r.decoder.Reset(frames); err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/log"
 )
@@ -37,7 +38,7 @@ type Writer struct {
 	client    *client
 	local     local // the directory as Acquire has left it
 	run       string
-	encoder   *zstd.Encoder
+	encoder   batch.ZstdEncoder
 	changes   changeLog
 	health    health
 	assurance assurance

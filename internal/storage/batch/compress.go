@@ -16,7 +16,7 @@ type Compressor struct {
 	level int // 0: the codec's own
 	gzip  *gzip.Writer
 	lz4   *lz4.Writer
-	zstd  *zstd.Encoder
+	zstd  ZstdEncoder
 	sink  sink // what the encoders of gzip and lz4 write to
 }
 
@@ -104,21 +104,28 @@ func lz4Level(level int) lz4.CompressionLevel {
 	return levels[min(max(level, 1), len(levels))-1]
 }
 
+// ZstdEncoder is a *zstd.Encoder. As the type of a field, it keeps the library's generic types out of reach: Go would compile their
+// methods again for each package of a user (golang/go#56718).
+type ZstdEncoder interface {
+	EncodeAll(src, dst []byte) []byte
+}
+
 // zstdWindow is as large as the batches that a log takes by default. Encoders and decoders have memory for a window.
 const zstdWindow = 1 << 20
 
-func (c *Compressor) appendZstd(dst, src []byte) (_ []byte, err error) {
+func (c *Compressor) appendZstd(dst, src []byte) ([]byte, error) {
 	if c.zstd == nil {
 		level := c.level
 		if level == 0 {
 			level = 3
 		}
-		c.zstd, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
+		encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
 			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithWindowSize(zstdWindow),
 			zstd.WithLowerEncoderMem(true))
 		if err != nil {
 			return nil, err
 		}
+		c.zstd = encoder
 	}
 	return c.zstd.EncodeAll(src, dst), nil
 }

@@ -27,7 +27,7 @@ type Decompressor struct {
 	IsTrusting bool
 
 	gzip *gzipDecoder
-	zstd *zstd.Decoder
+	zstd ZstdDecoder
 }
 
 // Decompress returns b with its records as they are without compression. A batch whose codec is none is returned as it
@@ -133,6 +133,13 @@ func unlz4(dst, src []byte, limit int) ([]byte, error) {
 
 // newZstdDecoder returns a decoder that goes no further than the capacity of what it appends to. The window lies in
 // there too, so it may be as large as it likes; the decoder's limit on memory would limit the window.
+// ZstdDecoder is a *zstd.Decoder, for the same reason as ZstdEncoder.
+type ZstdDecoder interface {
+	DecodeAll(src, dst []byte) ([]byte, error)
+	Reset(frames io.Reader) error
+	io.Reader
+}
+
 func newZstdDecoder() *zstd.Decoder {
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true),
 		zstd.WithDecoderMaxWindow(1<<31))

@@ -1,16 +1,14 @@
 package jobtable
 
-import "github.com/google/btree"
-
 // buffer has the changes of the keys that no delta describes: a table's notes, links, vouchers and ids of the history, and a topic's
 // mail. Each commit writes them as they are. Reads see them until a commit of them has succeeded.
 type buffer struct {
 	draft *draft // the keys as they are stored
 	bytes *int   // Topic.bufferedBytes
 
-	changes *btree.BTreeG[change] // by key; nil: none
-	serial  int                   // of the last change
-	staged  int                   // the running commit has the changes up to this serial
+	changes changeSet
+	serial  int // of the last change
+	staged  int // the running commit has the changes up to this serial
 }
 
 // changeOverhead is about the memory that a change takes besides its bytes.
@@ -24,12 +22,9 @@ func (b *buffer) set(key string, value []byte) { b.add(change{key: key, value: v
 func (b *buffer) delete(key string) { b.add(change{key: key, deleted: true}) }
 
 func (b *buffer) add(c change) {
-	if b.changes == nil {
-		b.changes = btree.NewG(16, func(a, b change) bool { return a.key < b.key })
-	}
 	b.serial++
 	c.serial = b.serial
-	if old, ok := b.changes.ReplaceOrInsert(c); ok {
+	if old, ok := b.changes.add(c); ok {
 		*b.bytes -= old.size()
 	}
 	*b.bytes += c.size()
@@ -37,12 +32,10 @@ func (b *buffer) add(c change) {
 
 // get is Store.Get for a key of the buffer's kinds.
 func (b *buffer) get(key string, fn func(value []byte) error) (found bool, err error) {
-	if b.changes != nil {
-		if c, ok := b.changes.Get(change{key: key}); ok && c.deleted {
-			return false, nil
-		} else if ok {
-			return true, fn(c.value)
-		}
+	if c, ok := b.changes.get(key); ok && c.deleted {
+		return false, nil
+	} else if ok {
+		return true, fn(c.value)
 	}
 	return b.draft.get(key, fn)
 }
@@ -56,7 +49,7 @@ func (b *buffer) scan(from, to string, fn func(key, value []byte) (more bool)) e
 	more := true
 	// takeBuffered visits the changes from the position up to a key, which it leaves out.
 	takeBuffered := func(before string) {
-		b.changes.AscendRange(change{key: from}, change{key: before}, func(c change) bool {
+		b.changes.eachIn(from, before, func(c change) bool {
 			more = c.deleted || fn([]byte(c.key), c.value)
 			return more
 		})
@@ -64,7 +57,7 @@ func (b *buffer) scan(from, to string, fn func(key, value []byte) (more bool)) e
 	}
 	err := b.draft.scan(from, to, func(key, value []byte) bool {
 		takeBuffered(string(key))
-		if more && !b.changes.Has(change{key: from}) {
+		if more && !b.changes.has(from) {
 			more = fn(key, value)
 		}
 		return more
@@ -76,22 +69,17 @@ func (b *buffer) scan(from, to string, fn func(key, value []byte) (more bool)) e
 }
 
 func (b *buffer) hasChangeIn(from, to string) (found bool) {
-	if b.changes != nil {
-		b.changes.AscendRange(change{key: from}, change{key: to}, func(change) bool {
-			found = true
-			return false
-		})
-	}
+	b.changes.eachIn(from, to, func(change) bool {
+		found = true
+		return false
+	})
 	return found
 }
 
 // stage adds the changes to a batch.
 func (b *buffer) stage(batch Batch) {
 	b.staged = b.serial
-	if b.changes == nil {
-		return
-	}
-	b.changes.Ascend(func(c change) bool {
+	b.changes.each(func(c change) bool {
 		if c.deleted {
 			batch.Delete(b.draft.storedKey(c.key))
 		} else {
@@ -108,11 +96,8 @@ func (b *buffer) saved() {
 
 // drop forgets the chosen changes.
 func (b *buffer) drop(chosen func(change) bool) {
-	if b.changes == nil {
-		return
-	}
 	var kept []change
-	b.changes.Ascend(func(c change) bool {
+	b.changes.each(func(c change) bool {
 		if chosen(c) {
 			*b.bytes -= c.size()
 		} else {
@@ -120,9 +105,9 @@ func (b *buffer) drop(chosen func(change) bool) {
 		}
 		return true
 	})
-	b.changes.Clear(true)
+	b.changes.clear()
 	for _, c := range kept {
-		b.changes.ReplaceOrInsert(c)
+		b.changes.add(c)
 	}
 }
 

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-
-	"github.com/google/btree"
 )
 
 // Index is one order in which a table lists entries. Each State has one, and shares its stored number.
@@ -119,8 +117,8 @@ type index struct {
 	entries   int64
 	followers int64 // of the jobs in it
 
-	young   *btree.BTreeG[Entry] // created on first use
-	deleted map[Entry]struct{}   // stored entries that are gone, or are young again
+	young   entrySet
+	deleted map[Entry]struct{} // stored entries that are gone, or are young again
 
 	// head is the first stored entries. With it, neither finding the first entry nor removing it reads the store, where
 	// each removal leaves a tombstone that a scan would have to pass.
@@ -131,14 +129,7 @@ type index struct {
 	prefetchedIDs map[Entry]string // the values of the first stored entries of AcceptedIDs or FreedIDs
 }
 
-func (x *index) youngEntries() int {
-	if x.young == nil {
-		return 0
-	}
-	return x.young.Len()
-}
-
-func (x *index) storedEntries() int64 { return x.entries - int64(x.youngEntries()) }
+func (x *index) storedEntries() int64 { return x.entries - int64(x.young.len()) }
 
 func (x *index) hasWholeHead() bool { return x.storedEntries() == int64(len(x.head)) }
 
@@ -156,20 +147,15 @@ func (x *index) isDeleted(e Entry) bool {
 }
 
 func (x *index) add(e Entry) {
-	if x.young == nil {
-		x.young = btree.NewG(16, Entry.before)
-	}
-	x.young.ReplaceOrInsert(e)
+	x.young.add(e)
 	x.entries++
 }
 
 // remove reports whether the entry was young.
 func (x *index) remove(e Entry) (wasYoung bool) {
 	x.entries--
-	if x.young != nil {
-		if _, wasYoung := x.young.Delete(e); wasYoung {
-			return true
-		}
+	if x.young.remove(e) {
+		return true
 	}
 
 	if x.deleted == nil {
@@ -187,18 +173,16 @@ func (x *index) remove(e Entry) (wasYoung bool) {
 
 // youngIn returns the young entries in [from, to), up to limit.
 func (x *index) youngIn(from, to Entry, limit int) (entries []Entry) {
-	if x.young != nil {
-		x.young.AscendRange(from, to, func(e Entry) bool {
-			entries = append(entries, e)
-			return len(entries) < limit
-		})
-	}
+	x.young.eachIn(from, to, func(e Entry) bool {
+		entries = append(entries, e)
+		return len(entries) < limit
+	})
 	return entries
 }
 
 // makeStored follows a checkpoint. The head takes young entries, up to about its length.
 func (x *index) makeStored(headLength int) {
-	if x.youngEntries() > 0 {
+	if x.young.len() > 0 {
 		if x.hasWholeHead() {
 			x.unread = end
 		}
@@ -209,7 +193,7 @@ func (x *index) makeStored(headLength int) {
 			x.unread = x.head[headLength]
 			x.head = slices.Clone(x.head[:headLength])
 		}
-		x.young.Clear(true)
+		x.young.clear()
 	}
 	x.deleted = nil
 }
@@ -222,7 +206,7 @@ func (x *index) dropCache() {
 	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
 	x.prefetched = nil
 	x.prefetchedIDs = nil
-	if x.youngEntries() == 0 {
-		x.young = nil
+	if x.young.len() == 0 {
+		x.young = entrySet{}
 	}
 }

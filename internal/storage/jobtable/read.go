@@ -65,8 +65,8 @@ func (t *Table) FirstEntry(i Index) (_ Entry, ok bool, err error) {
 		return Entry{}, false, nil
 	}
 	first := end
-	if x.youngEntries() > 0 {
-		first, _ = x.young.Min()
+	if x.young.len() > 0 {
+		first = x.young.first()
 	}
 	if x.storedEntries() == 0 || first.before(x.firstStored()) {
 		return first, true, nil

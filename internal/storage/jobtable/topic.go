@@ -181,8 +181,8 @@ func (t *Table) checkpoint() {
 		for e := range x.deleted {
 			t.draft.delete(e.key(i))
 		}
-		if x.young != nil && i != ByOffset {
-			x.young.Ascend(func(e Entry) bool {
+		if i != ByOffset {
+			x.young.each(func(e Entry) bool {
 				t.draft.set(e.key(i), t.values[indexed{i, e}])
 				return true
 			})
@@ -249,8 +249,8 @@ func (t *Table) DropCaches() {
 	if t.chunk.jobs == 0 {
 		t.chunk = openChunk{}
 	}
-	if t.buffered.changes != nil && t.buffered.changes.Len() == 0 {
-		t.buffered.changes = nil
+	if t.buffered.changes.isEmpty() {
+		t.buffered.changes = changeSet{}
 	}
 	for i, x := range t.indexes {
 		switch {

@@ -97,7 +97,7 @@ func (s *Store) EndBackfill() {
 // Backfill is Replay for the changes before the extract, while the store is in use. It applies only those that the store lacks,
 // and the Recorder gets none. It passes over deletions of ranges, so there must be none before the extract.
 func (s *Store) Backfill(changes []byte) error {
-	err := s.write(func(db *pebble.DB) error {
+	err := s.write(func(db database) error {
 		s.order.Lock()
 		defer s.order.Unlock()
 		b := s.NewBatch()
@@ -112,7 +112,7 @@ func (s *Store) Backfill(changes []byte) error {
 		if invalid != nil {
 			return invalid
 		}
-		return db.Apply(&b.b, pebble.NoSync)
+		return db.Apply(b.b, pebble.NoSync)
 	})
 	if err != nil {
 		return err

@@ -41,9 +41,9 @@ const (
 )
 
 // apply makes a batch visible, and with sync durable.
-func (s *Store) apply(db *pebble.DB, b *Batch, sync bool) error {
+func (s *Store) apply(db database, b *Batch, sync bool) error {
 	if s.o.Recorder == nil {
-		return db.Apply(&b.b, writeOptions(sync))
+		return db.Apply(b.b, writeOptions(sync))
 	}
 	sync = sync && !s.o.IsCache
 	if err := s.applyNoWait(db, b, sync); err != nil || !sync {
@@ -53,7 +53,7 @@ func (s *Store) apply(db *pebble.DB, b *Batch, sync bool) error {
 }
 
 // applyNoWait makes a batch visible. With sync, the caller then calls its SyncWait.
-func (s *Store) applyNoWait(db *pebble.DB, b *Batch, sync bool) error {
+func (s *Store) applyNoWait(db database, b *Batch, sync bool) error {
 	if recorder := s.o.Recorder; recorder != nil {
 		s.order.Lock()
 		defer s.order.Unlock()
@@ -67,9 +67,9 @@ func (s *Store) applyNoWait(db *pebble.DB, b *Batch, sync bool) error {
 		}
 	}
 	if sync {
-		return db.ApplyNoSyncWait(&b.b, pebble.Sync)
+		return db.ApplyNoSyncWait(b.b, pebble.Sync)
 	}
-	return db.Apply(&b.b, pebble.NoSync)
+	return db.Apply(b.b, pebble.NoSync)
 }
 
 // Changes returns what the Recorder will get. It is valid until the batch is changed or committed.
@@ -137,7 +137,7 @@ func (s *Store) Replay(r io.Reader) error {
 		case changeDeleteRange:
 			b.deleteRange(key, value)
 		}
-		if b.b.Len() < changeChunkBytes {
+		if len(b.b.Repr()) < changeChunkBytes {
 			return nil
 		}
 		full := b
@@ -158,8 +158,8 @@ const maxUnflushedTables = 8
 // awaitFlushes keeps a replay from running ahead of the disk. The store never stalls a commit, so the changes of ten million
 // jobs would otherwise take gigabytes of memory.
 func (s *Store) awaitFlushes() error {
-	return s.write(func(db *pebble.DB) error {
-		if db.Metrics().MemTable.Count <= maxUnflushedTables {
+	return s.write(func(db database) error {
+		if db.Usage().memTables <= maxUnflushedTables {
 			return nil
 		}
 		return db.Flush()

@@ -102,7 +102,7 @@ func TestEveryWriteIsRecorded(t *testing.T) {
 
 // A new call that changes the database must reach the Recorder, or invalidate it, before it is added to this list. (R1)
 func TestWritesToPebbleAreKnown(t *testing.T) {
-	write := regexp.MustCompile(`\b(db|b\.b)\.(Apply|Set|Delete|SingleDelete|Merge|Ingest|Excise|RangeKey|LogData|New\w*Batch)\w*`)
+	write := regexp.MustCompile(`\b(db|b\.b|d|d\.DB|pebbleBatchOf\(b\))\.(Apply|Set|Delete|SingleDelete|Merge|Ingest|Excise|RangeKey|LogData|New\w*Batch)\w*`)
 	var found []string
 	for _, name := range kit.Must(filepath.Glob("*.go"))(t) {
 		if !strings.HasSuffix(name, "_test.go") {
@@ -114,6 +114,9 @@ func TestWritesToPebbleAreKnown(t *testing.T) {
 	kit.Eq(t, "writes", found, []string{
 		"backfill.go db.Apply", // only in a cache, whose log has those changes already
 		"changes.go db.Apply", "changes.go db.ApplyNoSyncWait", "changes.go db.Apply",
+		// These only pass on the calls of the other files.
+		"database.go d.DB.Apply", "database.go d.DB.ApplyNoSyncWait", "database.go d.DB.IngestAndExcise",
+		"database.go pebbleBatchOf(b).Set", "database.go pebbleBatchOf(b).Delete", "database.go pebbleBatchOf(b).DeleteRange",
 		"isolate.go db.IngestAndExcise", // invalidates
 		"partitions.go db.LogData",      // changes no key
 		"snapshot.go db.Ingest",         // into another store
@@ -213,7 +216,7 @@ func TestReplayWaitsForTheDisk(t *testing.T) {
 		change := appendString(appendString([]byte{changeSet}, []byte("key")), make([]byte, changeChunkBytes))
 		for range 40 {
 			kit.Check(t, s.Replay(bytes.NewReader(change)))
-			if n := s.current.db.Metrics().MemTable.Count; n > maxUnflushedTables {
+			if n := pebbleOf(s).Metrics().MemTable.Count; n > maxUnflushedTables {
 				t.Fatalf("%d memtables wait", n)
 			}
 		}

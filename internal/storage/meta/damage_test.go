@@ -13,8 +13,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -132,7 +130,7 @@ func TestCompactionMeetsDamage(t *testing.T) {
 			kit.Check(t, s.Err())
 			kit.Check(t, s.Recover(nil))
 		}
-		if n := s.current.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || requests.Load() == 0 {
+		if n := pebbleOf(s).Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || requests.Load() == 0 {
 			t.Fatalf("%d tables in level 0, damaged %v, %d recovery requests", n, s.Damaged(), requests.Load())
 		}
 	})
@@ -199,7 +197,7 @@ func TestIsolationOnAFailingDisk(t *testing.T) {
 		_, _ = s.Verify(t.Context())
 		sim.Inject(nil)
 		reached = n.Load() >= at
-		_ = s.read(func(db *pebble.DB) error { db.TestOnlyWaitForCleaning(); return nil })
+		_ = s.read(func(db database) error { db.(pebbleDatabase).TestOnlyWaitForCleaning(); return nil })
 		kit.Check(t, s.Recover(s.Err()))
 		_, _, lost := s.Offset(id(1, 0), "g000")
 		if _, ok, err := s.Offset(id(1, 0), "g499"); !ok || !errors.Is(lost, kafka.ErrCorrupt) {

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,7 +27,7 @@ const (
 // Pebble cannot live with such a table: it retries a failed compaction of level 0 at once and forever, and without
 // compactions level 0 grows until writes stall. So all tables are replaced by one, in a single change of the manifest.
 // It holds every readable key and the damage list. Writes wait meanwhile; reads go on.
-func (s *Store) isolate(db *pebble.DB) error {
+func (s *Store) isolate(db database) error {
 	s.writes.Lock()
 	defer s.writes.Unlock()
 	s.current.compactions.pause()
@@ -46,8 +45,8 @@ func (s *Store) isolate(db *pebble.DB) error {
 }
 
 // readIsolating calls fn, and once more after isolating the damage that it has met.
-func (s *Store) readIsolating(fn func(db *pebble.DB) error) error {
-	return s.read(func(db *pebble.DB) error {
+func (s *Store) readIsolating(fn func(db database) error) error {
+	return s.read(func(db database) error {
 		if err := fn(db); !errors.Is(err, errTable) {
 			return err
 		}
@@ -58,7 +57,7 @@ func (s *Store) readIsolating(fn func(db *pebble.DB) error) error {
 	})
 }
 
-func (s *Store) rewrite(db *pebble.DB) error {
+func (s *Store) rewrite(db database) error {
 	if err := errors.Join(db.Flush(), s.Err()); err != nil {
 		return err
 	}
@@ -94,8 +93,7 @@ func (s *Store) rewrite(db *pebble.DB) error {
 	}
 	s.damage.Store(&all) // first, so that no reader takes a lost key for an absent one
 	defer s.invalidateRecording()
-	everything := pebble.KeyRange{Start: allKeys.From, End: allKeys.To}
-	_, err = db.IngestAndExcise(context.Background(), []string{name}, nil, nil, everything)
+	err = db.IngestAndExcise(name)
 	if s.NeedsRestore() {
 		s.requestRecovery()
 	}
@@ -126,7 +124,7 @@ type salvaged struct {
 	found  damageList
 }
 
-func (s *Store) salvage(db *pebble.DB) (*salvaged, error) {
+func (s *Store) salvage(db database) (*salvaged, error) {
 	for last := ""; ; {
 		c := &salvaged{values: map[string][]byte{}}
 		err := s.eachTable(db, func(t table, err error) error {
@@ -184,31 +182,27 @@ func (c *salvaged) vitalLoss() *damage {
 }
 
 // eachTable reads the tables from the disk, past pebble's cache, oldest first. fn gets a table or the I/O error.
-func (s *Store) eachTable(db *pebble.DB, fn func(t table, err error) error) error {
-	levels, err := db.SSTables()
+func (s *Store) eachTable(db database, fn func(t table, err error) error) error {
+	tables, err := db.Tables()
 	if err != nil {
 		return err
 	}
-	for _, infos := range slices.Backward(levels) {
-		for _, info := range infos { // level 0 is sorted by age; tables of other levels do not overlap
-			if err := fn(s.loadTable(info)); err != nil {
-				return err
-			}
+	for _, info := range tables {
+		if err := fn(s.loadTable(info)); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (s *Store) loadTable(info pebble.SSTableInfo) (t table, err error) {
-	name := info.BackingSSTNum.String() + ".sst"
-	data, err := s.readFile(name)
+func (s *Store) loadTable(info tableInfo) (t table, err error) {
+	data, err := s.readFile(info.name)
 	if err != nil {
 		return t, err
 	}
-	// No table is virtual: the only excision covers all keys, and deletion hints need table statistics.
-	t = readTable(data, span{info.Smallest.UserKey, keyAfter(info.Largest.UserKey)})
+	t = readTable(data, info.keys)
 	for i := range t.damage {
-		t.damage[i].File = name
+		t.damage[i].File = info.name
 	}
 	slices.SortFunc(t.damage, func(a, b damage) int { return cmp.Compare(a.Pos, b.Pos) })
 	return t, nil

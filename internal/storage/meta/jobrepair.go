@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -17,7 +15,7 @@ import (
 // JobsLost reports whether a repair has marked the queue's job table in p, and returns the offset to go back to. Clearing the
 // table removes the mark.
 func (s *Store) JobsLost(p PartitionID, queue string) (from int64, lost bool, err error) {
-	err = s.readIsolating(func(db *pebble.DB) (err error) {
+	err = s.readIsolating(func(db database) (err error) {
 		lost, err = getFrom(db, append(p.jobsPrefix(queue), kindLostJobs), func(v []byte) (err error) {
 			from, err = getInt64("mark of lost jobs", v)
 			return err
@@ -36,7 +34,7 @@ type queuePartition struct {
 // addQueuePartitions adds the pairs that have keys under root, which ends with spaceQueueState or spaceJobs.
 func (s *Store) addQueuePartitions(root []byte, found map[queuePartition]bool) error {
 	nameAt := len(root) + partitionPrefix - 1
-	return s.eachPrefix(root, nameAt, func(it *pebble.Iterator, partition []byte) {
+	return s.eachPrefix(root, nameAt, func(it iterator, partition []byte) {
 		id := partition[len(root):]
 		p := PartitionID{TopicID(id), int32(binary.BigEndian.Uint32(id[len(TopicID{}):]))}
 		for ok := true; ok && bytes.HasPrefix(it.Key(), partition); {

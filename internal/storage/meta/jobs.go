@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -95,8 +93,8 @@ func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) 
 	before := j.s.knownDamage()
 	read := span{from, to}
 	next := bytes.Clone(from) // a second attempt goes on from here
-	err := j.s.readIsolating(func(db *pebble.DB) error {
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: bytes.Clone(next), UpperBound: to})
+	err := j.s.readIsolating(func(db database) error {
+		it, err := db.Iterate(bytes.Clone(next), to)
 		if err != nil {
 			return readError(err)
 		}

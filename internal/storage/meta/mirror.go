@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"math"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
@@ -147,10 +145,10 @@ func (s *Store) ExportQueues(from []byte, limit int, needed NeededRecords, emit 
 	if from == nil {
 		from = queueKeys.From
 	}
-	err = s.read(func(db *pebble.DB) error {
+	err = s.read(func(db database) error {
 		s.order.Lock()
 		defer s.order.Unlock()
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: queueKeys.To})
+		it, err := db.Iterate(from, queueKeys.To)
 		if err != nil {
 			return readError(err)
 		}
@@ -184,8 +182,8 @@ func (s *Store) Room() (used, free int64, err error) {
 	if err := s.awaitFlushes(); err != nil {
 		return 0, 0, err
 	}
-	err = s.read(func(db *pebble.DB) error {
-		used = db.Metrics().Total().TablesSize
+	err = s.read(func(db database) error {
+		used = db.Usage().tableBytes
 		return nil
 	})
 	files, _ := s.tableFileBytes()

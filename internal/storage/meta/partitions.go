@@ -241,7 +241,7 @@ func (s *Store) Skips(p PartitionID) ([]Range, error) {
 
 // Sync makes everything durable that was written before.
 func (s *Store) Sync() error {
-	return s.write(func(db *pebble.DB) error { return db.LogData(nil, pebble.Sync) })
+	return s.write(func(db database) error { return db.LogData(nil, pebble.Sync) })
 }
 
 // Offset is a position that a group has committed.

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -174,7 +172,7 @@ func (s *Store) DeleteQueue(name string) error {
 		b.delete(slices.Concat(root, queueKey(name)))
 		for _, kind := range []byte{spaceQueueState, spaceJobs} {
 			space := slices.Concat(root, []byte{kind})
-			err := s.eachPrefix(space, len(root)+partitionPrefix, func(it *pebble.Iterator, partition []byte) {
+			err := s.eachPrefix(space, len(root)+partitionPrefix, func(it iterator, partition []byte) {
 				keys := slices.Concat(partition, []byte{byte(len(name))}, []byte(name))
 				if it.SeekGE(keys) && bytes.HasPrefix(it.Key(), keys) {
 					b.deletePrefix(keys)
@@ -202,9 +200,9 @@ func (b *Batch) DeleteQueueTopic(topic TopicID, partitions int, queue string) {
 }
 
 // eachPrefix calls fn with each distinct prefix of n bytes among the keys of a space. fn may move the iterator.
-func (s *Store) eachPrefix(space []byte, n int, fn func(it *pebble.Iterator, prefix []byte)) error {
-	return s.readIsolating(func(db *pebble.DB) error {
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: space, UpperBound: prefixEnd(space)})
+func (s *Store) eachPrefix(space []byte, n int, fn func(it iterator, prefix []byte)) error {
+	return s.readIsolating(func(db database) error {
+		it, err := db.Iterate(space, prefixEnd(space))
 		if err != nil {
 			return readError(err)
 		}
@@ -437,7 +435,7 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
 	b := s.NewBatch()
 	for _, space := range []byte{spaceQueueState, spaceJobs} {
-		err := s.eachPrefix([]byte{space}, 1+len(TopicID{}), func(_ *pebble.Iterator, topic []byte) {
+		err := s.eachPrefix([]byte{space}, 1+len(TopicID{}), func(_ iterator, topic []byte) {
 			if !live(TopicID(topic[1:])) {
 				b.deletePrefix(topic)
 			}

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -37,7 +35,7 @@ func (r *Repair) propose(k, v []byte) {
 func (r *Repair) commit(rest damageList) error {
 	s := r.s
 	defer s.offsetIndex.drop()
-	return s.readIsolating(func(db *pebble.DB) error {
+	return s.readIsolating(func(db database) error {
 		s.writes.Lock()
 		defer s.writes.Unlock()
 		if s.damage.Load() != r.damage {

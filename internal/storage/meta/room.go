@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
@@ -17,12 +15,11 @@ import (
 // TableBytes returns how many bytes a compaction needs once all changes are in tables, and the size of the tables that are only
 // being written or deleted.
 func (s *Store) TableBytes() (toCompact, transient int64, err error) {
-	err = s.read(func(db *pebble.DB) error {
-		metrics := db.Metrics()
-		live := metrics.Total().TablesSize
-		toCompact = min(live+int64(metrics.WAL.Size), MaxCompactionBytes)
+	err = s.read(func(db database) error {
+		usage := db.Usage()
+		toCompact = min(usage.tableBytes+usage.logBytes, MaxCompactionBytes)
 		all, err := s.tableFileBytes()
-		transient = max(all-live, 0)
+		transient = max(all-usage.tableBytes, 0)
 		return err
 	})
 	return toCompact, transient, err
@@ -41,7 +38,7 @@ func (s *Store) tableFileBytes() (bytes int64, err error) {
 // DiskUsage returns about how many bytes of the tables hold these keys; 0 if that is not known.
 func (s *Store) DiskUsage(keys jobtable.KeyRange) int64 {
 	var bytes uint64
-	_ = s.read(func(db *pebble.DB) (err error) {
+	_ = s.read(func(db database) (err error) {
 		bytes, err = db.EstimateDiskUsage(keys.From, keys.To)
 		return err
 	})
@@ -60,7 +57,7 @@ func (s *Store) Compact(keys jobtable.KeyRange) (hadRoom bool, err error) {
 	}
 	reopening := make(chan struct{})
 	s.endCompact.Store(new(sync.OnceFunc(func() { close(reopening) })))
-	return true, s.read(func(db *pebble.DB) error { return s.compact(db, keys, reopening) })
+	return true, s.read(func(db database) error { return s.compact(db, keys, reopening) })
 }
 
 // grantInterval is how often compact looks whether the scheduler has held it up.
@@ -70,7 +67,7 @@ var errCompactionsPaused = fmt.Errorf("%w: it is not compacted while it has dama
 
 // compact gives up only when the tables are about to be replaced or opened again. Otherwise pebble would remember the compaction
 // that has been cancelled, and panic at its next grant.
-func (s *Store) compact(db *pebble.DB, keys jobtable.KeyRange, reopening <-chan struct{}) error {
+func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan struct{}) error {
 	compactions := s.current.compactions
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -84,8 +81,8 @@ func (s *Store) compact(db *pebble.DB, keys jobtable.KeyRange, reopening <-chan 
 		case <-reopening:
 		case <-time.After(grantInterval):
 			// One level may find its room still taken by the tables of the last, and nothing would ask for it again.
-			metrics := db.Metrics()
-			compactions.ignoresRoom.Store(metrics.Compact.NumInProgress == 0 && metrics.Table.ObsoleteCount == 0)
+			usage := db.Usage()
+			compactions.ignoresRoom.Store(usage.compactions == 0 && usage.obsoleteTables == 0)
 			compactions.grantWaiting()
 			compactions.ignoresRoom.Store(false)
 		}

@@ -72,7 +72,7 @@ func TestManyRestarts(t *testing.T) {
 		for run := range 150 {
 			s := open(t, sim)
 			kit.Check(t, s.SetName("n", ProducerIdentity{int64(run), 1}))
-			tables := func() int { return int(s.current.db.Metrics().Levels[0].TablesCount) }
+			tables := func() int { return int(pebbleOf(s).Metrics().Levels[0].TablesCount) }
 			for i := 0; i < 100_000 && tables() > 20; i++ { // stay open long enough for a compaction
 				runtime.Gosched()
 			}

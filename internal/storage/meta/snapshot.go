@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
@@ -22,7 +21,7 @@ import (
 // The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the other local keys.
 type Snapshot struct {
 	source *Store
-	it     *pebble.Iterator // nil after Close
+	it     iterator // nil after Close
 }
 
 // Snapshot fixes an instant without waiting for the disk. Call Create or Close soon: a failed store is not reopened
@@ -31,7 +30,7 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	if err := s.pinDB(); err != nil {
 		return nil, err
 	}
-	it, err := s.current.db.NewIter(nil)
+	it, err := s.current.db.Iterate(nil, nil)
 	if err != nil {
 		s.unpinDB()
 		return nil, readError(err)
@@ -60,7 +59,7 @@ func (snap *Snapshot) writeTables(out vfs.File, format sstable.TableFormat) (tab
 	for snap.it.First(); snap.it.Valid() && snap.source.Err() == nil; {
 		var table objstorage.MemObj
 		w := sstable.NewWriter(&table, tableOptions().MakeWriterOptions(0, format))
-		size, err := snap.fillTable(w)
+		size, err := fillTable(w, snap.it)
 		if err := errors.Join(err, w.Close()); err != nil || size == 0 {
 			return tables, err
 		}
@@ -75,8 +74,8 @@ func (snap *Snapshot) writeTables(out vfs.File, format sstable.TableFormat) (tab
 }
 
 // fillTable writes the next keys, and returns their size.
-func (snap *Snapshot) fillTable(w *sstable.Writer) (size int, err error) {
-	for it := snap.it; it.Valid() && size < snapshotTableBytes; it.Next() {
+func fillTable(w *sstable.Writer, it iterator) (size int, err error) {
+	for ; it.Valid() && size < snapshotTableBytes; it.Next() {
 		key := it.Key()
 		if isLocalKey(key) {
 			continue
@@ -101,7 +100,7 @@ func isLocalKey(key []byte) bool {
 
 // load gives the empty store s, which is in memory, the contents of the snapshot. They stay in spill.
 func (snap *Snapshot) load(s *Store, spill vfs.File) error {
-	return s.read(func(db *pebble.DB) error {
+	return s.read(func(db database) error {
 		tables, err := snap.writeTables(spill, db.TableFormat())
 		if err != nil || len(tables) == 0 {
 			return err

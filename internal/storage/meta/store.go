@@ -59,7 +59,7 @@ type Store struct {
 	// current is held for reading while db is used, and for writing while db and guard are replaced.
 	current struct {
 		sync.RWMutex
-		db          *pebble.DB // nil: closed, to be opened again
+		db          database // nil: closed, to be opened again
 		compactions *scheduler
 	}
 	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
@@ -144,7 +144,7 @@ func (s *Store) open(mode openMode) (err error) {
 		ErrorIfNotExists:      mode != openOrCreate,
 		ReadOnly:              mode == openReadOnly,
 		Logger:                l,
-		EventListener:         s.listener(g, compactions),
+		EventListener:         newListener(s, g, compactions),
 		MemTableSize:          s.memTableSize(),
 		Cache:                 blocks,
 		FileCache:             files,
@@ -178,7 +178,7 @@ func (s *Store) open(mode openMode) (err error) {
 		s.journalling.forget(f)
 	}
 	compactions.resume()
-	s.current.db, s.current.compactions = db, compactions
+	s.current.db, s.current.compactions = pebbleDatabase{db}, compactions
 	s.guard.Store(g)
 	return nil
 }
@@ -194,8 +194,8 @@ func newBlockCache() *pebble.Cache {
 	return <-created
 }
 
-// listener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
-func (s *Store) listener(g *guardFS, compactions *scheduler) *pebble.EventListener {
+// newListener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
+func newListener(s *Store, g *guardFS, compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		// The default is Fatalf. The read or compaction gets the error too, and it is handled there.
 		DataCorruption: func(pebble.DataCorruptionInfo) {},
@@ -353,7 +353,7 @@ func (s *Store) closeDB() (err error) {
 // Close makes everything durable and closes the store. It flushes the memtable, because pebble mistakes damage at the
 // end of the write-ahead log for a torn write.
 func (s *Store) Close() error {
-	err := s.read(func(db *pebble.DB) error { return readError(db.Flush()) })
+	err := s.read(func(db database) error { return readError(db.Flush()) })
 	s.current.Lock()
 	defer s.current.Unlock()
 	cerr := s.closeDB()
@@ -391,7 +391,7 @@ func (s *Store) pinDB() error {
 func (s *Store) unpinDB() { s.current.RUnlock() }
 
 // read calls fn with the database.
-func (s *Store) read(fn func(db *pebble.DB) error) error {
+func (s *Store) read(fn func(db database) error) error {
 	if err := s.pinDB(); err != nil {
 		return err
 	}
@@ -405,8 +405,8 @@ func (s *Store) read(fn func(db *pebble.DB) error) error {
 
 // write is read for changes. Once a change has reached the database, an error matches kafka.ErrOutcomeUnknown too: it
 // may have become durable.
-func (s *Store) write(fn func(db *pebble.DB) error) error {
-	return s.read(func(db *pebble.DB) error {
+func (s *Store) write(fn func(db database) error) error {
+	return s.read(func(db database) error {
 		s.writes.RLock()
 		defer s.writes.RUnlock()
 		return s.writeError(fn(db))
@@ -447,7 +447,7 @@ func writeOptions(sync bool) *pebble.WriteOptions {
 
 func (s *Store) set(k, v []byte, sync bool) error {
 	if s.o.Recorder == nil { // pebble reuses its own batches
-		return s.write(func(db *pebble.DB) error { return db.Set(k, v, writeOptions(sync)) })
+		return s.write(func(db database) error { return db.Set(k, v, writeOptions(sync)) })
 	}
 	b := s.NewBatch()
 	b.set(k, v)
@@ -458,7 +458,7 @@ func (s *Store) set(k, v []byte, sync bool) error {
 // use the store. An essential key that may be lost is a *kafka.CorruptError.
 func (s *Store) get(k []byte, fn func(v []byte) error) (found bool, err error) {
 	before := s.knownDamage()
-	err = s.readIsolating(func(db *pebble.DB) (err error) {
+	err = s.readIsolating(func(db database) (err error) {
 		found, err = getFrom(db, k, fn)
 		return err
 	})
@@ -468,7 +468,7 @@ func (s *Store) get(k []byte, fn func(v []byte) error) (found bool, err error) {
 	return found && err == nil, err
 }
 
-func getFrom(db pebble.Reader, k []byte, fn func(v []byte) error) (found bool, err error) {
+func getFrom(db reader, k []byte, fn func(v []byte) error) (found bool, err error) {
 	v, c, err := db.Get(k)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
@@ -484,13 +484,13 @@ func getFrom(db pebble.Reader, k []byte, fn func(v []byte) error) (found bool, e
 	return true, err
 }
 
-// scan calls fn forevery key with the prefix, in order; key (without the prefix) and value are valid during the call.
+// scan calls fn for every key with the prefix, in order; key (without the prefix) and value are valid during the call.
 // fn must not use the store. Lost keys are left out; see essentialScan for where they are an error.
 func (s *Store) scan(prefix []byte, fn func(suffix, v []byte) error) error {
 	before := s.knownDamage()
 	next := bytes.Clone(prefix) // a second attempt goes on from here
-	err := s.readIsolating(func(db *pebble.DB) error {
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: bytes.Clone(next), UpperBound: prefixEnd(prefix)})
+	err := s.readIsolating(func(db database) error {
+		it, err := db.Iterate(bytes.Clone(next), prefixEnd(prefix))
 		if err != nil {
 			return readError(err)
 		}
@@ -526,7 +526,7 @@ func prefixEnd(prefix []byte) []byte {
 // Batch collects writes that become visible, and durable, together. Not safe for concurrent use.
 type Batch struct {
 	s *Store
-	b pebble.Batch // not bound to a database: the store may be reopened before the commit
+	b writeBatch // not bound to a database: the store may be reopened before the commit
 
 	offsets    []offsetKey // those that it sets
 	conditions []Condition
@@ -534,12 +534,12 @@ type Batch struct {
 }
 
 // NewBatch begins a batch. It ends with Commit.
-func (s *Store) NewBatch() *Batch { return &Batch{s: s} }
+func (s *Store) NewBatch() *Batch { return newBatch(s) }
 
 // Commit applies the batch; with sync it is durable when Commit returns nil.
 func (b *Batch) Commit(sync bool) error {
 	defer b.s.offsetIndex.written(b.offsets)
-	return b.s.write(func(db *pebble.DB) error {
+	return b.s.write(func(db database) error {
 		b.s.guard.Load().conditions.add(b.conditions)
 		return b.s.apply(db, b, sync)
 	})
@@ -565,11 +565,9 @@ func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	}, nil
 }
 
-// Adding a key to an in-memory batch cannot fail.
-
-func (b *Batch) set(k, v []byte)             { _ = b.b.Set(k, v, nil) }
-func (b *Batch) delete(k []byte)             { _ = b.b.Delete(k, nil) }
-func (b *Batch) deleteRange(from, to []byte) { _ = b.b.DeleteRange(from, to, nil) }
+func (b *Batch) set(k, v []byte)             { b.b.Set(k, v) }
+func (b *Batch) delete(k []byte)             { b.b.Delete(k) }
+func (b *Batch) deleteRange(from, to []byte) { b.b.DeleteRange(from, to) }
 func (b *Batch) deletePrefix(k []byte)       { b.deleteRange(k, prefixEnd(k)) }
 
 func corrupt(key string, v []byte) error {

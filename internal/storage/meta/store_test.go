@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 	"go.uber.org/goleak"
 
@@ -62,7 +63,7 @@ func TestDamagedValues(t *testing.T) {
 func TestPebbleFormatIsPinned(t *testing.T) {
 	s := open(t, vfs.NewSim(1))
 	defer s.Close()
-	if v := s.current.db.FormatMajorVersion(); v != PebbleFormat {
+	if v := pebbleOf(s).FormatMajorVersion(); v != PebbleFormat {
 		t.Fatalf("a new store has pebble's format %s, PebbleFormat is %s", v, PebbleFormat)
 	}
 }
@@ -242,7 +243,7 @@ func FuzzMetaValues(f *testing.F) {
 		defer func() {
 			b := s.NewBatch()
 			for _, k := range keys {
-				kit.Check(t, b.b.Delete(k, nil))
+				b.delete(k)
 			}
 			kit.Check(t, b.Commit(false))
 		}()
@@ -280,7 +281,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		}
 		for _, topic := range topics {
 			b := s.NewBatch()
-			kit.Check(t, b.b.Delete(topicKey(topic.Name), nil))
+			b.delete(topicKey(topic.Name))
 			commit(b)
 		}
 	}
@@ -337,3 +338,6 @@ func TestClosedStoreRefusesCalls(t *testing.T) {
 		}
 	}
 }
+
+// pebbleOf returns the database that a store has open.
+func pebbleOf(s *Store) *pebble.DB { return s.current.db.(pebbleDatabase).DB }

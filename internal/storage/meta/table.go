@@ -146,7 +146,7 @@ func (f *tableFile) decode(bounds span) (t table, err error) {
 		return t, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	if err := t.readDeletions(r); err != nil {
+	if err := readDeletions(r, &t); err != nil {
 		return t, err
 	}
 	if badFooter {
@@ -155,11 +155,11 @@ func (f *tableFile) decode(bounds span) (t table, err error) {
 		t.damage = []damage{{Pos: f.failedAt, Reason: "invalid index block"}}
 	}
 	if len(t.damage) > 0 {
-		err := t.readWithoutIndex(r, f.data)
+		err := readWithoutIndex(r, f.data, &t)
 		return t, err
 	}
 	for from := bounds.From; ; {
-		if err := t.readPoints(r, from); !errors.Is(err, errChecksum) {
+		if err := readPoints(r, from, &t); !errors.Is(err, errChecksum) {
 			return t, err
 		}
 		lost, err := blockSpan(r, f.failedAt, bounds)
@@ -178,8 +178,8 @@ func (t *table) addPoint(k pebble.InternalKey, v []byte) {
 	t.points = append(t.points, point{string(k.UserKey), bytes.Clone(v), k.SeqNum(), !set})
 }
 
-// readPoints reads from a key on, up to the end or the first damaged block.
-func (t *table) readPoints(r *sstable.Reader, from []byte) error {
+// readPoints reads into t from a key on, up to the end or the first damaged block.
+func readPoints(r *sstable.Reader, from []byte, t *table) error {
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (t *table) readPoints(r *sstable.Reader, from []byte) error {
 	return errors.Join(it.Error(), it.Close())
 }
 
-func (t *table) readDeletions(r *sstable.Reader) error {
+func readDeletions(r *sstable.Reader, t *table) error {
 	it, err := r.NewRawRangeDelIter(context.Background(), sstable.NoFragmentTransforms, sstable.NoReadEnv)
 	if it == nil || err != nil {
 		return err

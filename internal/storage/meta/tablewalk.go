@@ -65,8 +65,8 @@ func (f *tableFile) openWithNewFooter(o sstable.ReaderOptions) (r *sstable.Reade
 	return r, err
 }
 
-// readWithoutIndex reads all data blocks, if all are valid.
-func (t *table) readWithoutIndex(r *sstable.Reader, data []byte) error {
+// readWithoutIndex reads all data blocks into t, if all are valid.
+func readWithoutIndex(r *sstable.Reader, data []byte, t *table) error {
 	props, err := r.ReadPropertiesBlock(context.Background(), nil)
 	if err != nil {
 		return err

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
@@ -20,7 +18,7 @@ type TopicCopy struct {
 // stored at one instant, and its memory does not grow with the number of jobs. The queue must have read all records, and have
 // a floor in each partition. Not synced. After an error, dst may have some of the jobs, but it does not have the queue.
 func (s *Store) TranslateQueue(ctx context.Context, dst *Store, name string, copies map[TopicID]TopicCopy) error {
-	return s.read(func(db *pebble.DB) error {
+	return s.read(func(db database) error {
 		source := snapshotStore{store: s, damage: s.knownDamage(), snapshot: db.NewSnapshot()}
 		defer source.snapshot.Close()
 		t := queueTranslation{source: source, dst: dst, name: name, copies: copies}
@@ -141,7 +139,7 @@ func (t *queueTranslation) place(at jobtable.Place) jobtable.Place {
 type snapshotStore struct {
 	store    *Store
 	damage   damageList // from before that instant
-	snapshot *pebble.Snapshot
+	snapshot reader
 }
 
 func (s snapshotStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
@@ -153,7 +151,7 @@ func (s snapshotStore) Get(key []byte, fn func(value []byte) error) (found bool,
 }
 
 func (s snapshotStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
-	it, err := s.snapshot.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	it, err := s.snapshot.Iterate(from, to)
 	if err != nil {
 		return readError(err)
 	}

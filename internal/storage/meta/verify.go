@@ -6,14 +6,12 @@ import (
 	"errors"
 	"io/fs"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Verify reads every table from the disk, isolates new damage, and returns all damage that has not been given up.
 func (s *Store) Verify(ctx context.Context) (found []*kafka.CorruptError, err error) {
-	err = s.read(func(db *pebble.DB) error {
+	err = s.read(func(db database) error {
 		damaged := false
 		err := s.eachTable(db, func(t table, err error) error {
 			if err != nil && !errors.Is(err, fs.ErrNotExist) { // compacted meanwhile
