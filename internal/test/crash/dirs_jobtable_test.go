@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -69,7 +70,7 @@ func makeOldJobTableDir(t *testing.T, dir string) {
 
 	eng = openAt(t, live, stream.Options{MinFree: -1})
 	fillOldDeltas(t, eng)
-	kit.Check(t, errors.Join(CopyLiveDir(dir, live), eng.Close()))
+	kit.Check(t, errors.Join(livedir.Copy(dir, live), eng.Close()))
 }
 
 // fillOldCheckpoint gives partition 0 its first 14 offsets.

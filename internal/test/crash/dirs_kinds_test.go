@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
@@ -44,7 +45,7 @@ func makeOldKindsDir(t *testing.T, dir string) {
 			kit.Check(t, kit.Must(knownKind.Enqueue(t.Context(), q, i))(t).Wait(t.Context()))
 		}
 		synctest.Wait()
-		kit.Check(t, CopyLiveDir(dir, live))
+		kit.Check(t, livedir.Copy(dir, live))
 	})
 }
 

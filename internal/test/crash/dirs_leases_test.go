@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -34,7 +35,7 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 	kit.Must(worker.Take(t.Context(), oldLeaseNumber, member.Order{MaxJobs: 1}))(t)
 	config.Lease = time.Minute // so the settings have to keep the longer one
 	kit.Must(eng.NewQueue(t.Context(), config))(t)
-	kit.Check(t, errors.Join(CopyLiveDir(filepath.Join(home, "killed"), closed), eng.Close()))
+	kit.Check(t, errors.Join(livedir.Copy(filepath.Join(home, "killed"), closed), eng.Close()))
 }
 
 // openOldLeases checks that the worker still has its job.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/internal/test/storedflows"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,7 +25,7 @@ func makeOldRecoveryDir(t *testing.T, dir string) {
 		eng := openAt(t, live, stream.Options{MinFree: -1})
 		defer func() { kit.Check(t, eng.Close()) }()
 		storedflows.Fill(t, eng)
-		kit.Check(t, CopyLiveDir(dir, live))
+		kit.Check(t, livedir.Copy(dir, live))
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -34,7 +35,7 @@ func makeOldRemoteDirs(t *testing.T, home string) {
 	kit.Check(t, errors.Join(
 		former.WaitRemote(t.Context()),
 		os.CopyFS(filepath.Join(home, "store"), os.DirFS(filepath.Join(live, "store"))),
-		CopyLiveDir(filepath.Join(home, "former"), filepath.Join(live, "former")),
+		livedir.Copy(filepath.Join(home, "former"), filepath.Join(live, "former")),
 		former.Close(),
 	))
 

@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -94,7 +95,7 @@ func makeOldSuccessionDir(t *testing.T, dir string) {
 	s.addOverdueJob()
 	s.addInterruptedJob()
 	s.addAnnouncement()
-	kit.Check(t, CopyLiveDir(dir, live))
+	kit.Check(t, livedir.Copy(dir, live))
 }
 
 // addRevivedParent leaves a suspended parent with a large step and a signal. Its child has died, and has succeeded since it looked.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -42,7 +43,7 @@ func makeOldWorkflowDir(t *testing.T, dir string) {
 		return stream.Suspend(time.Time{})
 	})
 	kit.Eq(t, "end of Run", err, context.Canceled)
-	kit.Check(t, errors.Join(CopyLiveDir(dir, live), eng.Close()))
+	kit.Check(t, errors.Join(livedir.Copy(dir, live), eng.Close()))
 }
 
 // openOldWorkflows checks the directory oldWorkflows, and runs its jobs.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -159,7 +160,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 			return
 		}
 		dirs[how] = filepath.Join(home, how)
-		if err := CopyLiveDir(dirs[how], from); err != nil {
+		if err := livedir.Copy(dirs[how], from); err != nil {
 			t.Error(err)
 		}
 	}

@@ -25,10 +25,15 @@ type listedPackage struct {
 	DepOnly    bool
 }
 
-// listPackages returns the packages at and below dir, their tests and their dependencies, each after its imports.
-func listPackages(t *testing.T, dir, system, arch string) (packages []listedPackage) {
+// isTestBinary reports whether p is the generated program that runs the tests of a package.
+func (p listedPackage) isTestBinary() bool { return strings.HasSuffix(p.ImportPath, ".test") }
+
+// listPackages returns the packages that go list finds with these arguments on a target such as "windows/386", and their
+// dependencies, each after its imports.
+func listPackages(t *testing.T, dir, target string, args ...string) (packages []listedPackage) {
 	const fields = "ImportPath,Dir,GoFiles,ImportMap,DepOnly"
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-test", "-json="+fields, "./...")
+	system, arch, _ := strings.Cut(target, "/")
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps", "-json=" + fields}, args...)...)
 	cmd.Dir = dir
 	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
@@ -36,9 +41,7 @@ func listPackages(t *testing.T, dir, system, arch string) (packages []listedPack
 	for decoder.More() {
 		var p listedPackage
 		kit.Check(t, decoder.Decode(&p))
-		if !strings.HasSuffix(p.ImportPath, ".test") { // the generated program that runs the tests
-			packages = append(packages, p)
-		}
+		packages = append(packages, p)
 	}
 	return packages
 }
@@ -71,10 +74,28 @@ func (f importerFunc) Import(path string) (*types.Package, error) { return f(pat
 
 // check returns the errors of the packages at and below dir, with their tests, on a target such as "windows/386".
 func (c *typeChecker) check(t *testing.T, dir, target string) (findings []string) {
-	system, arch, _ := strings.Cut(target, "/")
-	checked := map[string]*types.Package{"unsafe": types.Unsafe}
-	for _, p := range listPackages(t, dir, system, arch) {
-		if checked[p.ImportPath] != nil {
+	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "./..."))
+	return findings
+}
+
+// declarations returns some packages below dir and their dependencies by import path, without the bodies of functions.
+func (c *typeChecker) declarations(t *testing.T, dir string, patterns ...string) map[string]*types.Package {
+	const target = "linux/amd64"
+	listed := listPackages(t, dir, target, patterns...)
+	for i := range listed {
+		listed[i].DepOnly = true
+	}
+	packages, findings := c.load(t, target, listed)
+	kit.Eq(t, "errors", findings, nil)
+	return packages
+}
+
+// load returns the packages by import path, and their errors.
+func (c *typeChecker) load(t *testing.T, target string, listed []listedPackage) (checked map[string]*types.Package, findings []string) {
+	_, arch, _ := strings.Cut(target, "/")
+	checked = map[string]*types.Package{"unsafe": types.Unsafe}
+	for _, p := range listed {
+		if checked[p.ImportPath] != nil || p.isTestBinary() {
 			continue
 		}
 		config := types.Config{
@@ -91,7 +112,7 @@ func (c *typeChecker) check(t *testing.T, dir, target string) (findings []string
 		path, _, _ := strings.Cut(p.ImportPath, " ")
 		checked[p.ImportPath], _ = config.Check(path, c.fset, c.parse(t, p), nil) // Error has got the errors
 	}
-	return findings
+	return checked, findings
 }
 
 // All packages and their tests are correct Go on the other systems, and with 32 bits.

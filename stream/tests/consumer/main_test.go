@@ -1,0 +1,16 @@
+// These are the black-box tests of package stream for consumers, their groups and Process.
+package consumer_test
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
+	goleak.VerifyTestMain(m)
+}

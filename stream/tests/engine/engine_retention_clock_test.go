@@ -1,0 +1,260 @@
+package engine_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/rig"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump are removed
+// slowly, a tenth every five minutes. Then the clock is trusted. One event reports the jump (F8).
+func TestClockJumpsForward(t *testing.T) {
+	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
+		t.Run(by.String(), func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				// Without the jump, all records would expire after 36 hours.
+				a := g.Hundred(by / 2)
+				if by > 3*24*time.Hour {
+					g.Alter("a", map[string]string{"retention.ms": fmt.Sprint((36 * time.Hour).Milliseconds())})
+				}
+				kit.Advance(time.Minute)
+				before := g.SegmentsOf(a)
+				kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
+				g.Off.Add(int64(by))
+				from := time.Now()
+				for range 4 {
+					kit.Advance(4*time.Minute + 50*time.Second)
+					n := g.SegmentsOf(a)
+					if gone := before - n; gone > before/10+1 {
+						t.Fatalf("%d of %d segments have gone within %v", gone, before, time.Since(from))
+					}
+					before = n
+					kit.Advance(10 * time.Second)
+				}
+				if before == 101 || before < 60 {
+					t.Fatalf("%d segments are left after %v", before, time.Since(from))
+				}
+				kit.Eq(t, "events", len(g.Seen.Jumps), 1)
+				if d := g.Seen.Jumps[0] - by; d < -time.Minute || d > time.Minute {
+					t.Fatalf("the clock has jumped by %v, the event says %v", by, g.Seen.Jumps[0])
+				}
+				// Records written after the jump stay. The rest are removed within a day, regardless of the clock.
+				g.Write(a, 1, 0)
+				kit.Advance(time.Hour)
+				g.Write(a, 1, 0)
+				kit.Advance(24 * time.Hour)
+				kit.Eq(t, "events", len(g.Seen.Jumps), 1)
+				if n := g.SegmentsOf(a); n > 8 {
+					t.Errorf("%d segments are left after a day", n)
+				}
+			})
+		})
+	}
+}
+
+// A suspect clock is trusted after a day and no sooner. Another jump restarts that day (F8).
+func TestClockIsTrustedAfterADay(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := g.Hundred(20 * 24 * time.Hour)
+		g.Off.Add(int64(2 * time.Hour)) // nothing is too old for it
+		kit.Advance(23 * time.Hour)
+		kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
+		kit.Eq(t, "events", len(g.Seen.Jumps), 1)
+		g.Off.Add(int64(365 * 24 * time.Hour))
+		kit.Advance(70 * time.Minute)
+		if n := g.SegmentsOf(a); n < 15 {
+			t.Fatalf("an hour after a jump of a year %d segments are left", n)
+		}
+		kit.Advance(24 * time.Hour)
+		if n := g.SegmentsOf(a); n > 2 {
+			t.Errorf("%d segments are left after a day", n)
+		}
+	})
+}
+
+// Records that expire only because of a jump are removed slowly during the first day, and immediately afterwards (F8).
+func TestClockIsTrustedForWhatComesLater(t *testing.T) {
+	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
+		t.Run(after.String(), func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				a := g.Hundred(1000 * time.Hour)
+				kit.Advance(time.Minute)
+				g.Off.Add(int64(2 * time.Hour))
+				kit.Advance(after)
+				// By the clock they are two hours older than they are.
+				g.Alter("a", map[string]string{"retention.ms": fmt.Sprint((after + time.Hour).Milliseconds())})
+				kit.Advance(time.Second)
+				n := g.SegmentsOf(a)
+				if after < 24*time.Hour && n < 85 || after > 24*time.Hour && n > 2 {
+					t.Errorf("%d segments are left, %v after the jump", n, after)
+				}
+			})
+		})
+	}
+}
+
+// Once a jump is reverted, it removes nothing more. A later jump is reported again (F8).
+func TestClockJumpsForthAndBack(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := g.Hundred(48 * time.Hour)
+		for i := range 3 {
+			before := rig.StartOf(t, g.Eng, a)
+			g.Off.Add(int64(30 * 24 * time.Hour))
+			kit.Advance(6 * time.Minute)
+			kit.Eq(t, "events", len(g.Seen.Jumps), i+1)
+			start := rig.StartOf(t, g.Eng, a)
+			if start == before && i == 0 {
+				t.Error("nothing has gone")
+			}
+			g.Off.Store(0)
+			kit.Advance(time.Hour)
+			kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), start)
+			kit.Eq(t, "events", len(g.Seen.Jumps), i+1)
+		}
+		if n := g.SegmentsOf(a); n < 45 {
+			t.Errorf("%d segments are left", n)
+		}
+	})
+}
+
+// A backward jump is harmless. Records get the new time, nothing expires early by the new clock, and new records still
+// expire (F8).
+func TestClockJumpsBack(t *testing.T) {
+	for _, by := range []time.Duration{time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
+		t.Run(by.String(), func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				a := rig.TP("a", 0)
+				g.Topic("a", stream.TopicConfig{Retention: 3 * time.Hour})
+				g.Write(a, 30, time.Minute)
+				g.Off.Add(-int64(by))
+				g.Write(a, 30, time.Minute)
+				rs := rig.ReadAll(t, g.Eng, a)
+				kit.Eq(t, "records", len(rs), 60)
+				if d := rs[29].Timestamp.Sub(rs[30].Timestamp) - by + time.Minute; d < -time.Second || d > time.Second {
+					t.Errorf("the clock went back by %v, times are %v and %v", by, rs[29].Timestamp, rs[30].Timestamp)
+				}
+				kit.Eq(t, "events", len(g.Seen.Jumps), 0)
+				at := kit.Must(g.Eng.Admin().OffsetsForTime(t.Context(), rs[30].Timestamp, a))(t)[a].Offset
+				if rs[at].Timestamp.Before(rs[30].Timestamp) || at > 30 {
+					t.Errorf("the time of offset 30 is found at %d", at)
+				}
+				// Old records and their files now have future times, so they expire later.
+				kit.Advance(4 * time.Hour)
+				g.Write(a, 3, time.Minute)
+				kit.Advance(4 * time.Hour)
+				if start := rig.StartOf(t, g.Eng, a); by > 8*time.Hour && start != 0 || by < 8*time.Hour && start < 60 {
+					t.Errorf("the log starts at %d", start)
+				}
+				if by > 8*time.Hour {
+					g.Off.Store(0)
+					kit.Advance(26 * time.Hour)
+					if start := rig.StartOf(t, g.Eng, a); start < 60 {
+						t.Errorf("the clock is right again, and the log starts at %d", start)
+					}
+				}
+				g.Crash(true, 3)
+				g.Write(a, 3, time.Minute)
+				kit.Advance(4 * time.Hour)
+				kit.Eq(t, "bounds", g.Bounds(a)[1], 66)
+			})
+		})
+	}
+}
+
+// Downtime counts as a jump, so a clock that jumps while the engine is closed wipes nothing either (F8).
+func TestClockJumpsWhileClosed(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := g.Hundred(48 * time.Hour)
+		kit.Advance(time.Minute)
+		g.Close()
+		g.Off.Add(int64(365 * 24 * time.Hour))
+		g.Open()
+		kit.Advance(4 * time.Minute)
+		if n := g.SegmentsOf(a); n < 85 {
+			t.Fatalf("%d segments are left", n)
+		}
+		kit.Eq(t, "events", len(g.Seen.Jumps), 1)
+		// The clock is still suspect after a reopen.
+		for range 20 {
+			g.Reopen()
+			kit.Advance(10 * time.Second)
+		}
+		if n := g.SegmentsOf(a); n < 70 {
+			t.Errorf("%d segments are left, some minutes later and opened again and again", n)
+		}
+	})
+}
+
+// Retention works in an engine that is open, and closed, for only minutes at a time. It does not distrust the clock
+// (F8, A11).
+func TestRetentionInShortRuns(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := g.Hundred(48 * time.Hour)
+		kit.Advance(time.Minute)
+		for range 12 * 5 { // days
+			g.Close()
+			time.Sleep(2 * time.Hour)
+			g.Open()
+			kit.Advance(4 * time.Minute)
+		}
+		if n := g.SegmentsOf(a); n > 10 {
+			t.Errorf("after five days %d segments are left, retention is two", n)
+		}
+		kit.Eq(t, "events", len(g.Seen.Jumps), 0)
+	})
+}
+
+// In an engine that runs eight hours a day, a few records expire as if it ran all day (F8, A11).
+func TestRetentionInOfficeHours(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := rig.TP("a", 0)
+		g.Topic("a", stream.TopicConfig{Retention: 48 * time.Hour})
+		g.Write(a, 3, 0)
+		day := func() {
+			g.Close()
+			time.Sleep(16 * time.Hour)
+			g.Open()
+			kit.Advance(8 * time.Hour)
+		}
+		day()
+		kit.Eq(t, "bounds after a day", g.Bounds(a), [2]int64{0, 3})
+		for range 4 {
+			day()
+		}
+		kit.Eq(t, "bounds after five days", g.Bounds(a), [2]int64{3, 3})
+		kit.Eq(t, "events", len(g.Seen.Jumps), 0)
+	})
+}
+
+// A clock that was a year ahead for a few minutes is trusted once corrected, in the same run or the next. New records
+// then expire on time and no sooner (F8, A11).
+func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
+	for name, right := range map[string]func(g *rig.TimedDir){
+		"while open": func(g *rig.TimedDir) { g.Off.Store(0) },
+		"while closed": func(g *rig.TimedDir) {
+			g.Close()
+			g.Off.Store(0)
+			g.Open()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				a := rig.TP("a", 0)
+				g.Topic("a", stream.TopicConfig{Retention: 2 * time.Hour})
+				kit.Advance(time.Minute)
+				g.Off.Store(int64(365 * 24 * time.Hour))
+				kit.Advance(10 * time.Minute)
+				right(g)
+				g.Write(a, 3, 0)
+				kit.Advance(110 * time.Minute)
+				kit.Eq(t, "bounds before two hours are over", g.Bounds(a), [2]int64{0, 3})
+				kit.Advance(30 * time.Minute)
+				kit.Eq(t, "bounds behind two hours", g.Bounds(a), [2]int64{3, 3})
+			})
+		})
+	}
+}
