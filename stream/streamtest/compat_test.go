@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 // The helpers, faults and crashes, with their types. Programs depend on them: add, never change.
@@ -37,4 +38,11 @@ var (
 	_, _ func(testing.TB, *stream.Engine) *stream.Engine = streamtest.Restart, streamtest.PowerCut
 
 	_ func() streamtest.Option = streamtest.WithFaults
+)
+
+// The broker for Kafka clients.
+var (
+	_ func(testing.TB, ...streamtest.Option) *streamtest.KafkaBroker = streamtest.Kafka
+
+	_ = streamtest.KafkaBroker{Addr: "", Dial: wire.DialFunc(nil), Engine: (*stream.Engine)(nil)}
 )

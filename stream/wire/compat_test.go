@@ -4,11 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
-	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/wire"
 )
 
@@ -28,8 +26,4 @@ var (
 		IdleTimeout: time.Second, TransferTimeout: time.Second, ProduceRate: int64(1), FetchRate: int64(1),
 		ConsumerSessionTimeout: time.Second,
 	}
-
-	_ func(testing.TB, ...streamtest.Option) *streamtest.KafkaBroker = streamtest.Kafka
-
-	_ = streamtest.KafkaBroker{Addr: "", Dial: wire.DialFunc(nil), Engine: (*stream.Engine)(nil)}
 )

@@ -26,11 +26,6 @@ func follow(store remote.Store) (*follower, error) {
 	return f, f.open(context.Background())
 }
 
-// CountExtents lets the external tests see the size of the newest manifest.
-func CountExtents(t *testing.T, store remote.Store) int {
-	return len(kit.Must(follow(store))(t).manifest.extents())
-}
-
 // forgery is a store whose objects have right checksums, and any contents.
 type forgery struct {
 	*memstore.Store

@@ -22,6 +22,8 @@ type Summary struct {
 	// What a restore of the newest state writes, without the metadata.
 	Partitions, Files int
 	Bytes             int64
+	// Extents counts the pieces of objects that such a restore reads, with those of the metadata.
+	Extents int
 
 	// All that the object store has under its prefix.
 	Objects     int
@@ -53,6 +55,7 @@ func List(ctx context.Context, store remote.Store) (Summary, error) {
 		Engine: head.Engine, Service: head.Service, From: time.UnixMilli(f.firstTime(ctx)), To: time.UnixMilli(head.AsOf),
 		Increment: head.Number, Term: head.Term, Rank: head.Rank, Released: head.Released, Sync: head.Sync,
 		Lease: head.takeoverDelay(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
+		Extents: len(f.manifest.extents()),
 	}
 	for _, l := range f.manifest.Logs {
 		h.Files += len(l.Files)

@@ -2,6 +2,7 @@ package move
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -24,4 +25,21 @@ func TestStoredNamesOfASharedTopic(t *testing.T) {
 
 	written := kit.Must(json.Marshal(entry{At: 3, Op: opSwitched, Topic: "shared", Names: []string{"sweep"}}))(t)
 	kit.Eq(t, "entry", string(written), stored[3])
+}
+
+// No journal makes the replay or a translation panic.
+func FuzzJournal(f *testing.F) {
+	f.Add(`{"op":"claim"}
+{"op":"chunk","span":{"from":1,"next":9,"count":2,"runs":"AQI="}}
+{"op":"verified","dropped":true}
+{"op":"adopt"}`, int64(3))
+	f.Fuzz(func(t *testing.T, entries string, offset int64) {
+		j := journal{topics: map[string]*topicState{}}
+		for line := range strings.Lines(entries) {
+			_ = j.replay(0, []byte(line))
+			for _, topic := range j.topics {
+				topic.partition(0).translate(offset)
+			}
+		}
+	})
 }

@@ -29,6 +29,8 @@ type Tuning struct {
 	Slowdown     int              // multiplies the intervals below, and those of keeper.NewFedServer; up to 180
 	RewriteBytes int64            // see statelog.NewWriter
 	KeepsQueues  bool             // the client gives no queue to one that has fewer
+	// WrapCluster returns the Cluster to use in place of Options.Cluster.
+	WrapCluster func(Cluster) Cluster
 	// OnNew is called with the client's Queues, whose Open gives a queue a keeper without a worker.
 	OnNew func(*Queues)
 	// OnTerm is called when the client has become a keeper, before the queue is loaded.

@@ -34,6 +34,9 @@ type Queues struct {
 
 // New returns Queues that need no topic, right or disk until they are used.
 func New(o Options) *Queues {
+	if o.WrapCluster != nil {
+		o.Cluster = o.WrapCluster(o.Cluster)
+	}
 	qs := &Queues{options: o}
 	qs.load.sharing = make(chans.Mutex, 1)
 	qs.mu.links = map[string]*link{}

@@ -1,4 +1,4 @@
-package move
+package move_test
 
 import (
 	"context"
@@ -13,13 +13,14 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-var fullSwitch = Options{Switch: true, FullQueues: true}
+var fullSwitch = move.Options{Switch: true, FullQueues: true}
 
-func (p *pair) finishFull() Info { p.Helper(); return kit.Must(p.move(fullSwitch))(p) }
+func (p *pair) finishFull() move.Info { p.Helper(); return kit.Must(p.move(fullSwitch))(p) }
 
 // failSwitchAt tries a switch, which fails at such a call of the target.
 func (p *pair) failSwitchAt(call string) {
@@ -52,8 +53,8 @@ func (p *pair) deleteBefore(e *stream.Engine, offset int64) {
 // A switch with full queues fails, and says why, if a queue would not arrive as it is. The topic then gets no retention.
 func TestFullQueueRefusals(t *testing.T) {
 	all := stream.JobFilter{All: true}
-	afterImport := func(use func(p *pair, jobs *stream.Jobs)) func(*pair, *Options) {
-		return func(p *pair, _ *Options) { p.once("import done", func() { use(p, p.src.Jobs("q")) }) }
+	afterImport := func(use func(p *pair, jobs *stream.Jobs)) func(*pair, *move.Options) {
+		return func(p *pair, _ *move.Options) { p.once("import done", func() { use(p, p.src.Jobs("q")) }) }
 	}
 	addTopic := func(p *pair) {
 		streamtest.CreateTopic(p, p.src, "u", 1)
@@ -63,39 +64,39 @@ func TestFullQueueRefusals(t *testing.T) {
 	for _, c := range []struct {
 		text    string
 		want    error
-		arrange func(p *pair, o *Options)
+		arrange func(p *pair, o *move.Options)
 	}{
-		{"SkipQueues", stream.ErrInvalidConfig, func(_ *pair, o *Options) { o.SkipQueues = true }},
-		{"AcceptQueueLoss", stream.ErrInvalidConfig, func(_ *pair, o *Options) { o.AcceptQueueLoss = true }},
-		{"queue q also works on u;", stream.ErrInvalidConfig, func(p *pair, o *Options) {
+		{"SkipQueues", stream.ErrInvalidConfig, func(_ *pair, o *move.Options) { o.SkipQueues = true }},
+		{"AcceptQueueLoss", stream.ErrInvalidConfig, func(_ *pair, o *move.Options) { o.AcceptQueueLoss = true }},
+		{"queue q also works on u;", stream.ErrInvalidConfig, func(p *pair, o *move.Options) {
 			addTopic(p)
 			o.Topics = []string{"t"}
-			notes := kit.Must(p.move(Options{FullQueues: true, Topics: o.Topics}))(p).Notes
+			notes := kit.Must(p.move(move.Options{FullQueues: true, Topics: o.Topics}))(p).Notes
 			kit.Eq(p, "announced", strings.Contains(fmt.Sprint(notes), "also works on u"), true)
 		}},
-		{"queue q also works on u;", stream.ErrInvalidConfig, func(p *pair, _ *Options) {
+		{"queue q also works on u;", stream.ErrInvalidConfig, func(p *pair, _ *move.Options) {
 			addTopic(p)
-			kit.Must(p.move(Options{Switch: true, SkipQueues: true, Topics: []string{"u"}}))(p)
+			kit.Must(p.move(move.Options{Switch: true, SkipQueues: true, Topics: []string{"u"}}))(p)
 		}},
-		{"another queue of this name", ErrConflict, func(p *pair, _ *Options) {
+		{"another queue of this name", move.ErrConflict, func(p *pair, _ *move.Options) {
 			q := kit.Must(p.dst.NewQueue(p.ctx, stream.QueueConfig{Group: "q", Topics: []string{"theirs"}}))(p)
 			kit.Check(p, q.Close(p.ctx))
 		}},
-		{"close the queue", ErrBusy, func(p *pair, _ *Options) { p.queue() }},
-		{"cannot translate", stream.ErrClosed, func(p *pair, _ *Options) { p.once("import", func() { kit.Check(p, p.src.Close()) }) }},
-		{"cannot translate its state: t-0", stream.ErrPartitionFailed, func(p *pair, _ *Options) {
+		{"close the queue", move.ErrBusy, func(p *pair, _ *move.Options) { p.queue() }},
+		{"cannot translate", stream.ErrClosed, func(p *pair, _ *move.Options) { p.once("import", func() { kit.Check(p, p.src.Close()) }) }},
+		{"cannot translate its state: t-0", stream.ErrPartitionFailed, func(p *pair, _ *move.Options) {
 			p.once("import", func() {
 				producer := kit.Must(p.src.NewProducer(p.ctx, stream.ProducerConfig{Acks: stream.AcksWritten}))(p)
 				kit.Must(producer.ProduceSync(p.ctx, &stream.Record{Topic: "t"}))(p)
 				p.Cleanup(streamtest.TakeOffline(p, p.src, "t", 0))
 			})
 		}},
-		{"queue q", stream.ErrFenced, func(p *pair, _ *Options) { p.once("import", func() { p.dst.epoch++ }) }},
-		{"was used", ErrBusy, afterImport(func(p *pair, _ *stream.Jobs) { p.queue() })},
-		{"was used", ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Must(j.Cancel(p.ctx, all))(p) })},
-		{"was used", ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Check(p, j.Signal(p.ctx, "a", "go", nil)) })},
-		{"was used", ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Check(p, j.Pause(p.ctx)) })},
-		{"was used", ErrBusy, afterImport(func(p *pair, _ *stream.Jobs) {
+		{"queue q", stream.ErrFenced, func(p *pair, _ *move.Options) { p.once("import", func() { p.dst.epoch++ }) }},
+		{"was used", move.ErrBusy, afterImport(func(p *pair, _ *stream.Jobs) { p.queue() })},
+		{"was used", move.ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Must(j.Cancel(p.ctx, all))(p) })},
+		{"was used", move.ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Check(p, j.Signal(p.ctx, "a", "go", nil)) })},
+		{"was used", move.ErrBusy, afterImport(func(p *pair, j *stream.Jobs) { kit.Check(p, j.Pause(p.ctx)) })},
+		{"was used", move.ErrBusy, afterImport(func(p *pair, _ *stream.Jobs) {
 			kit.Check(p, p.src.Admin().SetOffsets(p.ctx, "q", stream.Offsets{t0: {Offset: 1}}))
 		})},
 	} {
@@ -281,7 +282,7 @@ func TestFullQueueMovesALateDeadLetter(t *testing.T) {
 		kit.Check(p, p.src.Admin().DeleteTopic(p.ctx, "dead"))
 		p.enqueue()
 		kit.Says(p, q.Reject(p.ctx, errInjected, kit.Must(q.Receive(p.ctx, 1))(p)...), stream.ErrUnknownTopic, "")
-		kit.Eq(p, "notes", kit.Must(p.move(Options{FullQueues: true}))(p).Notes,
+		kit.Eq(p, "notes", kit.Must(p.move(move.Options{FullQueues: true}))(p).Notes,
 			[]string{"queue q: its dead-letter topic dead does not move with it, and has to exist on the cluster"})
 		kit.Check(p, q.Close(p.ctx))
 		p.src = streamtest.Restart(p, p.src)

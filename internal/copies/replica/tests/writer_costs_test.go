@@ -160,9 +160,10 @@ func TestCostOfATrickle(t *testing.T) {
 			frozen := store.Clone()
 			restore := costOf(frozen, func() { kit.Check(t, newMachine(t, nil).restore(frozen, newest)) })
 			objects, stored := frozen.Size()
-			t.Logf("day %d: %d bytes stored for %d in the logs", days, stored, kit.Must(replica.List(ctx, frozen))(t).Bytes)
+			summary := kit.Must(replica.List(ctx, frozen))(t)
+			t.Logf("day %d: %d bytes stored for %d in the logs", days, stored, summary.Bytes)
 			atMost(t, "  objects", int64(objects), int64(2*day/interval)+200)
-			atMost(t, "  extents", replica.CountExtents(t, frozen), partitions*(8+4*days)+1100*int(perIncrement))
+			atMost(t, "  extents", summary.Extents, partitions*(8+4*days)+1100*int(perIncrement))
 			atMost(t, "  bytes sent", sent.BytesIn, 2000*records+50_000)
 			atMost(t, "  requests of a restore", restore.Gets+restore.Lists, 1500)
 		}

@@ -1,4 +1,4 @@
-package move
+package move_test
 
 import (
 	"context"
@@ -12,8 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -63,7 +66,7 @@ func (m *model) run() {
 	m.dst.hook = func(string) error {
 		switch m.n(60) {
 		case 0:
-			return []error{errInjected, errors.Join(errInjected, ErrInterrupted)}[m.n(2)]
+			return []error{errInjected, errors.Join(errInjected, move.ErrInterrupted)}[m.n(2)]
 		case 1, 2, 3:
 			m.dst.deliver()
 		}
@@ -77,7 +80,7 @@ func (m *model) run() {
 		}
 		m.step()
 	}
-	for !m.attempt(Local{m.src}, Options{Switch: true, AcceptQueueLoss: true}) {
+	for !m.attempt(move.Local{m.src}, move.Options{Switch: true, AcceptQueueLoss: true}) {
 	}
 	m.dst.deliver()
 	m.check()
@@ -91,8 +94,8 @@ func (m *model) createQueue() {
 }
 
 // attempt reports whether a run succeeded.
-func (m *model) attempt(s Source, o Options) bool {
-	_, err := Run(m.ctx, s, m.dst, o)
+func (m *model) attempt(s move.Source, o move.Options) bool {
+	_, err := move.Run(m.ctx, s, m.dst, o)
 	if err != nil && !errors.Is(err, errInjected) && !errors.Is(err, stream.ErrFenced) {
 		m.Error(err)
 		return true
@@ -106,11 +109,11 @@ func (m *model) step() {
 	offset := start + int64(m.n(int(end-start)+1))
 	switch m.n(20) {
 	case 0, 1, 2:
-		m.attempt(smallChunks{Local{m.src}, m}, Options{SkipQueues: m.n(4) == 0})
+		m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{SkipQueues: m.n(4) == 0})
 	case 3:
 		var wg sync.WaitGroup
 		for range 2 {
-			wg.Go(func() { m.attempt(smallChunks{Local{m.src}, m}, Options{}) })
+			wg.Go(func() { m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{}) })
 		}
 		wg.Wait()
 	case 4:
@@ -157,17 +160,17 @@ func (m *model) produce() {
 		kit.Must(sender.ProduceSync(m.ctx, &r))(m)
 	}
 	if m.n(8) == 0 { // beside an open transaction, or records that are not synced
-		m.attempt(smallChunks{Local{m.src}, m}, Options{})
+		m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{})
 	}
 }
 
 // smallChunks is a source that fails now and then.
 type smallChunks struct {
-	Source
+	move.Source
 	m *model
 }
 
-func (s smallChunks) Read(ctx context.Context, req ReadRequest) (*Chunk, error) {
+func (s smallChunks) Read(ctx context.Context, req move.ReadRequest) (*move.Chunk, error) {
 	if s.m.n(100) == 0 {
 		return nil, errInjected
 	}
@@ -199,8 +202,9 @@ func (p *pair) requireSame(tp stream.TopicPartition, source, target int64) {
 	p.Helper()
 	want := readFrom(p.T, p.src, tp, source, stream.ReadCommitted)
 	got := readFrom(p.T, p.dst.Engine, tp, target, stream.ReadUncommitted)
-	hasQueue := slices.ContainsFunc(Local{p.src}.queueTopics(), func(q QueueTopics) bool {
-		return slices.Contains(q.Topics, tp.Topic)
+	hasQueue := slices.ContainsFunc(internals.Broker(p.src).Queues().Queues(), func(q *queue.Queue) bool {
+		settings, _ := q.Use()
+		return slices.Contains(settings.Topics, tp.Topic)
 	})
 	for _, rs := range [][]stream.Record{want, got} {
 		for i := range rs {

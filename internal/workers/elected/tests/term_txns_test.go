@@ -44,9 +44,7 @@ func TestReplacedKeeperAbortsNothing(t *testing.T) {
 	withRig(t, func(r *rig) {
 		hanging := make(chan elected.HangingTxn)
 		var aborts atomic.Int64
-		r.tuning.OnNew = func(qs *elected.Queues) {
-			qs.WrapCluster(func(c elected.Cluster) elected.Cluster { return hangingCluster{c, hanging, &aborts} })
-		}
+		r.tuning.WrapCluster = func(c elected.Cluster) elected.Cluster { return hangingCluster{c, hanging, &aborts} }
 		r.open(plain)
 		txn := elected.HangingTxn{TransactionalID: "_runnel.q.records"}
 		hanging <- txn

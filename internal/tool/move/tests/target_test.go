@@ -1,4 +1,4 @@
-package move
+package move_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -36,7 +37,7 @@ type fakeCluster struct {
 
 // lastBatch is what a partition remembers of the moves' producer.
 type lastBatch struct {
-	Stamp
+	move.Stamp
 	base, count int64
 }
 
@@ -87,7 +88,7 @@ func (f fakeTarget) CheckAlter(context.Context, string, map[string]string, []str
 	return nil
 }
 func (f fakeTarget) CheckSequences(context.Context) error { return nil }
-func (f fakeTarget) Limits() Limits                       { return Limits{BatchBytes: chunkBytes} }
+func (f fakeTarget) Limits() move.Limits                  { return move.Limits{BatchBytes: chunkBytes} }
 
 func (a fakeAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
 	return a.c.change("offsets", func() error { return a.Admin.SetOffsets(ctx, group, o) })
@@ -97,7 +98,7 @@ func (a fakeAdmin) DeleteRecords(ctx context.Context, before map[stream.TopicPar
 	return a.c.change("trim", func() error { return a.Admin.DeleteRecords(ctx, before) })
 }
 
-func (a fakeAdmin) OpenMove(context.Context, stream.Compression) (Target, error) {
+func (a fakeAdmin) OpenMove(context.Context, stream.Compression) (move.Target, error) {
 	a.c.mu.Lock()
 	defer a.c.mu.Unlock()
 	a.c.epoch++
@@ -109,8 +110,8 @@ type fakeTarget struct {
 	epoch int
 }
 
-func (f fakeTarget) Close()       {}
-func (f fakeTarget) Stamp() Stamp { return Stamp{Epoch: int16(f.epoch)} }
+func (f fakeTarget) Close()            {}
+func (f fakeTarget) Stamp() move.Stamp { return move.Stamp{Epoch: int16(f.epoch)} }
 
 func (f fakeTarget) Check(context.Context) error {
 	f.c.mu.Lock()
@@ -150,13 +151,13 @@ func (f fakeTarget) Fence(_ context.Context, tps []stream.TopicPartition) error 
 	})
 }
 
-func (f fakeTarget) Append(_ context.Context, ws ...*Write) {
+func (f fakeTarget) Append(_ context.Context, ws ...*move.Write) {
 	for _, w := range ws {
 		w.Base, w.Err = f.append(w.To, w.Stamp, w.Batch)
 	}
 }
 
-func (f fakeTarget) append(tp stream.TopicPartition, s Stamp, b batch.Batch) (int64, error) {
+func (f fakeTarget) append(tp stream.TopicPartition, s move.Stamp, b batch.Batch) (int64, error) {
 	c := f.c
 	write := func() (int64, error) {
 		c.mu.Lock()
@@ -168,7 +169,7 @@ func (f fakeTarget) append(tp stream.TopicPartition, s Stamp, b batch.Batch) (in
 		case s == last.Stamp && int64(b.Count()) == last.count:
 			return last.base, nil
 		case known && s != last.After(last.count) && (s.Epoch == last.Epoch || s.Sequence > 0):
-			return 0, ErrSequence
+			return 0, move.ErrSequence
 		case len(b) > p.Topic().MaxMessageBytes():
 			return 0, stream.ErrRecordTooLarge
 		}
@@ -256,3 +257,6 @@ func readFrom(
 		all = slices.Concat(all, slices.DeleteFunc(rs, isMarker))
 	}
 }
+
+// chunkBytes is the largest batch that the fake cluster takes. A move makes no larger chunks for any cluster.
+const chunkBytes = 1_000_000

@@ -1,4 +1,4 @@
-package wire_test
+package streamtest_test
 
 import (
 	"testing"

@@ -1,3 +1,4 @@
+// These tests of package elected import packages above it. Beside its inner tests, they would have those compiled again.
 package elected_test
 
 import (

@@ -1,4 +1,4 @@
-package move
+package move_test
 
 import (
 	"errors"
@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -38,7 +39,7 @@ func TestQueueStart(t *testing.T) {
 		q := p.queue()
 		ds := kit.Must(q.Receive(p.ctx, 4))(p)
 		kit.Check(p, errors.Join(q.Reject(p.ctx, errInjected, ds[0]), q.Accept(p.ctx, ds[1], ds[3]), q.Close(p.ctx)))
-		kit.Eq(p, "notes", kit.Must(p.move(Options{Switch: true, AcceptQueueLoss: true}))(p).Notes, []string{
+		kit.Eq(p, "notes", kit.Must(p.move(move.Options{Switch: true, AcceptQueueLoss: true}))(p).Notes, []string{
 			"queue q: dead records cannot be listed or redriven on the cluster: 1",
 			"queue q: 1 accepted, cancelled, duplicate or dead job behind an open one would run again",
 		})
@@ -162,7 +163,7 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 
 				var notes, beforeTheCopy string
 				p.once("append t", func() { beforeTheCopy = notes })
-				kit.Must(p.move(Options{Note: func(note string) { notes += note }}))(p)
+				kit.Must(p.move(move.Options{Note: func(note string) { notes += note }}))(p)
 				kit.Eq(p, "announced in "+notes, strings.Contains(beforeTheCopy, c.text), true)
 				p.requireRefusal(c.text)
 
@@ -176,8 +177,8 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 
 func (p *pair) requireRefusal(text string) {
 	p.Helper()
-	_, err := p.move(Options{Switch: true})
-	if !errors.Is(err, ErrQueueLoss) || !strings.Contains(fmt.Sprint(err), text) {
+	_, err := p.move(move.Options{Switch: true})
+	if !errors.Is(err, move.ErrQueueLoss) || !strings.Contains(fmt.Sprint(err), text) {
 		p.Fatalf("got %v, want a refusal with %q", err, text)
 	}
 	kit.Eq(p, "queues on the target", len(p.dst.queues), 0)
@@ -206,7 +207,7 @@ func TestQueueLossOfACopiedJob(t *testing.T) {
 		p.copy()
 		p.cancelOffset(1)
 		time.Sleep(48 * time.Hour)
-		kit.Eq(p, "at the source", kit.Must(Local{p.src}.Queues(p.ctx, []string{"t"}))(p)[0].Repeated, 0)
+		kit.Eq(p, "at the source", kit.Must(move.Local{Engine: p.src}.Queues(p.ctx, []string{"t"}))(p)[0].Repeated, 0)
 		p.requireRefusal("1 accepted, cancelled, duplicate or dead job")
 	})
 }
@@ -217,8 +218,8 @@ func TestQueueLossElsewhere(t *testing.T) {
 		streamtest.CreateTopic(p, p.src, "other", 1)
 		kit.Check(p, p.queue().Close(p.ctx))
 		kit.Check(p, p.src.Jobs("q").Pause(p.ctx))
-		kit.Must(p.move(Options{Switch: true, Topics: []string{"other"}}))(p)
-		kit.Must(p.move(Options{Switch: true, SkipQueues: true}))(p)
+		kit.Must(p.move(move.Options{Switch: true, Topics: []string{"other"}}))(p)
+		kit.Must(p.move(move.Options{Switch: true, SkipQueues: true}))(p)
 		p.finish() // all is switched
 	})
 }

@@ -1,7 +1,8 @@
-package move
+package move_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -74,7 +76,7 @@ func TestSecondServiceAddsToASharedTopic(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := p.move(Options{Switch: true}); err != nil {
+			if _, err := p.move(move.Options{Switch: true}); err != nil {
 				p.finish()
 			}
 			p.dst.deliver()
@@ -94,16 +96,16 @@ func TestSharedTopicAfterASwitch(t *testing.T) {
 		p.finish()
 		kit.Eq(p, "policy of a new topic", p.settings(outboxTopic)["cleanup.policy"], "compact")
 		p.put(p.dst.Engine, outboxTopic, "shop/1", "shop/9=rehearsal")
-		journal := p.settings(JournalTopic)
+		journal := p.settings(move.JournalTopic)
 		journal["max.message.bytes"] = "2000000"
-		kit.Check(p, p.dst.Admin().AlterTopic(p.ctx, JournalTopic, journal))
+		kit.Check(p, p.dst.Admin().AlterTopic(p.ctx, move.JournalTopic, journal))
 		p.finish()
 		kit.Eq(p, "after a repeat", p.held(outboxTopic), []string{"shop/2=b", "shop/9=rehearsal"})
-		kit.Eq(p, "settings of the journal", p.settings(JournalTopic), journal)
+		kit.Eq(p, "settings of the journal", p.settings(move.JournalTopic), journal)
 
 		p.put(p.src, outboxTopic, "shop/2=later")
-		_, err := p.move(Options{Switch: true})
-		kit.Eq(p, "new records are not lost in silence", errors.Is(err, ErrConflict), true)
+		_, err := p.move(move.Options{Switch: true})
+		kit.Eq(p, "new records are not lost in silence", errors.Is(err, move.ErrConflict), true)
 		kit.Check(p, p.dst.Admin().DeleteTopic(p.ctx, "t"))
 		kit.Eq(p, "notes", len(p.finish().Notes), 0)
 		kit.Eq(p, "after starting over", p.held(outboxTopic), []string{"shop/9=rehearsal", "shop/1=a", "shop/2=later"})
@@ -115,14 +117,14 @@ func TestSharedTopicMovesLast(t *testing.T) {
 	withPair(t, func(p *pair) {
 		p.write("a")
 		p.put(p.src, outboxTopic, "shop/1=a")
-		kit.Must(p.move(Options{Switch: true, Topics: []string{"t"}}))(p)
+		kit.Must(p.move(move.Options{Switch: true, Topics: []string{"t"}}))(p)
 		p.finish()
 		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=a"})
 	})
 }
 
 // refusal returns the text of the error of a move.
-func (p *pair) refusal(o Options, want error) string {
+func (p *pair) refusal(o move.Options, want error) string {
 	p.Helper()
 	_, err := p.move(o)
 	if !errors.Is(err, want) {
@@ -139,10 +141,10 @@ func TestOutboxesOfOneName(t *testing.T) {
 		theirs := p.held(outboxTopic)
 		kit.Contains(p, fmt.Sprint(p.copy().Notes), "an outbox named box too")
 		for range 2 {
-			kit.Contains(p, p.refusal(Options{Switch: true}, ErrConflict), "an outbox named box too", "RenameOutboxes")
+			kit.Contains(p, p.refusal(move.Options{Switch: true}, move.ErrConflict), "an outbox named box too", "RenameOutboxes")
 		}
-		rename := func(old, name string) Options {
-			return Options{Switch: true, RenameOutboxes: map[string]string{old: name}}
+		rename := func(old, name string) move.Options {
+			return move.Options{Switch: true, RenameOutboxes: map[string]string{old: name}}
 		}
 		kit.Contains(p, p.refusal(rename("box", "Shop"), stream.ErrInvalidConfig), "lower-case")
 		kit.Contains(p, p.refusal(rename("bxo", "shop"), stream.ErrInvalidConfig), `no outbox named "bxo"`)
@@ -169,7 +171,7 @@ func TestSharedTopicWithTransactions(t *testing.T) {
 		kit.Must(tx.ProduceSync(p.ctx, &stream.Record{Topic: outboxTopic, Key: []byte("shop/7"), Value: []byte("aborted")}))(p)
 		p.put(p.dst.Engine, outboxTopic, "box/7=theirs")
 
-		kit.Contains(p, p.refusal(Options{}, stream.ErrTimeout), "a transaction may hang")
+		kit.Contains(p, p.refusal(move.Options{}, stream.ErrTimeout), "a transaction may hang")
 		notes := p.copy().Notes // the transaction expires meanwhile
 		kit.Eq(p, "notes", len(notes), 1)
 		kit.Contains(p, notes[0], "an outbox named box too")
@@ -185,10 +187,10 @@ func TestSharedTopicsLeftOut(t *testing.T) {
 		}
 		p.put(p.src, "taken", "k=mine")
 		p.put(p.dst.Engine, "taken", "k=theirs")
-		kit.Contains(p, p.refusal(Options{}, ErrConflict), "MoveOptions.Topics, including "+strings.Join(shared, ", "))
+		kit.Contains(p, p.refusal(move.Options{}, move.ErrConflict), "MoveOptions.Topics, including "+strings.Join(shared, ", "))
 
 		leftOut := func(topics ...string) (names []string) {
-			for _, note := range kit.Must(p.move(Options{Switch: true, Topics: topics}))(p).Notes {
+			for _, note := range kit.Must(p.move(move.Options{Switch: true, Topics: topics}))(p).Notes {
 				if name, _, ok := strings.Cut(strings.TrimPrefix(note, "topic "), " is left out"); ok {
 					names = append(names, name)
 				}
@@ -206,9 +208,9 @@ func TestSecondSwitchWithOtherTopics(t *testing.T) {
 	withPair(t, func(p *pair) {
 		streamtest.CreateTopic(p, p.src, "u", 1)
 		p.put(p.src, outboxTopic, "shop/1=old")
-		kit.Must(p.move(Options{Switch: true, Topics: []string{"t", outboxTopic}}))(p)
+		kit.Must(p.move(move.Options{Switch: true, Topics: []string{"t", outboxTopic}}))(p)
 		p.put(p.dst.Engine, outboxTopic, "shop/1=live")
-		kit.Must(p.move(Options{Switch: true, Topics: []string{"u", outboxTopic}}))(p)
+		kit.Must(p.move(move.Options{Switch: true, Topics: []string{"u", outboxTopic}}))(p)
 		kit.Eq(p, "records", p.held(outboxTopic), []string{"shop/1=live"})
 	})
 }
@@ -225,7 +227,7 @@ func TestSchedulersOfTwoServices(t *testing.T) {
 		}
 		set(p.dst.Engine, "theirs", "report", "sweep")
 		set(p.src, "t", "invoice", "sweep")
-		text := p.refusal(Options{Switch: true}, ErrConflict)
+		text := p.refusal(move.Options{Switch: true}, move.ErrConflict)
 		kit.Contains(p, text, "another job sweep")
 		kit.Eq(p, "it names the other job", strings.Contains(text, "invoice"), false)
 		set(p.src, "t", "tidy")
@@ -258,7 +260,7 @@ func TestCronJobsOfTwoServices(t *testing.T) {
 		streamtest.CreateTopic(p, p.dst.Engine, "theirs", 1)
 		start(p.dst.Engine, "theirs", "sweep")
 		start(p.src, "t", "invoice", "sweep")
-		kit.Contains(p, p.refusal(Options{Switch: true}, ErrConflict), "another job sweep of cron.Run", "tombstone")
+		kit.Contains(p, p.refusal(move.Options{Switch: true}, move.ErrConflict), "another job sweep of cron.Run", "tombstone")
 		p.put(p.src, "_runnel_cron", "sweep")
 		p.finish()
 		starts := stream.TopicPartition{Topic: "_runnel_cron"}
@@ -272,8 +274,8 @@ func TestUnfitSharedTopic(t *testing.T) {
 	withPair(t, func(p *pair) {
 		p.put(p.src, outboxTopic, "shop/1=a")
 		streamtest.CreateTopic(p, p.dst.Engine, outboxTopic, 1)
-		_, err := p.move(Options{})
-		kit.Eq(p, "refused", errors.Is(err, ErrConflict), true)
+		_, err := p.move(move.Options{})
+		kit.Eq(p, "refused", errors.Is(err, move.ErrConflict), true)
 		kit.Eq(p, "advice to delete", strings.Contains(err.Error(), "delete it"), false)
 		kit.Eq(p, "settings", len(p.settings(outboxTopic)), 0)
 	})
@@ -287,9 +289,11 @@ func TestSharedTopicOfAnEarlierRun(t *testing.T) {
 		streamtest.CreateTopic(p, p.dst.Engine, outboxTopic, 1)
 		p.put(p.dst.Engine, outboxTopic, "shop/1=a")
 		idOf := func(e *stream.Engine) [16]byte { return kit.Must(e.Admin().Topics(p.ctx, outboxTopic))(p)[0].ID }
-		target := kit.Must(p.dst.Admin().(Opener).OpenMove(p.ctx, 0))(p)
-		j := kit.Must(openJournal(p.ctx, p.dst.Admin(), target))(p)
-		kit.Check(p, j.write(p.ctx, entry{Op: opDedicate, Topic: outboxTopic, SourceID: idOf(p.src), TargetID: idOf(p.dst.Engine)}))
+		claim := kit.Must(json.Marshal(map[string]any{
+			"at": 0, "op": "claim", "topic": outboxTopic, "source_id": idOf(p.src), "target_id": idOf(p.dst.Engine),
+		}))(p)
+		kit.Check(p, p.dst.Admin().CreateTopic(p.ctx, move.JournalTopic, stream.TopicConfig{Partitions: 1}))
+		streamtest.Produce(p, p.dst.Engine, move.JournalTopic, string(claim))
 
 		p.finish()
 		p.finish()

@@ -1,4 +1,4 @@
-package move
+package move_test
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,11 +22,11 @@ import (
 // After any history of a queue, and any failed switches, the target lists the source's jobs. From then on the same calls have
 // the same results on both, and the moved jobs have the same tokens.
 func TestFullQueuesAsAModel(t *testing.T) {
-	RunQueueModel(t, kit.Rounds(1, 8), nil)
+	runQueueModel(t, kit.Rounds(1, 8), nil)
 }
 
-// RunQueueModel moves to the client that connect returns. Without that, it moves to a fake cluster that fails now and then.
-func RunQueueModel(t *testing.T, rounds int, connect func(*testing.T) stream.Client) {
+// runQueueModel moves to the client that connect returns. Without that, it moves to a fake cluster that fails now and then.
+func runQueueModel(t *testing.T, rounds int, connect func(*testing.T) stream.Client) {
 	first := kit.Seed(t)
 	for seed := first; seed < first+uint64(rounds) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -107,7 +108,7 @@ func (m *queueModel) crash() {
 func (m *queueModel) disturb() {
 	switch m.n(30) {
 	case 0:
-		kit.Must(Run(m.ctx, Local{m.src}, m.target, Options{FullQueues: true}))(m)
+		kit.Must(move.Run(m.ctx, move.Local{m.src}, m.target, move.Options{FullQueues: true}))(m)
 	case 1, 2:
 		tp := queuePartitions[m.n(len(queuePartitions))]
 		end := kit.Must(m.src.Admin().EndOffsets(m.ctx, tp))(m)[tp].Offset
@@ -127,7 +128,7 @@ func (m *queueModel) switchOver() {
 	err := errInjected
 	for errors.Is(err, errInjected) {
 		m.dst.deliver()
-		_, err = Run(m.ctx, Local{m.src}, m.target, fullSwitch)
+		_, err = move.Run(m.ctx, move.Local{m.src}, m.target, fullSwitch)
 	}
 	kit.Check(m, err)
 	m.dst.hook = func(string) error { return nil }

@@ -1,4 +1,5 @@
-package move
+// These tests of package move import packages above it. Beside its inner tests, they would have those compiled again.
+package move_test
 
 import (
 	"context"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -37,11 +39,13 @@ func withPair(t *testing.T, fn func(p *pair)) {
 	})
 }
 
-func (p *pair) move(o Options) (Info, error) { return Run(p.ctx, Local{p.src}, p.dst, o) }
-func (p *pair) copy() Info                   { p.Helper(); return kit.Must(p.move(Options{}))(p) }
-func (p *pair) finish() Info                 { p.Helper(); return kit.Must(p.move(Options{Switch: true}))(p) }
-func (p *pair) write(values ...string)       { streamtest.Produce(p, p.src, "t", values...) }
-func (p *pair) intrude()                     { streamtest.Produce(p, p.dst.Engine, "t", "foreign") }
+func (p *pair) move(o move.Options) (move.Info, error) {
+	return move.Run(p.ctx, move.Local{Engine: p.src}, p.dst, o)
+}
+func (p *pair) copy() move.Info        { p.Helper(); return kit.Must(p.move(move.Options{}))(p) }
+func (p *pair) finish() move.Info      { p.Helper(); return kit.Must(p.move(move.Options{Switch: true}))(p) }
+func (p *pair) write(values ...string) { streamtest.Produce(p, p.src, "t", values...) }
+func (p *pair) intrude()               { streamtest.Produce(p, p.dst.Engine, "t", "foreign") }
 
 func (p *pair) alter(e *stream.Engine, name, value string) {
 	kit.Check(p, e.Admin().AlterTopic(p.ctx, "t", map[string]string{name: value}))
@@ -69,18 +73,18 @@ func TestRefusals(t *testing.T) {
 		want    error
 		arrange func(p *pair)
 	}{
-		{"already has records", ErrConflict, func(p *pair) { streamtest.CreateTopic(p, p.dst.Engine, "t", 1); p.intrude() }},
-		{"has 2 partitions", ErrConflict, func(p *pair) { streamtest.CreateTopic(p, p.dst.Engine, "t", 2) }},
-		{"not from this move", ErrConflict, func(p *pair) { p.copy(); p.intrude() }},
-		{"another producer", ErrConflict, func(p *pair) { p.once("append t", p.intrude) }},
-		{"differ", ErrConflict, func(p *pair) { p.once("append t", p.intrude); _, _ = p.move(Options{}) }},
-		{"cleanup.policy", ErrConflict, func(p *pair) { p.copy(); p.alter(p.dst.Engine, "cleanup.policy", "compact") }},
-		{"after the switch", ErrConflict, func(p *pair) { p.finish(); p.write("b") }},
-		{"lost records", ErrConflict, func(p *pair) {
+		{"already has records", move.ErrConflict, func(p *pair) { streamtest.CreateTopic(p, p.dst.Engine, "t", 1); p.intrude() }},
+		{"has 2 partitions", move.ErrConflict, func(p *pair) { streamtest.CreateTopic(p, p.dst.Engine, "t", 2) }},
+		{"not from this move", move.ErrConflict, func(p *pair) { p.copy(); p.intrude() }},
+		{"another producer", move.ErrConflict, func(p *pair) { p.once("append t", p.intrude) }},
+		{"differ", move.ErrConflict, func(p *pair) { p.once("append t", p.intrude); _, _ = p.move(move.Options{}) }},
+		{"cleanup.policy", move.ErrConflict, func(p *pair) { p.copy(); p.alter(p.dst.Engine, "cleanup.policy", "compact") }},
+		{"after the switch", move.ErrConflict, func(p *pair) { p.finish(); p.write("b") }},
+		{"lost records", move.ErrConflict, func(p *pair) {
 			p.copy()
 			kit.Check(p, p.dst.Admin().DeleteRecords(p.ctx, map[stream.TopicPartition]int64{t0: 1}))
 		}},
-		{"another directory", ErrConflict, func(p *pair) {
+		{"another directory", move.ErrConflict, func(p *pair) {
 			p.copy()
 			kit.Check(p, p.src.Admin().DeleteTopic(p.ctx, "t"))
 			streamtest.CreateTopic(p, p.src, "t", 1)
@@ -92,16 +96,16 @@ func TestRefusals(t *testing.T) {
 		}},
 		{"taken over", stream.ErrFenced, func(p *pair) { p.once("append t", func() { p.copy() }) }},
 		{"another writer", stream.ErrFenced, func(p *pair) {
-			p.once("append "+JournalTopic, func() { p.copy(); clear(p.dst.producers) })
+			p.once("append "+move.JournalTopic, func() { p.copy(); clear(p.dst.producers) })
 		}},
-		{"records were written", ErrBusy, func(p *pair) { p.once("append t", func() { p.write("b") }) }},
-		{"advanced", ErrBusy, func(p *pair) { p.once("append t", func() { p.commit(p.src, 1) }) }},
-		{"open transaction", ErrBusy, func(p *pair) {
+		{"records were written", move.ErrBusy, func(p *pair) { p.once("append t", func() { p.write("b") }) }},
+		{"advanced", move.ErrBusy, func(p *pair) { p.once("append t", func() { p.commit(p.src, 1) }) }},
+		{"open transaction", move.ErrBusy, func(p *pair) {
 			producer := kit.Must(p.src.NewProducer(p.ctx, stream.ProducerConfig{TransactionalID: "x"}))(p)
 			kit.Must(kit.Must(producer.Begin(p.ctx))(p).ProduceSync(p.ctx, &stream.Record{Topic: "t"}))(p)
 			kit.Eq(p, "behind", p.copy().Behind, 1)
 		}},
-		{"close the queue", ErrBusy, func(p *pair) { p.queue() }},
+		{"close the queue", move.ErrBusy, func(p *pair) { p.queue() }},
 		{"can be skipped", stream.ErrUnsupported, func(p *pair) {
 			p.dst.noQueues = true
 			kit.Check(p, p.queue().Close(p.ctx))
@@ -113,10 +117,10 @@ func TestRefusals(t *testing.T) {
 			withPair(t, func(p *pair) {
 				p.write("a")
 				c.arrange(p)
-				if _, err := p.move(Options{Switch: true}); !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) {
+				if _, err := p.move(move.Options{Switch: true}); !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) {
 					p.Fatalf("got %v, want %v", err, c.want)
 				}
-				if c.want == ErrConflict { // the remedy works
+				if c.want == move.ErrConflict { // the remedy works
 					kit.Check(p, p.dst.Admin().DeleteTopic(p.ctx, "t"))
 				} else if c.want != stream.ErrFenced {
 					return
@@ -181,7 +185,7 @@ func TestRestoredBackup(t *testing.T) {
 		p.copy()
 		open(backup)
 		for range 2 { // shorter, then different
-			if _, err := p.move(Options{}); !errors.Is(err, ErrConflict) {
+			if _, err := p.move(move.Options{}); !errors.Is(err, move.ErrConflict) {
 				p.Fatal(err)
 			}
 			p.write("b", "c")
@@ -224,7 +228,7 @@ func TestCopiesOnlyDurableRecords(t *testing.T) {
 // lose runs a move whose first batch stays in flight.
 func (p *pair) lose() {
 	p.dst.hook = func(call string) error { return map[string]error{"append t": errInjected}[call] }
-	if _, err := p.move(Options{}); !errors.Is(err, errInjected) {
+	if _, err := p.move(move.Options{}); !errors.Is(err, errInjected) {
 		p.Fatal(err)
 	}
 }
@@ -257,7 +261,7 @@ func TestRefusedStamp(t *testing.T) {
 	withPair(t, func(p *pair) {
 		p.write("a")
 		p.lose()
-		p.once("fence", func() { p.dst.producers[t0] = lastBatch{Stamp: Stamp{Epoch: 1, Sequence: 9}} })
+		p.once("fence", func() { p.dst.producers[t0] = lastBatch{Stamp: move.Stamp{Epoch: 1, Sequence: 9}} })
 		p.copy()
 		p.dst.deliver()
 		p.requireSame(t0, 0, 0)
@@ -283,24 +287,7 @@ func TestSuspendedRunKeepsSettings(t *testing.T) {
 		p.alter(p.src, "retention.ms", "9999")
 		p.copy()
 		p.once("topics", func() { p.finish() })
-		_, _ = p.move(Options{})
+		_, _ = p.move(move.Options{})
 		kit.Eq(p, "setting", kit.Must(p.dst.Admin().Topics(p.ctx, "t"))(p)[0].Config["retention.ms"], "9999")
-	})
-}
-
-// No journal makes the replay or a translation panic.
-func FuzzJournal(f *testing.F) {
-	f.Add(`{"op":"claim"}
-{"op":"chunk","span":{"from":1,"next":9,"count":2,"runs":"AQI="}}
-{"op":"verified","dropped":true}
-{"op":"adopt"}`, int64(3))
-	f.Fuzz(func(t *testing.T, entries string, offset int64) {
-		j := journal{topics: map[string]*topicState{}}
-		for line := range strings.Lines(entries) {
-			_ = j.replay(0, []byte(line))
-			for _, topic := range j.topics {
-				topic.partition(0).translate(offset)
-			}
-		}
 	})
 }
