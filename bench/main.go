@@ -36,14 +36,18 @@
 //
 // These measure the rest. Run one with go test PACKAGE -run '^$' -benchtime 1x -timeout 0 -bench NAME.
 //
-//	./stream          QueueSteady        the rate, the disk's bytes and the heap of a queue that runs for long
-//	./stream          QueueBacklog       jobs that are scheduled, retrying, held or dead; -backlog sets their number
-//	./stream          QueueFirstRetries  retries from large compressed batches
-//	./stream          QueueIdleHeap      the heap of idle queues
-//	./stream          Metrics$           Metrics with many partitions
-//	./stream/web      Many, OpenPage     the screens of the web page, and what an open page costs a producer
-//	./stream/cluster  Produce            producing to Kafka, beside franz-go alone; it needs -kafka 1
-//	./cmd/runnel      Growth, Topics     every method of Admin and every command, at several sizes
+//	./stream/tests/queue  QueueSteady        the rate, the disk's bytes and the heap of a queue that runs for long
+//	./stream/tests/queue  QueueBacklog       jobs that are scheduled, retrying, held or dead; -backlog sets their number
+//	./stream/tests/queue  QueueFirstRetries  retries from large compressed batches
+//	./stream/tests/queue  QueueIdleHeap      the heap of idle queues
+//	./stream/tests/queue  Metrics$           Metrics with many partitions
+//	./stream/web          Many, OpenPage     the screens of the web page, and what an open page costs a producer
+//	./stream/cluster      Produce            producing to Kafka, beside franz-go alone; it needs -kafka 1
+//	./cmd/runnel          Growth, Topics     every method of Admin and every command, at several sizes
+//
+// # Tests
+//
+// The benchmark's own tests have a build tag, so that go test ./... does not link them: go test -tags benchtests ./bench/...
 package main
 
 import (

@@ -89,7 +89,7 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 func builds(programs string) []step {
 	return []step{
 		{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}},
-		{command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "./stream", "./stream/streamtest"}},
+		{command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "./stream/tests/queue", "./stream/streamtest"}},
 		{dir: "stream/otel", command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "."}},
 	}
 }
@@ -122,9 +122,9 @@ func (p plan) measurements(root, programs string) []step {
 			[]string{"-systems", "^(Runnel|machine|bbolt|pebble|raft-wal|tidwall/wal|JetStream)$"},
 		)},
 		// A test's directories are in GOTMPDIR if that is set, and on-ext4 sets it to a place outside the image.
-		{"stream", "backlogs" + benchmarkSuffix, slices.Concat(
+		{"stream/tests/queue", "backlogs" + benchmarkSuffix, slices.Concat(
 			[]string{onExt4, size("2", "1"), "env", "-u", "GOTMPDIR"},
-			benchmark("stream", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
+			benchmark("queue", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
 				"-test.bench", backlogBenchmarks(size("1M", "10k"))),
 		)},
 		{peersDir, clientFile, slices.Concat(peers, []string{"-run", rows.Clients, "-rounds", size("7", "1")})},

@@ -1,3 +1,5 @@
+//go:build benchtests
+
 package versus
 
 import (
