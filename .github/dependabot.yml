@@ -10,6 +10,7 @@ updates:
       - /stream/outbox/drivers
       - /stream/watermill
       - /stream/wire/interop
+      - /tests
       - /tools
     schedule:
       interval: weekly

@@ -20,7 +20,7 @@
 // # Where a change belongs
 //
 // This package follows a queue's topics, lets members join, loads the partitions and runs the rounds. All else is in its parts,
-// the packages below this directory. A part imports only parts that stand lower in this list; internal/test/lint has the
+// the packages below this directory. A part imports only parts that stand lower in this list; tests/lint has the
 // imports of each.
 //
 //	operator    Cancel, RunNow, Reschedule, Signal, Send, repairs and pauses, and the timeline for a caller
@@ -44,6 +44,8 @@
 //	rules       pure functions from a job and an event to the next state
 //	records     batches and their cache; it knows no job
 //	clock       the monotonic clock and the wall clock
+//	callnote    the names and the JSON of the notes that a workflow's calls leave
+//	identity    what tells the record of a job from all others, for tickets, tokens and Once
 //
 // A part is a plain value that is used under the queue's one lock. It owns its unexported fields and the keys of its subject in
 // the tables (package jobtable). It changes a job only by an event, which apply.go passes to package rules. Where it needs this

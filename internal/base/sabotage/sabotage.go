@@ -2,7 +2,7 @@
 // in binaries built with the tag sabotage, and there only what the environment variable RUNNEL_SABOTAGE names; in all
 // others On is the constant false, and what it guards is not compiled.
 //
-// TestSabotage in internal/test/crash lists and runs the test and seed that catch each switch.
+// TestSabotage in tests/crash lists and runs the test and seed that catch each switch.
 package sabotage
 
 // Switch names a guarantee that is broken.

@@ -11,5 +11,5 @@
 //	go test -timeout 0 ./log -long -scale 10
 //
 // Every package with tests imports kit, so that it accepts these flags and -seed. The examples do not, because users
-// copy them. internal/test/lint checks both.
+// copy them. tests/lint checks both.
 package kit

@@ -26,8 +26,8 @@ const (
 	checkout version = "checkout"
 
 	releasedCommit = "9c9eeab6"
-	root           = "../../.."
-	ownDir         = "internal/test/upgrade"
+	root           = "../.."
+	ownDir         = "tests/upgrade"
 )
 
 var versions = []version{released, checkout}
@@ -66,8 +66,10 @@ func build(t *testing.T) programs {
 
 	p := programs(t.TempDir())
 	for v, source := range map[version]string{released: release, checkout: root} {
-		run(t, source, "go", "build", "-trimpath", "-buildvcs=false", "-tags", string(v), "-o", p.path(v, "")+"/",
-			"./"+ownDir+"/testdata/service", "./cmd/runnel")
+		// In the checkout, the service is in another module than the command.
+		for _, program := range []string{ownDir + "/testdata/service", "cmd/runnel"} {
+			run(t, filepath.Join(source, program), "go", "build", "-trimpath", "-buildvcs=false", "-tags", string(v), "-o", p.path(v, "")+"/")
+		}
 	}
 	return p
 }

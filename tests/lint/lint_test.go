@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 // The tree as it stands keeps to the layers and the rules.
@@ -22,7 +23,7 @@ func TestTree(t *testing.T) {
 			t.Error(f)
 		}
 		if path.Dir(name) == "stream" && strings.HasSuffix(name, "_test.go") && !strings.Contains(src, "package stream_test") {
-			t.Errorf("%s: use package stream_test, or go test compiles stream and all that imports it twice", name)
+			t.Errorf("%s: use package stream_test, or go test compiles stream twice", name)
 		}
 		if pkg := path.Dir(name); strings.HasSuffix(name, "_test.go") && !within(pkg, "examples") {
 			acceptsLong[pkg] = acceptsLong[pkg] || strings.Contains(src, `"`+kitPath+`"`)
@@ -38,24 +39,25 @@ func TestTree(t *testing.T) {
 	}
 }
 
-// readTree returns the Go files of the module by their path below its root.
+// readTree returns the Go files of the engine's module and of this one, by their path in the repository.
 func readTree(t *testing.T) map[string]string {
-	mod, err := os.ReadFile(filepath.Join(moduleRoot, "go.mod"))
+	repo.Watch(t)
+	mod, err := os.ReadFile(filepath.Join(repo.Root, "go.mod"))
 	if err != nil || !strings.HasPrefix(string(mod), "module "+module+"\n") {
-		t.Fatalf("%s is not the root of %s (%v)", moduleRoot, module, err)
+		t.Fatalf("%s is not the root of %s (%v)", repo.Root, module, err)
 	}
 	sources := map[string]string{}
-	err = filepath.WalkDir(moduleRoot, func(name string, d fs.DirEntry, err error) error {
+	err = filepath.WalkDir(repo.Root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		rel, err := filepath.Rel(moduleRoot, name)
+		rel, err := filepath.Rel(repo.Root, name)
 		if err != nil {
 			return err
 		}
 		rel = filepath.ToSlash(rel)
 		if d.IsDir() {
-			if rel != "." && !isRead(name, d.Name()) {
+			if rel != "." && rel != "tests" && !isRead(name, d.Name()) {
 				return filepath.SkipDir
 			}
 			return nil
@@ -68,7 +70,7 @@ func readTree(t *testing.T) map[string]string {
 		return err
 	})
 	kit.Check(t, err)
-	for _, name := range []string{"internal/test/lint/doc.go", "internal/base/wheel/wheel.go"} {
+	for _, name := range []string{"tests/lint/doc.go", "internal/base/wheel/wheel.go"} {
 		if sources[name] == "" {
 			t.Errorf("%s was not read", name)
 		}
@@ -120,7 +122,8 @@ func TestRulesBite(t *testing.T) {
 		{"log/a.go", own("stream"), up},
 		{"log/a_test.go", own("stream"), up},
 		{"log/a_test.go", own("stream/streamtest"), ""},
-		{"log/a_test.go", own("internal/test/crash"), ""},
+		{"log/a_test.go", own("internal/test/rig"), ""},
+		{"log/a_test.go", own("tests/crash"), up},
 		{"log/a.go", own("stream/streamtest"), up},
 		{"log/a_linux_test.go", own("group"), sideways},
 		{"log/a_test.go", own("log"), ""},
@@ -128,7 +131,9 @@ func TestRulesBite(t *testing.T) {
 		{"internal/broker/a.go", own("stream"), sideways},
 		{"stream/wire/a.go", own("stream"), ""},
 		{"stream/wire/a.go", own("stream/cluster"), sideways},
-		{"stream/streamtest/a_test.go", own("internal/test/crash"), ""},
+		{"stream/streamtest/a_test.go", own("internal/test/rig"), ""},
+		{"log/tests/a_test.go", own("stream"), ""},
+		{"stream/tests/queue/a.go", "package queue", "is for test files"},
 		{"cmd/runnel/a.go", own("stream/wire"), ""},
 		{"cmd/runnel/a.go", own("cmd/runnel/internal/top"), ""},
 		{"cmd/runnel/a.go", own("cmd/other"), sideways},
@@ -138,7 +143,9 @@ func TestRulesBite(t *testing.T) {
 		{"stream/a.go", own("bench"), up},
 		{"log/a.go", "//go:build ignore && never\n\n" + own("stream"), up},
 		{"internal/util/a.go", "package util", unplaced},
-		{"internal/storage/vfs/errorfs/a.go", "package errorfs", unplaced},
+		{"log/errorfs/a.go", "package errorfs", unplaced},
+		{"internal/storage/vfs/errorfs/a.go", own("internal/storage/vfs"), sideways},
+		{"internal/base/tick/a.go", own("internal/base/wheel"), sideways},
 		{"a.go", "package runnel", unplaced},
 		{"stream/a.go", own("internal/util"), unplaced},
 		{"stream/a.go", imports(`"` + module + `"`), unplaced},
@@ -176,7 +183,7 @@ func TestRulesBite(t *testing.T) {
 		{"cmd/runnel/a.go", imports(`"log"`), ""},
 		{"stream/cluster/a.go", uses("os", "os.Exit"), exit},
 		{"internal/storage/vfs/a.go", uses("os", "os.Exit"), exit},
-		{"internal/test/crash/a_test.go", uses("os", "os.Exit"), ""},
+		{"tests/crash/a_test.go", uses("os", "os.Exit"), ""},
 		{"cmd/runnel/a.go", uses("os", "os.Exit"), ""},
 
 		{"stream/a.go", imports(`"github.com/twmb/franz-go/pkg/kgo"`), franz},
@@ -199,7 +206,7 @@ func TestRulesBite(t *testing.T) {
 		{"log/a_test.go", own("internal/test/kit"), ""},
 		{"examples/jobs/a_test.go", own("internal/test/kit"), "users copy"},
 		{"internal/kafka/a_test.go", own("internal/test/kit"), ""},
-		{"internal/test/crash/a.go", own("internal/test/kit"), ""},
+		{"tests/crash/a.go", own("internal/test/kit"), ""},
 		{"stream/streamtest/a.go", own("internal/test/kit"), "is for tests"},
 		{"internal/test/kit/a.go", own("internal/kafka"), sideways},
 	} {

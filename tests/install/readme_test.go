@@ -9,10 +9,11 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 const (
-	root        = "../../.."
+	root        = repo.Root
 	installPage = "docs/install.md" // the README leads there
 )
 
@@ -85,6 +86,7 @@ func commands(script string) (list [][]string) {
 // run runs a command in dir and returns its standard output without surrounding space.
 func run(t *testing.T, dir string, command ...string) string {
 	t.Helper()
+	repo.Watch(t)
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	cmd.Dir, cmd.Stderr = dir, &stderr

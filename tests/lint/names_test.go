@@ -12,8 +12,8 @@ import (
 var roles = []string{"bench", "compat", "example", "fuzz", "helpers", "main", "norace", "race"}
 
 // checkTestNames requires that a test file is named after a file or a subdirectory of its package or after a role, with or
-// without a suffix: the tests of queue.go are in queue_test.go and queue_scale_test.go. The packages in internal/test are exempt,
-// since they test other packages.
+// without a suffix: the tests of queue.go are in queue_test.go and queue_scale_test.go. The tests in x/tests are named after the
+// files of x. The packages in internal/test and in tests are exempt, since they test other packages.
 func checkTestNames(sources map[string]string) (findings []string) {
 	subjects := map[string][]string{} // by directory
 	for name := range sources {
@@ -26,9 +26,10 @@ func checkTestNames(sources map[string]string) (findings []string) {
 	for name := range sources {
 		dir := path.Dir(name)
 		tested, isTest := strings.CutSuffix(path.Base(name), "_test.go")
-		if !isTest || within(dir, "internal/test") {
+		if !isTest || within(dir, "internal/test") || within(dir, "tests") {
 			continue
 		}
+		dir, _ = testedPackage(dir)
 		// The second case is the test of files such as disk_linux.go and disk_windows.go.
 		fits := func(subject string) bool {
 			return strings.HasPrefix(tested+"_", subject+"_") || strings.HasPrefix(subject, tested+"_")
@@ -42,12 +43,14 @@ func checkTestNames(sources map[string]string) (findings []string) {
 
 func TestNameRule(t *testing.T) {
 	for name, refused := range map[string]bool{
-		"log/append_test.go":       false,
-		"log/append_model_test.go": false,
-		"log/helpers_test.go":      false,
-		"log_test.go":              false,
-		"log/appendix_test.go":     true,
-		"index/append_test.go":     true,
+		"log/append_test.go":         false,
+		"log/append_model_test.go":   false,
+		"log/helpers_test.go":        false,
+		"log_test.go":                false,
+		"log/tests/append_test.go":   false,
+		"log/tests/appendix_test.go": true,
+		"log/appendix_test.go":       true,
+		"index/append_test.go":       true,
 	} {
 		findings := checkTestNames(map[string]string{"log/append.go": "", name: ""})
 		if got := len(findings) > 0; got != refused {

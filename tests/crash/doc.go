@@ -91,14 +91,14 @@
 //
 // # How to run it
 //
-//	go test ./internal/test/crash                                                    short
-//	go test -timeout 0 ./internal/test/crash -long                                   long, as in .ci/run
-//	.ci/run sabotage                                                                injected bugs are detected
-//	.ci/run -long                                                                   much longer, with the soak
-//	go test ./internal/test/crash -run Kafka -args -kafkadump                        Kafka's own tool reads what is left
-//	go test ./internal/test/crash -run TestLog -args -seed 4711                      again, beginning with this seed
-//	go test ./internal/test/crash -run TestReplay -args -replay FILE                 replay a failing image
-//	go test ./internal/test/crash -run FailingOp -args -seed 4711 -faultrun 42       one run with a failing operation
+//	go test -C tests ./crash                                           short
+//	go test -C tests -timeout 0 ./crash -long                          long
+//	.ci/run sabotage                                                   injected bugs are detected
+//	.ci/run -long                                                      much longer, with the soak
+//	go test -C tests ./crash -run Kafka -kafkadump                     Kafka's own tool reads what is left
+//	go test -C tests ./crash -run TestLog -seed 4711                   again, beginning with this seed
+//	go test -C tests ./crash -run TestReplay -replay FILE              replay a failing image
+//	go test -C tests ./crash -run FailingOp -seed 4711 -faultrun 42    one run with a failing operation
 //
 // Repeat a seed with the flags of the run that failed, including -long. A seed of the log's campaign repeats exactly.
 // In the engine's campaign the metadata store writes concurrently, so a seed repeats closely and an image exactly. In

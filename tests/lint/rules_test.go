@@ -15,8 +15,6 @@ import (
 const (
 	module  = "github.com/runnelmq/runnel"
 	kitPath = module + "/internal/test/kit"
-
-	moduleRoot = "../../.." // from the directory in which these tests run
 )
 
 const (
@@ -28,108 +26,69 @@ const (
 
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
-	"internal/kafka":         base,
-	"internal/workers":       4,
-	"internal/copies":        3,
-	"internal/storage":       0,
-	"internal/base/chans":    base,
-	"internal/base/sabotage": base,
-	"internal/test/kit":      base,
+	"internal/kafka":    base,
+	"internal/base/…":   base,
+	"internal/test/kit": base,
 
-	"internal/base/usercode": 0,
+	"internal/storage/…":     0,
 	"internal/tool/stats":    0,
-
 	"internal/tool/notation": 0,
 
-	"internal/storage/vfs":   0,
-	"internal/storage/batch": 0,
-	"internal/base/wheel":    0,
-	"internal/base/tick":     0,
-
-	"internal/base/gather": 0,
-
-	"internal/base/clockguard": 0,
-
-	"internal/storage/jobtable": 0,
-	"internal/base/object":      0,
-	"internal/base/hidden":      0,
-
-	"index":                    1,
-	"internal/storage/meta":    1,
-	"internal/storage/datadir": 1,
-	"internal/storage/journal": 1,
-
+	"index":           1,
 	"internal/client": 1,
 	"stream/remote":   1,
 
-	"log":   2,
-	"group": 2,
-	"txn":   2,
-
-	"internal/queue/…": 2,
-
+	"log":                    2,
+	"group":                  2,
+	"txn":                    2,
+	"internal/queue/…":       2,
 	"internal/test/memstore": 2,
 
-	"internal/internals":      3,
-	"internal/backend":        3,
-	"internal/copies/backup":  3,
-	"internal/copies/replica": 3,
-	"internal/broker":         3,
-	"stream":                  3,
+	"internal/copies/…":  3,
+	"internal/broker":    3,
+	"internal/backend":   3,
+	"stream":             3,
+	"internal/internals": 3,
 
-	"stream/wire":               4,
-	"internal/workers/keeper":   4,
-	"internal/workers/elected":  4,
-	"internal/workers/mirror":   4,
-	"internal/workers/statelog": 4,
-	"stream/cluster":            4,
-	"stream/prom":               4,
-	"stream/cron":               4,
-	"stream/job":                4,
-	"stream/outbox":             4,
-	"stream/streamtest":         4,
-	"stream/inspect":            4,
-	"stream/web":                4,
-	"internal/tool/pages":       4,
-	"internal/test/backendtest": 4,
-	"internal/test/crash":       4,
-	"internal/test/history":     4,
-	"internal/tool/move":        4,
-	"internal/tool/offline":     4,
-	"internal/tool/ops":         4,
-	"internal/test/realkafka":   4,
-	"internal/test/realminio":   4,
-	"internal/test/storedflows": 4,
-	"stream/remote/bucket":      4,
+	"internal/workers/…":   4,
+	"internal/tool/…":      4,
+	"internal/test/…":      4,
+	"stream/wire":          4,
+	"stream/cluster":       4,
+	"stream/prom":          4,
+	"stream/cron":          4,
+	"stream/job":           4,
+	"stream/outbox":        4,
+	"stream/streamtest":    4,
+	"stream/inspect":       4,
+	"stream/web":           4,
+	"stream/remote/bucket": 4,
+	"tests/crash":          4,
 
-	"cmd/…":              program,
-	"bench/…":            program,
-	"examples/…":         program,
-	"internal/test/lint": program,
-
-	"internal/test/fleet":   program,
-	"internal/test/install": program,
-	"internal/test/small":   program,
-	"internal/test/upgrade": program,
+	"cmd/…":               program,
+	"bench/…":             program,
+	"examples/…":          program,
+	"tests/…":             program,
+	"internal/test/small": program,
 }
 
 // queueParts has the packages below internal/queue, each with the other parts that it may import. internal/queue imports all.
 var queueParts = map[string][]string{
-	"operator":   {"query", "lease", "unwind", "mail", "ids", "notes", "timeline", "stats", "ledger", "rules", "records"},
-	"wait":       {"query", "lease", "stall", "ledger", "rules", "records"},
+	"operator":   {"query", "lease", "unwind", "mail", "ids", "notes", "timeline", "stats", "ledger", "rules", "records", "callnote"},
+	"wait":       {"query", "lease", "stall", "ledger", "rules", "records", "identity"},
 	"intake":     {"query", "ids", "ledger"},
 	"query":      {"ids", "keys", "notes", "deadletter", "ledger", "rules", "records"},
 	"member":     {"lease", "kinds", "poison", "ledger", "rules", "records", "clock"},
-	"lease":      {"mail", "ids", "kinds", "notes", "poison", "stats", "ledger", "rules", "records", "clock"},
+	"lease":      {"mail", "ids", "kinds", "notes", "poison", "stats", "ledger", "rules", "records", "clock", "callnote"},
 	"unwind":     {"ids", "notes", "timeline", "ledger", "rules"},
 	"mail":       {"ids", "notes", "timeline", "ledger", "rules"},
 	"ids":        {"succession", "ledger", "rules", "records"},
 	"keys":       {"ledger", "rules", "records"},
 	"kinds":      {"ledger", "rules", "records"},
-	"notes":      {"timeline", "history", "ledger", "rules"},
-	"timeline":   {"ledger", "rules"},
+	"notes":      {"timeline", "history", "ledger", "rules", "callnote"},
+	"timeline":   {"ledger", "rules", "callnote"},
 	"history":    {"ledger", "rules"},
-	"deadletter": {"ledger", "rules", "records", "clock"},
+	"deadletter": {"ledger", "rules", "records", "clock", "identity"},
 	"poison":     {"ledger", "rules"},
 	"stats":      {"ledger", "rules", "records"},
 	"ledger":     {"rules", "records", "clock"},
@@ -154,14 +113,22 @@ func isQueueImport(from, to string) bool {
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
 	"internal/base/chans":      {"internal/kafka"},
-	"internal/storage/meta":    {"internal/storage/journal"},
-	"internal/storage/journal": {"internal/storage/datadir"},
+	"internal/base/clockguard": {"internal/kafka"},
+	"internal/base/object":     {"internal/kafka"},
+	"internal/base/usercode":   {"internal/kafka"},
+	"internal/base/gather":     {"internal/base/chans"},
+	"internal/base/tick":       {"internal/base/chans"},
+	"internal/base/wheel":      {"internal/base/chans"},
+
+	"internal/storage/datadir": {"internal/storage/vfs"},
+	"internal/storage/journal": {"internal/storage/vfs", "internal/storage/datadir"},
+	"internal/storage/meta":    {"internal/storage/vfs", "internal/storage/batch", "internal/storage/jobtable", "internal/storage/journal"},
 
 	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/backend"},
 	"internal/internals":      {"stream", "internal/broker", "internal/backend"},
 	"internal/broker":         {"internal/copies/backup", "internal/copies/replica"},
 	"internal/copies/replica": {"internal/copies/backup"},
-	"internal/test/crash":     {"internal/tool/offline"},
+	"tests/crash":             {"internal/tool/offline"},
 
 	"stream/streamtest":        {"stream/wire", "internal/test/history"},
 	"stream/outbox":            {"stream/job"},
@@ -181,9 +148,12 @@ var sameLayer = map[string][]string{
 // helpers are packages that test files import from any layer.
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
-	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
+	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
 	"internal/workers/elected", "stream/inspect", "internal/test/storedflows",
 }
+
+// kitUsers are the packages that only tests link, and that import internal/test/kit outside their test files.
+var kitUsers = []string{"internal/test/backendtest", "internal/test/rig", "internal/test/storedflows", "tests/crash", "tests/repo"}
 
 // fileFuncs are the functions that touch files.
 var fileFuncs = map[string][]string{
@@ -195,6 +165,9 @@ var fileFuncs = map[string][]string{
 
 // layer returns the layer of a package; pkg is its directory below the module's root.
 func layer(pkg string) (int, bool) {
+	if _, isApart := testedPackage(pkg); isApart {
+		return program, true
+	}
 	if n, ok := layers[pkg]; ok {
 		return n, true
 	}
@@ -206,10 +179,16 @@ func layer(pkg string) (int, bool) {
 	return 0, false
 }
 
-// programOf names the program that a package of layer 5 is part of: bench, or a directory of cmd or examples.
+// testedPackage returns x for a directory x/tests or x/tests/subject, which holds black-box tests of the package x.
+func testedPackage(dir string) (pkg string, isApart bool) {
+	pkg, _, isApart = strings.Cut(dir+"/", "/tests/")
+	return strings.TrimSuffix(pkg, "/"), isApart
+}
+
+// programOf names the program that a package of layer 5 is part of: bench, tests, or a directory of cmd or examples.
 func programOf(pkg string) string {
 	parts := strings.SplitN(pkg, "/", 3)
-	if len(parts) == 1 || parts[0] == "bench" {
+	if len(parts) == 1 || parts[0] == "bench" || parts[0] == "tests" {
 		return parts[0]
 	}
 	return parts[0] + "/" + parts[1]
@@ -242,10 +221,13 @@ func check(name string, src any) ([]string, error) {
 	f.ast = parsed
 	n, ok := layer(f.pkg)
 	if !ok {
-		f.report(parsed.Package, "package %s is in no layer: place it in internal/test/lint/rules_test.go", f.pkg)
+		f.report(parsed.Package, "package %s is in no layer: place it in tests/lint/rules_test.go", f.pkg)
 		return f.findings, nil
 	}
 	f.layer = n
+	if _, isApart := testedPackage(f.pkg); isApart && !f.test {
+		f.report(parsed.Package, "%s is for test files: what they share belongs in internal/test", f.pkg)
+	}
 	for _, spec := range parsed.Imports {
 		imp, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
@@ -305,7 +287,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.test {
 		return
 	}
-	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backendtest" && f.pkg != "internal/test/storedflows" {
+	if imp == kitPath && !slices.Contains(kitUsers, f.pkg) {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {
@@ -322,7 +304,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
 	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
-		f.pkg != "examples/kafka_clients" && !within(f.pkg, "internal/test") {
+		f.pkg != "examples/kafka_clients" && !within(f.pkg, "internal/test") && !within(f.pkg, "tests") {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
 	}
 	if within(imp, "github.com/aws") && f.layer <= adapters && f.pkg != "stream/remote/bucket" &&
@@ -340,7 +322,6 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
 	case slices.Contains(sameLayer[f.pkg], to), isQueueImport(f.pkg, to):
 	case f.test && slices.Contains(helpers, to):
-	case f.test && f.pkg == "internal/copies/replica" && n == f.layer: // its tests copy whole engines
 	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
 	case n == f.layer:
 		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -16,10 +17,13 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// A pkg is a package whose own names are resolved. Imports are not loaded: the rules need only their paths.
+// rigDir has helpers that tests of several packages share. The rules follow a test into them.
+const rigDir = "internal/test/rig"
+
+// A pkg is a package whose own names and those of rigDir are resolved. Of other imports, the rules need only the paths.
 type pkg struct {
 	fset  *token.FileSet
-	files []*ast.File
+	files []*ast.File // with those of rigDir, if it imports that
 	info  types.Info
 }
 
@@ -39,16 +43,27 @@ func loadPackages(t *testing.T, sources map[string]string) (packages []*pkg) {
 		id := path.Join(path.Dir(name), f.Name.Name)
 		files[id] = append(files[id], f)
 	}
+	rigFiles := files[rigDir+"/rig"]
 	for id, files := range files {
-		p := pkg{fset, files, types.Info{Uses: map[*ast.Ident]types.Object{}}}
-		_, _ = (&types.Config{Error: func(error) {}}).Check(id, fset, files, &p.info)
-		packages = append(packages, &p)
+		p := &pkg{fset, files, types.Info{Uses: map[*ast.Ident]types.Object{}}}
+		config := types.Config{Error: func(error) {}}
+		config.Importer = importerFunc(func(path string) (*types.Package, error) {
+			if path != module+"/"+rigDir {
+				return nil, errors.ErrUnsupported
+			}
+			p.files = slices.Concat(p.files, rigFiles)
+			rig, _ := config.Check(path, fset, rigFiles, &p.info)
+			return rig, nil
+		})
+		_, _ = config.Check(id, fset, files, &p.info)
+		packages = append(packages, p)
 	}
 	return packages
 }
 
 func (p *pkg) inTest(pos token.Pos) bool {
-	return strings.HasSuffix(p.fset.Position(pos).Filename, "_test.go")
+	name := p.fset.Position(pos).Filename
+	return strings.HasSuffix(name, "_test.go") || path.Dir(name) == rigDir
 }
 
 // half returns the half of package stream that pos is in, or "".
@@ -133,6 +148,25 @@ func (p *pkg) importedNames(function token.Pos, bodies map[token.Pos]ast.Node) m
 		})
 	}
 	return used
+}
+
+// A test is judged together with the shared helpers that it calls.
+func TestRulesFollowTheRig(t *testing.T) {
+	sources := map[string]string{
+		rigDir + "/rig.go": `package rig
+			import ("testing/synctest"; "time"; "` + kitPath + `")
+			type Dir struct{}
+			func (Dir) Wait() { time.Sleep(1) }
+			func InBubble(fn func()) { kit.Slow(nil); synctest.Test(nil, fn) }`,
+		"stream/tests/engine/a_test.go": `package engine_test
+			import "` + module + "/" + rigDir + `"
+			func TestA() { rig.InBubble(func() { rig.Dir{}.Wait() }) }
+			func TestB() { rig.Dir{}.Wait() }`,
+	}
+	findings := checkPackages(t, sources)
+	kit.Eq(t, "findings", len(findings), 1)
+	kit.Contains(t, findings[0], "TestB sleeps")
+	kit.Eq(t, "tests with a long form", longForms(t, sources), map[string][]string{"stream/tests/engine": {"TestA"}})
 }
 
 // The rules that span files find what they are for, and nothing else.

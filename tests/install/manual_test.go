@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 // examplePrelude declares what an example may use besides its parameters ctx and eng.
@@ -96,8 +97,7 @@ func TestManualLinksResolve(t *testing.T) {
 	}
 }
 
-// Every page that code, a help text or an error names exists. Since this test reads all Go files, a change to the library
-// also invalidates the cached results of the others.
+// Every page that code, a help text or an error names exists.
 func TestPagesNamedInCodeExist(t *testing.T) {
 	for _, file := range findFiles(t, ".", ".go") {
 		for _, page := range pageName.FindAllString(readFile(t, file), -1) {
@@ -143,6 +143,7 @@ func pages(t *testing.T) []string {
 // findFiles lists the files under dir whose names end in suffix. It skips hidden directories.
 func findFiles(t *testing.T, dir, suffix string) (names []string) {
 	t.Helper()
+	repo.Watch(t)
 	kit.Check(t, fs.WalkDir(os.DirFS(root), dir, func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -160,6 +161,7 @@ func findFiles(t *testing.T, dir, suffix string) (names []string) {
 // readFile returns a file of the module with Unix line ends.
 func readFile(t *testing.T, name string) string {
 	t.Helper()
+	repo.Watch(t)
 	return strings.ReplaceAll(string(kit.Must(os.ReadFile(filepath.Join(root, name)))(t)), "\r\n", "\n")
 }
 

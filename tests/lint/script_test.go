@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 var (
@@ -36,8 +37,9 @@ func staleNames(script string, tests []string) (stale []string) {
 func TestScriptNamesExistingTests(t *testing.T) {
 	kit.Eq(t, "stale names", staleNames("# Tests\ncrash 'TestA|TestA$|TestAB$|TestC' 1", []string{"TestAB"}), []string{"TestA$", "TestC"})
 
+	repo.Watch(t)
 	var tests []string
-	kit.Check(t, filepath.WalkDir(moduleRoot, func(name string, _ os.DirEntry, err error) error {
+	kit.Check(t, filepath.WalkDir(repo.Root, func(name string, _ os.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(name, "_test.go") {
 			return err
 		}
@@ -47,6 +49,6 @@ func TestScriptNamesExistingTests(t *testing.T) {
 		}
 		return err
 	}))
-	script := kit.Must(os.ReadFile(filepath.Join(moduleRoot, ".ci", "run")))(t)
+	script := kit.Must(os.ReadFile(filepath.Join(repo.Root, ".ci", "run")))(t)
 	kit.Eq(t, "stale names in .ci/run", staleNames(string(script), tests), nil)
 }

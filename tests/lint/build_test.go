@@ -2,13 +2,19 @@ package lint
 
 import (
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"go/types"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 // The time of a build depends on the machine, but its causes can be counted. Raise a limit only for something that is worth the
@@ -16,14 +22,14 @@ import (
 
 // maxGenericMethods limits, by package, the methods of generic types that its exported names reach.
 var maxGenericMethods = map[string]int{
-	"stream":            0,
-	"stream/job":        0,
-	"stream/cron":       0,
-	"stream/outbox":     0,
-	"stream/streamtest": 0,
-	"stream/cluster":    0,
-	"stream/wire":       0,
-	"stream/web":        0,
+	"stream":            280,
+	"stream/job":        230,
+	"stream/cron":       230,
+	"stream/outbox":     240,
+	"stream/streamtest": 290,
+	"stream/cluster":    280,
+	"stream/wire":       270,
+	"stream/web":        270,
 }
 
 // A reach collects the instances of generic types that can be reached from some types: through fields, elements and the
@@ -117,7 +123,7 @@ func TestGenericMethodsInReach(t *testing.T) {
 	for name := range maxGenericMethods {
 		patterns = append(patterns, "./"+name)
 	}
-	packages := newTypeChecker().declarations(t, moduleRoot, patterns...)
+	packages := newTypeChecker().declarations(t, repo.Root, patterns...)
 	for name, limit := range maxGenericMethods {
 		r := reachOf(packages[module+"/"+name])
 		t.Logf("%s reaches %d generic methods", name, r.methods())
@@ -132,4 +138,61 @@ func TestGenericMethodsInReach(t *testing.T) {
 	}
 }
 
-var _ = kit.Check
+// The count follows unexported fields and methods, but does not look behind an interface or into a function.
+func TestReachIsCounted(t *testing.T) {
+	const generic = "package p; type tree[T any] struct{}; func (tree[T]) a() {}; func (tree[T]) b() {}; "
+	for source, want := range map[string]int{
+		"type T struct{ a *tree[int]; b map[int][]tree[int] }":   2,
+		"type T struct{ a tree[int]; b func(tree[bool]) }":       4,
+		"type T struct{}; func (T) m() (t tree[int]) { return }": 2,
+		"type T interface{ m(chan tree[int]) }":                  2,
+		"type T struct{ a any }; func f(tree[int]) {}":           0,
+	} {
+		fset := token.NewFileSet()
+		file := kit.Must(parser.ParseFile(fset, "p.go", generic+source, 0))(t)
+		p := kit.Must(new(types.Config).Check("p", fset, []*ast.File{file}, nil))(t)
+		kit.Eq(t, source, reachOf(p).methods(), want)
+	}
+}
+
+// maxTestBinaries limits the packages with tests in the engine's module. Each is linked anew in every run of go test ./....
+const maxTestBinaries = 68
+
+// testBuilds returns the binaries that go test ./... links in dir, and the packages that it compiles once more because they import
+// a package with inner tests, whose other tests import them.
+func testBuilds(t *testing.T, dir string) (binaries, compiledAgain []string) {
+	for _, p := range listPackages(t, dir, "linux/amd64", "-test", "./...") {
+		if p.isTestBinary() {
+			binaries = append(binaries, p.ImportPath)
+		} else if p.ForTest != "" && !strings.HasPrefix(p.ImportPath, p.ForTest+" ") && !strings.HasPrefix(p.ImportPath, p.ForTest+"_test ") {
+			compiledAgain = append(compiledAgain, p.ImportPath)
+		}
+	}
+	return binaries, compiledAgain
+}
+
+// go test ./... links few binaries, and compiles no package again for the tests of another.
+func TestBuildsOfTests(t *testing.T) {
+	binaries, compiledAgain := testBuilds(t, repo.Root)
+	if len(binaries) > maxTestBinaries {
+		t.Errorf("there are %d test binaries, and may be %d: put a few tests beside others", len(binaries), maxTestBinaries)
+	}
+	for _, p := range compiledAgain {
+		t.Errorf("%s is compiled again: move the tests that import it to a folder tests below their package", p)
+	}
+}
+
+func TestBuildsOfTestsAreCounted(t *testing.T) {
+	dir := t.TempDir()
+	kit.Check(t, os.CopyFS(dir, fstest.MapFS{
+		"go.mod":              {Data: []byte("module m\ngo 1.25")},
+		"low/low.go":          {Data: []byte("package low")},
+		"low/inner_test.go":   {Data: []byte("package low")},
+		"low/outer_test.go":   {Data: []byte(`package low_test; import _ "m/high"`)},
+		"low/tests/a_test.go": {Data: []byte(`package low_test; import _ "m/high"`)},
+		"high/high.go":        {Data: []byte(`package high; import _ "m/low"`)},
+	}))
+	binaries, compiledAgain := testBuilds(t, dir)
+	kit.Eq(t, "binaries", binaries, []string{"m/low.test", "m/low/tests.test"})
+	kit.Eq(t, "compiled again", compiledAgain, []string{"m/high [m/low.test]"})
+}

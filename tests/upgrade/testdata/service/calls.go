@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/upgrade"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/tests/upgrade"
 )
 
 func (s *Service) kindOf(o upgrade.Order) job.Kind[string] {

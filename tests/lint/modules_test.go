@@ -13,6 +13,7 @@ import (
 	"testing/fstest"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 // checkInstalledModules finds imports of internal packages in the modules below stream, which users install. The go
@@ -48,7 +49,8 @@ func uncoveredImports(t *testing.T, root fs.FS, name string) (findings []string)
 }
 
 func TestInstalledModulesUsePublicPackages(t *testing.T) {
-	modules, findings := checkInstalledModules(t, os.DirFS(moduleRoot))
+	repo.Watch(t)
+	modules, findings := checkInstalledModules(t, os.DirFS(repo.Root))
 	for _, f := range findings {
 		t.Error(f)
 	}

@@ -1,19 +1,19 @@
-//go:build released
+//go:build !released
 
 package main
 
 import (
 	"context"
 
-	"github.com/runnelmq/runnel/internal/test/upgrade"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/tests/upgrade"
 )
 
 const (
-	version          = "released"
-	stubbornAttempts = upgrade.QueueAttempts
+	version          = "checkout"
+	stubbornAttempts = upgrade.StubbornAttempts
 )
 
 func step[T any](ctx context.Context, name string, fn func(context.Context) (T, error)) (T, error) {
-	return job.Step(ctx, name, fn)
+	return job.Try(ctx, name, job.Retry{}, fn)
 }

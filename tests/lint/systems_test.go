@@ -10,11 +10,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
+
+// benchTag is the build tag of the benchmark's own tests.
+const benchTag = "benchtests"
 
 // A listedPackage is what go list says about a package.
 type listedPackage struct {
@@ -23,6 +28,7 @@ type listedPackage struct {
 	GoFiles    []string
 	ImportMap  map[string]string // from the path in the source to an ImportPath, where they differ
 	DepOnly    bool
+	ForTest    string // the p of such a variant
 }
 
 // isTestBinary reports whether p is the generated program that runs the tests of a package.
@@ -31,7 +37,8 @@ func (p listedPackage) isTestBinary() bool { return strings.HasSuffix(p.ImportPa
 // listPackages returns the packages that go list finds with these arguments on a target such as "windows/386", and their
 // dependencies, each after its imports.
 func listPackages(t *testing.T, dir, target string, args ...string) (packages []listedPackage) {
-	const fields = "ImportPath,Dir,GoFiles,ImportMap,DepOnly"
+	repo.Watch(t)
+	const fields = "ImportPath,Dir,GoFiles,ImportMap,DepOnly,ForTest"
 	system, arch, _ := strings.Cut(target, "/")
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps", "-json=" + fields}, args...)...)
 	cmd.Dir = dir
@@ -74,7 +81,7 @@ func (f importerFunc) Import(path string) (*types.Package, error) { return f(pat
 
 // check returns the errors of the packages at and below dir, with their tests, on a target such as "windows/386".
 func (c *typeChecker) check(t *testing.T, dir, target string) (findings []string) {
-	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "./..."))
+	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "-tags", benchTag, "./..."))
 	return findings
 }
 
@@ -120,7 +127,7 @@ func TestOtherSystems(t *testing.T) {
 	kit.LongOnly(t, "reads all dependencies for each system")
 	checker := newTypeChecker()
 	for _, target := range []string{"windows/386", "linux/386", "darwin/arm64", "freebsd/amd64"} {
-		for _, finding := range checker.check(t, moduleRoot, target) {
+		for _, finding := range slices.Concat(checker.check(t, repo.Root, target), checker.check(t, "..", target)) {
 			t.Errorf("%s: %s", target, finding)
 		}
 	}
@@ -129,7 +136,7 @@ func TestOtherSystems(t *testing.T) {
 // The benchmark that compares Runnel with its peers still fits the engine.
 func TestPeers(t *testing.T) {
 	kit.LongOnly(t, "needs the dependencies of bench/peers")
-	for _, finding := range newTypeChecker().check(t, filepath.Join(moduleRoot, "bench", "peers"), "linux/amd64") {
+	for _, finding := range newTypeChecker().check(t, filepath.Join(repo.Root, "bench", "peers"), "linux/amd64") {
 		t.Error(finding)
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/upgrade"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/outbox"
+	"github.com/runnelmq/runnel/tests/upgrade"
 )
 
 const shortPause = 20 * time.Millisecond

@@ -13,11 +13,11 @@ import (
 	"os"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/upgrade"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/wire"
+	"github.com/runnelmq/runnel/tests/upgrade"
 )
 
 type none = struct{}
