@@ -32,7 +32,7 @@ func staleNames(script string, tests []string) (stale []string) {
 	return stale
 }
 
-// Each test that .ci/run names exists. The script itself notices only a pattern of which no alternative is left, and only
+// Each test that a step of .ci/run names exists. The script itself notices only a pattern of which no alternative is left, and only
 // when that step runs.
 func TestScriptNamesExistingTests(t *testing.T) {
 	kit.Eq(t, "stale names", staleNames("# Tests\ncrash 'TestA|TestA$|TestAB$|TestC' 1", []string{"TestAB"}), []string{"TestA$", "TestC"})
@@ -49,6 +49,8 @@ func TestScriptNamesExistingTests(t *testing.T) {
 		}
 		return err
 	}))
-	script := kit.Must(os.ReadFile(filepath.Join(repo.Root, ".ci", "run")))(t)
-	kit.Eq(t, "stale names in .ci/run", staleNames(string(script), tests), nil)
+	for _, name := range []string{"gate.sh", "long.sh"} {
+		script := kit.Must(os.ReadFile(filepath.Join(repo.Root, ".ci", "steps", name)))(t)
+		kit.Eq(t, "stale names in "+name, staleNames(string(script), tests), nil)
+	}
 }
