@@ -2,6 +2,10 @@
 version: 2
 project_name: runnel
 
+before:
+  hooks:
+    - .ci/notices THIRD_PARTY_NOTICES
+
 builds:
   - main: ./cmd/runnel
     targets:
@@ -32,9 +36,11 @@ archives:
       mtime: "{{ .CommitDate }}"
     files:
       - src: LICENSE
-        info:
+        info: &text
           <<: *file
           mode: 0o644
+      - src: THIRD_PARTY_NOTICES
+        info: *text
 
 checksum:
   name_template: checksums.txt
@@ -44,7 +50,7 @@ dockers:
   - goarch: amd64
     image_templates: ["runnel:{{ .Version }}-amd64"]
     use: buildx
-    extra_files: [LICENSE]
+    extra_files: [LICENSE, THIRD_PARTY_NOTICES]
     build_flag_templates:
       - --platform=linux/amd64
       - --label=org.opencontainers.image.version={{ .Version }}
@@ -52,7 +58,7 @@ dockers:
   - goarch: arm64
     image_templates: ["runnel:{{ .Version }}-arm64"]
     use: buildx
-    extra_files: [LICENSE]
+    extra_files: [LICENSE, THIRD_PARTY_NOTICES]
     build_flag_templates:
       - --platform=linux/arm64
       - --label=org.opencontainers.image.version={{ .Version }}

@@ -5,8 +5,8 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    # Go and the runners also change in weeks without a commit.
-    - cron: "17 4 * * 1"
+    # Each night, the gate runs all its groups. Go and the runners also change without a commit.
+    - cron: "17 4 * * *"
   workflow_dispatch:
 
 permissions:
@@ -46,6 +46,11 @@ jobs:
       - name: Install what the gate expects
         run: .ci/apt-install btrfs-progs default-jdk-headless e2fsprogs maven npm squashfs-tools strace xfsprogs
       - run: .ci/run
+        if: github.event_name == 'push' || github.event_name == 'pull_request'
+        env:
+          BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
+      - run: .ci/run -all
+        if: github.event_name != 'push' && github.event_name != 'pull_request'
 
   test:
     strategy:
@@ -62,7 +67,8 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
-      - run: go test -run . ./... # with -run, the scenarios of queues use all backends
+      - run: go test -run . -tags benchtests ./... # with -run, the scenarios of queues use all backends
+      - run: go test -C tests ./...
 
   newest-go:
     runs-on: ubuntu-latest
@@ -74,7 +80,8 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: stable
-      - run: go test -run . ./... # with -run, the scenarios of queues use all backends
+      - run: go test -run . -tags benchtests ./... # with -run, the scenarios of queues use all backends
+      - run: go test -C tests ./...
 
   next-go:
     # Go's development branch can be broken for reasons of its own, which should not hold up a pull request.
