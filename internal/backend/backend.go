@@ -22,7 +22,7 @@
 //
 // # Adding a method
 //
-// Implement it in stream/backend*.go and, with a call, in package keeper. TestDoor in package stream fails until it has a case.
+// Implement it in stream/backend*.go and, with a call, in package keeper. TestDoor in stream/tests/queue fails until it has a case.
 package backend
 
 import (

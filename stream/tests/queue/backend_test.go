@@ -31,7 +31,7 @@ import (
 func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 	suite := string(kit.Must(os.ReadFile("backend_test.go"))(t))
 	methods := 0
-	for _, path := range kit.Must(filepath.Glob("../internal/backend/*.go"))(t) {
+	for _, path := range kit.Must(filepath.Glob("../../../internal/backend/*.go"))(t) {
 		var receiver string
 		for node := range ast.Preorder(kit.Must(parser.ParseFile(token.NewFileSet(), path, nil, 0))(t)) {
 			switch node := node.(type) {
