@@ -41,3 +41,33 @@ func TestEraseKeysLeavesNoBytes(t *testing.T) {
 	_, err = stream.EraseKeys(ctx, eng, "t", nil)
 	kit.Is(t, err, stream.ErrInvalidRecord)
 }
+
+// An empty value is no tombstone, and an empty key is a key. A record without a key does not count as one with the empty key.
+func TestEraseKeysTellsEmptyFromNil(t *testing.T) {
+	for name, c := range map[string]struct {
+		key, value []byte
+		found      int
+	}{
+		"empty value": {[]byte("ann"), []byte{}, 1},
+		"nil value":   {[]byte("ann"), nil, 0},
+		"empty key":   {[]byte{}, []byte("secret"), 1},
+		"nil key":     {nil, []byte("other"), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			eng := rig.OpenMemory(t)
+			rig.Create(t, eng, "t", 1)
+			p := rig.NewProducer(t, eng, stream.ProducerConfig{})
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Key: c.key, Value: c.value}))(t)
+			kit.Check(t, eng.Admin().AlterTopic(ctx, "t", map[string]string{"cleanup.policy": "compact"}))
+
+			info := kit.Must(stream.EraseKeys(ctx, eng, "t", []byte("ann"), []byte{}))(t)
+			kit.Eq(t, "result", info, stream.EraseInfo{Found: int64(c.found), Tombstones: c.found})
+			for _, r := range rig.ReadAll(t, eng, rig.TP("t", 0)) {
+				if r.Key != nil && r.Value != nil {
+					t.Errorf("key %q still has the value %q", r.Key, r.Value)
+				}
+			}
+		})
+	}
+}
