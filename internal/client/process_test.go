@@ -158,6 +158,45 @@ func TestProcessReturnsALateError(t *testing.T) {
 	})
 }
 
+// lateBatchScript is a lateScript whose input is as large as Process allows. It notes that size.
+type lateBatchScript struct{ lateScript }
+
+func (s *lateBatchScript) Poll(_ context.Context, max int) (int, error) {
+	if s.committed {
+		return 0, kafka.ErrClosed
+	}
+	return max, s.call(fmt.Sprint("poll:", max))
+}
+
+// The timeout may have caused an error that follows it, so Process tries again with fewer records. The error stands only if it is
+// fatal, or if it comes from a single record and does not name the context.
+func TestProcessTriesAgainAfterALateError(t *testing.T) {
+	const retry = "begin fn abort seek 100ms"
+	for name, c := range map[string]struct {
+		records int
+		failure error
+		want    string
+		err     error
+	}{
+		"many records":           {8, errBoom, "poll:8 " + retry + " poll:2 begin fn commit", kafka.ErrClosed},
+		"two records":            {2, errBoom, "poll:2 " + retry + " poll:1 begin fn commit", kafka.ErrClosed},
+		"a cancelled context":    {1, context.Canceled, "poll:1 " + retry + " poll:1 begin fn commit", kafka.ErrClosed},
+		"a context that expired": {1, context.DeadlineExceeded, "poll:1 " + retry + " poll:1 begin fn commit", kafka.ErrClosed},
+		"a fatal error":          {8, kafka.ErrFenced, "poll:8 begin fn abort seek", kafka.ErrFenced},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				driver := new(lateBatchScript)
+				driver.errs = map[string][]error{"fn": {c.failure}}
+				p := newProcess(driver)
+				p.MaxRecords = c.records
+				kit.Is(t, p.Run(t.Context()), c.err)
+				kit.Eq(t, "calls", strings.Join(driver.calls, " "), c.want)
+			})
+		})
+	}
+}
+
 // keepingScript keeps the function's context, as a function does that starts work in the background.
 type keepingScript struct {
 	script
