@@ -75,6 +75,34 @@ func TestKeyOfAMessageIsKnownForADay(t *testing.T) {
 	})
 }
 
+// A key that is used again after its day is known for another whole day, and no longer.
+func TestKeyThatIsUsedAgainIsKnownForAnotherDay(t *testing.T) {
+	withDaysRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("chat")
+		r.run(r.chat)
+		for _, text := range []string{"a", "b", "c"} {
+			r.post("chat", "key", text)
+			kit.Advance(day - time.Minute)
+			r.post("chat", "key", "dropped")
+			kit.Advance(2 * time.Minute)
+		}
+		r.wantEvents("a b c")
+	})
+}
+
+// A key makes a message a repeat only for the id that has had it.
+func TestIDsDoNotShareTheKeysOfMessages(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(r.chat)
+		for _, id := range []string{"a", "b"} {
+			r.enqueue(id)
+			r.post(id, "key", id)
+			kit.Advance(time.Second)
+		}
+		r.wantEvents("a b")
+	})
+}
+
 // Each round takes one item, so most messages come between two rounds.
 func TestMessagesPassToTheNextRound(t *testing.T) {
 	withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
@@ -147,6 +175,34 @@ func TestMessageAfterTheTimeoutStaysForTheNextCall(t *testing.T) {
 	})
 }
 
+// A release may rename the box of a call that waits. The call then shows and reads the new box, and keeps its timeout.
+func TestReceiveFollowsARenamedBox(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		receiveFrom := func(box string) func(ctxType, *textJob) error {
+			return func(ctx ctxType, j *textJob) error {
+				text, err := job.Receive[string](ctx, "item", box, time.Hour)
+				if err != nil {
+					return err
+				}
+				return j.Finish(ctx, text)
+			}
+		}
+		r.enqueue("a")
+		r.run(receiveFrom("old"))
+		before := r.eventsOf(r.get("a"))[0]
+		kit.Eq(r, "box before the release", before.Box, "old")
+
+		r.deploy()
+		r.run(receiveFrom("new"))
+		kit.Check(r, job.Send(r.Context(), r.q, "a", "old", "", "unread")) // this wakes the job
+		after := r.eventsOf(r.get("a"))[0]
+		kit.Eq(r, "box after the release", after.Box, "new")
+		kit.Eq(r, "end of the wait", after.Until, before.Until)
+		kit.Check(r, job.Send(r.Context(), r.q, "a", "new", "", "read"))
+		r.wantResult("a", "read")
+	})
+}
+
 func TestMessageOfAnotherTypeStaysUntilItIsRemoved(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.enqueue("chat")
@@ -185,6 +241,23 @@ func TestGoroutinesShareABox(t *testing.T) {
 	})
 }
 
+// wantRoomAfterReceive has a job read one message from its box, which is full of that text. This must make room for the text, and for no
+// more. It leaves the queue without handlers.
+func (r *rig) wantRoomAfterReceive(id, text string) {
+	r.Helper()
+	r.run(func(ctx ctxType, j *textJob) error {
+		if _, err := job.Receive[string](ctx, "one", "box", 0); err != nil {
+			return err
+		}
+		return job.Sleep(ctx, "rest", day)
+	})
+	kit.Advance(time.Second)
+	r.post(id, "", text)
+	kit.Is(r, job.Send(r.Context(), r.q, id, "box", "", 1), stream.ErrBufferFull)
+	r.deploy()
+}
+
+// Send refuses a message that is beyond the limits, or that its box has no room for. A message that is read gives its bytes back.
 func TestLimitsOfMail(t *testing.T) {
 	withDaysRig(t, job.Config{}, func(r *rig) {
 		ctx := r.Context()
@@ -193,11 +266,13 @@ func TestLimitsOfMail(t *testing.T) {
 		kit.Is(r, job.Send(ctx, r.q, "a", "box", strings.Repeat("k", 1025), 1), stream.ErrInvalidRecord)
 		kit.Is(r, job.Send(ctx, r.q, "a", "box", "", func() {}), stream.ErrInvalidRecord)
 		kit.Is(r, job.Send(ctx, r.q, "a", "box", "", strings.Repeat("v", stream.MaxJobValue)), stream.ErrRecordTooLarge)
+		largest := strings.Repeat("v", stream.MaxJobValue-2)
 		for range 256 {
-			r.post("a", "", strings.Repeat("v", stream.MaxJobValue-2))
+			r.post("a", "", largest)
 		}
 		kit.Is(r, job.Send(ctx, r.q, "a", "box", "key", 1), stream.ErrBufferFull)
 		kit.Check(r, job.Send(ctx, r.q, "a", "other", "", 1))
+		r.wantRoomAfterReceive("a", largest)
 
 		r.cancel(stream.JobFilter{ID: "a"}, 1)
 		r.enqueue("a")
@@ -206,5 +281,17 @@ func TestLimitsOfMail(t *testing.T) {
 		r.run(r.chat)
 		r.wantLog(1, "job is dead", "without a stream.JobID", "kind=flow")
 		r.wantEvents("new")
+	})
+}
+
+// A box holds 10 000 messages, however small they are. One that has been read does not count.
+func TestBoxLimitsTheNumberOfItsMessages(t *testing.T) {
+	kit.LongOnly(t, "sends 10 000 messages")
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		for range 10_000 {
+			r.post("a", "", "v")
+		}
+		r.wantRoomAfterReceive("a", "v")
 	})
 }
