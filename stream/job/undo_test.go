@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -331,6 +332,50 @@ func TestDeadlineCancelsTheTree(t *testing.T) {
 		r.runNow(stream.JobFilter{ID: "dies"}, 1)
 		r.wantJob("dies", stream.JobFinished, 0, "its deadline has passed")
 	})
+}
+
+// No child starts from its parent's deadline on, even if the queue has yet to cancel the parent. Here the clock steps to the deadline,
+// so the timer of the parent's topic is late. Neither the child's own later deadline nor a child that has started before there was any
+// deadline changes that. (G27)
+func TestDeadlineHoldsBackAChildAtOnce(t *testing.T) {
+	for name, hasEarlierChild := range map[string]bool{"the first child": false, "a later child": true} {
+		t.Run(name, func(t *testing.T) {
+			backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
+				var skew atomic.Int64
+				options := stream.Options{WallClock: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }}
+				// The second worker finds the parent's topic empty, so the queue does not look there again.
+				config := job.Config{Workers: 2, Queue: stream.QueueConfig{Topics: []string{"jobs", "more"}}}
+				runRig(t, kind, options, config, func(r *rig) {
+					deadline := time.Now().Add(time.Minute).Truncate(time.Second)
+					r.run(func(ctx ctxType, j *textJob) error {
+						switch j.ID {
+						case "earlier":
+							return errOf(job.All[int](ctx, "all", r.squareOf(2)))
+						case "parent":
+							child := r.child("child", stream.NotAfter(deadline.Add(day)))
+							child.Topic = "more"
+							return errOf(job.All[struct{}](ctx, "all", child))
+						}
+						r.record("child")
+						if j.Attempt > 1 {
+							return nil
+						}
+						time.Sleep(1500 * time.Millisecond) // the parent is suspended by then
+						skew.Store(int64(time.Until(deadline)))
+						return stream.RetryAfter(0, errBroken)
+					})
+					if hasEarlierChild {
+						r.enqueue("earlier")
+						r.wantJob("earlier", stream.JobFinished, 1, "")
+					}
+					r.enqueue("parent", stream.NotAfter(deadline))
+					kit.Advance(10 * time.Second)
+					r.wantEvents("child")
+					r.wantJob("parent", stream.JobFinished, 0, "its deadline has passed")
+				})
+			})
+		})
+	}
 }
 
 func TestManyJobsAreUndoneAtOnce(t *testing.T) {
