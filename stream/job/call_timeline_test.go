@@ -101,6 +101,46 @@ func TestTimelineTellsWhatHasHappened(t *testing.T) {
 	}
 }
 
+// Each event that makes a job wait says until when. A step that has succeeded since has no next attempt.
+func TestTimelineTellsWhenAWaitEnds(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		began := time.Now()
+		wantWaits := func(id string, want ...string) {
+			r.Helper()
+			var waits []string
+			for _, e := range r.eventsOf(r.get(id)) {
+				if !e.Until.IsZero() {
+					waits = append(waits, fmt.Sprint(e.Kind, " ", e.Outcome, " ", e.Until.Sub(began).Round(time.Minute)))
+				}
+			}
+			kit.Eq(r, "waits of "+id, waits, want)
+		}
+		for _, id := range []string{"snooze", "failure", "sleep", "step"} {
+			r.enqueue(id)
+		}
+		r.run(func(ctx ctxType, j *textJob) error {
+			switch j.ID {
+			case "snooze":
+				return stream.Snooze(time.Hour)
+			case "failure":
+				return stream.RetryAfter(2*time.Hour, errBroken)
+			case "sleep":
+				return job.Sleep(ctx, "rest", 3*time.Hour)
+			}
+			return errOf(r.try(ctx, "step", job.Retry{}, failFirst(1)))
+		})
+		wantWaits("snooze", "attempt snoozed 1h0m0s")
+		wantWaits("failure", "attempt failed 2h0m0s")
+		wantWaits("sleep", "sleep waiting 3h0m0s")
+		wantWaits("step", "step waiting 1m0s", "attempt failed 1m0s")
+
+		kit.Must(r.q.Jobs().Reschedule(r.Context(), stream.JobFilter{ID: "snooze"}, began.Add(4*time.Hour)))(r)
+		wantWaits("snooze", "attempt snoozed 1h0m0s", "change rescheduled 4h0m0s")
+		kit.Advance(time.Minute)
+		wantWaits("step", "attempt failed 1m0s")
+	})
+}
+
 func TestLongTimelineKeepsItsFirstAndLastEvents(t *testing.T) {
 	withDaysRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: -1}}, func(r *rig) {
 		r.enqueue("a")
