@@ -17,7 +17,7 @@ type probe struct {
 
 // newProducer opens a producer, and notes which backend has answered.
 func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
-	return c.NewProducer(backend.WithProbe(ctx, func(backend backend.Finder) { p.found.Store(&backend) }), config)
+	return c.NewProducer(backend.WithProbe(ctx, func(finder backend.Finder) { p.found.Store(&finder) }), config)
 }
 
 func (p *probe) backend() backend.Finder { return *cmp.Or(p.found.Load(), new(backend.Finder)) }

@@ -55,12 +55,13 @@ func List(ctx context.Context, store remote.Store) (Summary, error) {
 		Engine: head.Engine, Service: head.Service, From: time.UnixMilli(f.firstTime(ctx)), To: time.UnixMilli(head.AsOf),
 		Increment: head.Number, Term: head.Term, Rank: head.Rank, Released: head.Released, Sync: head.Sync,
 		Lease: head.takeoverDelay(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
-		Extents: len(f.manifest.extents()),
+		Extents: len(f.manifest.Metadata),
 	}
 	for _, l := range f.manifest.Logs {
 		h.Files += len(l.Files)
 		for _, file := range l.Files {
 			h.Bytes += file.Size
+			h.Extents += len(file.Extents)
 		}
 	}
 

@@ -131,8 +131,6 @@ func unlz4(dst, src []byte, limit int) ([]byte, error) {
 	return readAll(dst, dec, limit)
 }
 
-// newZstdDecoder returns a decoder that goes no further than the capacity of what it appends to. The window lies in
-// there too, so it may be as large as it likes; the decoder's limit on memory would limit the window.
 // ZstdDecoder is a *zstd.Decoder, for the same reason as ZstdEncoder.
 type ZstdDecoder interface {
 	DecodeAll(src, dst []byte) ([]byte, error)
@@ -140,6 +138,8 @@ type ZstdDecoder interface {
 	io.Reader
 }
 
+// newZstdDecoder returns a decoder that goes no further than the capacity of what it appends to. The window lies in
+// there too, so it may be as large as it likes; the decoder's limit on memory would limit the window.
 func newZstdDecoder() *zstd.Decoder {
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true),
 		zstd.WithDecoderMaxWindow(1<<31))

@@ -59,6 +59,14 @@ type iterator interface {
 	Close() error
 }
 
+// asIterator keeps a nil pointer from becoming an iterator that is not nil.
+func asIterator(it *pebble.Iterator, err error) (iterator, error) {
+	if err != nil {
+		return nil, err
+	}
+	return it, nil
+}
+
 // tableInfo describes one of the database's table files.
 type tableInfo struct {
 	name string
@@ -78,7 +86,7 @@ type usage struct {
 type pebbleDatabase struct{ *pebble.DB }
 
 func (d pebbleDatabase) Iterate(from, to []byte) (iterator, error) {
-	return d.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	return asIterator(d.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to}))
 }
 
 func (d pebbleDatabase) Apply(b writeBatch, o *pebble.WriteOptions) error {
@@ -127,7 +135,7 @@ func (d pebbleDatabase) Usage() usage {
 type pebbleSnapshot struct{ *pebble.Snapshot }
 
 func (s pebbleSnapshot) Iterate(from, to []byte) (iterator, error) {
-	return s.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	return asIterator(s.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to}))
 }
 
 // writeBatch is a *pebble.Batch. It is not an interface, through which every key would escape to the heap. Its methods are not
