@@ -200,4 +200,5 @@ var Verbs = map[string]func(p stream.Producer, ctx context.Context, r *stream.Re
 	},
 }
 
+// Jobs0 is the partition in which most tests of queues have their jobs.
 var Jobs0 = TP("jobs", 0)

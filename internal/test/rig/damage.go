@@ -117,7 +117,7 @@ func (w *DamagedDir) Batch(p stream.TopicPartition, offset int64) batchLocation 
 	return bs[i]
 }
 
-// Flip inverts a byte of a file, zero clears some.
+// Flip inverts a byte of a file, Zero clears some.
 func (w *DamagedDir) Flip(file string, pos int64) {
 	w.T.Helper()
 	w.Change(file, func(b []byte) []byte { b[pos] ^= 0xff; return b })

@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// OpenMemory returns an engine that is closed at the end of the test.
 func OpenMemory(t *testing.T) *stream.Engine {
 	t.Helper()
 	eng := kit.Must(stream.OpenMemory(nil))(t)
@@ -28,7 +29,7 @@ var IgnoreBroker = goleak.IgnoreAnyFunction("os/exec.(*Cmd).Wait")
 type Dir struct {
 	T    *testing.T
 	FS   vfs.FS   // for inspection; on a real disk the engine has its own
-	Sim  *vfs.Sim // fs, if it is the simulation
+	Sim  *vfs.Sim // FS, if it is the simulation
 	Disk bool
 	Dir  string
 	Eng  *stream.Engine
@@ -37,16 +38,16 @@ type Dir struct {
 // OnFileSystems runs fn on the heap, on a simulated disk and, with -long, under Windows' rules and on a real one.
 func OnFileSystems(t *testing.T, fn func(t *testing.T, g *Dir)) {
 	t.Helper()
-	t.Run("memory", func(t *testing.T) { (&Dir{T: t, FS: vfs.NewMemory(), Dir: "/data"}).Stand(fn) })
+	t.Run("memory", func(t *testing.T) { (&Dir{T: t, FS: vfs.NewMemory(), Dir: "/data"}).Run(fn) })
 	t.Run("simulation", func(t *testing.T) { OnSim(t, fn) })
 	t.Run("windows", func(t *testing.T) {
 		kit.Slow(t)
 		sim := vfs.NewSim(1).UseWindowsRules()
-		(&Dir{T: t, FS: sim, Sim: sim, Dir: "/data"}).Stand(fn)
+		(&Dir{T: t, FS: sim, Sim: sim, Dir: "/data"}).Run(fn)
 	})
 	t.Run("disk", func(t *testing.T) {
 		kit.Slow(t)
-		(&Dir{T: t, FS: vfs.NewDisk(), Disk: true, Dir: t.TempDir()}).Stand(fn)
+		(&Dir{T: t, FS: vfs.NewDisk(), Disk: true, Dir: t.TempDir()}).Run(fn)
 	})
 }
 
@@ -54,10 +55,11 @@ func OnFileSystems(t *testing.T, fn func(t *testing.T, g *Dir)) {
 func OnSim(t *testing.T, fn func(t *testing.T, g *Dir)) {
 	t.Helper()
 	sim := vfs.NewSim(1)
-	(&Dir{T: t, FS: sim, Sim: sim, Dir: "/data"}).Stand(fn)
+	(&Dir{T: t, FS: sim, Sim: sim, Dir: "/data"}).Run(fn)
 }
 
-func (g *Dir) Stand(fn func(t *testing.T, g *Dir)) {
+// Run calls fn, and closes the engine and the file system at the end of the test.
+func (g *Dir) Run(fn func(t *testing.T, g *Dir)) {
 	g.T.Helper()
 	g.T.Cleanup(func() {
 		g.Close()

@@ -149,8 +149,6 @@ func Explained(t testing.TB, eng *stream.Engine, p stream.TopicPartition, names 
 
 func IsClosed(err error) bool { return errors.Is(err, stream.ErrClosed) }
 
-func IsA(err, want error) bool { return errors.Is(err, want) }
-
 // PollAll polls until the member is closed.
 func (m *GroupMember) PollAll(t *testing.T) {
 	for {

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// MetaFixture is an engine with topics a and b. Each has 20 records, and metaGroups groups have committed offset 5.
+// MetaFixture is an engine with topics a and b. Each has 20 records, and MetaGroups groups have committed offset 5.
 type MetaFixture struct {
 	*testing.T
 	Sim    *vfs.Sim

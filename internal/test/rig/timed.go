@@ -222,8 +222,8 @@ func (g *TimedDir) ConfigOf(topic string) map[string]string {
 	return kit.Must(g.Eng.Admin().Topics(g.T.Context(), topic))(g.T)[0].Config
 }
 
-// Write2 appends one record with a key.
-func (g *TimedDir) Write2(to stream.TopicPartition) {
+// WriteWithKey appends one record with a key.
+func (g *TimedDir) WriteWithKey(to stream.TopicPartition) {
 	g.T.Helper()
 	g.WriteWith(stream.ProducerConfig{}, to, 1, 0, func(_ int, r *stream.Record) { r.Key = []byte("k") })
 }
@@ -353,8 +353,8 @@ func (g *TimedDir) SegmentsOf(p stream.TopicPartition) int {
 	return n
 }
 
-// Hundred creates a topic with a hundred segments. None has expired, however long the writes took.
-func (g *TimedDir) Hundred(retention time.Duration) stream.TopicPartition {
+// WriteHundredSegments creates a topic with a hundred segments. None has expired, however long the writes took.
+func (g *TimedDir) WriteHundredSegments(retention time.Duration) stream.TopicPartition {
 	g.T.Helper()
 	g.Topic("a", stream.TopicConfig{Retention: retention})
 	for g.segmentsOrNone() < 100 {
@@ -393,8 +393,8 @@ func (g *TimedDir) Holes(p stream.TopicPartition) (n int, damage []*stream.Corru
 	return
 }
 
-// Small creates topic "a" with many small segments to compact. With its final settings they all fit in one segment.
-func (g *TimedDir) Small(segments int) {
+// WriteSmallSegments creates topic "a" with many small segments to compact. With its final settings they all fit in one segment.
+func (g *TimedDir) WriteSmallSegments(segments int) {
 	g.T.Helper()
 	g.Topic("a", stream.TopicConfig{})
 	for n := 0; n < segments; _, n = LogBytes(g.T, g.FS, "/data", TP("a", 0)) {

@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -192,7 +193,7 @@ func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 		time.Sleep(time.Minute)
 		got := rig.Committed(t, m, rig.TP("a", 0))
 		for i := range int64(3) {
-			if err := <-errs; got == 5+i && !rig.IsA(err, stream.ErrOutcomeUnknown) {
+			if err := <-errs; got == 5+i && !errors.Is(err, stream.ErrOutcomeUnknown) {
 				t.Errorf("%d is committed, and the answer was: %v", got, err)
 			}
 		}

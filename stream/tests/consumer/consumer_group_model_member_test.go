@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
@@ -237,7 +238,7 @@ func (m *stepMember) round() bool {
 
 // allow fails the test on an error for which the member has given no reason. It reports whether err is nil.
 func (m *stepMember) allow(call string, err error, also ...error) bool {
-	if err == nil || rig.IsA(err, context.Canceled) {
+	if err == nil || errors.Is(err, context.Canceled) {
 		return err == nil
 	}
 	m.g.locked(func() {
@@ -246,9 +247,9 @@ func (m *stepMember) allow(call string, err error, also ...error) bool {
 			also = append(also, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration,
 				stream.ErrRebalance, stream.ErrNotAssigned)
 		}
-		if m.crashed || m.fenced && rig.IsA(err, stream.ErrFenced) {
+		if m.crashed || m.fenced && errors.Is(err, stream.ErrFenced) {
 			m.stopping = true
-		} else if !slices.ContainsFunc(also, func(want error) bool { return rig.IsA(err, want) }) {
+		} else if !slices.ContainsFunc(also, func(want error) bool { return errors.Is(err, want) }) {
 			m.g.fail("%s: %s: %v", m.name, call, err)
 			m.stopping = true
 			m.interrupt()

@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -270,7 +271,7 @@ func (m *modelMember) allow(err error) {
 		nil, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration, stream.ErrRebalance,
 		stream.ErrNoSubscription,
 	} {
-		if rig.IsA(err, want) {
+		if errors.Is(err, want) {
 			return
 		}
 	}
@@ -355,7 +356,7 @@ func (m *modelMember) commit(p stream.TopicPartition) {
 			m.CommitAsync(stream.Offsets{p: {Offset: at, Metadata: "explicit"}}, func(_ stream.Offsets, err error) {
 				// The commit may finish after the consumer has closed, or after an evicted static member has rejoined under a
 				// new id.
-				if !rig.IsClosed(err) && !rig.IsA(err, stream.ErrFenced) {
+				if !rig.IsClosed(err) && !errors.Is(err, stream.ErrFenced) {
 					m.allow(err)
 				}
 			})

@@ -85,7 +85,7 @@ func TestLagIsExactOverHoles(t *testing.T) {
 		_, err := m.Lag(t.Context(), rig.TP("a", 2))
 		kit.Is(t, err, stream.ErrNotAssigned)
 		time.Sleep(time.Minute)
-		g.Write2(rig.TP("a", 1))
+		g.WriteWithKey(rig.TP("a", 1))
 		time.Sleep(90 * time.Second)
 		kit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
 		kit.Check(t, m.Close(t.Context()))

@@ -49,7 +49,7 @@ func TestProcessDrains(t *testing.T) {
 					kit.Pause(ctx, work)
 					return c.result
 				})
-				if !rig.IsA(err, context.Canceled) || c.also != nil && !rig.IsA(err, c.also) {
+				if !errors.Is(err, context.Canceled) || c.also != nil && !errors.Is(err, c.also) {
 					t.Errorf("Process: %v", err)
 				}
 				kit.Eq(t, "time", time.Since(ended).Round(time.Second), c.took)

@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -44,7 +45,7 @@ func TestEnsureTopic(t *testing.T) {
 			{topic: "a/b", err: stream.ErrInvalidTopic},
 		} {
 			got, err := a.EnsureTopic(t.Context(), step.topic, step.config)
-			if !rig.IsA(err, step.err) {
+			if !errors.Is(err, step.err) {
 				t.Fatalf("%+v: %v", step, err)
 			}
 			kit.Eq(t, "change", got, step.want)
@@ -57,7 +58,7 @@ func TestEnsureTopic(t *testing.T) {
 
 		a = g.Reopen(func(o *stream.Options) { o.ReadOnly = true }).Admin()
 		kit.Eq(t, "after a restart", kit.Must(a.Topics(t.Context(), "a"))(t)[0], info)
-		if _, err := a.EnsureTopic(t.Context(), "a", stream.TopicConfig{}); !rig.IsA(err, stream.ErrReadOnly) {
+		if _, err := a.EnsureTopic(t.Context(), "a", stream.TopicConfig{}); !errors.Is(err, stream.ErrReadOnly) {
 			t.Errorf("read-only: %v", err)
 		}
 	})

@@ -17,7 +17,7 @@ func TestClockJumpsForward(t *testing.T) {
 		t.Run(by.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 				// Without the jump, all records would expire after 36 hours.
-				a := g.Hundred(by / 2)
+				a := g.WriteHundredSegments(by / 2)
 				if by > 3*24*time.Hour {
 					g.Alter("a", map[string]string{"retention.ms": fmt.Sprint((36 * time.Hour).Milliseconds())})
 				}
@@ -59,7 +59,7 @@ func TestClockJumpsForward(t *testing.T) {
 // A suspect clock is trusted after a day and no sooner. Another jump restarts that day (F8).
 func TestClockIsTrustedAfterADay(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-		a := g.Hundred(20 * 24 * time.Hour)
+		a := g.WriteHundredSegments(20 * 24 * time.Hour)
 		g.Off.Add(int64(2 * time.Hour)) // nothing is too old for it
 		kit.Advance(23 * time.Hour)
 		kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
@@ -81,7 +81,7 @@ func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
 		t.Run(after.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-				a := g.Hundred(1000 * time.Hour)
+				a := g.WriteHundredSegments(1000 * time.Hour)
 				kit.Advance(time.Minute)
 				g.Off.Add(int64(2 * time.Hour))
 				kit.Advance(after)
@@ -100,7 +100,7 @@ func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 // Once a jump is reverted, it removes nothing more. A later jump is reported again (F8).
 func TestClockJumpsForthAndBack(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-		a := g.Hundred(48 * time.Hour)
+		a := g.WriteHundredSegments(48 * time.Hour)
 		for i := range 3 {
 			before := rig.StartOf(t, g.Eng, a)
 			g.Off.Add(int64(30 * 24 * time.Hour))
@@ -168,7 +168,7 @@ func TestClockJumpsBack(t *testing.T) {
 // Downtime counts as a jump, so a clock that jumps while the engine is closed wipes nothing either (F8).
 func TestClockJumpsWhileClosed(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-		a := g.Hundred(48 * time.Hour)
+		a := g.WriteHundredSegments(48 * time.Hour)
 		kit.Advance(time.Minute)
 		g.Close()
 		g.Off.Add(int64(365 * 24 * time.Hour))
@@ -193,7 +193,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 // (F8, A11).
 func TestRetentionInShortRuns(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-		a := g.Hundred(48 * time.Hour)
+		a := g.WriteHundredSegments(48 * time.Hour)
 		kit.Advance(time.Minute)
 		for range 12 * 5 { // days
 			g.Close()

@@ -226,7 +226,7 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 		g.Reopen()
 		a := rig.TP("a", 0)
 		const before = 300 // not counted, because the pass may be over by the time that small returns
-		g.Small(before)
+		g.WriteSmallSegments(before)
 		kit.Advance(10 * time.Minute)
 		if n := g.SegmentsOf(a); n > before/2 {
 			t.Errorf("%d segments are left of %d", n, before)
@@ -249,7 +249,7 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 		for i := range int32(others) {
 			g.Write(rig.TP("b", i), 1, 0)
 		}
-		g.Small(252)
+		g.WriteSmallSegments(252)
 		p := rig.NewProducer(t, g.Eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for range 100 {
 			for i := range int32(others) {

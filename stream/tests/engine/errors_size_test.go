@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -25,7 +26,7 @@ func TestRecordTooLargeNamesTheLimit(t *testing.T) {
 			kit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"max.message.bytes": c.topic}))
 			p := rig.NewProducer(t, eng, stream.ProducerConfig{MaxMessageBytes: c.producer})
 			_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1000)})
-			if !rig.IsA(err, stream.ErrRecordTooLarge) || !strings.HasSuffix(err.Error(), c.want) {
+			if !errors.Is(err, stream.ErrRecordTooLarge) || !strings.HasSuffix(err.Error(), c.want) {
 				t.Errorf("got %v, want %s", err, c.want)
 			}
 		}

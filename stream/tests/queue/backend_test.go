@@ -55,10 +55,10 @@ func TestDoorHasNoMethodWithoutACase(t *testing.T) {
 // One job goes through every method of package backend, with the same results on each backend. The scenarios of this package have the
 // edge cases, the crashes and the races, through the public methods.
 func TestDoor(t *testing.T) {
-	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) { runQueueRig(t, kind, 0, checkDoor) }) // Each may skip some
+	backendtest.EachAlone(t, func(t *testing.T, kind backendtest.Kind) { runQueueRig(t, kind, 0, checkBackend) }) // Each may skip some
 }
 
-func checkDoor(t *testing.T, r *queueRig) {
+func checkBackend(t *testing.T, r *queueRig) {
 	ctx := r.ctx
 	q := r.queue(stream.QueueConfig{KeepFinished: time.Hour})
 	backend := hidden.Of(r.jobsOf("q")).Backend
@@ -72,7 +72,7 @@ func checkDoor(t *testing.T, r *queueRig) {
 
 	_, err = backend.OpenIntake(ctx, "q", "other")
 	kit.Is(t, err, stream.ErrInvalidConfig)
-	parent := enqueueThroughDoor(r, kit.Must(backend.OpenIntake(ctx, "q", "jobs"))(t))
+	parent := enqueueThroughIntake(r, kit.Must(backend.OpenIntake(ctx, "q", "jobs"))(t))
 	kit.Eq(t, "job", kit.Must(backend.GetJob(ctx, "q", "p"))(t).Offset, parent.Offset)
 	finder := api.Finder(backend)
 	name, state, err := finder.FindOpenJob(ctx, "jobs", "p")
@@ -150,8 +150,8 @@ func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 	kit.Eq(t, "survey", fmt.Sprintln(s.Name, s.Err, s.Info.Ready, s.Pace.Accepted), "q <nil> 2 1\n")
 }
 
-// enqueueThroughDoor stores the job "p", a duplicate and a replacement. It returns the place of the last.
-func enqueueThroughDoor(r *queueRig, intake api.Intake) ledger.Place {
+// enqueueThroughIntake stores the job "p", a duplicate and a replacement. It returns the place of the last.
+func enqueueThroughIntake(r *queueRig, intake api.Intake) ledger.Place {
 	t, ctx := r.t, r.ctx
 	at := func(offset int64) ledger.Place { return ledger.Place{TopicPartition: rig.Jobs0, Offset: offset} }
 	r.ok(intake.CheckDeadlines(ctx))

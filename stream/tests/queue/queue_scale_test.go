@@ -31,7 +31,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 	if kit.Long() {
 		g.FS, g.Disk, g.Dir = vfs.NewDisk(), true, t.TempDir()
 	}
-	g.Stand(func(t *testing.T, g *rig.Dir) {
+	g.Run(func(t *testing.T, g *rig.Dir) {
 		r, rng := &queueRig{t: t, ctx: t.Context(), eng: g.Open()}, kit.Rand(t)
 		rig.Create(t, r.eng, "jobs", partitions)
 		for i := range partitions * 10 {
