@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/tests/repo"
 )
 
 var pinnedCommit = regexp.MustCompile(regexp.QuoteMeta(module) + ` v\S+-([0-9a-f]{12})\n`)
@@ -24,6 +25,7 @@ func TestAdaptersRequireARecentEngine(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(root, ".git")); err != nil || noGit != nil {
 		t.Skip("needs git and the repository")
 	}
+	repo.Watch(t)
 	shallow, err := exec.Command("git", "-C", root, "rev-parse", "--is-shallow-repository").Output()
 	if err != nil || string(shallow) != "false\n" {
 		t.Skip("needs the repository's history")

@@ -4,7 +4,7 @@
 // The layers. A package may import the packages on lower layers and the base. rules_test.go lists the imports within one layer,
 // and the packages that test files may import from any layer. A package that is in no layer is an error.
 //
-//	5      cmd  bench  examples  tests  x/tests     programs and suites; packages of one of them may import each other
+//	5      cmd  bench  examples  tests              programs and suites; packages of one of them may import each other
 //	4      the packages below stream                but for stream/remote
 //	       internal/workers  internal/tool  internal/test
 //	3      internal/copies <─ internal/broker <─ stream <─ internal/internals
@@ -37,13 +37,13 @@
 //	the examples are exempt from that, and import nothing internal, so that users can copy them
 //	the tests of stream are in package stream_test, so that stream is compiled once
 //	a test file is named after a file or a subdirectory of its package, or after a role such as helpers or example
-//	a folder x/tests has only test files, and they are named after the files of x
+//	a folder x/tests has only test files, and they count as tests of x
 //	each function that usercode.CalledBy looks for exists
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //
 // The counts that keep builds quick, in build_test.go:
 //
-//	the methods of generic types that each public package reaches; none is pebble's or btree's
+//	the methods of generic types that the main public packages reach; none is pebble's or btree's
 //	the test binaries of go test ./...
 //	no package is compiled again for the tests of another
 //

@@ -50,20 +50,31 @@ var layers = map[string]int{
 	"stream":             3,
 	"internal/internals": 3,
 
-	"internal/workers/…":   4,
-	"internal/tool/…":      4,
-	"internal/test/…":      4,
-	"stream/wire":          4,
-	"stream/cluster":       4,
-	"stream/prom":          4,
-	"stream/cron":          4,
-	"stream/job":           4,
-	"stream/outbox":        4,
-	"stream/streamtest":    4,
-	"stream/inspect":       4,
-	"stream/web":           4,
-	"stream/remote/bucket": 4,
-	"tests/crash":          4,
+	"internal/workers/…":        4,
+	"internal/tool":             4,
+	"internal/tool/move":        4,
+	"internal/tool/offline":     4,
+	"internal/tool/ops":         4,
+	"internal/tool/pages":       4,
+	"internal/test":             4,
+	"internal/test/backendtest": 4,
+	"internal/test/history":     4,
+	"internal/test/livedir":     4,
+	"internal/test/realkafka":   4,
+	"internal/test/realminio":   4,
+	"internal/test/rig":         4,
+	"internal/test/storedflows": 4,
+	"stream/wire":               4,
+	"stream/cluster":            4,
+	"stream/prom":               4,
+	"stream/cron":               4,
+	"stream/job":                4,
+	"stream/outbox":             4,
+	"stream/streamtest":         4,
+	"stream/inspect":            4,
+	"stream/web":                4,
+	"stream/remote/bucket":      4,
+	"tests/crash":               4,
 
 	"cmd/…":               program,
 	"bench/…":             program,
@@ -165,9 +176,6 @@ var fileFuncs = map[string][]string{
 
 // layer returns the layer of a package; pkg is its directory below the module's root.
 func layer(pkg string) (int, bool) {
-	if _, isApart := testedPackage(pkg); isApart {
-		return program, true
-	}
 	if n, ok := layers[pkg]; ok {
 		return n, true
 	}
@@ -219,15 +227,18 @@ func check(name string, src any) ([]string, error) {
 		return nil, err
 	}
 	f.ast = parsed
+	if tested, isApart := testedPackage(f.pkg); isApart {
+		if !f.test {
+			f.report(parsed.Package, "%s is for test files: what they share belongs in internal/test", f.pkg)
+		}
+		f.pkg = tested
+	}
 	n, ok := layer(f.pkg)
 	if !ok {
 		f.report(parsed.Package, "package %s is in no layer: place it in tests/lint/rules_test.go", f.pkg)
 		return f.findings, nil
 	}
 	f.layer = n
-	if _, isApart := testedPackage(f.pkg); isApart && !f.test {
-		f.report(parsed.Package, "%s is for test files: what they share belongs in internal/test", f.pkg)
-	}
 	for _, spec := range parsed.Imports {
 		imp, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
@@ -322,6 +333,7 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
 	case slices.Contains(sameLayer[f.pkg], to), isQueueImport(f.pkg, to):
 	case f.test && slices.Contains(helpers, to):
+	case f.test && f.pkg == "internal/copies/replica" && n == f.layer: // its tests copy whole engines
 	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
 	case n == f.layer:
 		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)

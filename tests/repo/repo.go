@@ -4,7 +4,6 @@ package repo
 import (
 	"io/fs"
 	"os"
-	"strings"
 	"sync"
 	"testing"
 
@@ -32,7 +31,8 @@ var touchAll = sync.OnceValue(func() error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && strings.HasSuffix(name, ".git") {
+		if d.IsDir() && name == ".git" {
+			_, _ = fs.Lstat(root, ".git/logs/HEAD") // it grows with each commit, and may be missing
 			return fs.SkipDir
 		}
 		_, err = fs.Lstat(root, name)

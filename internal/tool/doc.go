@@ -1,0 +1,9 @@
+// Package tool has no code. The packages below it do what the command runnel and the page in the browser offer.
+//
+//	ops        the operations of the command, and the socket that serves them
+//	pages      the page in the browser, on those operations
+//	move       the copy to a cluster, its journal and the switch; it links no Kafka client
+//	offline    verify, repair, dump and import, on files that no engine has open
+//	notation   times and escapes as the command and the page read and write them
+//	stats      medians and percentiles, for runnel perf and the benchmarks
+package tool
