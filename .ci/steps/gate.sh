@@ -18,7 +18,8 @@ declare -A folders=(
   [clients]='stream/wire'
   [crash]='tests/crash'
   [kafka]='stream/cluster'
-  [modules]='stream/otel stream/watermill examples/outbox :!*/go.mod'
+  [machine]='internal/storage/vfs'
+  [modules]='stream/otel stream/watermill examples/outbox bench/peers :!*/go.mod'
   [outbox]='stream/outbox'
   [proxy]='stream/web'
   [remote]='stream/remote'
@@ -88,22 +89,21 @@ step_fmt() {
   [ -z "$bad" ] || { printf 'not formatted:\n%s\n' "$bad"; return 1; }
 }
 
-# modules lists the directories of the modules that the gate checks. The module tools has no packages. All of bench/peers would
+# The directories of the modules that the gate checks. The module tools has no packages. All of bench/peers would
 # compile SQLite and NATS, so the step systems checks its types, and the step programs of -long does the rest.
-modules() {
-  find . \( -name testdata -o -name '[._]?*' \) -prune -o -name go.mod -print | xargs -n 1 dirname | sort |
-    grep -Fvx -e ./tools -e ./bench/peers
-}
+modules=$(find . \( -name testdata -o -name '[._]?*' \) -prune -o -name go.mod -print | xargs -n 1 dirname | sort |
+  grep -Fvx -e ./tools -e ./bench/peers)
 
 # tagged lists the packages of the current module that have files for the build tags invariants and sabotage. The second selects
 # the files of both. Pebble also has a tag invariants, so that one would have it compiled and analysed once more.
 tagged() {
-  local dir
-  for dir in $(go list -e -tags sabotage -f '{{.Dir}}' ./...); do
+  local packages dir
+  packages=$(go list -e -tags sabotage -f '{{.Dir}}' ./...) || return
+  while IFS= read -r dir; do
     if grep -qE '^//go:build.*(invariants|sabotage)' "$dir"/*.go; then
-      echo "$dir"
+      echo ".${dir#"$PWD"}"
     fi
-  done
+  done <<<"$packages"
 }
 
 # check_module takes the directory of a module and a checker, and runs that on all its files for this system.
@@ -111,8 +111,9 @@ check_module() (
   echo "$1"
   cd "$1"
   "${@:2}" -tags benchtests ./...
-  mapfile -t packages < <(tagged)
-  [ "${#packages[@]}" -eq 0 ] || "${@:2}" -tags sabotage "${packages[@]}"
+  packages=$(tagged)
+  # shellcheck disable=SC2086 # several packages
+  [ -z "$packages" ] || "${@:2}" -tags sabotage $packages
 )
 
 # build_staticcheck prints the path of the program. The tools have a module of their own, so that programs that embed Runnel never
@@ -126,7 +127,7 @@ lint_module() {
 
 step_vet() {
   local dir
-  for dir in $(modules); do
+  for dir in $modules; do
     check_module "$dir" go vet
   done
 }
@@ -134,7 +135,7 @@ step_vet() {
 step_staticcheck() {
   local staticcheck dir
   staticcheck=$(build_staticcheck)
-  for dir in $(modules); do
+  for dir in $modules; do
     check_module "$dir" "$staticcheck"
   done
 }
@@ -142,7 +143,7 @@ step_staticcheck() {
 # The tests of the nested modules. The steps short and outbox have those of tests and stream/outbox/drivers.
 step_modules() {
   local dir
-  for dir in $(modules | grep -Fvx -e . -e ./tests -e ./stream/outbox/drivers); do
+  for dir in $(grep -Fvx -e . -e ./tests -e ./stream/outbox/drivers <<<"$modules"); do
     go test -C "$dir" -vet=off ./...
   done
   (cd bench/peers && test_only ./systems/runnelwire)
@@ -178,7 +179,7 @@ step_proxy() {
 }
 
 # test_outbox takes flags for the tests of stream/outbox/drivers, which start PostgreSQL on loopback and stop it.
-# The tag is that of the step sabotage, so that the two steps share one build of the engine.
+# The tag brings the switches that break the outbox on purpose.
 test_outbox() (
   root=
   if ! compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; then
@@ -245,11 +246,7 @@ backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see
 # mapped memory, so the tests run on heap memory. With it, the scenarios of queues run on all backends.
-race() {
-  # The C library keeps pebble's memtables for the next engine that is opened, and the detector does not wait a second at the exit.
-  MALLOC_MMAP_THRESHOLD_=$((4 << 20)) MALLOC_TRIM_THRESHOLD_=$((64 << 20)) GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 \
-    test_only -race -tags invariants,pebblegozstd -timeout 45m "$@"
-}
+race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd -timeout 45m "$@"; }
 
 # The scenarios that reach most of the engine, from the public API down to the disk.
 far_reaching=(./stream/tests/{producer,consumer,queue})
@@ -349,9 +346,10 @@ step_suites() {
 }
 
 # The long form of the crash suites, at half their rounds. They skip what the machine cannot do, and say so. The old
-# directories have no longer form than that of the step short.
+# directories have no longer form than that of the step short. Unlike the README's command, they have cgo, as the programs of most
+# users do: pebble's memory then lies outside Go's heap.
 step_crash() {
-  in_tests -v -timeout 40m ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" | grep -v '^ *=== '
+  CGO_ENABLED=1 in_tests -v -timeout 40m ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" | grep -v '^ *=== '
   # Segments are taken away under their readers, and what was mapped faults when it is touched.
   in_tests -count=1 -tags sabotage ./crash -run Readers -long
 }
