@@ -108,7 +108,7 @@ func (m *queueModel) crash() {
 func (m *queueModel) disturb() {
 	switch m.n(30) {
 	case 0:
-		kit.Must(move.Run(m.ctx, move.Local{m.src}, m.target, move.Options{FullQueues: true}))(m)
+		kit.Must(move.Run(m.ctx, move.Local{Engine: m.src}, m.target, move.Options{FullQueues: true}))(m)
 	case 1, 2:
 		tp := queuePartitions[m.n(len(queuePartitions))]
 		end := kit.Must(m.src.Admin().EndOffsets(m.ctx, tp))(m)[tp].Offset
@@ -128,7 +128,7 @@ func (m *queueModel) switchOver() {
 	err := errInjected
 	for errors.Is(err, errInjected) {
 		m.dst.deliver()
-		_, err = move.Run(m.ctx, move.Local{m.src}, m.target, fullSwitch)
+		_, err = move.Run(m.ctx, move.Local{Engine: m.src}, m.target, fullSwitch)
 	}
 	kit.Check(m, err)
 	m.dst.hook = func(string) error { return nil }

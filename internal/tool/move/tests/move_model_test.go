@@ -80,7 +80,7 @@ func (m *model) run() {
 		}
 		m.step()
 	}
-	for !m.attempt(move.Local{m.src}, move.Options{Switch: true, AcceptQueueLoss: true}) {
+	for !m.attempt(move.Local{Engine: m.src}, move.Options{Switch: true, AcceptQueueLoss: true}) {
 	}
 	m.dst.deliver()
 	m.check()
@@ -109,11 +109,11 @@ func (m *model) step() {
 	offset := start + int64(m.n(int(end-start)+1))
 	switch m.n(20) {
 	case 0, 1, 2:
-		m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{SkipQueues: m.n(4) == 0})
+		m.attempt(smallChunks{move.Local{Engine: m.src}, m}, move.Options{SkipQueues: m.n(4) == 0})
 	case 3:
 		var wg sync.WaitGroup
 		for range 2 {
-			wg.Go(func() { m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{}) })
+			wg.Go(func() { m.attempt(smallChunks{move.Local{Engine: m.src}, m}, move.Options{}) })
 		}
 		wg.Wait()
 	case 4:
@@ -160,7 +160,7 @@ func (m *model) produce() {
 		kit.Must(sender.ProduceSync(m.ctx, &r))(m)
 	}
 	if m.n(8) == 0 { // beside an open transaction, or records that are not synced
-		m.attempt(smallChunks{move.Local{m.src}, m}, move.Options{})
+		m.attempt(smallChunks{move.Local{Engine: m.src}, m}, move.Options{})
 	}
 }
 
