@@ -310,6 +310,7 @@ fuzz() {
 # instruments only this module, so the dependencies are not compiled again.
 step_fuzz() {
   local packages binaries dir target failed=0
+  export CGO_ENABLED=0 # no target needs it, and each link would take longer
   packages=$(grep -rl --include '*_test.go' '^func Fuzz' . | xargs dirname | sort -u)
   binaries=$(mktemp -d)
   # shellcheck disable=SC2086 # several packages

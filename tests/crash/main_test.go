@@ -54,5 +54,9 @@ func TestMain(m *testing.M) {
 	// and every garbage collection walks it. With a heap of a few MB there would be a hundred collections a second.
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(800)
+	// Without cgo, the engines of a long history take gigabytes of Go's heap, and nine times that would fill the machine.
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(8 << 30)
+	}
 	goleak.VerifyTestMain(m)
 }
