@@ -206,8 +206,8 @@ step_models() {
 step_allsystems() {
   local staticcheck target os
   staticcheck=$(build_staticcheck)
-  # The checks read only the types of what is compiled, so it needs no optimization.
-  export CGO_ENABLED=0 GOFLAGS="$GOFLAGS '-gcflags=all=$compiler_flags -N -l'"
+  # These are the settings of a release, so this step and the step packaging share their builds for macOS and Windows.
+  export CGO_ENABLED=0 GOFLAGS=-trimpath
   for target in darwin/arm64 windows/amd64 linux/386; do
     echo "$target"
     GOOS=${target%/*} GOARCH=${target#*/} go vet -tags benchtests ./...
