@@ -1,14 +1,17 @@
 # The steps of the gate, and which of them a run takes. "The gate" in docs/dev/testing.md describes each.
 # shellcheck shell=bash
 
-# Every run has these steps, and one of the groups. The long steps come first, so that both lanes end together.
-first_steps=(test)
-common_steps=(race staticcheck vet short model fmt)
+# Every run has the common steps, and one of the groups, whose steps run between the early and the late ones. The late ones are
+# short, so that both lanes end together.
+early_steps=(test race staticcheck)
+late_steps=(vet short model fmt)
 groups=(
   'machine crash sabotage systems'
   'race_library race_crash'
+  'race_stream'
   'suites fuzz'
-  'kafka clients outbox modules browser remote proxy alerts'
+  'suites_stream'
+  'outbox modules kafka clients browser remote proxy alerts'
 )
 
 # A step also runs if a file in one of its own folders has changed.
@@ -32,7 +35,7 @@ declare -A folders=(
 declare -A budgets=(
   [test]=1000 [race]=1000 [staticcheck]=1000 [vet]=1000 [short]=1000 [model]=1000 [fmt]=1000
   [machine]=1000 [crash]=1000 [sabotage]=1000 [systems]=1000
-  [race_library]=1000 [race_crash]=1000
+  [race_stream]=1000 [suites_stream]=1000 [race_library]=1000 [race_crash]=1000
   [suites]=1000 [fuzz]=1000
   [kafka]=1000 [clients]=1000 [outbox]=1000 [modules]=1000 [browser]=1000 [remote]=1000 [proxy]=1000 [alerts]=1000
 )
@@ -230,10 +233,10 @@ step_browser() {
   test_only -count=1 -failfast -timeout 20m ./stream/web -run '^TestBrowser$' -browser
 }
 
-# The scenarios of stream/cluster, with one real broker. The step race_library has their other backends.
+# The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
 step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip '/^(memory|disk|wire|kfake)$'; }
 
-# Tests that count costs, or try each fault in turn. The step suites runs them in their long form, and under the race
+# Tests that count costs, or try each fault in turn. The steps suites and suites_stream run them in their long form. Under the race
 # detector they would repeat the same few paths for minutes.
 exhaustive='^(TestCreatingIsLinear|TestBackupStreamsTheStore|TestQueueCostFollowsOpenRecords|TestProducingKeepsMemoryFlat'
 exhaustive+='|TestLargeGroupsTakeLinearWork|TestDecodingIsBounded|TestCutAtEveryOperation.*|TestDamageInEveryByteOfATable'
@@ -241,7 +244,7 @@ exhaustive+='|TestCostOfChildrenAndHistory'
 exhaustive+='|TestZerosInTheWriteAheadLog|TestFiresAtEveryDelay.*|TestOracle|TestStickyIsBestOfAll|TestAssignHoldsItsPromises)$'
 
 # The assertions look at every job in every round, so each of these would take a minute. Their other subtests still run.
-# The steps test and suites run these.
+# The steps test and suites_stream run these.
 backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^engine$'
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see
@@ -260,17 +263,24 @@ step_race() {
   fi
 }
 
-# The other packages. internal/storage/batch and internal/kafka start no goroutines, and are left out.
+# The packages outside stream. internal/storage/batch and internal/kafka start no goroutines, and are left out.
 step_race_library() {
-  local failed=0
-  # shellcheck disable=SC2046 # several packages
-  race -skip "$exhaustive|$backlogs|^TestFranzGo" $(go list ./{cmd,internal,index,log,group,txn,stream}/... |
-    grep -Fvx "$(go list "${far_reaching[@]}")" |
-    grep -Ev '/runnel/(stream/cluster|internal/(storage/vfs|storage/batch|kafka|test/.*))$') ./internal/test/small || failed=1
-  # See "Timers in virtual time" in docs/dev/testing.md.
-  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1
-  # Mounts and the fake cluster are used only with -long.
-  race ./internal/storage/vfs ./stream/cluster -long -skip "$machine_tests" || failed=1
+  local packages failed=0
+  packages=$(go list ./{cmd,internal,index,log,group,txn}/... | grep -Ev '/internal/(storage/vfs|storage/batch|kafka|test/.*)$')
+  # shellcheck disable=SC2086 # several packages
+  race -skip "$exhaustive" $packages ./internal/test/small || failed=1
+  race ./internal/storage/vfs -long -skip "$machine_tests" || failed=1 # mounts are used only with -long
+  return "$failed"
+}
+
+# The packages in stream that the step race leaves out.
+step_race_stream() {
+  local packages failed=0
+  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/cluster)")
+  # shellcheck disable=SC2086 # several packages
+  race -skip "$exhaustive|$backlogs|^TestFranzGo" $packages || failed=1
+  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1 # see "Timers in virtual time" in docs/dev/testing.md
+  race ./stream/cluster -long || failed=1                 # the fake cluster is used only with -long
   return "$failed"
 }
 
@@ -325,24 +335,38 @@ step_fuzz() {
   return "$failed"
 }
 
-# The tests that do more with -long, in the packages that have no step of their own. The other tests have no more to
-# show, and stream/cluster runs in full in the steps race_library and kafka. The steps programs and invariants of -long have what
-# is left out of the command, and the full number of random rounds.
-step_suites() {
+# long_forms takes a pattern of directories, and runs those of their tests that do more with -long. It leaves out the packages that
+# have a step of their own: stream/cluster runs in full in the steps race_stream and kafka. The steps programs and invariants of
+# -long have what is left out of the command, and the full number of random rounds.
+long_forms() {
   local list dir tests failed=0
-  export RUNNEL_TEST_FORM=short # no real syncs, since only simulated disks lose power here: see kit.ShortForm
-  list=$(in_tests -v ./lint -run TestLongForms -listlong | grep '^long ')
+  list=$(in_tests -v ./lint -run TestLongForms -listlong | grep -E "^long ($1)[ /]") || return
   while read -r _ dir tests; do
     case $dir in
-      stream/cluster | internal/test/* | tests/* | cmd/runnel) ;;
+      stream/cluster | internal/test/*) ;;
       log) test_only ./log -run "$tests" -long -scale 0.25 </dev/null || failed=1 ;;
       stream | stream/tests/* | group | txn) test_only -timeout 20m "./$dir" -run "$tests" -long -scale 0.5 </dev/null || failed=1 ;;
       *) test_only -timeout 20m -tags benchtests "./$dir" -run "$tests" -skip "$machine_tests" -long </dev/null || failed=1 ;;
     esac
   done <<<"$list"
-  test_only ./stream/tests/queue -run '^TestCancelOfReadyJobsSparesHeldOnes$' || failed=1
+  return "$failed"
+}
+
+# The next two steps make no real syncs, since only simulated disks lose power in them: see kit.ShortForm.
+step_suites() {
+  local failed=0
+  export RUNNEL_TEST_FORM=short
+  long_forms 'bench|group|index|internal|log|txn' || failed=1
   test_only ./cmd/runnel -run '^TestServersActAsADirectory$' -long || failed=1
   test_only ./examples/{quickstart,exactly_once} -long || failed=1
+  return "$failed"
+}
+
+step_suites_stream() {
+  local failed=0
+  export RUNNEL_TEST_FORM=short
+  long_forms stream || failed=1
+  test_only ./stream/tests/queue -run '^TestCancelOfReadyJobsSparesHeldOnes$' || failed=1
   return "$failed"
 }
 
