@@ -362,9 +362,10 @@ step_suites() {
   return "$failed"
 }
 
+# With cgo, the limits of the tests on Go's heap leave no room for pebble's caches.
 step_suites_stream() {
   local failed=0
-  export RUNNEL_TEST_FORM=short
+  export RUNNEL_TEST_FORM=short CGO_ENABLED=1
   long_forms stream || failed=1
   test_only ./stream/tests/queue -run '^TestCancelOfReadyJobsSparesHeldOnes$' || failed=1
   return "$failed"

@@ -19,3 +19,11 @@ func Allocated(fn func()) uint64 {
 	runtime.ReadMemStats(&after)
 	return after.TotalAlloc - before.TotalAlloc
 }
+
+// StoreOnHeap returns how many bytes of LiveHeap the caches of a metadata store can take. With cgo, they are outside Go's heap.
+func StoreOnHeap() int64 {
+	if buildSetting("CGO_ENABLED") == "0" {
+		return 16 << 20
+	}
+	return 0
+}

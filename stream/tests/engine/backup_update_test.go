@@ -213,8 +213,8 @@ func TestBackupStreamsTheStore(t *testing.T) {
 	watched := createWatcher{disk, func() { peak = max(peak, kit.LiveHeap()) }}
 	eng = openUntilCleanup(t, "data", stream.Options{FS: watched, ReadOnly: true})
 	kit.Check(t, eng.Backup(t.Context(), "backup"))
-	// Pebble's cache of 8 MiB is on Go's heap without cgo, and in half of the runs with the race detector.
-	const most = (6 + 8) << 20
+	// In half of the runs with the race detector, 8 MiB of pebble's cache are on Go's heap even with cgo.
+	most := (6+8)<<20 + kit.StoreOnHeap()
 	if peak-before > most {
 		t.Errorf("%d more bytes are in use for a store of %d", peak-before, groups*partitions*valueBytes)
 	}

@@ -84,7 +84,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
 			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
 		kit.Eq(t, "keys", keys, partitions*(1+holes/2*3+holes/2*2+holes*2)) // a job, its entries in indexes, and its timeline
-		if grown > 8<<20 || entries > 100_000 {
+		if grown > 8<<20+kit.StoreOnHeap() || entries > 100_000 {
 			t.Error("the heap or the store has grown with the finished records")
 		}
 	})
