@@ -33,13 +33,15 @@ declare -A folders=(
 # The CPU time that a step may take with an empty build cache, and the time that a run without -all may last on two cores.
 # The unit is the fixed compile of .ci/unit.
 declare -A budgets=(
-  [test]=1000 [race]=1000 [staticcheck]=1000 [vet]=1000 [short]=1000 [model]=1000 [fmt]=1000
-  [machine]=1000 [crash]=1000 [sabotage]=1000 [systems]=1000
-  [race_stream]=1000 [suites_stream]=1000 [race_library]=1000 [race_crash]=1000
-  [suites]=1000 [fuzz]=1000
-  [kafka]=1000 [clients]=1000 [outbox]=1000 [modules]=1000 [browser]=1000 [remote]=1000 [proxy]=1000 [alerts]=1000
+  [test]=650 [race]=600 [staticcheck]=380 [vet]=150 [short]=120 [model]=30 [fmt]=5
+  [machine]=30 [crash]=700 [sabotage]=400 [systems]=50
+  [race_library]=750 [race_crash]=400
+  [race_stream]=1000
+  [suites]=450 [fuzz]=320
+  [suites_stream]=850
+  [outbox]=120 [modules]=80 [kafka]=80 [clients]=100 [browser]=80 [remote]=40 [proxy]=15 [alerts]=15
 )
-run_budget=3000
+run_budget=1400
 
 # test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
 # It fails if a pattern selects no test of a package.
