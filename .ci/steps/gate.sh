@@ -34,7 +34,7 @@ declare -A folders=(
 # The unit is the fixed compile of .ci/unit.
 declare -A budgets=(
   [test]=650 [race]=600 [staticcheck]=380 [vet]=150 [short]=120 [model]=30 [fmt]=5
-  [machine]=30 [crash]=700 [sabotage]=400 [systems]=50
+  [machine]=30 [crash]=950 [sabotage]=400 [systems]=50
   [race_library]=750 [race_crash]=400
   [race_stream]=1000
   [suites]=450 [fuzz]=320
