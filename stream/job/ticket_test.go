@@ -267,3 +267,22 @@ func TestTicketLeadsToASuccessorThatEndsLast(t *testing.T) {
 		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), replaced))(r), "successor")
 	})
 }
+
+// The overdue job is still in work when its successor misses a deadline in another partition. A Cancel then takes its right to finish.
+func TestTicketOfACancelledOverdueJob(t *testing.T) {
+	withRig(t, twoTopics, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			time.Sleep(10 * time.Second)
+			return j.Finish(ctx, j.Args)
+		})
+		overdue := r.enqueue("a")
+		kit.Advance(2 * time.Second)
+		deadline := stream.NotAfter(time.Now().Add(time.Second))
+		kit.Must(otherFlow.Enqueue(r.Context(), r.q, "successor", stream.JobID("a"), stream.Replace(time.Second), deadline))(r)
+		kit.Advance(2 * time.Second)
+		kit.Must(r.q.Jobs().Cancel(r.Context(), stream.JobFilter{ID: "a"}))(r)
+		kit.Advance(time.Minute)
+
+		kit.Says(r, overdue.Wait(r.Context()), stream.ErrJobCancelled, "deadline")
+	})
+}

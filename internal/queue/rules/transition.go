@@ -169,14 +169,16 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 }
 
 // withdraw finishes a job that has not succeeded. One in work gets the flags instead, and keeps its slot until its lease
-// ends.
+// ends. Its time is that of its first withdrawal, so that it stands before its successors in the history.
 func (r Rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
-	if job.State == jobtable.InWork {
-		job.Set(flags)
-		job.Time = r.Wall
-	} else {
+	if job.State != jobtable.InWork {
 		job.State = jobtable.Finished
+		return
 	}
+	if !job.Is(jobtable.Cancelled) {
+		job.Time = r.Wall
+	}
+	job.Set(flags)
 }
 
 // suspend has a job in work wait for a time or a note, without its slot. Maintenance ends a wait that is over already,

@@ -278,8 +278,8 @@ func successionCases() []transitionCase {
 			want: status{State: jobtable.InWork, Flags: hasRun | waited, Attempts: 1}},
 		{name: "an overdue attempt may succeed", in: inWork, event: Event{Kind: Replaced, IsOverdue: true},
 			want: status{State: jobtable.InWork, Flags: replacedInWork | jobtable.Overdue, Time: 1000}},
-		{name: "Cancel ends that", in: inWork, job: status{Flags: replacedInWork | jobtable.Overdue}, event: Event{Kind: Replaced},
-			want: status{State: jobtable.InWork, Flags: replacedInWork, Time: 1000}},
+		{name: "Cancel ends that", in: inWork, job: status{Flags: replacedInWork | jobtable.Overdue, Time: 700}, event: Event{Kind: Replaced},
+			want: status{State: jobtable.InWork, Flags: replacedInWork, Time: 700}},
 	}
 }
 
