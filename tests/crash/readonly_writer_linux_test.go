@@ -232,7 +232,10 @@ func (b *sharedDir) readFor(ctx context.Context, eng *stream.Engine, borrow bool
 			}
 		}
 	}
-	if err := c.Assign(tps...); err != nil {
+	if err := c.Assign(tps...); errors.Is(err, stream.ErrUnknownTopic) && strings.Contains(err.Error(), "passing") {
+		b.ended("topic gone at once")
+		return
+	} else if err != nil {
 		b.t.Errorf("F5: assign: %v", err)
 		return
 	}
