@@ -33,15 +33,15 @@ declare -A folders=(
 # The CPU time that a step may take with an empty build cache, and the time that a run without -all may last on two cores.
 # The unit is the fixed compile of .ci/unit.
 declare -A budgets=(
-  [test]=650 [race]=600 [staticcheck]=380 [vet]=150 [short]=120 [model]=30 [fmt]=5
-  [machine]=30 [crash]=950 [sabotage]=400 [systems]=50
-  [race_library]=750 [race_crash]=400
-  [race_stream]=1000
-  [suites]=450 [fuzz]=320
+  [test]=650 [race]=600 [staticcheck]=480 [vet]=150 [short]=120 [model]=30 [fmt]=5
+  [machine]=30 [crash]=850 [sabotage]=400 [systems]=50
+  [race_library]=800 [race_crash]=400
+  [race_stream]=800
+  [suites]=350 [fuzz]=420
   [suites_stream]=850
-  [outbox]=120 [modules]=80 [kafka]=80 [clients]=100 [browser]=80 [remote]=40 [proxy]=15 [alerts]=15
+  [outbox]=120 [modules]=80 [kafka]=100 [clients]=100 [browser]=80 [remote]=40 [proxy]=15 [alerts]=15
 )
-run_budget=1400
+run_budget=1600
 
 # test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
 # It fails if a pattern selects no test of a package.
