@@ -277,7 +277,7 @@ func TestGrowthCoversEverything(t *testing.T) {
 	for _, name := range []string{"version", "monitor", "remote_list", "remote_points", "remote_rewind", "remote_verify"} { // these read no directory
 		delete(missing, name)
 	}
-	delete(missing, "remote_status") // it is one call of Metrics
+	delete(missing, "remote_status") // it needs a remote copy; produce makes the same call
 	for _, c := range slices.Concat(apiCalls, commandCalls) {
 		subject, _, _ := strings.Cut(c.name, ",")
 		delete(missing, subject)

@@ -70,11 +70,12 @@ func showRemote(_ context.Context, e *stream.Engine, _ struct{}, out Out[RemoteS
 	if !out.inProgram() {
 		return errors.New("no program has the directory open; 'runnel remote list URL' shows what a store has")
 	}
-	status := remoteStatusOf(e, e.Metrics().Remote)
-	if status == nil {
+	writer := internals.Broker(e).Remote.Writer() // Engine.Metrics would visit every topic
+	if writer == nil {
 		return errors.New("the running program keeps no remote copy")
 	}
-	return out.Send(*status)
+	metrics := stream.RemoteMetrics(writer.Metrics())
+	return out.Send(*remoteStatusOf(e, &metrics))
 }
 
 // RestoreRemote is Restore for a remote copy. It also returns the time of the restored state.
