@@ -120,8 +120,8 @@ var tasks = []task{
 		rights: []string{
 			"Write transactional_id runnel.move", "Read group $",
 			"Create topic $.new", "Read topic $.new", "Write topic $.new", "AlterConfigs topic $.new", "Delete topic $.new",
+			// DescribeConfigs, which the manual lists too, is needed only if this topic exists and is still empty.
 			"Create topic _runnel_move", "Read topic _runnel_move", "Write topic _runnel_move",
-			"DescribeConfigs topic _runnel_move",
 			"Create topic _runnel_sequences", "Write topic _runnel_sequences", "DescribeConfigs topic _runnel_sequences",
 		}},
 	fullMoveTask,

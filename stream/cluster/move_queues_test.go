@@ -209,7 +209,7 @@ var fullMoveTask = task{
 	},
 	do: rightsRun.moveFullQueue,
 	rights: []string{
-		"Write transactional_id runnel.move", "Read topic _runnel_move", "Write topic _runnel_move", "DescribeConfigs topic _runnel_move",
+		"Write transactional_id runnel.move", "Read topic _runnel_move", "Write topic _runnel_move",
 		"Create topic $.new", "Read topic $.new", "Write topic $.new", "AlterConfigs topic $.new", "Delete group $",
 		"Create topic _runnel.$.state", "Delete topic _runnel.$.state", "Read topic _runnel.$.state", "Write topic _runnel.$.state",
 		"Create topic _runnel.$.calls", "Delete topic _runnel.$.calls",
