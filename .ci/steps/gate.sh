@@ -41,7 +41,7 @@ declare -A budgets=(
   [suites_stream]=850
   [outbox]=120 [modules]=80 [kafka]=100 [clients]=100 [browser]=80 [remote]=40 [proxy]=15 [alerts]=15
 )
-run_budget=1600
+run_budget=1400
 
 # test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
 # It fails if a pattern selects no test of a package.
