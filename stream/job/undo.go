@@ -17,7 +17,12 @@ import (
 // Call it before the step, since a crash may come between the step's effect and its note. So its jobs also run if the step has failed
 // or never run. Give them the step's Token, by which they find the effect if there is one.
 //
-//   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent.
+//   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent. If
+//     that has been cancelled or replaced meanwhile, they run at once.
+//   - stream.Jobs.RunNow brings back only the last dead job of an id. It replaces the earlier ones, whose undos run first. If a later
+//     job of the id is open or has succeeded, an undo could reverse that one's work. Then only those run for which the handler has
+//     called Token since its last Undo.
+//   - The log and the timeline name each undo that is dropped, unless its workflow or its round has succeeded.
 //   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
 //     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
 //   - The next job of the id starts, and a parent learns of the end, only after the last undo.

@@ -30,7 +30,7 @@ func (o *flowOracle) mayHaveSucceeded(j *flowJob) bool {
 // holders returns the jobs whose ends may have set off an undo.
 func (o *flowOracle) holders(undo *flowJob) (jobs []*flowJob) {
 	for j := undo.undoOf; ; j = j.parent {
-		if !o.hasSucceeded(j) && o.mayBeStopped(j) {
+		if !o.hasSucceeded(j) && (o.mayBeStopped(j) || o.mayBeDisplaced(j)) {
 			jobs = append(jobs, j)
 		}
 		if !o.mayHaveSucceeded(j) || !j.isChild() {

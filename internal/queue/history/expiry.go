@@ -19,7 +19,8 @@ func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
-// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored.
+// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored. One with
+// a dropped undo stays for KeepFinished while there is room, since its job may never have been in the history.
 func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	if p.Queue.IsHistoryPending() {
 		return false, nil
@@ -30,6 +31,11 @@ func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	}
 	if oldest, hasAny, err := p.Table.OldestInHistory(); hasAny && oldest <= stored.Time || err != nil {
 		return false, err
+	}
+	if q := p.Queue; q.IsKept(stored.Time, q.Settings.KeepFinished) && q.Space() == ledger.SpaceAmple {
+		if events, _, err := p.Table.KeptTimeline(stored.Of); jobtable.HasDroppedUndo(events) || err != nil {
+			return false, err
+		}
 	}
 	p.Table.ForgetTimeline(stored)
 	p.Queue.Spend(ledger.JobCost)
@@ -52,9 +58,14 @@ func forgetOldest(p *ledger.Partition) (jobtable.Forgotten, error) {
 	return gone, err
 }
 
-// NextExpiry returns when ForgetExpired is next worth a commit, by Clock.Elapsed. No reader sees the delay.
+// NextExpiry returns when ForgetExpired or ForgetTimeline is next worth a commit, by Clock.Elapsed. No reader sees the delay.
 func NextExpiry(p *ledger.Partition) int64 {
 	oldest, ok, _ := oldestOf(p)
+	if !ok && !p.Queue.IsHistoryPending() {
+		var stored jobtable.Timer
+		stored, ok, _ = p.Table.OldestTimeline()
+		oldest = stored.Time
+	}
 	if !ok {
 		return ledger.Never
 	}

@@ -82,10 +82,10 @@ func (h *History) Add(p *ledger.Partition, ended *jobtable.Ended) {
 	h.grow(bytesPerEnd + 2*len(ended.ID) + len(ended.Reason) + len(ended.Value))
 }
 
-// KeepsTimelines reports whether the timeline of a job with that outcome is worth a call of AddTimeline now.
-func (h *History) KeepsTimelines(outcome jobtable.Outcome) bool {
+// KeepsTimelines reports whether a timeline is worth a call of AddTimeline now.
+func (h *History) KeepsTimelines() bool {
 	q := h.queue
-	return q.Settings.KeepFinished > 0 && rules.IsKeptInHistory(outcome) && q.Space() == ledger.SpaceAmple
+	return q.Settings.KeepFinished > 0 && q.Space() == ledger.SpaceAmple
 }
 
 // AddTimeline keeps that of a finished job for as long as the job.

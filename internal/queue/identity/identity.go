@@ -40,9 +40,11 @@ func rowOf(headers []kafka.Header) string {
 	return string(headers[i].Value)
 }
 
+const base32Alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+
 // IsRowToken reports whether a text looks like one of crypto/rand.Text, which may become longer.
 func IsRowToken(text string) bool {
-	return 26 <= len(text) && len(text) <= 32 && strings.Trim(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
+	return 26 <= len(text) && len(text) <= 32 && strings.Trim(text, base32Alphabet) == ""
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -76,4 +78,18 @@ func (r *Record) Token(queue string) string {
 func Digest(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return base32.StdEncoding.EncodeToString(sum[:20])
+}
+
+// ContainsDigest reports whether a text has a part with the form of a Digest.
+func ContainsDigest(text []byte) bool {
+	const digestLength = 32
+	length := 0
+	for _, c := range text {
+		if strings.IndexByte(base32Alphabet, c) < 0 {
+			length = 0
+		} else if length++; length == digestLength {
+			return true
+		}
+	}
+	return false
 }

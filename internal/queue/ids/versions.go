@@ -102,14 +102,17 @@ func (v *version) giveWay() error {
 }
 
 // SupersedeEarlierVersions precedes the return of a dead job with an id. Of the versions that the call selects, only the last may
-// come back. Nor may one that a dead replacement follows, which 9c9eeab6 has not marked.
-func SupersedeEarlierVersions(q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool) error {
+// come back. Nor may one that a dead replacement follows, which 9c9eeab6 has not marked. It returns the selected ones that give way
+// to a later selected one, the newest first.
+func SupersedeEarlierVersions(
+	q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,
+) (earlier []ledger.Key, _ error) {
 	if job.Is(jobtable.Superseded) {
-		return nil
+		return nil, nil
 	}
 	versions, err := versionsOf(q, job.ID)
 	if err != nil || len(versions) < 2 {
-		return err
+		return nil, err
 	}
 
 	hasLaterReplacement, hasLaterSelected := false, false
@@ -117,11 +120,37 @@ func SupersedeEarlierVersions(q *ledger.Queue, job *jobtable.Job, selects func(*
 		isSelected := selects(v.partition, v.job)
 		if hasLaterReplacement || hasLaterSelected && isSelected {
 			if err := v.supersede(); err != nil {
-				return err
+				return nil, err
 			}
+		}
+		if hasLaterSelected && isSelected {
+			earlier = append(earlier, v.partition.Key(v.job.Offset))
 		}
 		hasLaterReplacement = hasLaterReplacement || v.job.Is(jobtable.Replaces)
 		hasLaterSelected = hasLaterSelected || isSelected
 	}
-	return nil
+	return earlier, nil
+}
+
+// IsIdleSince reports whether no job of an id is open, and none is known to have succeeded since a time of the wall clock.
+func (r *Registry) IsIdleSince(p *ledger.Partition, id string, since int64) (bool, error) {
+	if isTaken, err := r.IsDuplicate(p, id, nil, false); isTaken || err != nil || r.queue.IsHistoryPending() {
+		return false, err
+	}
+	for _, other := range r.queue.Partitions() {
+		for before := (*jobtable.Ended)(nil); other.Table != nil; {
+			ended, found, err := other.Table.HistoryOfID(id, before)
+			if err != nil {
+				return false, err
+			}
+			if !found || ended.Time < since {
+				break
+			}
+			if ended.Outcome == jobtable.Succeeded {
+				return false, nil
+			}
+			before = &ended
+		}
+	}
+	return true, nil
 }

@@ -13,7 +13,7 @@ import (
 // counts only if the parent's note has the child's place.
 //
 // The other descendants of a job are its heirs: the next rounds of its children, and what its children have left running. They have a
-// link and a note too, so that the job can cancel them.
+// link and a note too, so that the job can cancel them. Those that were children hand over their undos, and next rounds do not.
 
 // childOf returns what a job knows of a child.
 func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable.Child, found bool, err error) {

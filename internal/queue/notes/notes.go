@@ -50,6 +50,11 @@ type Leases interface {
 type Endings interface {
 	// TakeReport keeps the last report of a job that has an ending, and adds it again when that is over.
 	TakeReport(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
+	// TakeUndos gives a finished job an ending if it has undos that neither go to its parent nor end with its success. It then keeps the
+	// report as TakeReport does.
+	TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
+	// JudgeOrphan gives an orphan a verdict for TakeUndos, unless it needs none. Errors: also ledger.ErrHistoryPending.
+	JudgeOrphan(o Orphan) (isJudged bool, err error)
 	// NoteUndoJobEnd follows the end of the job at a place, which may be an undo of the other. Without isKnown, that is not known yet.
 	NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, err error)
 	// Nudge follows the end of one of a job's descendants.

@@ -76,6 +76,11 @@ func (b *Book) depart(p *ledger.Partition, d *departure) (isDone, worked bool, e
 	if err != nil {
 		return false, false, err
 	}
+	if isFinished && d.mayLeaveUndos() {
+		if isTaken, err := b.endings.TakeUndos(p, &d.report); isTaken || err != nil {
+			return isTaken, isTaken, err
+		}
+	}
 	if d.link != nil && !d.isTold {
 		if d.isTold, worked, err = b.tellParent(p, d); !d.isTold {
 			return false, worked, err
@@ -123,10 +128,26 @@ func (d *departure) read(p *ledger.Partition) (isFinished bool, _ error) {
 	return true, err
 }
 
+// mayLeaveUndos reports whether a finished job has undos or descendants that it does not simply take with it. A success at the top of a
+// tree is final.
+func (d *departure) mayLeaveUndos() bool {
+	if d.report.Outcome != jobtable.Succeeded {
+		return d.hasNotes && d.totals.Undos > 0
+	}
+	return d.hasNotes && d.link != nil && !d.isTold && d.totals.HasUndosOrDescendants()
+}
+
 // keepTimeline does one step to give the history the job's timeline, and reports whether that was the last.
 func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err error) {
-	if !d.hasNotes && d.link == nil || !b.history.KeepsTimelines(d.report.Outcome) {
+	if !d.hasNotes && d.link == nil || !b.history.KeepsTimelines() {
 		return true, nil
+	}
+	// The history does not list a job that has been removed, but its timeline has to say if that has dropped an undo.
+	isListed := rules.IsKeptInHistory(d.report.Outcome)
+	if !isListed {
+		if undos, err := p.Table.Notes(d.report.Entry.Offset, jobtable.UndoJobNote, "", 1); len(undos) == 0 {
+			return err == nil, err
+		}
 	}
 	r := &d.timeline
 	r.Offset = d.report.Entry.Offset
@@ -141,7 +162,7 @@ func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err
 		d.timeline = timeline.Reader{}
 		return false, err
 	}
-	if len(events) > 0 {
+	if isListed && len(events) > 0 || jobtable.HasDroppedUndo(events) {
 		b.history.AddTimeline(p, r.Offset, events)
 	}
 	return true, nil
@@ -162,10 +183,6 @@ func remove(p *ledger.Partition, d *departure) (isDone bool, err error) {
 
 	if d.totals.Deadline != 0 {
 		p.Table.RemoveDeadline(jobtable.Timer{Time: d.totals.Deadline, Of: offset})
-	}
-	if d.totals.Undos > 0 && !rules.IsKeptInHistory(d.report.Outcome) {
-		q.Drops.Warn("job is removed, and its undos do not run", "queue", q.Name, "partition", p.TP, "offset", offset,
-			"undos", d.totals.Undos)
 	}
 	for _, s := range unread {
 		q.Drops.Warn("job has ended without reading a signal", "queue", q.Name, "id", s.JobID, "signal", s.Name,

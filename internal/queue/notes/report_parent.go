@@ -2,6 +2,8 @@ package notes
 
 import (
 	"cmp"
+	"errors"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -17,12 +19,21 @@ type parent struct {
 	note      jobtable.Note // the one that it has for the job of the report
 }
 
+// Orphan is a job that has succeeded, and whose parent may not take its undos any more.
+type Orphan struct {
+	ledger.Key
+	Link jobtable.Link
+	// IsKnown says that the parent still has a note for it, and HandsOver that this note is one for undos; see
+	// jobtable.Note.HandsOverUndos.
+	IsKnown, HandsOver bool
+}
+
 // tellParent does one step to give a report to the parent, if that wants it; see depart.
 func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked bool, err error) {
 	q := p.Queue
 	other := q.PartitionAt(&d.link.Parent)
 	if other == nil {
-		return true, true, nil
+		return b.judgeIfOrphan(p, d, nil)
 	}
 	// After a repair, the parent has its notes again only once its record has been read.
 	offset := d.link.Parent.Offset
@@ -37,14 +48,34 @@ func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked boo
 	case err != nil:
 		return false, false, err
 	case !found:
-		isTold, err = b.tellOfUnknown(p, other.Key(offset), d)
-		return isTold, false, err
+		if isTold, err = b.tellOfUnknown(p, other.Key(offset), d); !isTold {
+			return false, false, err
+		}
+		return b.judgeIfOrphan(p, d, nil)
+	}
+	if mayGoOn, worked, err := b.judgeIfOrphan(p, d, &to); !mayGoOn {
+		return false, worked, err
 	}
 	if isDone, err := bequeath(p, d, &to); !isDone {
 		return false, true, err
 	}
 	err = b.noteEnd(&to, d.report.End)
 	return err == nil, true, err
+}
+
+// judgeIfOrphan has the endings decide on the undos of a child that has succeeded, unless an unfinished parent takes those. to is nil if
+// the parent has no note for the job. Without mayGoOn, the report has to be looked at again.
+func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (mayGoOn, worked bool, _ error) {
+	o := Orphan{Key: p.Key(d.report.Entry.Offset), Link: *d.link, IsKnown: to != nil, HandsOver: to != nil && to.note.HandsOverUndos()}
+	if d.report.Outcome != jobtable.Succeeded || !d.mayLeaveUndos() || o.HandsOver && to.job.State != jobtable.Finished {
+		return true, true, nil
+	}
+	isJudged, err := b.endings.JudgeOrphan(o)
+	if errors.Is(err, ledger.ErrHistoryPending) {
+		p.WakeAt(p.Queue.Now.Elapsed + kafka.StorageBackoff.First.Milliseconds())
+		return false, false, nil
+	}
+	return !isJudged && err == nil, err == nil, err
 }
 
 // findParent returns the parent if it has a note for the job at a place.
@@ -58,6 +89,9 @@ func findParent(p *ledger.Partition, link *jobtable.Link, at jobtable.Place) (to
 	}
 	if to.job.State == jobtable.Finished {
 		to.job = jobtable.Job{Offset: link.Parent.Offset, Flags: jobtable.HasNotes}
+		if _, hasNotes, err := p.Table.FindNoteTotals(to.job.Offset); !hasNotes { // the rest are being removed
+			return to, false, err
+		}
 	}
 
 	to.note.Value, found, err = Get(p, &to.job, to.note.Kind, to.note.Name)
@@ -110,7 +144,7 @@ func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 // bequeath does one step to give the parent what a finished job leaves: the descendants that have not ended, and the undos of a child
 // that has succeeded. It reports whether that was the last.
 func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ error) {
-	if !d.hasNotes || d.totals.Children+d.totals.Heirs+d.totals.Undos == 0 {
+	if !d.hasNotes || !d.totals.HasUndosOrDescendants() {
 		return true, nil
 	}
 	totals, hasNotes, err := to.partition.Table.FindNoteTotals(to.job.Offset)
@@ -118,11 +152,10 @@ func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ err
 		return err == nil, err
 	}
 
-	for _, kind := range [...]jobtable.NoteKind{jobtable.ChildNote, jobtable.UndoNote, jobtable.HeirNote} {
-		if kind < d.bequest.Kind {
-			continue
-		}
-		if kind > d.bequest.Kind {
+	// The undos come last, since the job may get further ones for as long as it has descendants.
+	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.HeirNote, jobtable.UndoNote}
+	for _, kind := range kinds[max(slices.Index(kinds, d.bequest.Kind), 0):] {
+		if kind != d.bequest.Kind {
 			d.bequest = jobtable.Note{Kind: kind}
 		}
 		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // one that has ended has left others, perhaps behind the cursor
@@ -159,19 +192,24 @@ func notesToBequeath(p *ledger.Partition, d *departure, to *parent) ([]jobtable.
 		if sabotage.On(sabotage.UndoNotHandedOver) {
 			return nil, nil
 		}
-		if d.totals.Undos == 0 || d.report.Outcome != jobtable.Succeeded || to.note.Kind != jobtable.ChildNote {
+		if d.totals.Undos == 0 || !d.handsOverUndos(to) {
 			return nil, nil
-		}
-		if ending, _, err := to.partition.Table.Ending(to.job.Offset); ending.Stage == jobtable.RunUndos || err != nil {
-			return nil, err
 		}
 	}
 	return p.Table.Notes(d.report.Entry.Offset, d.bequest.Kind, d.bequest.Name, p.Queue.Limits.Chunk)
 }
 
+func (d *departure) handsOverUndos(to *parent) bool {
+	return d.report.Outcome == jobtable.Succeeded && to.note.HandsOverUndos()
+}
+
 // handOverUndo moves the job's newest undo. They all get their places in the parent with the first, so that they keep their order.
 func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
 	undo, err := jobtable.DecodeUndo(n)
+	if err != nil {
+		return err
+	}
+	hasToken, err := HasToken(p.Table, d.report.Entry.Offset, &undo)
 	if err != nil {
 		return err
 	}
@@ -181,6 +219,9 @@ func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent
 	}
 	undo.Order = d.totals.HandedOrder
 	to.partition.Table.SetUndo(to.job.Offset, &undo)
+	if hasToken {
+		to.partition.Table.SetNote(to.job.Offset, jobtable.Note{Kind: jobtable.UndoTokenNote, Name: undo.NoteName()})
+	}
 	totals.Undos++
 
 	d.totals.HandedOrder--
@@ -204,9 +245,17 @@ func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *
 	if !found || link.Parent != p.StoredPlace(d.report.Entry.Offset) {
 		return err
 	}
+	own, err := other.Table.NoteTotals(at.Offset)
+	if err != nil {
+		return err
+	}
+	if own.HandedOrder != 0 { // the rest of its undos need places in its new parent
+		own.HandedOrder = 0
+		other.Table.SetNoteTotals(at.Offset, own)
+	}
 	other.Table.SetLink(at.Offset, jobtable.Link{Parent: d.link.Parent})
 	other.MarkUnsaved()
-	to.partition.Table.SetNote(to.job.Offset, jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(at)})
+	to.partition.Table.SetNote(to.job.Offset, jobtable.Heir(at, n.HandsOverUndos() && d.handsOverUndos(to)))
 	totals.Heirs++
 	return nil
 }

@@ -1,10 +1,12 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // This file tells a move what a queue has yet to do beside its jobs.
@@ -29,10 +31,11 @@ func (o *Operator) CountUndoing(ctx context.Context, from ledger.Place) (jobs in
 			}
 			from.Offset = ending.Offset + 1
 			totals, err := p.Table.NoteTotals(ending.Offset)
-			if totals.Undos > 0 && !ending.SkipsUndo {
+			verdict, _, verdictErr := p.Table.Verdict(ending.Offset)
+			if totals.Undos > 0 && (!ending.SkipsUndo || verdict.Runs == jobtable.UndosWithToken) {
 				jobs++
 			}
-			return err
+			return cmp.Or(err, verdictErr)
 		})
 	}
 	return jobs, err

@@ -115,7 +115,7 @@ func (o *Operator) rewind(p *ledger.Partition, job *jobtable.Job, r *Repair) (re
 
 // checkRevivable refuses a dead job that RunNow would finish.
 func (o *Operator) checkRevivable(p *ledger.Partition, job *jobtable.Job) error {
-	err := ids.SupersedeEarlierVersions(p.Queue, job, func(*ledger.Partition, jobtable.Job) bool { return false })
+	_, err := ids.SupersedeEarlierVersions(p.Queue, job, func(*ledger.Partition, jobtable.Job) bool { return false })
 	if err != nil {
 		return err
 	}

@@ -93,11 +93,11 @@ func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int6
 		return r.operator.runNow(p, span, part)
 	}
 	if part.ID != "" {
-		err := ids.SupersedeEarlierVersions(p.Queue, &part, r.selects)
+		err := r.replaceEarlierVersions(p, &part)
 		if err == nil {
-			part, err = p.Table.GetSingle(part.Offset) // it may be superseded now
+			part, err = p.Table.GetSingle(part.Offset) // it may be superseded or finished now
 		}
-		if err != nil {
+		if err != nil || !part.State.IsDead() {
 			return 0, err
 		}
 		span = part
@@ -113,6 +113,32 @@ func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int6
 	ancestors, err := notes.CountAncestors(p, part.Offset)
 	r.parents = append(r.parents, deadParent{query.Job{TopicPartition: p.TP, Status: part, Home: p}, ancestors})
 	return 0, err
+}
+
+// replaceEarlierVersions leaves only the last of the selected dead jobs of an id to come back. It finishes the workflows among the others
+// at once, so that the last one waits for their undos.
+func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job) error {
+	earlier, err := ids.SupersedeEarlierVersions(p.Queue, job, r.selects)
+	if err != nil {
+		return err
+	}
+	for _, at := range earlier {
+		version, err := at.Partition.Table.GetSingle(at.Offset)
+		if err != nil {
+			return err
+		}
+		if !version.Is(jobtable.HasNotes) || !version.Is(jobtable.Superseded) {
+			continue
+		}
+		e := rules.Event{Kind: rules.RanNow}
+		if e.IsIDIdle, err = r.operator.ids.IsIdleSince(at.Partition, version.ID, version.Time); err != nil {
+			return err
+		}
+		if _, err := r.operator.endWait(at.Partition, version, version, e); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reviveParents brings each parent back after its descendants, and makes all changes durable.

@@ -42,7 +42,12 @@ func (o *Operator) readEvents(p *ledger.Partition, r *timeline.Reader, id string
 	switch {
 	case err != nil:
 		return nil, false, err
-	case unknown != nil && (!hasNotes || !errors.Is(unknown, kafka.ErrUnknownJob)): // without a history, it may still be ending
+	case unknown != nil && !errors.Is(unknown, kafka.ErrUnknownJob):
+		return nil, false, unknown
+	case unknown != nil && !hasNotes: // with notes, it may still be ending
+		if kept, _, err := p.Table.KeptTimeline(r.Offset); jobtable.HasDroppedUndo(kept) || err != nil {
+			return kept, true, err
+		}
 		return nil, false, unknown
 	case unknown == nil && id != "" && id != job.Status.ID:
 		return nil, false, q.UnknownPlace(p.Place(r.Offset))

@@ -103,6 +103,9 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 	return l, nil
 }
 
+// holdsID reports whether the next job of its id has to wait for an ending. It need not if that can touch none of its work.
+func holdsID(e *jobtable.Ending) bool { return e.IsTree || !e.SkipsUndo }
+
 // isBeingUndone reports whether a job of an id has an ending, other than those that wait for the job with these ancestors.
 func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error) {
 	for _, t := range u.queue.Topics {
@@ -127,7 +130,7 @@ func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error
 			case !found || e.ID != id: // its table has been cleared
 				t.Jobs.RemoveEndingID(id, at)
 				p.MarkUnsaved()
-			case !slices.Contains(ancestors, p.Key(at.Offset)):
+			case holdsID(&e) && !slices.Contains(ancestors, p.Key(at.Offset)):
 				return true, nil
 			}
 		}

@@ -65,11 +65,9 @@ func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (re
 	if e.Stage == jobtable.CancelHeirs || e.Stage == jobtable.AwaitHeirs {
 		kind = jobtable.HeirNote
 	}
-	var next []jobtable.Note
-	if kind == jobtable.ChildNote || e.IsTree { // heirs hand over no undos
-		if next, err = p.Table.Notes(e.Offset, kind, e.Child, u.queue.Limits.Chunk); err != nil {
-			return waits, err
-		}
+	next, err := p.Table.Notes(e.Offset, kind, e.Child, u.queue.Limits.Chunk)
+	if err != nil {
+		return waits, err
 	}
 	if len(next) == 0 {
 		e.Stage++
@@ -92,10 +90,10 @@ func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (re
 	return result, err
 }
 
-// visit passes the order of an ending on to a descendant, and says whether the ending has to wait for that.
+// visit passes the order or the verdict of an ending on to a descendant, and says whether the ending has to wait for that.
 func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Note) (progress, error) {
 	at, mayBeOpen, err := notes.DescendantOf(n)
-	if !mayBeOpen {
+	if !mayBeOpen || !e.IsTree && !n.HandsOverUndos() {
 		return goesOn, err
 	}
 	other, isLinked, err := u.findLinked(at, p.Key(e.Offset))
@@ -111,10 +109,18 @@ func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Not
 		return retries, err
 	case e.IsTree:
 		return waits, u.cancel(other, job, orderOf(e), rules.ReasonAncestor)
-	case job.IsOpen() || job.State.IsDead():
+	}
+
+	v, err := verdictOn(p, e)
+	switch isLeft := job.IsOpen() || job.State.IsDead(); {
+	case err != nil:
+		return waits, err
+	case !isLeft && !e.SkipsUndo: // it is about to hand over its undos, or runs them
+		return waits, nil
+	case isSpared(v):
 		return goesOn, nil
 	}
-	return waits, nil
+	return goesOn, passVerdict(other, job, v)
 }
 
 // findLinked returns the partition of a place, and whether the job there has yet to leave its parent.

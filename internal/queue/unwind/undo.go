@@ -9,6 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -24,12 +26,16 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 	if u.enqueuing[key] != nil {
 		return waits, nil
 	}
+	v, verdictErr := verdictOn(p, e)
 	undo, ok, err := p.Table.NewestUndo(e.Offset, e.Child)
-	switch isUndone := e.Outcome == jobtable.WasCancelled || e.Outcome == jobtable.WasReplaced; {
+	switch err := cmp.Or(verdictErr, err); {
 	case err != nil:
 		return waits, err
-	case !ok || !isUndone || e.SkipsUndo:
-		return waits, u.complete(p, e)
+	case !ok || isSpared(v):
+		return waits, u.complete(p, e, v.Outcome)
+	}
+	if hasDropped, err := u.dropUndos(p, e, v); hasDropped || err != nil {
+		return goesOn, err
 	}
 
 	job, isEnqueued, err := p.Table.UndoJob(e.Offset, undo.NoteName())
@@ -42,7 +48,7 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 		u.enqueue(key, e.ID, undo)
 		return waits, nil
 	case !isEnqueued:
-		job.Outcome = jobtable.WasRemoved
+		job.End = jobtable.End{Outcome: jobtable.WasRemoved, Value: []byte("its topic has left the queue")}
 	case job.Outcome == jobtable.Died && sabotage.On(sabotage.DeadUndoPassed):
 	case job.Outcome == jobtable.NoOutcome || job.Outcome == jobtable.Died:
 		if _, isLinked, err := u.findLinked(job.Place, key); err != nil {
@@ -52,18 +58,63 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 		}
 		job.Outcome = jobtable.WasRemoved
 	}
-	return goesOn, u.passUndo(p, e, &undo, job)
+	if err := u.passUndo(p, e, &undo, job); err != nil {
+		return waits, err
+	}
+	if job.Outcome != jobtable.Succeeded {
+		q.Drops.Warn("undo has not succeeded, and the next one goes on", "queue", q.Name, "id", e.ID, "undo", undo.Name,
+			"outcome", timeline.OutcomeOf(job.Outcome))
+	}
+	return goesOn, nil
 }
 
-// passUndo follows the end of the job that an undo has become.
+// dropUndos drops the next undos, up to one that the verdict runs. It reports whether there were any.
+func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (hasDropped bool, err error) {
+	q := u.queue
+	var names []string
+	for v.Runs != jobtable.AllUndos && len(names) < q.Limits.Chunk && err == nil {
+		var undo jobtable.Undo
+		var isDropped bool
+		if undo, isDropped, err = nextToDrop(p, e, v); !isDropped {
+			break
+		}
+		q.Spend(ledger.JobCost)
+		end := jobtable.End{Outcome: jobtable.WasRemoved, Value: []byte(v.Cause)}
+		if err = u.passUndo(p, e, &undo, jobtable.UndoJob{Child: jobtable.Child{End: end}}); err == nil {
+			names = append(names, undo.Name)
+		}
+	}
+	if len(names) == 0 {
+		return false, err
+	}
+
+	message := "job has ended, and its undos do not run"
+	if !rules.IsKeptInHistory(v.Outcome) {
+		message = "job is removed, and its undos do not run"
+	}
+	q.Drops.Warn(message, "queue", q.Name, "id", e.ID, "partition", p.TP, "offset", e.Offset, "undos", len(names),
+		"names", names[:min(len(names), maxLoggedNames)], "cause", v.Cause)
+	return true, err
+}
+
+// maxLoggedNames bounds the names of undos in a line of the log.
+const maxLoggedNames = 10
+
+// nextToDrop returns the newest undo that is left, if a verdict that does not run all drops it.
+func nextToDrop(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (_ jobtable.Undo, isDropped bool, _ error) {
+	undo, ok, err := p.Table.NewestUndo(e.Offset, e.Child)
+	if !ok || v.Runs == jobtable.NoUndos {
+		return undo, ok, err
+	}
+	hasToken, err := notes.HasToken(p.Table, e.Offset, &undo)
+	return undo, !hasToken && err == nil, err
+}
+
+// passUndo removes an undo that is over, and leaves its end for the timeline.
 func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobtable.Undo, job jobtable.UndoJob) error {
 	totals, err := p.Table.NoteTotals(e.Offset)
 	if err != nil {
 		return err
-	}
-	if job.Outcome != jobtable.Succeeded {
-		u.queue.Drops.Warn("undo has not succeeded, and the next one goes on", "queue", u.queue.Name, "id", e.ID, "undo", undo.Name,
-			"outcome", timeline.OutcomeOf(job.Outcome))
 	}
 	totals.Undos = max(totals.Undos-1, 0)
 	job.Name = undo.Name

@@ -1,14 +1,14 @@
-// Package unwind does what has to follow when a job is cancelled or replaced. That is the job's ending (jobtable.Ending), which outlasts
-// the job and the process:
+// Package unwind does what has to follow when a job is cancelled, replaced or removed. That is the job's ending (jobtable.Ending), which
+// outlasts the job and the process:
 //
 //  1. If the order is for the tree, its descendants are cancelled, each with an ending of its own (tree.go).
-//  2. It waits for its handler, and for the descendants that are ending.
-//  3. Its undos are enqueued, each after the success of the last (undo.go).
+//  2. It waits for its handler, and for the descendants that are ending. Those that go on get its verdict (verdict.go).
+//  3. Its undos are enqueued, each after the success of the last, or are dropped with a word in the log and the timeline (undo.go).
 //  4. Its report goes on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
 // A job without descendants and undos has no ending. Deadlines are here too, since they cancel a tree (deadline.go).
 //
-// The package owns the endings, the deadlines and the undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
+// The package owns the endings, verdicts, deadlines and undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
 // lock, unless it says otherwise.
 package unwind
 
@@ -72,7 +72,17 @@ func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition)
 
 // Follow follows any change of a job, and gives it an ending if it needs one. The change cannot fail any more, so in doubt it does.
 func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
+	if e.Kind == rules.Classified && e.IsDuplicate && job.Is(jobtable.IsChild) {
+		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id; "+
+			"the children of a cancelled or replaced parent go on, unless CancelTree has cancelled it", "queue", u.queue.Name, "id", job.ID)
+	}
 	if !old.Is(jobtable.HasNotes) {
+		return
+	}
+	if v, ok := verdictAfter(old, job, e); ok {
+		if _, hasEnding, _ := p.Table.Ending(job.Offset); !hasEnding && needsEnding(p, job.Offset) {
+			u.enforce(p, job.Offset, v, jobtable.End{})
+		}
 		return
 	}
 	order := e.Order
@@ -87,26 +97,15 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	default:
 		return
 	}
-	if isNeeded, err := u.needsEnding(p, job.Offset, order); isNeeded || err != nil {
+	if needsEnding(p, job.Offset) {
 		u.order(p, job, order, "")
 	}
 }
 
-func (u *Unwinder) needsEnding(p *ledger.Partition, offset int64, order rules.Order) (bool, error) {
+// needsEnding is true for a job whose totals cannot be read.
+func needsEnding(p *ledger.Partition, offset int64) bool {
 	totals, err := p.Table.NoteTotals(offset)
-	switch {
-	case err != nil:
-		return false, err
-	case order.IsTree && totals.Children+totals.Heirs > 0:
-		return true, nil
-	case order.SkipsUndo:
-		return false, nil
-	case totals.Undos > 0 || totals.Children == 0:
-		return totals.Undos > 0, nil
-	}
-	// A child that has just succeeded may be about to hand over its undos.
-	t, err := u.queue.FindTopic((*jobtable.Topic).HasHadUndos)
-	return t != nil, err
+	return err != nil || totals.HasUndosOrDescendants()
 }
 
 // order gives a job an ending, or widens the one that it has. It reports whether that has changed anything.
@@ -292,9 +291,9 @@ func isCancellable(job *jobtable.Job) bool {
 	return job.IsOpen() || job.State.IsDead() || job.State == jobtable.InWork && job.MayStillSucceed()
 }
 
-// complete removes an ending, and lets go on what has waited for that.
-func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending) error {
-	if e.ID != "" {
+// complete removes an ending, and lets go on what has waited for that. outcome is how its job has ended.
+func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending, outcome jobtable.Outcome) error {
+	if e.ID != "" && holdsID(e) {
 		next, err := u.IDs.OpenHolder(e.ID)
 		if next.Partition != nil && next.Job.Is(jobtable.Suspended) {
 			_, err = u.Notes.Wake(next.Partition, next.Job)
@@ -304,7 +303,7 @@ func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending) error {
 		}
 	}
 	p.Table.RemoveEnding(e)
-	p.Table.AddReport(e.Offset, e.End)
+	p.Table.AddReport(e.Offset, jobtable.End{Outcome: outcome, Value: e.Value})
 	p.MarkUnsaved()
 	p.NeedsMaintenance()
 	u.of(p).pause = 0

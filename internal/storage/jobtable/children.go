@@ -47,6 +47,19 @@ func DecodeChild(v []byte) (Child, error) {
 // HeirName returns the name of the HeirNote for the job at a place.
 func HeirName(at Place) string { return string(at.appendTo(nil)) }
 
+// Heir returns the HeirNote for the job at a place; see HandsOverUndos.
+func Heir(at Place, handsOverUndos bool) Note {
+	n := Note{Kind: HeirNote, Name: HeirName(at)}
+	if handsOverUndos {
+		n.Value = []byte{1}
+	}
+	return n
+}
+
+// HandsOverUndos reports whether the job of a ChildNote or a HeirNote gives its undos to the job with that note if it succeeds. An heir
+// does if it was the child of a job that has done so.
+func (n *Note) HandsOverUndos() bool { return n.Kind == ChildNote || len(n.Value) > 0 }
+
 // DecodeHeir reverses HeirName.
 func DecodeHeir(name string) (Place, error) {
 	r := reader{rest: []byte(name)}

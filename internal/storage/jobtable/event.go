@@ -1,6 +1,9 @@
 package jobtable
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // Event is an entry of a job's timeline. Times are in ms of the wall clock, and 0 if there is none. stream.JobEvent says what
 // the fields mean for each kind.
@@ -57,6 +60,11 @@ const (
 	OutcomeSignalRemoved  = "signal-removed"
 	OutcomeMessageRemoved = "message-removed"
 )
+
+// HasDroppedUndo reports whether a timeline has an undo that has been dropped.
+func HasDroppedUndo(events []Event) bool {
+	return slices.ContainsFunc(events, func(e Event) bool { return e.Kind == EventUndoJob && e.Outcome == OutcomeDropped })
+}
 
 // The flags of a stored event.
 const (

@@ -30,8 +30,13 @@ const (
 	// UndoNote holds an Undo, and UndoJobNote an UndoJob.
 	UndoNote    NoteKind = 10
 	UndoJobNote NoteKind = 11
-	// HeirNote is empty. Its name is the place of a descendant that is no child, such as the next round of one.
+	// HeirNote has as its name the place of a descendant that is no child, such as the next round of one. See HandsOverUndos.
 	HeirNote NoteKind = 12
+
+	// 306ef90d lacks these two, and treats them in the same way.
+	verdictNote NoteKind = 13
+	// UndoTokenNote is empty. It has the name of an UndoNote that a child has handed over, and says that the child took a token for that.
+	UndoTokenNote NoteKind = 14
 
 	// These stand under tableNotes, as do successorNote and overdueNote.
 	endingList      NoteKind = 16
@@ -177,6 +182,9 @@ type NoteTotals struct {
 	HandedOrder int64 // the Order that its next undo gets in its parent; 0: it has handed over none
 }
 
+// HasUndosOrDescendants reports whether the job has undos, or has ever had a child or an heir.
+func (n *NoteTotals) HasUndosOrDescendants() bool { return n.Undos+n.Children+n.Heirs > 0 }
+
 // NoteTotals returns zeros for a job without notes.
 func (t *Table) NoteTotals(offset int64) (NoteTotals, error) {
 	totals, _, err := t.FindNoteTotals(offset)
@@ -278,6 +286,8 @@ func checkNote(key, value []byte) (err error) {
 		_, err = DecodeUndoJob(value)
 	case HeirNote:
 		_, err = DecodeHeir(name)
+	case verdictNote:
+		_, err = decodeVerdict(value)
 	case endingList:
 		_, err = decodeEnding(name, value)
 	case deadlineList, windowEndList, timelineAgeList:

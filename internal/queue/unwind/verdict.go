@@ -1,0 +1,191 @@
+package unwind
+
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// The undos of a job that does not succeed go through its ending, which runs each or says that it drops it. A jobtable.Verdict decides
+// which. A child that outlives its parent gets the parent's verdict, and if it succeeds, it has an ending in place of the parent. So its
+// undos fare as if it had handed them over in time.
+
+// The verdicts, with the causes that the log and the timeline give for a dropped undo.
+var (
+	runAll    = jobtable.Verdict{Runs: jobtable.AllUndos}
+	skipped   = jobtable.Verdict{Cause: "an operator has skipped the undos"}
+	dismissed = jobtable.Verdict{Cause: "the dead job was dismissed after KeepDead"}
+	removed   = jobtable.Verdict{Cause: "the record of the job has left the log"}
+	orphaned  = jobtable.Verdict{Cause: "the job has succeeded after its parent had ended, and that is not known to have been cancelled"}
+	leftOver  = jobtable.Verdict{Cause: "the job has lost its record, or an earlier Runnel has ended it"}
+	displaced = jobtable.Verdict{
+		Runs:  jobtable.UndosWithToken,
+		Cause: "a later job has had the id, and an undo without a Token could reverse the work of that one",
+	}
+)
+
+// verdictAfter returns the verdict for a job that an event has finished without an order. ok is false if the job has succeeded.
+func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, ok bool) {
+	outcome := rules.OutcomeOf(old, job, e)
+	switch {
+	case e.IsSuperseded && e.IsIDIdle:
+		v = runAll
+	case e.IsSuperseded || e.IsDuplicate:
+		v = displaced
+	case e.Kind == rules.Dismissed:
+		v = dismissed
+	case outcome == jobtable.WasRemoved:
+		v = removed
+	default:
+		return v, false
+	}
+	v.Outcome = outcome
+	v.ID = job.ID
+	return v, true
+}
+
+// enforce gives a finished job an ending that carries out a verdict. end is zero while the job's report has yet to come.
+func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
+	// A keeper of 306ef90d knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
+	e := jobtable.Ending{Offset: offset, ID: v.ID, SkipsUndo: v.Runs != jobtable.AllUndos, Stage: jobtable.AwaitChildren, End: end}
+	if end.Outcome == jobtable.Succeeded {
+		e.Outcome = jobtable.WasCancelled
+	}
+	p.Table.SetNote(offset, v.Note())
+	u.store(p, &e)
+	u.Nudge(p.Key(offset))
+}
+
+// verdictOn returns the verdict of an ending whose job has reported its end.
+func verdictOn(p *ledger.Partition, e *jobtable.Ending) (jobtable.Verdict, error) {
+	v, _, err := p.Table.Verdict(e.Offset)
+	switch {
+	case v.Outcome != jobtable.NoOutcome || err != nil:
+		return v, err
+	case e.Outcome == jobtable.Succeeded:
+		v = jobtable.Verdict{}
+	case e.SkipsUndo:
+		v = skipped
+	case e.Outcome == jobtable.WasCancelled || e.Outcome == jobtable.WasReplaced:
+		v = runAll
+	default:
+		v = removed
+	}
+	v.Outcome = e.Outcome
+	return v, nil
+}
+
+// isSpared reports whether a verdict is that of a job which has succeeded before its order could stop it. It keeps its undos.
+func isSpared(v jobtable.Verdict) bool { return v == jobtable.Verdict{Outcome: jobtable.Succeeded} }
+
+// passVerdict gives the verdict on an ending job to a descendant that would have handed its undos to that job. The first one stays.
+func passVerdict(p *ledger.Partition, job jobtable.Job, v jobtable.Verdict) error {
+	if _, found, err := p.Table.Verdict(job.Offset); found || err != nil {
+		return err
+	}
+	totals, err := p.Table.NoteTotals(job.Offset)
+	if err != nil {
+		return err
+	}
+	v.Outcome = jobtable.NoOutcome
+	v.ID = job.ID
+	return notes.Set(p, &job, totals, v.Note())
+}
+
+// TakeUndos implements notes.Endings.
+func (u *Unwinder) TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTaken bool, _ error) {
+	offset := report.Entry.Offset
+	v, found, err := p.Table.Verdict(offset)
+	isTaken = found && v.Outcome == jobtable.NoOutcome
+	if report.Outcome != jobtable.Succeeded && err == nil {
+		v = leftOver
+		_, isTaken, err = p.Table.NewestUndo(offset, "")
+	}
+	if isTaken {
+		v.Outcome = report.Outcome
+		u.enforce(p, offset, v, report.End)
+	}
+	return isTaken, err
+}
+
+// JudgeOrphan implements notes.Endings.
+func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
+	p := o.Partition
+	if _, found, err := p.Table.Verdict(o.Offset); found || err != nil {
+		return false, err
+	}
+	v, isJudged, err := u.verdictOfParent(&o)
+	if !isJudged || err != nil {
+		return false, err
+	}
+	if rec, ok := p.KnownRecordAt(o.Offset); ok {
+		job, _ := u.queue.JobOf(&rec) // it has been valid when the job ran
+		v.ID = job.ID
+	}
+	v.Outcome = jobtable.NoOutcome
+	p.Table.SetNote(o.Offset, v.Note())
+	return true, nil
+}
+
+// verdictOfParent finds out what an orphan would have been told, had its parent left it a verdict. A parent that has succeeded leaves
+// none, nor does one that 306ef90d has ended. Without ok, the orphan needs none.
+func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
+	above := u.queue.PartitionAt(&o.Link.Parent)
+	if above == nil {
+		return orphaned, o.Link.Name != "" || wasChild(o), nil
+	}
+	e, isEnding, err := above.Table.Ending(o.Link.Parent.Offset)
+	switch {
+	case err != nil:
+		return v, false, err
+	case o.Link.Name == "" && !o.HandsOver:
+		isUndo := isEnding && !o.IsKnown
+		return orphaned, !isUndo && wasChild(o), nil
+	case isEnding && e.Stage < jobtable.RunUndos && o.HandsOver:
+		return v, false, nil
+	case isEnding:
+		if v, err = verdictOn(above, &e); isSpared(v) {
+			v = orphaned
+		}
+		return v, true, err
+	}
+
+	if v, isStopped, err := verdictInHistory(above, o.Link.Parent.Offset); isStopped || err != nil {
+		return v, true, err
+	}
+	return orphaned, !o.HandsOver, nil
+}
+
+// wasChild tells a child that has lost its parent from a next round, whose undos are final.
+func wasChild(o *notes.Orphan) bool {
+	rec, ok := o.Partition.KnownRecordAt(o.Offset)
+	if ok {
+		_, ok = rec.Header(kafka.HeaderChild)
+	}
+	return ok
+}
+
+// verdictInHistory returns the verdict on a job that the history lists as cancelled or replaced.
+func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, isStopped bool, _ error) {
+	if p.Queue.IsHistoryPending() {
+		return v, false, ledger.ErrHistoryPending
+	}
+	ended, found, err := p.Table.InHistory(offset)
+	if !found || ended.Outcome == jobtable.Succeeded {
+		return v, false, err
+	}
+	events, _, err := p.Table.KeptTimeline(offset)
+	hasNoted := slices.ContainsFunc(events, func(e jobtable.Event) bool { return e.Kind == callnote.Undo && e.Count > 0 })
+	hasEnqueued := slices.ContainsFunc(events, func(e jobtable.Event) bool {
+		return e.Kind == jobtable.EventUndoJob && e.Place != jobtable.Place{}
+	})
+	if hasNoted && !hasEnqueued {
+		return skipped, true, err
+	}
+	return runAll, true, err
+}

@@ -1,0 +1,50 @@
+package jobtable
+
+import "math"
+
+// Verdict says what becomes of the undos of a job that is not simply cancelled or replaced, such as a child that outlives its parent.
+type Verdict struct {
+	Runs UndoScope
+	// Outcome is how the job has ended. It is NoOutcome while the job goes on, and the verdict then counts only if the job succeeds.
+	Outcome Outcome
+	ID      string // of the job
+	Cause   string // why the undos that do not run are dropped
+}
+
+// UndoScope says which of a job's undos run. The numbers are stored.
+type UndoScope uint8
+
+const (
+	// NoUndos drops them all.
+	NoUndos UndoScope = iota
+	// UndosWithToken runs those that can reach only the effects of their own job.
+	UndosWithToken
+	// AllUndos drops none.
+	AllUndos
+)
+
+// Note returns the verdict as a note of its job.
+func (v *Verdict) Note() Note {
+	value := appendVarints(nil, int64(v.Runs), int64(v.Outcome))
+	return Note{Kind: verdictNote, Value: appendText(appendText(value, v.ID), v.Cause)}
+}
+
+// Verdict returns that of the job at an offset.
+func (t *Table) Verdict(offset int64) (v Verdict, found bool, err error) {
+	found, err = t.buffered.get(noteKey(offset, verdictNote, ""), func(value []byte) (err error) {
+		v, err = decodeVerdict(value)
+		return err
+	})
+	return v, found && err == nil, err
+}
+
+func decodeVerdict(value []byte) (Verdict, error) {
+	r := reader{rest: value}
+	v := Verdict{Runs: UndoScope(r.upTo(int64(AllUndos))), Outcome: Outcome(r.upTo(int64(outcomeCount - 1)))}
+	v.ID = r.text(MaxID)
+	v.Cause = r.text(math.MaxInt32)
+	if r.failed {
+		return Verdict{}, corrupt("verdict on the undos of a job", value)
+	}
+	return v, nil
+}

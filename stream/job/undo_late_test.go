@@ -1,0 +1,318 @@
+package job_test
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// This file has the undos of jobs that end after their parents, or long after their deaths. (G28)
+
+// undosOf returns the name and the outcome of each undo in a job's timeline, and the cause of one that is dropped.
+func (r *rig) undosOf(j stream.Job) string {
+	var undos []string
+	for _, e := range r.eventsOf(j) {
+		if e.Kind == "undo-job" {
+			undos = append(undos, strings.TrimSpace(e.Name+" "+e.Outcome+" "+e.Error))
+		}
+	}
+	return strings.Join(undos, "; ")
+}
+
+// wantUndone checks the arguments of the refunds that have ended, in any order.
+func (r *rig) wantUndone(want ...string) {
+	r.Helper()
+	kit.Advance(time.Minute)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var got []string
+	for _, event := range r.events {
+		if args, isEnd := strings.CutSuffix(event, ">"); isEnd {
+			got = append(got, args)
+		}
+	}
+	slices.Sort(got)
+	kit.Eq(r, "undone", strings.Join(got, " "), strings.Join(want, " "))
+}
+
+// booking returns a handler in which each job waits for its children. A job without any books a part after a minute, and dies at its
+// first try if its id begins with "weak". So no job has an undo before then.
+func (r *rig) booking(children map[string][]string) func(ctxType, *textJob) error {
+	return func(ctx ctxType, j *textJob) error {
+		if j.Args == "new" {
+			return nil
+		}
+		var records []stream.Record
+		for _, id := range children[j.ID] {
+			records = append(records, r.child(id))
+		}
+		if len(records) > 0 {
+			return cmp.Or(errOf(job.All[struct{}](ctx, "all", records...)), job.Sleep(ctx, "rest", 2*time.Minute))
+		}
+		if err := cmp.Or(job.Sleep(ctx, "wait", time.Minute), r.undo(ctx, "release", j.ID)); err != nil {
+			return err
+		}
+		if r.record(j.ID); strings.HasPrefix(j.ID, "weak") && r.count(j.ID) == 1 {
+			return stream.Reject(errBroken)
+		}
+		return j.Finish(ctx, "booked")
+	}
+}
+
+func TestChildrenThatOutliveTheirParentAreUndone(t *testing.T) {
+	for name, stop := range map[string]func(r *rig){
+		"cancelled": func(r *rig) { r.cancel(stream.JobFilter{ID: "order"}, 1) },
+		"replaced": func(r *rig) {
+			kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID("order"), stream.Replace(0)))(r)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// Without a history, nothing but the children remembers how the parent has ended.
+			config := job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{KeepFinished: -1}}
+			withRig(t, config, func(r *rig) {
+				handler := r.booking(map[string][]string{"order": {"a", "group", "weak"}, "group": {"b", "c"}})
+				r.enqueue("order")
+				r.run(handler)
+				kit.Advance(time.Second)
+				stop(r)
+				kit.Advance(time.Second)
+				r.powerCut()
+				r.handleRefunds()
+				r.run(handler)
+				kit.Advance(3 * time.Minute)
+				r.wantUndone("a", "b", "c")
+				r.retryAll(1)
+				r.wantUndone("a", "b", "c", "weak")
+				r.wantLog(0, "do not run")
+			})
+		})
+	}
+}
+
+func TestUndoneChildKeepsItsResult(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("order")
+		r.run(r.booking(map[string][]string{"order": {"a"}}))
+		kit.Advance(time.Second)
+		r.cancel(stream.JobFilter{ID: "order"}, 1)
+		r.wantResult("a", "booked")
+		r.wantUndone("a")
+		kit.Eq(r, "undos", r.undosOf(r.get("a")), "release succeeded")
+	})
+}
+
+// The grandchild is dead when its parent succeeds without it.
+func TestHeirHandsOverItsUndos(t *testing.T) {
+	for _, isRevivedFirst := range []bool{false, true} {
+		t.Run(fmt.Sprint("revived before the cancel: ", isRevivedFirst), func(t *testing.T) {
+			withRig(t, job.Config{}, func(r *rig) {
+				r.handleRefunds()
+				r.enqueue("order")
+				r.run(r.booking(map[string][]string{"order": {"group"}, "group": {"weak"}}))
+				kit.Advance(3*time.Minute + time.Second)
+				if isRevivedFirst {
+					r.retryAll(1)
+					r.wantUndone()
+				}
+				r.cancel(stream.JobFilter{ID: "order"}, 1)
+				if !isRevivedFirst {
+					r.wantUndone()
+					r.retryAll(1)
+				}
+				r.wantUndone("weak")
+			})
+		})
+	}
+}
+
+func TestChildThatOutlivesAnUncancelledParentSaysThatItsUndosAreDropped(t *testing.T) {
+	for name, c := range map[string]struct {
+		end   func(r *rig, ctx ctxType, j *textJob) error
+		cause string
+	}{
+		"success": {func(*rig, ctxType, *textJob) error { return nil }, "after its parent had ended"},
+		"next round": {func(r *rig, ctx ctxType, j *textJob) error {
+			return j.Finish(ctx, nil, kit.Must(flow.Record(r.q, "new", stream.JobID(j.ID)))(r))
+		}, "after its parent had ended"},
+		"skipped undos": {func(r *rig, ctx ctxType, j *textJob) error {
+			return errOf(r.backend().ChangeJobs(r.Context(), "jobs", backend.CancelWithoutUndo, stream.JobFilter{ID: j.ID}, time.Time{}))
+		}, "an operator has skipped"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{}, func(r *rig) {
+				r.handleRefunds()
+				r.enqueue("order")
+				r.run(func(ctx ctxType, j *textJob) error {
+					err := r.booking(map[string][]string{"order": {"weak"}})(ctx, j)
+					if j.Args != "order" || err != nil {
+						return err
+					}
+					return c.end(r, ctx, j)
+				})
+				kit.Advance(4 * time.Minute)
+				r.retryAll(1)
+				r.wantUndone()
+				r.wantLog(1, "its undos do not run", "id=weak", "names=[release]", c.cause)
+				undos := r.undosOf(r.get("weak"))
+				kit.Eq(r, undos, strings.HasPrefix(undos, "release dropped") && strings.Contains(undos, c.cause), true)
+			})
+		})
+	}
+}
+
+// Only the first round is the child of the account. Each later one is final.
+func TestLaterRoundsOfAnOrphanAreNotUndone(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("account")
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.ID == "account" {
+				return errOf(job.All[struct{}](ctx, "all", r.child("m")))
+			}
+			if err := cmp.Or(r.undo(ctx, "refund", j.Args), job.Sleep(ctx, "month", time.Minute)); err != nil || len(j.Args) == 3 {
+				return err
+			}
+			return j.Finish(ctx, nil, kit.Must(flow.Record(r.q, j.Args+"m", stream.JobID(j.ID)))(r))
+		})
+		kit.Advance(time.Second)
+		r.cancel(stream.JobFilter{ID: "account"}, 1)
+		kit.Advance(3 * time.Minute)
+		r.wantUndone("m")
+		r.wantLog(0, "do not run")
+	})
+}
+
+func TestChildThatAnOrphanBlocksIsLogged(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("order")
+		r.run(r.booking(map[string][]string{"order": {"a"}}))
+		kit.Advance(time.Second)
+		r.enqueue("order", stream.Replace(0))
+		r.wantLog(1, "child is dropped as a duplicate", "CancelTree", "id=a")
+	})
+}
+
+func TestDroppedUndosAreInTheLogAndTheTimeline(t *testing.T) {
+	for cause, drop := range map[string]func(r *rig, j stream.Job){
+		"an operator has skipped the undos": func(r *rig, _ stream.Job) {
+			kit.Must(r.backend().ChangeJobs(r.Context(), "jobs", backend.CancelWithoutUndo, stream.JobFilter{ID: "a"}, time.Time{}))(r)
+		},
+		"the dead job was dismissed after KeepDead": func(*rig, stream.Job) { kit.Advance(2 * time.Minute) },
+		"the record of the job has left the log": func(r *rig, j stream.Job) {
+			kit.Check(r, r.client.Admin().DeleteRecords(r.Context(), map[stream.TopicPartition]int64{{Topic: j.Topic}: j.Offset + 1}))
+		},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			withRig(t, job.Config{Queue: stream.QueueConfig{KeepDead: 2 * time.Minute, KeepFinished: 5 * time.Minute}}, func(r *rig) {
+				if r.cluster != nil && strings.Contains(cause, "record") {
+					r.Skip("a keeper on Kafka has a copy of the record")
+				}
+				r.handleRefunds()
+				r.enqueue("a")
+				r.run(func(ctx ctxType, j *textJob) error {
+					return cmp.Or(r.undo(ctx, "first", "a"), r.undo(ctx, "second", "b"), stream.Reject(errBroken))
+				})
+				j := r.get("a")
+				drop(r, j)
+				r.wantUndone()
+				r.wantLog(1, "its undos do not run", "id=a", "undos=2", "second first", cause)
+				kit.Eq(r, "undos", r.undosOf(j), "second dropped "+cause+"; first dropped "+cause)
+
+				kit.Advance(6 * time.Minute)
+				for _, err := range r.q.Jobs().Timeline(r.Context(), j) {
+					kit.Is(r, err, stream.ErrUnknownJob)
+				}
+			})
+		})
+	}
+}
+
+// order pays, and dies the first time that it tries to ship. It has one undo with a token, one that a child with a token has handed over,
+// and two without. One of those follows a step that has taken a token for itself.
+func (r *rig) order(ctx ctxType, j *textJob) error {
+	if j.ID == "" {
+		job.Token(ctx, "book")
+		return r.undo(ctx, "refund", j.Args+"/child")
+	}
+	if err := r.undo(ctx, "refund", j.Args+"/id"); err != nil {
+		return err
+	}
+	if _, err := job.All[struct{}](ctx, "all", kit.Must(flow.Record(r.q, j.Args))(r)); err != nil {
+		return err
+	}
+	_, err := job.Try(ctx, "check", job.Retry{}, func(ctx ctxType) (string, error) { return job.Token(ctx, "check"), nil })
+	if err := cmp.Or(err, r.undo(ctx, "after", j.Args+"/after")); err != nil {
+		return err
+	}
+	job.Token(ctx, "pay")
+	if err := r.undo(ctx, "pay", j.Args+"/token"); err != nil {
+		return err
+	}
+	if r.record("ship " + j.Args); r.count("ship "+j.Args) == 1 {
+		return stream.Reject(errBroken)
+	}
+	return job.Sleep(ctx, "deliver", 2*time.Minute)
+}
+
+// dieTwice leaves two dead jobs with one id, and returns the first.
+func (r *rig) dieTwice() (first stream.Job) {
+	r.handleRefunds()
+	r.run(r.order)
+	kit.Must(flow.Enqueue(r.Context(), r.q, "1", stream.JobID("order")))(r)
+	first = r.get("order")
+	kit.Must(flow.Enqueue(r.Context(), r.q, "2", stream.JobID("order")))(r)
+	r.wantJob("order", stream.JobDead, 1, "broken")
+	return first
+}
+
+func TestRetryAllUndoesTheJobThatItReplaces(t *testing.T) {
+	withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
+		first := r.dieTwice()
+		r.retryAll(1)
+		kit.Advance(time.Minute)
+		r.wantEvents("ship 1 ship 2 <1/token 1/token> <1/after 1/after> <1/child 1/child> <1/id 1/id> ship 2")
+		kit.Eq(r, "undos", r.undosOf(first), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
+	})
+}
+
+func TestJobThatGivesWayToALiveOneRunsOnlyTheUndosWithAToken(t *testing.T) {
+	for name, c := range map[string]struct {
+		window, wait time.Duration
+	}{"open": {0, time.Second}, "succeeded": {time.Hour, 3 * time.Minute}} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4, Queue: stream.QueueConfig{DedupWindow: c.window}}, func(r *rig) {
+				first := r.dieTwice()
+				second := r.get("order")
+				r.runNow(stream.JobFilter{Topic: second.Topic, Partition: &second.Partition, Offset: &second.Offset}, 1)
+				kit.Advance(c.wait)
+				r.retryAll(0)
+				r.wantUndone("1/child", "1/token")
+				r.wantLog(2, "job is removed, and its undos do not run", "id=order", "without a Token")
+				kit.Eq(r, "dropped undos", strings.Count(r.undosOf(first), "dropped a later job"), 2)
+			})
+		})
+	}
+}
+
+func TestRetryAllSparesAJobThatHasSucceededBetweenTwoDeadOnes(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.record("ship 2") // so it does not die
+		r.handleRefunds()
+		r.run(r.order)
+		for _, args := range []string{"1", "2", "3"} {
+			kit.Must(flow.Enqueue(r.Context(), r.q, args, stream.JobID("order")))(r)
+			kit.Advance(130 * time.Second)
+		}
+		r.retryAll(1)
+		r.wantUndone("1/child", "1/token")
+	})
+}
