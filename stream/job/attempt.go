@@ -39,8 +39,9 @@ type attempt struct {
 		failedStep string       // the note of the last Step, if that has failed
 		hasRun     bool         // a step has run on the handler's own goroutine
 
-		running  int           // steps, without those inside others
-		noneRuns chan struct{} // closed when running falls to 0; nil: no call waits for that
+		running     int           // steps, without those inside others
+		noneRuns    chan struct{} // closed when running falls to 0; nil: no call waits for that
+		pausedSteps []*call       // those in which a call has to wait; see call.outerStep
 
 		hasWarnedOfLimits bool
 	}
@@ -62,12 +63,11 @@ type watcher interface {
 
 // pause is the waits that an attempt has come to. If several goroutines wait, the earliest time counts.
 type pause struct {
-	isSet      bool
-	until      time.Time // by the queue's clock; zero: no limit
-	keepsSlot  bool      // it is a snooze, and no suspension
-	isStop     bool      // the stop of Run calls for it
-	isOnlyStop bool      // nothing else does
-	cause      error     // the failure that it follows, or nil
+	isSet     bool
+	until     time.Time // by the queue's clock; zero: no limit
+	keepsSlot bool      // it is a snooze, and no suspension
+	isStop    bool      // the stop of Run calls for it
+	cause     error     // the failure that it follows, or nil
 }
 
 type attemptKey struct{}
@@ -110,17 +110,6 @@ func (a *attempt) errorOf(p *pause) error {
 	return &kafka.Delayed{IsSnooze: true, IsPutDown: p.isStop, Delay: delay}
 }
 
-// decisionInStep is decision for a call inside a step. A stop waits for the end of that step.
-func (a *attempt) decisionInStep() error {
-	a.mu.Lock()
-	isOnlyStop := a.mu.failure == nil && a.mu.pause.isOnlyStop
-	a.mu.Unlock()
-	if isOnlyStop {
-		return nil
-	}
-	return a.decision()
-}
-
 // upgradeDelay is how long a job waits before it tries a call again that the keeper of its queue lacks.
 const upgradeDelay = 30 * time.Second
 
@@ -160,7 +149,6 @@ func (a *attempt) wait(p pause) error {
 	if all.until.IsZero() || !p.until.IsZero() && p.until.Before(all.until) {
 		all.until = p.until
 	}
-	all.isOnlyStop = p.isStop && (all.isOnlyStop || !all.isSet)
 	all.isStop = all.isStop || p.isStop
 	all.isSet = true
 	all.keepsSlot = all.keepsSlot || p.keepsSlot

@@ -14,7 +14,7 @@ import (
 // maxName leaves room for a prefix, or for the number of a child, in the name of a note.
 const maxName = 1000
 
-// stepKey marks the context of a step's function. Its value is the attempt.
+// stepKey marks the context of a step's function. Its value is the call of the outermost step.
 type stepKey struct{}
 
 // call is one call of Try, Step, Sleep, Await, Receive, All or Undo.
@@ -25,8 +25,9 @@ type call struct {
 	position   int64  // see client.Note
 	began      int64  // see client.Note
 	isInStep   bool
-	isRunning  bool // it counts in attempt.mu.running, which guards it
-	hasSaved   bool // it has begun to save a note
+	outerStep  *call // the outermost step that it is inside; nil if there is none, or if it was not given that step's context
+	isRunning  bool  // it counts in attempt.mu.running, which guards it
+	hasSaved   bool  // it has begun to save a note
 
 	saved    []byte // nil while it has no note
 	failures []byte // the note of those, for a step that has no value
@@ -38,38 +39,52 @@ func begin(ctx context.Context, verb, name string) (*call, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &call{attempt: a, verb: verb, name: name, note: callnote.Name(verb, name), isInStep: ctx.Value(stepKey{}) == a}
-	if err := c.decisionAfterSteps(); err != nil {
+	c := &call{attempt: a, verb: verb, name: name, note: callnote.Name(verb, name)}
+	if step, ok := ctx.Value(stepKey{}).(*call); ok && step.attempt == a {
+		c.isInStep = true
+		c.outerStep = step
+	}
+	if err := c.admit(ctx); err != nil {
+		c.holdBack(err)
 		return nil, err
 	}
-	if name == "" || len(name) > maxName {
-		return nil, c.fail(fmt.Errorf("%w: the name has %d bytes, and needs 1 to %d", stream.ErrInvalidRecord, len(name), maxName))
+	return c, nil
+}
+
+// admit returns an error unless the call may do its work.
+func (c *call) admit(ctx context.Context) error {
+	if err := c.decisionForCall(); err != nil {
+		return err
+	}
+	if c.name == "" || len(c.name) > maxName {
+		return c.fail(fmt.Errorf("%w: the name has %d bytes, and needs 1 to %d", stream.ErrInvalidRecord, len(c.name), maxName))
 	}
 	if _, err := c.recall(); err != nil {
-		return nil, c.fail(err)
+		return c.fail(err)
 	}
 	if !c.reserve() {
-		return nil, c.fail(invalid("the name is used twice in one attempt"))
+		return c.fail(invalid("the name is used twice in one attempt"))
 	}
-	if a.watcher != nil {
-		if err := a.watcher.enter(c); err != nil {
-			return nil, err
+	if c.watcher != nil {
+		if err := c.watcher.enter(c); err != nil {
+			return err
 		}
 	}
 
 	// A step that a failed sibling has cancelled does not run, and says nothing of where the handler is going.
-	if c.isNew() && (verb != callnote.Step || ctx.Err() == nil) {
-		if err := a.goPastFailures(ctx); err != nil {
-			return nil, err
-		}
+	if c.isNew() && (c.verb != callnote.Step || ctx.Err() == nil) {
+		return c.goPastFailures(ctx)
 	}
-	return c, nil
+	return nil
 }
 
 // end is deferred after begin, with the call's error.
 func (c *call) end(err *error) {
 	if c.watcher != nil {
 		*err = c.watcher.leave(c, *err)
+	}
+	if *err != nil {
+		c.holdBack(*err)
 	}
 }
 

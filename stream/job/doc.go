@@ -24,7 +24,8 @@
 // children and its undos. [Queue.Rehearse] tries a new release on the jobs of the old one.
 //
 // Steps may run on several goroutines, which the handler has to wait for. A wait stops all of them at their next call,
-// so use children for branches that wait independently.
+// so use children for branches that wait independently. It returns its error only when the running steps have ended, so an errgroup
+// cancels none of them because of it.
 //
 // # What is stored
 //

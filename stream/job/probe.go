@@ -56,7 +56,7 @@ func (p probe) leave(c *call, err error) error {
 		}
 	}
 	if p.Leave(c.note, record) && c.decision() == nil {
-		return c.pauseAfterSteps(pause{until: c.now(), keepsSlot: true})
+		return c.wait(pause{until: c.now(), keepsSlot: true})
 	}
 	return err
 }

@@ -18,8 +18,13 @@ func Progress[T any](ctx context.Context, value T) error {
 	if err != nil {
 		return err
 	}
-	if err := a.decisionInStep(); err != nil {
-		return err
+	if err := a.decision(); err != nil {
+		a.mu.Lock()
+		stepsGoOn := a.isLettingStepsEnd() // the error could cut them short
+		a.mu.Unlock()
+		if !stepsGoOn {
+			return err
+		}
 	}
 
 	data, err := encode(&value)

@@ -1,13 +1,17 @@
 package job
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// A call that has to wait returns an error, and in an errgroup that cancels the steps beside it. A retry and a stop are no reason to
+// A call that has to wait returns an error, and in an errgroup that cancels the steps beside it. No wait is a reason to
 // cut those short. So such a call returns only once no other step runs.
 
 // These functions are on the stack of a handler's own goroutine, and on that of a step's function.
@@ -25,7 +29,7 @@ func (c *call) enterStep() error {
 		if c.isInStep = usercode.CalledBy(stepFunction); c.isInStep { // it has not been given the context of that step
 			return nil
 		}
-		return c.pauseAfterSteps(pause{until: c.now(), keepsSlot: true, isStop: true})
+		return c.wait(pause{until: c.now(), keepsSlot: true, isStop: true})
 	}
 
 	c.mu.Lock()
@@ -35,14 +39,14 @@ func (c *call) enterStep() error {
 	}
 	c.mu.Unlock()
 	if !c.isRunning {
-		return c.decisionAfterSteps()
+		return c.decisionForCall()
 	}
 	return nil
 }
 
 // callStep calls the function of a step.
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
-	ctx = context.WithValue(ctx, stepKey{}, c.attempt)
+	ctx = context.WithValue(ctx, stepKey{}, c.outermost())
 	c.began = c.now().UnixMilli()
 	c.past.source.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
 	if c.watcher != nil {
@@ -51,7 +55,10 @@ func (c *call) callStep(ctx context.Context, fn func(context.Context) error) err
 	return fn(ctx)
 }
 
-// leaveStep is idempotent.
+// outermost returns the step that the call is inside, or else the call itself.
+func (c *call) outermost() *call { return cmp.Or(c.outerStep, c) }
+
+// leaveStep takes the step out of those that a wait lets end.
 func (c *call) leaveStep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,37 +73,54 @@ func (c *call) leaveStep() {
 	}
 }
 
-// pauseAfterSteps is wait for a pause that keeps the job's slot.
-func (c *call) pauseAfterSteps(p pause) error {
-	err := c.wait(p)
-	c.awaitOtherSteps()
-	return err
-}
-
-// decisionAfterSteps returns the decision that holds for the call, or nil.
-func (c *call) decisionAfterSteps() error {
+// decisionForCall returns the decision that holds for the call, or nil.
+func (c *call) decisionForCall() error {
 	if c.decision() == nil {
 		return nil
 	}
 	if c.isInStep = c.isInStep || usercode.CalledBy(stepFunction); c.isInStep {
-		return c.decisionInStep()
+		return c.decisionInStep(c.outerStep)
 	}
-	c.awaitOtherSteps()
 	return c.decision()
 }
 
-// awaitOtherSteps returns at once unless the attempt has a pause that keeps its slot.
-func (c *call) awaitOtherSteps() {
-	c.leaveStep()
-	if c.isInStep || usercode.CalledBy(stepFunction) {
-		return
+// decisionInStep is decision for the calls inside a step, which is nil if it is not known. They go on unless one of them has to wait.
+func (a *attempt) decisionInStep(step *call) error {
+	a.mu.Lock()
+	goesOn := a.mu.failure == nil && !slices.ContainsFunc(a.mu.pausedSteps, func(paused *call) bool {
+		return paused == step || paused == nil || step == nil
+	})
+	a.mu.Unlock()
+	if goesOn {
+		return nil
 	}
+	return a.decision()
+}
 
+// isLettingStepsEnd reports whether the attempt will wait once its running steps have ended. It needs mu.
+func (a *attempt) isLettingStepsEnd() bool {
+	if sabotage.On(sabotage.WaitCutsSteps) && !a.mu.pause.keepsSlot {
+		return false
+	}
+	return a.mu.running > 0 && a.mu.pause.isSet && a.mu.failure == nil
+}
+
+// holdBack delays the error of a call for as long as the attempt lets steps end. Inside a step that would never be over, so the
+// step itself has to wait instead.
+func (c *call) holdBack(err error) {
 	c.mu.Lock()
-	if c.mu.running == 0 || !c.mu.pause.keepsSlot {
+	if !c.isLettingStepsEnd() {
 		c.mu.Unlock()
 		return
 	}
+	if c.isInStep || usercode.CalledBy(stepFunction) {
+		if kafka.UsesNoAttempt(err) && !slices.Contains(c.mu.pausedSteps, c.outerStep) {
+			c.mu.pausedSteps = append(c.mu.pausedSteps, c.outerStep)
+		}
+		c.mu.Unlock()
+		return
+	}
+
 	if c.mu.noneRuns == nil {
 		c.mu.noneRuns = make(chan struct{})
 	}

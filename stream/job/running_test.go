@@ -154,3 +154,44 @@ func TestOrderlyStopLeavesNoDoubt(t *testing.T) {
 		r.wantResult("a", "{Step:second Message:broken Attempts:1 InDoubt:false}")
 	})
 }
+
+// In a group, the error of a wait cancels the other branches. So it comes only when their steps have ended. (G21)
+func TestWaitCutsNoStepOfAGroup(t *testing.T) {
+	later := job.Retry{Backoff: func(int) time.Duration { return 20 * time.Second }}
+	waits := map[string]func(r *rig, ctx ctxType) error{
+		"sleep": func(_ *rig, ctx ctxType) error { return job.Sleep(ctx, "rest", 20*time.Second) },
+		"await": func(_ *rig, ctx ctxType) error { return errOf(job.Await[string](ctx, "go", 0)) },
+		"receive": func(_ *rig, ctx ctxType) error {
+			return errOf(job.Receive[string](ctx, "first", "box", 0))
+		},
+		"all": func(r *rig, ctx ctxType) error {
+			return errOf(job.All[int](ctx, "squares", r.squareOf(2, stream.NotBefore(time.Now().Add(20*time.Second)))))
+		},
+		"inner retry": func(r *rig, ctx ctxType) error {
+			return r.branch("outer", job.Retry{}, func(ctx ctxType, _ int) error { return r.branch("inner", later, failFirst(1))(ctx) })(ctx)
+		},
+	}
+	withRig(t, job.Config{Workers: len(waits)}, func(r *rig) {
+		for name := range waits {
+			r.enqueue(name)
+		}
+		r.run(func(ctx ctxType, j *textJob) error {
+			wait := func(ctx ctxType) error {
+				time.Sleep(time.Second) // the step has begun
+				return waits[j.Args](r, ctx)
+			}
+			pay := func(ctx ctxType, calls int) error { // its own calls come after the wait has begun
+				return cmp.Or(takes(10*time.Second)(ctx, calls), job.Progress(ctx, "paid"), r.branch("receipt", once, failFirst(0))(ctx))
+			}
+			return inGroup(ctx, wait, r.branch("pay "+j.Args, once, pay))
+		})
+		kit.Advance(5 * time.Second) // both come while their waits are held back
+		kit.Check(r, job.Signal(r.Context(), r.q, "await", "go", ""))
+		kit.Check(r, job.Send(r.Context(), r.q, "receive", "box", "", ""))
+		kit.Advance(time.Minute)
+		for name := range waits {
+			r.wantJob(name, stream.JobFinished, 1, "")
+			kit.Eq(r, "calls beside "+name, r.count("pay "+name), 1)
+		}
+	})
+}

@@ -51,9 +51,9 @@ func (e *StepError) Error() string {
 // context, or derived from it.
 //
 // Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
-// keeps the slot of its key. It first lets the steps on other goroutines end. fn can end its attempts with stream.Reject, choose
-// the delay with stream.RetryAfter, and wait without using one with stream.Snooze. With Abort it ends the whole job. Only
-// the text of its error is saved, so return an answer that the handler needs, such as a decline, as a value.
+// keeps the slot of its key. Like any wait, it first lets the steps on other goroutines end. fn can end its attempts with
+// stream.Reject, choose the delay with stream.RetryAfter, and wait without using one with stream.Snooze. With Abort it ends the whole
+// job. Only the text of its error is saved, so return an answer that the handler needs, such as a decline, as a value.
 //
 // A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
 // gone on, on any goroutine, to another call or to Finish.
@@ -110,7 +110,7 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 		}
 		return t.failure()
 	case t.past.memory.HurriedAt <= t.state.RunNow && t.now().Before(t.state.Until):
-		return t.pauseAfterSteps(pause{until: t.state.Until, keepsSlot: true})
+		return t.wait(pause{until: t.state.Until, keepsSlot: true})
 	}
 	if err := t.enterStep(); err != nil {
 		return err
@@ -216,7 +216,7 @@ func isTimeout(err error) bool {
 // afterFailure saves a failed call, and returns the error for the handler.
 func (t *try) afterFailure(ctx context.Context, err error) error {
 	isLast := t.isLast(t.state.Attempts + 1)
-	hasInnerCallEnded := t.decisionInStep() != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
+	hasInnerCallEnded := t.decisionInStep(t.outermost()) != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
 	isCutOff := t.ctx.Err() == context.Canceled || ctx.Err() != nil && t.decision() != nil || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
@@ -262,7 +262,7 @@ func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) 
 	if err := t.saveTry(ctx, t.state); err != nil {
 		return err
 	}
-	return t.pauseAfterSteps(pause{until: t.state.Until, keepsSlot: true, cause: cause})
+	return t.wait(pause{until: t.state.Until, keepsSlot: true, cause: cause})
 }
 
 func (t *try) giveUp(ctx context.Context) error {

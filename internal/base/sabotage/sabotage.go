@@ -87,6 +87,8 @@ const (
 	SecretKept Switch = "timeline-keeps-values"
 	// TokenReused gives a step that a rewind has dropped its old token.
 	TokenReused Switch = "rewind-keeps-token"
+	// WaitCutsSteps lets a suspension return its error while steps run on other goroutines.
+	WaitCutsSteps Switch = "wait-cuts-running-steps"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.
