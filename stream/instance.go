@@ -111,7 +111,7 @@ func (in *Instance) runTerm(ctx context.Context, o Options, serve func(context.C
 		isTakenOver = eng.isReplaced()
 		err = errors.Join(err, eng.Close())
 	}()
-	err = serve(serving, eng)
+	err = usercode.SafeError(serve(serving, eng))
 	isStopped := serving.Err() != nil && errors.Is(err, serving.Err())
 	if isStopped || eng.isReplaced() && errors.Is(err, kafka.ErrClosed) {
 		err = nil

@@ -14,7 +14,7 @@ import (
 
 // Reject returns the error with which a handler of Queue.Run makes its record dead at once. It may be wrapped further.
 // It has the text of err and matches it. err may be nil.
-func Reject(err error) error { return kafka.Reject(err) }
+func Reject(err error) error { return kafka.Reject(usercode.SafeError(err)) }
 
 // Snooze returns the error with which a handler of Queue.Run says "not now". The job is delivered again after d, and the
 // attempt does not count. It keeps its slot (see QueueConfig.PerKey). The error may be wrapped further.
@@ -27,7 +27,9 @@ func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: t
 //
 // On a cluster without FullQueues the client keeps the job locked for d. The delay ends early if the queue closes or
 // loses its connection.
-func RetryAfter(d time.Duration, err error) error { return &kafka.Delayed{Delay: d, Err: err} }
+func RetryAfter(d time.Duration, err error) error {
+	return &kafka.Delayed{Delay: d, Err: usercode.SafeError(err)}
+}
 
 // IsRejection reports whether err is or wraps an error of Reject. With IsSnooze and DelayOf, it lets code that wraps a
 // handler tell how the attempt has ended.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -87,7 +88,7 @@ func (p *Process) callFunction(records int) (c call, failure error) {
 	defer pollClock.stop()
 
 	pollClock.start()
-	failure = p.Driver.Transform(ctx, txnClock.start)
+	failure = usercode.SafeError(p.Driver.Transform(ctx, txnClock.start))
 	c = call{records: records, took: pollClock.stop(), wasOpen: txnClock.stop()}
 	var timeout error
 	switch {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -117,9 +118,19 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	scope.Context = ctx
 	ctx, ends = r.interceptHandle(scope, delivery, locate)
 	err = r.Handler(ctx, delivery)
-	ack = ackFor(err) // the error's methods may panic too
+	// An error whose methods panic is reported as a crash, with the stack. But what the handler has asked for in it counts.
+	if safe := usercode.SafeError(err); asksForOutcome(safe) {
+		err = safe
+	}
+	ack = ackFor(err)
 	returned = true
 	return false
+}
+
+// asksForOutcome reports whether err is more than a plain failure.
+func asksForOutcome(err error) bool {
+	_, isDelayed := errors.AsType[*kafka.Delayed](err)
+	return isDelayed || kafka.IsRejection(err)
 }
 
 // ackFor returns what a handler asks for by returning err.

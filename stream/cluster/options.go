@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
@@ -116,7 +117,7 @@ func OAuthBearer(token func(ctx context.Context) (string, error)) SASL {
 			return oauth.Auth{}, fmt.Errorf("%w: OAuthBearer has no token function", kafka.ErrInvalidConfig)
 		}
 		t, err := token(ctx)
-		return oauth.Auth{Token: t}, err
+		return oauth.Auth{Token: t}, usercode.SafeError(err)
 	})}
 }
 
@@ -172,7 +173,7 @@ func (o *Options) dial(ctx context.Context, network, address string) (net.Conn, 
 	defer cancel()
 	nc, err := o.Dial(ctx, network, address)
 	if err != nil {
-		return nil, fmt.Errorf("%w to %s: %w", errConnect, address, err)
+		return nil, fmt.Errorf("%w to %s: %w", errConnect, address, usercode.SafeError(err))
 	}
 	if o.TLS == nil {
 		return nc, nil

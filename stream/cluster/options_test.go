@@ -32,6 +32,9 @@ func TestConnectErrors(t *testing.T) {
 		}
 		_, err := cluster.Connect(t.Context(), []string{"host:1"}, &o)
 		kit.ErrorOf(t, "no broker", err, errBoom)
+		o.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, (*net.OpError)(nil) }
+		_, err = cluster.Connect(t.Context(), []string{"host:1"}, &o)
+		kit.Contains(t, err.Error(), "a nil *net.OpError")
 		o.RequestTimeout = -1
 		_, err = cluster.Connect(t.Context(), []string{"host:1"}, &o)
 		kit.ErrorOf(t, "options", err, stream.ErrInvalidConfig)
@@ -95,6 +98,9 @@ func TestOAuthBearer(t *testing.T) {
 		panics := cluster.OAuthBearer(func(context.Context) (string, error) { panic(errBoom) })
 		_, err = cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{Dial: dial, SASL: panics})
 		kit.Eq(t, "a panic is reported", strings.Contains(err.Error(), errBoom.Error()), true)
+		broken := cluster.OAuthBearer(func(context.Context) (string, error) { return "", (*net.OpError)(nil) })
+		_, err = cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{Dial: dial, SASL: broken})
+		kit.Contains(t, err.Error(), "a nil *net.OpError")
 	})
 }
 

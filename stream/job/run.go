@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -39,7 +40,7 @@ func (a *attempt) run(ctx context.Context, handler func(context.Context) error) 
 			client.SetExitError(whole, err)
 		}
 	}()
-	err = handler(context.WithValue(ctx, attemptKey{}, a))
+	err = usercode.SafeError(handler(context.WithValue(ctx, attemptKey{}, a)))
 	hasReturned = true
 	return err
 }

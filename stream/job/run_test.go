@@ -1,7 +1,9 @@
 package job_test
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"runtime"
 	"testing"
 	"time"
@@ -11,10 +13,74 @@ import (
 	"github.com/runnelmq/runnel/stream/job"
 )
 
+// All methods of this error panic, also Unwrap and Timeout.
+var nilPathError *fs.PathError
+
+type textlessError struct{}
+
+func (textlessError) Error() string { panic("no text") }
+
+// unstorable fails with nilPathError as a step's value, and as a job's arguments.
+type unstorable struct{}
+
+func (unstorable) MarshalJSON() ([]byte, error) { return nil, nilPathError }
+func (*unstorable) UnmarshalJSON([]byte) error  { return nilPathError }
+
+// An error whose methods panic means what any other would mean in its place.
+func TestBrokenErrorChangesNoOutcome(t *testing.T) {
+	failsWith := func(err error) func(r *rig, ctx ctxType, id string) error {
+		return func(r *rig, _ ctxType, id string) error {
+			r.record(id)
+			return err
+		}
+	}
+	stepFailsWith := func(err error) func(r *rig, ctx ctxType, id string) error {
+		return func(r *rig, ctx ctxType, id string) error {
+			return errOf(r.try(ctx, id, job.Retry{MaxAttempts: 3, Backoff: quickly}, func(ctxType, int) error { return err }))
+		}
+	}
+	cases := map[string]struct {
+		run   func(r *rig, ctx ctxType, id string) error
+		calls int
+		ends  error
+	}{
+		"wrapped":         {failsWith(fmt.Errorf("reading: %w", nilPathError)), 2, job.ErrDead},
+		"nil StepError":   {failsWith((*job.StepError)(nil)), 2, job.ErrDead},
+		"rejected":        {failsWith(stream.Reject(nilPathError)), 1, job.ErrDead},
+		"joined":          {failsWith(errors.Join(nilPathError, stream.Reject(errBroken))), 1, job.ErrDead},
+		"aborted":         {failsWith(job.Abort(textlessError{})), 1, stream.ErrJobCancelled},
+		"step":            {stepFailsWith(nilPathError), 3, job.ErrDead},
+		"step of no text": {stepFailsWith(textlessError{}), 3, job.ErrDead},
+		"step rejected":   {stepFailsWith(stream.Reject(nilPathError)), 1, job.ErrDead},
+		"step aborted":    {stepFailsWith(job.Abort(nilPathError)), 1, stream.ErrJobCancelled},
+		"value": {func(r *rig, ctx ctxType, id string) error {
+			return errOf(job.Try(ctx, id, job.Retry{}, func(ctxType) (unstorable, error) {
+				r.record(id)
+				return unstorable{}, nil
+			}))
+		}, 1, job.ErrDead},
+	}
+	withRig(t, job.Config{}, func(r *rig) {
+		job.Kind[string]{Name: flow.Name, MaxAttempts: 2, Backoff: quickly}.Handle(r.q, func(ctx ctxType, j *textJob) error {
+			return cases[j.Args].run(r, ctx, j.Args)
+		})
+		job.Kind[unstorable]{Name: square.Name}.Handle(r.q, func(ctxType, *job.Job[unstorable]) error { return nil })
+		r.start()
+		for id, c := range cases {
+			kit.Says(r, r.enqueue(id).Wait(r.Context()), c.ends, "")
+			kit.Eq(r, "calls of "+id, r.count(id), c.calls)
+		}
+		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("arguments")))(r)
+		r.wantJob("arguments", stream.JobDead, 1, "do not decode")
+	})
+}
+
 func TestKindHasItsOwnLimitsHoweverItsHandlerEnds(t *testing.T) {
 	for name, end := range map[string]func() error{
 		"broken":   func() error { return errBroken },
 		"panicked": func() error { panic("no") },
+		"is a nil": func() error { return nilPathError },
+		"no text":  func() error { return textlessError{} },
 		"Goexit":   func() error { runtime.Goexit(); return nil },
 	} {
 		for _, limit := range []int{2, 25} {

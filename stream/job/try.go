@@ -202,7 +202,7 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 			_ = t.afterFailure(ctx, err)
 		}
 	}()
-	err = t.callStep(scope, fn)
+	err = usercode.SafeError(t.callStep(scope, fn))
 	hasReturned = true
 	return err
 }

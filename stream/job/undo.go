@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
@@ -74,4 +75,4 @@ func (a *attempt) takeTokens() []string {
 // Abort returns the error with which a handler, or the function of a step, cancels its own job as stream.Jobs.CancelTree does: the
 // descendants are cancelled, and the undos run. The parent and the callers of Wait get stream.ErrJobCancelled with the text of the
 // reason. The error may be wrapped further. On a cluster without FullQueues it is stream.Reject.
-func Abort(reason error) error { return kafka.Abort(reason) }
+func Abort(reason error) error { return kafka.Abort(usercode.SafeError(reason)) }

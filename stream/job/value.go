@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -35,7 +36,7 @@ func encodeCompactly(value any) ([]byte, error) {
 		err = checkExported(value, data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, err)
+		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
 	}
 	return toSavedTickets(data), nil
 }
@@ -95,7 +96,7 @@ func decode[T any](data []byte, by writer) (T, error) {
 	}
 	if err != nil {
 		var zero T
-		return zero, fmt.Errorf("%w: the stored value does not fit %v: %w", ErrWrongType, reflect.TypeFor[T](), err)
+		return zero, fmt.Errorf("%w: the stored value does not fit %v: %w", ErrWrongType, reflect.TypeFor[T](), usercode.SafeError(err))
 	}
 	return value, nil
 }

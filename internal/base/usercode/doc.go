@@ -1,5 +1,5 @@
 // Package usercode runs the application's callbacks so that they cannot harm the library. A callback may block, panic,
-// call runtime.Goexit, or call back into the library.
+// call runtime.Goexit, call back into the library, or return an error whose methods panic.
 //
 // Invariants
 //

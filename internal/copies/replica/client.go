@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -189,7 +190,7 @@ func (c *client) attempt(
 			}
 			result <- err
 		}()
-		err = call(limited)
+		err = usercode.SafeError(call(limited))
 	}()
 
 	select {

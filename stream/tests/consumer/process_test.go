@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -257,6 +258,16 @@ func TestProcessAndAPanic(t *testing.T) {
 		synctest.Wait()
 		r.stop(t)
 		wantOnce(t, eng, 1, 10)
+	})
+}
+
+// An error whose methods panic ends Process like any other that no new transaction can cure.
+func TestProcessAndANilPointerAsError(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		createProcessTopics(t, eng, 1, 10)
+		missing := (*fs.PathError)(nil)
+		err := eng.Process(t.Context(), processConfig("x"), func(context.Context, stream.Txn, []stream.Record) error { return missing })
+		kit.Says(t, err, missing, "a nil *fs.PathError")
 	})
 }
 

@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,5 +106,26 @@ func TestReplacedInstanceOutlastsAnOutage(t *testing.T) {
 		view.SetDown(false)
 		time.Sleep(5 * time.Second)
 		kit.Check(t, errors.Join(old.Ready(), stopOld()))
+	})
+}
+
+// brokenStore fails each read with an error whose methods panic.
+type brokenStore struct{ *memstore.Store }
+
+func (brokenStore) Get(context.Context, string) ([]byte, error) { return nil, (*fs.PathError)(nil) }
+
+// An error whose methods panic is returned like any other, be it from the function or from the store.
+func TestInstanceAndANilPointerAsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memstore.New()
+		ctx, stop := context.WithCancel(t.Context())
+		err := newInstance(stream.Remote{Store: store}).Run(ctx, func(context.Context, *stream.Engine) error {
+			stop()
+			return (*fs.PathError)(nil)
+		})
+		kit.Contains(t, err.Error(), "a nil *fs.PathError")
+
+		err = newInstance(stream.Remote{Store: brokenStore{store}}).Run(t.Context(), serveUntilStopped)
+		kit.Contains(t, err.Error(), "a nil *fs.PathError")
 	})
 }

@@ -39,7 +39,7 @@ func TestQueueDefaultBackoff(t *testing.T) {
 
 // However a handler fails, its worker goes on and the record keeps the reason.
 func TestQueueHandlerFailures(t *testing.T) {
-	withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 8, func(t *testing.T, r *queueRig) {
 		var logged bytes.Buffer
 		r.o.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 		r.restart()
@@ -61,6 +61,10 @@ func TestQueueHandlerFailures(t *testing.T) {
 				return ctx.Err()
 			case 5:
 				time.Sleep(59 * time.Second) // longer than Lease
+			case 6:
+				return stream.Reject((*fs.PathError)(nil))
+			case 7:
+				return fmt.Errorf("%w, %w", (*fs.PathError)(nil), stream.Reject(nil))
 			}
 			return nil
 		})
@@ -68,8 +72,9 @@ func TestQueueHandlerFailures(t *testing.T) {
 		kit.Is(r.t, stop(), context.Canceled)
 		r.dead("0#2 the handler panicked: boom", "1#2 the handler called runtime.Goexit", "2#1 wrapped: bad",
 			"3#2 the handler panicked: runtime error: invalid memory address or nil pointer dereference",
-			"4#2 the handler took longer than MaxRunTime, 1m0s: context deadline exceeded")
-		r.counts(0, 0, 0, 5)
+			"4#2 the handler took longer than MaxRunTime, 1m0s: context deadline exceeded",
+			"6#1 the error is a nil *fs.PathError, which is not a nil error", "7#1 <nil>, rejected")
+		r.counts(0, 0, 0, 7)
 		kit.Contains(t, logged.String(), "boom", "queue_run_test.go")
 	})
 }

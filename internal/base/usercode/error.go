@@ -1,0 +1,103 @@
+package usercode
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+)
+
+// SafeError returns an error of the application that the library can print and inspect. That is err itself, unless one of its
+// methods panics, as those of a nil *MyError do. The substitute says so in its text, and still matches err and wraps what err wraps.
+func SafeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	panicked := panicOf(func() { inspect(err) })
+	if panicked == nil {
+		return err
+	}
+
+	safe := &substitute{original: err}
+	if panicOf(func() { safe.text = err.Error() }) != nil || isNilPointer(err) {
+		safe.text = describePanic(err, panicked)
+	}
+	for _, wrapped := range wrappedBy(err) {
+		if wrapped != nil {
+			safe.wrapped = append(safe.wrapped, SafeError(wrapped))
+		}
+	}
+	return safe
+}
+
+// inspect calls each method that the library may call, on err and on all that it wraps.
+func inspect(err error) {
+	_ = err.Error()
+	_ = errors.Is(err, errUnrelated)
+	_, _ = errors.AsType[unrelated](err)
+	if timeout, ok := errors.AsType[timeoutError](err); ok {
+		_ = timeout.Timeout()
+	}
+}
+
+// unrelated matches no error of the application, so a search for it visits all.
+type unrelated struct{ error }
+
+var errUnrelated = errors.New("unrelated")
+
+type timeoutError interface {
+	error
+	Timeout() bool
+}
+
+// panicOf returns the value with which fn panics, or nil.
+func panicOf(fn func()) (panicked any) {
+	defer func() { panicked = recover() }()
+	fn()
+	return nil
+}
+
+func wrappedBy(err error) (wrapped []error) {
+	panicOf(func() {
+		switch err := err.(type) {
+		case interface{ Unwrap() error }:
+			wrapped = []error{err.Unwrap()}
+		case interface{ Unwrap() []error }:
+			wrapped = err.Unwrap()
+		}
+	})
+	return wrapped
+}
+
+func isNilPointer(err error) bool {
+	v := reflect.ValueOf(err)
+	return v.Kind() == reflect.Pointer && v.IsNil()
+}
+
+// describePanic prints only a value whose printing cannot panic again.
+func describePanic(err error, panicked any) string {
+	if isNilPointer(err) {
+		return fmt.Sprintf("the error is a nil %T, which is not a nil error", err)
+	}
+	switch panicked.(type) {
+	case string, runtime.Error:
+		return fmt.Sprintf("a method of the error %T panicked: %v", err, panicked)
+	}
+	return fmt.Sprintf("a method of the error %T panicked", err)
+}
+
+// substitute stands for an error that has a method which panics.
+type substitute struct {
+	original error
+	text     string
+	wrapped  []error
+}
+
+func (s *substitute) Error() string { return s.text }
+
+func (s *substitute) Unwrap() []error { return s.wrapped }
+
+func (s *substitute) Is(target error) (matches bool) {
+	panicOf(func() { matches = errors.Is(s.original, target) })
+	return matches
+}
