@@ -135,8 +135,9 @@ func (w *runWorker) Acquire(ctx context.Context) (*lease.Lease, error) {
 // Limit only ends the context. The pool reports a handler that goes on.
 func (w *runWorker) Limit(parent context.Context, lease *lease.Lease) (context.Context, context.CancelFunc) {
 	if w.scope == nil || w.scope.Err() != nil {
+		w.endScope()
 		w.interrupt = new(context.CancelCauseFunc)
-		w.scope, *w.interrupt = context.WithCancelCause(parent)
+		w.scope, *w.interrupt = client.WithInterrupt(parent)
 	}
 	lease.InterruptWith(w.interrupt)
 	return context.WithDeadline(w.scope, lease.FirstDeadline)
@@ -176,6 +177,10 @@ func (w *runWorker) wasFenced() bool {
 
 func (w *runWorker) Close() {
 	w.worker.Close()
+	w.endScope()
+}
+
+func (w *runWorker) endScope() {
 	if w.interrupt != nil {
 		(*w.interrupt)(nil)
 	}

@@ -1,6 +1,10 @@
 package client
 
-import "context"
+import (
+	"context"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
 
 // A handler's context leads to its lease and its Run. It passes through the application's interceptors and handlers, which know
 // nothing of either.
@@ -8,6 +12,7 @@ import "context"
 type leaseKey struct{}
 type crewKey struct{}
 type exitKey struct{}
+type leasedKey struct{}
 
 // HandlerContext is that context. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
 type HandlerContext struct {
@@ -40,6 +45,39 @@ func WithLease[Lease any](ctx context.Context, lease Lease) context.Context {
 func LeaseOf[Lease any](ctx context.Context) (lease Lease, ok bool) {
 	lease, ok = ctx.Value(leaseKey{}).(Lease)
 	return lease, ok
+}
+
+// WithInterrupt is context.WithCancelCause for the parent of handlers' contexts. The cause kafka.ErrJobCancelled leaves the handler its
+// lease, so it does not end the contexts of WhileLeased. Any other cause does, also if it comes later.
+func WithInterrupt(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	leased, endLease := context.WithCancelCause(parent)
+	ctx, cancel := context.WithCancelCause(context.WithValue(leased, leasedKey{}, leased))
+	return ctx, func(cause error) {
+		if cause == kafka.ErrJobCancelled {
+			cancel(cause)
+		} else {
+			endLease(cause)
+		}
+	}
+}
+
+// WhileLeased returns a context with the values and the deadline of a handler's, or of one that is derived from that. Before the
+// deadline, it ends only when the job may run elsewhere: when the lease is lost, or the drain of Run is over.
+func WhileLeased(ctx context.Context) (context.Context, context.CancelFunc) {
+	scope, end := context.WithCancelCause(context.WithoutCancel(ctx))
+	detach := func() bool { return false }
+	if leased, ok := ctx.Value(leasedKey{}).(context.Context); ok {
+		detach = context.AfterFunc(leased, func() { end(context.Cause(leased)) })
+	}
+	stopTimer := func() {}
+	if deadline, ok := ctx.Deadline(); ok {
+		scope, stopTimer = context.WithDeadline(scope, deadline)
+	}
+	return scope, func() {
+		detach()
+		stopTimer()
+		end(nil)
+	}
 }
 
 // IsStopping reports whether the Run of a handler has been stopping for a tenth of its DrainTimeout. A workflow then begins no

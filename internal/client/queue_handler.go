@@ -90,7 +90,7 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	ctx, cancel := worker.Limit(r.handling, lease)
 	defer cancel()
 	if ctx.Err() != nil && errors.Is(context.Cause(ctx), kafka.ErrJobCancelled) {
-		worker.Acknowledge(lease, Ack{Type: Return})
+		worker.Acknowledge(lease, Ack{Type: Return, IsOrderly: true})
 		return false
 	}
 

@@ -25,3 +25,6 @@ func AppendChange[T comparable](changes []string, setting string, from, to T) []
 	text := func(value T) string { return cmp.Or(fmt.Sprint(value), "none") }
 	return append(changes, fmt.Sprintf("%s from %s to %s", setting, text(from), text(to)))
 }
+
+// WarnUndoAfterCut is logged by a queue or by package job, whichever knows of the step.
+const WarnUndoAfterCut = "undo follows a step that was cut short, so the step's effect may arrive after it; see job.Retry.RunToEnd"

@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -138,6 +139,9 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 
 	if outcome == jobtable.WasReplaced {
 		q.totals.Counts.Replaced++
+	}
+	if outcome == jobtable.WasReplaced || outcome == jobtable.WasCancelled {
+		unwind.WarnOfDoubt(p.Partition, old, e)
 	}
 	q.history.Add(p.Partition, &ended)
 	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them

@@ -43,6 +43,9 @@ type attempt struct {
 		noneRuns    chan struct{} // closed when running falls to 0; nil: no call waits for that
 		pausedSteps []*call       // those in which a call has to wait; see call.outerStep
 
+		runningToEnd map[*call]<-chan struct{} // the steps with Retry.RunToEnd; each channel is closed when that ends or times out
+		hasUndos     bool                      // the handler has called Undo
+
 		hasWarnedOfLimits bool
 	}
 }

@@ -169,14 +169,14 @@ func (a guideAgency) handleTrip(q *job.Queue) {
 	Trip.Handle(q, func(ctx context.Context, j *job.Job[[]string]) error {
 		for _, item := range j.Args { // "flight", "hotel", "car"
 			token := job.Token(ctx, item)
-			release, err := Release.Record(q, token) // a job that cancels the booking with this token, if there is one
+			release, err := Release.Record(q, token) // a job that cancels the booking with this token, and bars a later one
 			if err != nil {
 				return err
 			}
 			if err := job.Undo(ctx, "release-"+item, release); err != nil {
 				return err
 			}
-			_, err = job.Try(ctx, item, job.Retry{MaxAttempts: 3}, func(ctx context.Context) (string, error) {
+			_, err = job.Try(ctx, item, job.Retry{MaxAttempts: 3, RunToEnd: true}, func(ctx context.Context) (string, error) {
 				return book(ctx, item, token)
 			})
 			if _, failed := errors.AsType[*job.StepError](err); failed {

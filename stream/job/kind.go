@@ -174,7 +174,7 @@ func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watch
 	a := &j.attempt
 	a.queue = q
 	a.kind = k.Name
-	a.retry = Retry{k.MaxAttempts, k.Timeout, k.Backoff}
+	a.retry = Retry{MaxAttempts: k.MaxAttempts, Timeout: k.Timeout, Backoff: k.Backoff}
 	a.delivery = d
 	a.watcher = w
 

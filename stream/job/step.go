@@ -30,6 +30,9 @@ func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) 
 	if err = ctx.Err(); err == nil {
 		err = c.callStep(ctx, func(ctx context.Context) (err error) {
 			result, err = fn(ctx)
+			if err != nil && ctx.Err() != nil {
+				c.warnIfUndosFollow(context.Cause(ctx))
+			}
 			return err
 		})
 	}

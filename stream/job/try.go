@@ -26,6 +26,13 @@ type Retry struct {
 	Timeout time.Duration
 	// Backoff returns the delay after a failed call, the first of which is 1.
 	Backoff func(attempt int) time.Duration
+	// RunToEnd lets a call that has begun run to its end or its timeout before a cancel takes effect. Set it for a step that has an Undo,
+	// which could otherwise come before the step's effect. The call's context then does not end when the job is cancelled or reaches
+	// its NotAfter, nor when the handler cancels ctx, as an errgroup does. The undos of a cancelled or replaced job wait for the call,
+	// though Cancel and Wait do not. No further call begins.
+	//
+	// The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is lost.
+	RunToEnd bool
 }
 
 // StepError is the failure of a step that has no attempt left. Try returns it as a *StepError.
@@ -96,6 +103,8 @@ type try struct {
 	*call
 	retry Retry
 	state callnote.Failures
+
+	isCutShort bool // this call of the function may have had its effect, though it has failed
 }
 
 // run makes the step's next attempt, if one is due. It returns nil if fn has succeeded.
@@ -188,14 +197,19 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
 		defer cancel()
 	}
+	if t.retry.RunToEnd {
+		var end func()
+		scope, end = t.withoutCancel(scope)
+		defer end()
+	}
 
 	hasReturned := false
 	defer func() {
 		if hasReturned {
-			t.state.InDoubt = t.state.InDoubt || err != nil && (scope.Err() != nil || isTimeout(err))
+			t.isCutShort = err != nil && (scope.Err() != nil || isTimeout(err))
 			return
 		}
-		t.state.InDoubt = true
+		t.isCutShort = true
 		panicked := recover()
 		err = t.reportCrash("the step", panicked)
 		if panicked == nil { // the goroutine ends, so run does not get the error
@@ -215,9 +229,11 @@ func isTimeout(err error) bool {
 
 // afterFailure saves a failed call, and returns the error for the handler.
 func (t *try) afterFailure(ctx context.Context, err error) error {
+	t.state.InDoubt = t.state.InDoubt || t.isCutShort
 	isLast := t.isLast(t.state.Attempts + 1)
+	hasContextEnded := ctx.Err() != nil && (!t.retry.RunToEnd || t.isCutShort)
 	hasInnerCallEnded := t.decisionInStep(t.outermost()) != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
-	isCutOff := t.ctx.Err() == context.Canceled || ctx.Err() != nil && t.decision() != nil || hasInnerCallEnded
+	isCutOff := t.ctx.Err() == context.Canceled || hasContextEnded && t.decision() != nil || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
@@ -270,6 +286,7 @@ func (t *try) giveUp(ctx context.Context) error {
 	if err := t.saveTry(ctx, t.state); err != nil {
 		return err
 	}
+	t.isCutShort = false // the note says so now
 	return t.failure()
 }
 
@@ -278,6 +295,9 @@ func (t *try) saveTry(ctx context.Context, note callnote.Failures) error {
 	data, err := encodeCompactly(note)
 	if err == nil {
 		err = t.saveNote(ctx, client.Note{Name: callnote.Name(callnote.Try, t.name), Value: data}, &t.failures)
+	}
+	if err != nil && t.isCutShort {
+		t.warnIfUndosFollow(err)
 	}
 	if err != nil {
 		return t.fail(err)

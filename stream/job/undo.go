@@ -16,7 +16,8 @@ import (
 // begins when the handler and the cancelled children have ended, and needs no code of the handler.
 //
 // Call it before the step, since a crash may come between the step's effect and its note. So its jobs also run if the step has failed
-// or never run. Give them the step's Token, by which they find the effect if there is one.
+// or never run. Give them the step's Token, by which they find the effect if there is one, and give the step Retry.RunToEnd. A
+// timeout or a crash can still cut it short, which is logged. So the service must also refuse a later call with a token that it has undone.
 //
 //   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent. If
 //     that has been cancelled or replaced meanwhile, they run at once.
@@ -37,6 +38,9 @@ func Undo(ctx context.Context, name string, records ...stream.Record) (err error
 	}
 	defer c.end(&err)
 	steps := c.takeTokens()
+	c.mu.Lock()
+	c.mu.hasUndos = true
+	c.mu.Unlock()
 	switch {
 	case c.isInStep:
 		return c.fail(invalid("it has to come before the step, and not inside it"))

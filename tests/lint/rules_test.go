@@ -91,7 +91,7 @@ var queueParts = map[string][]string{
 	"query":      {"ids", "keys", "notes", "deadletter", "ledger", "rules", "records"},
 	"member":     {"lease", "kinds", "poison", "ledger", "rules", "records", "clock"},
 	"lease":      {"mail", "ids", "kinds", "notes", "poison", "stats", "ledger", "rules", "records", "clock", "callnote"},
-	"unwind":     {"ids", "notes", "timeline", "ledger", "rules"},
+	"unwind":     {"ids", "notes", "timeline", "ledger", "rules", "callnote"},
 	"mail":       {"ids", "notes", "timeline", "ledger", "rules"},
 	"ids":        {"succession", "ledger", "rules", "records"},
 	"keys":       {"ledger", "rules", "records"},

@@ -172,7 +172,7 @@ func (r *run) Limit(parent context.Context, l *heldJob) (context.Context, contex
 	w := r.worker
 	limit := time.Now().Add(w.config.MaxRunTime)
 	l.delivery.Deadline = limit
-	scope, interrupt := context.WithCancelCause(parent)
+	scope, interrupt := client.WithInterrupt(parent)
 	ctx, cancel := context.WithDeadline(scope, limit)
 
 	w.mu.Lock()

@@ -1,0 +1,60 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The end of a step's context does not call back the request that it has sent. If the job's undos then run, they may find nothing, and
+// the effect arrives after them. This file has Retry.RunToEnd, which prevents that, and the warning for where it is not prevented.
+//
+// The queue needs to know nothing of such a step. Undos begin only when the lease of their job has ended, and a cancelled job keeps its
+// lease until the handler returns.
+
+// withoutCancel returns the context of a step that runs to its end. end must follow the step.
+func (c *call) withoutCancel(ctx context.Context) (_ context.Context, end func()) {
+	ctx, cancel := client.WhileLeased(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.runningToEnd == nil {
+		c.mu.runningToEnd = map[*call]<-chan struct{}{}
+	}
+	c.mu.runningToEnd[c] = ctx.Done()
+	return ctx, func() {
+		cancel()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.mu.runningToEnd, c)
+	}
+}
+
+// awaitStepsThatRunToEnd keeps the lease of a handler that has returned or panicked without waiting for its goroutines.
+func (a *attempt) awaitStepsThatRunToEnd() {
+	a.mu.Lock()
+	var running []<-chan struct{}
+	if len(a.mu.runningToEnd) > 0 {
+		running = slices.Collect(maps.Values(a.mu.runningToEnd))
+	}
+	a.mu.Unlock()
+	for _, done := range running {
+		<-done
+	}
+}
+
+// warnIfUndosFollow logs a step that has been cut short, if its job has undos and has been cancelled or replaced. why is the error with
+// which the queue has refused the step's note, or the cause of the end of its context.
+func (c *call) warnIfUndosFollow(why error) {
+	c.mu.Lock()
+	hasUndos := c.mu.hasUndos
+	c.mu.Unlock()
+	// The queue refuses the notes of a replaced job like those of a lost lease, but only the latter cancels the handler's context.
+	isReplaced := errors.Is(why, stream.ErrLeaseLost) && c.ctx.Err() != context.Canceled
+	if hasUndos && (isReplaced || errors.Is(why, stream.ErrJobCancelled)) {
+		c.queue.logger.Warn(client.WarnUndoAfterCut, c.logAttrs("step", c.name, "cause", why)...)
+	}
+}
