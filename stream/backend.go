@@ -100,7 +100,7 @@ func (a admin) ReadAhead(name string) error {
 	if err != nil {
 		return err
 	}
-	return q.Reader.CatchUp()
+	return q.Reader.CatchUp(context.Background())
 }
 
 func (a admin) TopicUse(name, topic string) (backend.TopicUse, error) {

@@ -18,10 +18,9 @@ const maxJobPage = 100_000
 //
 // Scheduled and retrying jobs are ordered by their due time, and dead and finished ones by the time of their end. In a
 // queue with QueueConfig.KeepFinished, the newest finished job comes first. Dead jobs that still lack their dead-letter copy
-// come before the others. If the queue is behind its log, Page reads only a few
-// thousand of the unread records, where List reads them all. It returns the jobs that it could read together with the
-// first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an unknown state, or a from that Page has not
-// returned.
+// come before the others. If the queue is behind its log, Page first reads as many records as QueueStats.Ready says, where List
+// reads them all. It returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit
+// outside 1 to 100 000, an unknown state, or a from that Page has not returned.
 func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	if err := cmp.Or(checkJobLimit(limit), j.check()); err != nil {
 		return nil, "", err

@@ -68,7 +68,8 @@ type QueueClient struct {
 // call, such as one of Jobs, has made the queue read them.
 type QueueStats struct {
 	// Ready jobs wait for a worker. A record counts as ready until the queue has read it. An open queue reads records as
-	// they arrive. If the queue is not open, Groups and Explain first read a few thousand of its records.
+	// they arrive. If it is behind, Groups and Explain first read a few thousand of its records. If those have ids, they read a
+	// backlog of up to 100 000 records, and of a longer one the partitions in which a record replaces a job.
 	Ready  int64
 	InWork int64
 	// Waiting records wait for the end of a delay or for the first try of their dead-letter copy, or are damaged.

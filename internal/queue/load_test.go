@@ -51,7 +51,7 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		f.start(false)
 		repair := f.failStore()
-		kit.Check(f, f.queue.Reader.CatchUp())
+		kit.Check(f, f.queue.Reader.CatchUp(t.Context()))
 		f.wantError(f.queue.Flush(f.Context()), kafka.ErrOutcomeUnknown)
 		repair()
 		f.join()

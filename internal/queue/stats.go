@@ -2,6 +2,7 @@ package queue
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -26,7 +27,7 @@ type Stats struct {
 // say that some partitions are missing.
 func (q *Queue) Stats(source stats.Source) (s Stats, err error) {
 	if source == stats.FromLogs {
-		_ = q.Reader.CatchUp() // a partition's error is in its figures, and the queue's comes again
+		_ = q.Reader.CatchUp(context.Background()) // a partition's error is in its figures, and the queue's comes again
 	}
 	s, err = q.statsOfTables(source)
 	for i := range s.Partitions {

@@ -10,7 +10,6 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
-	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // A record with kafka.HeaderReplace takes its id from the job that has it. That is decided when the record is classified,
@@ -122,10 +121,24 @@ func (r *Registry) cameWhileClosed(p *ledger.Partition, offset int64) bool {
 	return unread.From <= offset && offset < unread.To
 }
 
-// NoteUnreadAtOpen follows the joining of the queue's first member.
+// NoteUnreadAtOpen remembers that the unread records of a partition have come while the queue was closed. It follows the joining of
+// the queue's first member.
 func (r *Registry) NoteUnreadAtOpen(p *ledger.Partition) {
-	if p.IsUsable() {
-		r.of(p).unreadAtOpen = meta.Range{From: p.Table.Next(), To: p.Bounds.End}
+	if p.IsDeleted || !p.IsUsable() {
+		return
+	}
+	unread := &r.of(p).unreadAtOpen
+	if p.Table.Next() >= unread.To { // otherwise a lookup has read only some of the same backlog
+		unread.From = p.Table.Next()
+	}
+	unread.To = p.Bounds.End
+}
+
+// NoteLookup is NoteUnreadAtOpen for a call that is about to read records, in case the queue is closed. So the call has the same
+// results as opening the queue would have.
+func (r *Registry) NoteLookup(p *ledger.Partition) {
+	if !r.queue.IsOpen {
+		r.NoteUnreadAtOpen(p)
 	}
 }
 

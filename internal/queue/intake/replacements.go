@@ -6,36 +6,18 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
-	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // ReadReplacements precedes the producing of a record that replaces a job. The queue reads those that other partitions have, so
 // that none of them can be taken for a later one. It waits for no transaction, and passes over what it cannot read.
 func (in *Intake) ReadReplacements(ctx context.Context) error {
-	q := in.queue
-	if copying, ok := q.Host.(ledger.CopyingHost); ok {
+	if copying, ok := in.queue.Host.(ledger.CopyingHost); ok {
 		if err := copying.CatchUpToStable(ctx); err != nil {
 			return err
 		}
 	}
-	if err := q.LockWithin(ctx); err != nil {
-		return err
-	}
-	var catchUps []*query.CatchUp
-	for _, t := range q.Topics {
-		for _, p := range q.UsedPartitions(t) {
-			if p.IsUsable() && !p.HasRead(p.Bounds.Durable-1) {
-				catchUps = append(catchUps, in.reader.CatchUpTo(p, p.Bounds.Durable))
-			}
-		}
-	}
-	q.UnlockAndSave()
-
-	for _, c := range catchUps {
-		c.FinishIfReplacing(ctx)
-	}
-	return kafka.ContextError(ctx)
+	return in.reader.ReadReplacements(ctx)
 }
 
 // HasOnePartition reports whether the log alone has the order of all records, so that ReadReplacements is needless.

@@ -34,6 +34,7 @@ func (r *Reader) BeginCatchUp(ctx context.Context, p *ledger.Partition, tasks Ta
 		return c
 	}
 	c.isDone = p.IsDeleted || !p.Refresh()
+	r.ids.NoteLookup(p)
 	bounds := p.Bounds
 	c.goal = p.GoalBehindTxns(bounds.End)
 	c.err = p.Failure.Err
@@ -140,28 +141,4 @@ func (c *CatchUp) result() error {
 		return nil
 	}
 	return c.err
-}
-
-// shortCatchUp is the budget of Reader.CatchUp. It is for some thousand jobs, whatever Limits says.
-const shortCatchUp = 4096 * ledger.JobCost
-
-// CatchUp is for callers that can wait only some milliseconds. It loads all partitions, and does a bounded amount of the
-// work that is due. It leaves out the records that are not durable.
-func (r *Reader) CatchUp() error {
-	q := r.queue
-	if err := q.Lock(); err != nil {
-		return err
-	}
-	defer q.UnlockAndSave()
-	q.SetBudget(shortCatchUp)
-	for _, p := range q.Partitions() {
-		if !p.IsUsable() {
-			continue
-		}
-		c := CatchUp{reader: r, partition: p, tasks: AllTasks, goal: p.GoalBehindTxns(p.Bounds.End)}
-		for !c.isDone && q.HasBudget() {
-			c.Step()
-		}
-	}
-	return nil
 }

@@ -20,8 +20,8 @@ const (
 	// ByOffset is by topic, partition and offset. The accepted jobs of a partition follow its others, or else the history
 	// follows all partitions. It covers every job whose produce or commit has returned.
 	ByOffset ScanOrder = iota
-	// ByState follows the indexes of the filter's states; see Position. Its cost depends only on the number of jobs that
-	// are yielded and on that of the partitions, so it covers only what Reader.CatchUp reaches.
+	// ByState follows the indexes of the filter's states; see Position. It covers only what Reader.CatchUp reaches. Beyond that call,
+	// its cost depends only on the number of jobs that are yielded and on that of the partitions.
 	ByState
 )
 
@@ -99,7 +99,8 @@ func (r *Reader) scanByOffset(
 	for i, p := range partitions {
 		catchUps[i] = r.BeginCatchUp(ctx, p, TasksOfScan)
 	}
-	r.copier.CatchUp(ctx) // a partition that has just been loaded may owe copies
+	_ = r.ReadReplacements(ctx) // the error comes again below
+	r.copier.CatchUp(ctx)       // a partition that has just been loaded may owe copies
 	for i, p := range partitions {
 		s := cursor{selector: newSelector(p, query), catchUp: catchUps[i], accepted: jobtable.Start}
 		s.isChanging = locked != nil

@@ -13,18 +13,54 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// scanID finds the jobs with an id. Once an open one is known, the records that are left are its duplicates, unless
-// they replace it. So it classifies only the partitions that have such a record to their ends.
+// maxIDLooks bounds how often scanID looks for an id that is passing from one job to the next.
+const maxIDLooks = 10
+
+// scanID yields the jobs that have an id at one moment.
 func (r *Reader) scanID(
 	ctx context.Context, query *Query, partitions []*ledger.Partition, locked func([]Job), yield func([]Job, error) bool,
 ) {
+	var catchUps []*CatchUp
+	var found []selection
+	for looks := 1; found == nil; looks++ {
+		catchUps = r.catchUpForID(ctx, query.ID, partitions)
+		if query.Topic != "" || query.Partition != nil {
+			_ = r.ReadReplacements(ctx) // of the other partitions; the error comes again below
+		}
+		var err error
+		found, err = r.selectID(ctx, partitions, query, locked, looks >= maxIDLooks)
+		switch copying, isCopy := r.queue.Host.(ledger.CopyingHost); {
+		case errors.Is(err, ledger.ErrHistoryPending):
+			err = r.queue.AwaitHistory(ctx)
+		case found == nil && err == nil && isCopy && copying.CatchUp(ctx) != nil:
+			looks = maxIDLooks // the next job is out of reach
+		}
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+	}
+
+	for i, p := range partitions {
+		if len(found[i].jobs) > 0 && !yield(found[i].jobs, nil) {
+			return
+		}
+		if err := p.WrapError(cmp.Or(catchUps[i].result(), found[i].err)); err != nil && !yield(nil, err) {
+			return
+		}
+	}
+}
+
+// catchUpForID reads the records that may have an id. Once an open job is known, the records that are left are its duplicates, unless
+// they replace it. So it classifies only the partitions that have such a record to their ends.
+func (r *Reader) catchUpForID(ctx context.Context, id string, partitions []*ledger.Partition) []*CatchUp {
 	catchUps := make([]*CatchUp, len(partitions))
 	for i, p := range partitions {
 		catchUps[i] = r.BeginCatchUp(ctx, p, TasksOfGet)
 	}
 	// All partitions advance together, so that a job near the start of one is not found after the backlog of another.
 	for left := slices.Clone(catchUps); len(left) > 0; {
-		if isOpen, err := r.HasOpenJob(ctx, query.ID); err != nil || isOpen {
+		if isOpen, err := r.HasOpenJob(ctx, id); err != nil || isOpen {
 			break // the error comes again below
 		}
 		for _, c := range left {
@@ -38,26 +74,12 @@ func (r *Reader) scanID(
 	for _, c := range catchUps {
 		// A job that is known stays within reach if there is no room for the rest of the backlog.
 		if errors.Is(c.err, errReserve) || errors.Is(c.err, kafka.ErrReadOnly) {
-			if isOpen, _ := r.HasOpenJob(ctx, query.ID); isOpen {
+			if isOpen, _ := r.HasOpenJob(ctx, id); isOpen {
 				c.err = nil
 			}
 		}
 	}
-
-	for i, p := range partitions {
-		jobs, err := r.selectID(ctx, p, query, locked)
-		if errors.Is(err, ledger.ErrHistoryPending) {
-			if err = r.queue.AwaitHistory(ctx); err == nil {
-				jobs, err = r.selectID(ctx, p, query, locked)
-			}
-		}
-		if len(jobs) > 0 && !yield(jobs, nil) {
-			return
-		}
-		if err := p.WrapError(cmp.Or(catchUps[i].result(), err)); err != nil && !yield(nil, err) {
-			return
-		}
-	}
+	return catchUps
 }
 
 // HasOpenJob reports whether the queue knows an open job with the id.
@@ -67,6 +89,10 @@ func (r *Reader) HasOpenJob(ctx context.Context, id string) (bool, error) {
 		return false, err
 	}
 	defer q.Unlock()
+	return hasOpenJob(q, id)
+}
+
+func hasOpenJob(q *ledger.Queue, id string) (bool, error) {
 	for _, t := range q.Topics {
 		if t.Jobs == nil {
 			continue
@@ -85,18 +111,57 @@ func (r *Reader) HasOpenJob(ctx context.Context, id string) (bool, error) {
 	return false, nil
 }
 
-// selectID returns the partition's jobs with the query's id.
-func (r *Reader) selectID(ctx context.Context, p *ledger.Partition, query *Query, locked func([]Job)) (selected []Job, err error) {
-	q := p.Queue
-	for more := true; more; {
-		if err := q.LockWithin(ctx); err != nil {
+// selection is the jobs with an id in one partition.
+type selection struct {
+	jobs []Job
+	err  error
+}
+
+// selectID returns a selection for each partition. It holds the lock for all of them, since an id can move between partitions.
+// Unless isLast is set, it returns nil if the id's job has just ended, and the record of its next one is unread.
+func (r *Reader) selectID(
+	ctx context.Context, partitions []*ledger.Partition, query *Query, locked func([]Job), isLast bool,
+) ([]selection, error) {
+	q := r.queue
+	for _, p := range partitions {
+		if err := r.maintainForGet(ctx, p); err != nil {
 			return nil, err
 		}
-		if more = !p.IsDeleted && r.round.Maintain(p, TasksOfGet); more {
-			q.UnlockAndSave()
-		}
+	}
+	if err := q.LockWithin(ctx); err != nil {
+		return nil, err
 	}
 	defer q.UnlockAndSave()
+	if !isLast && r.ids.HasSuccessor(query.ID) {
+		if isOpen, err := hasOpenJob(q, query.ID); !isOpen && err == nil {
+			return nil, nil
+		}
+	}
+
+	found := make([]selection, len(partitions))
+	for i, p := range partitions {
+		found[i].jobs, found[i].err = selectIDIn(p, query, locked)
+		if errors.Is(found[i].err, ledger.ErrHistoryPending) {
+			return nil, found[i].err
+		}
+	}
+	return found, nil
+}
+
+// maintainForGet does the partition's TasksOfGet. It takes the lock for each budget.
+func (r *Reader) maintainForGet(ctx context.Context, p *ledger.Partition) error {
+	for more := true; more; {
+		if err := r.queue.LockWithin(ctx); err != nil {
+			return err
+		}
+		more = !p.IsDeleted && r.round.Maintain(p, TasksOfGet)
+		r.queue.UnlockAndSave()
+	}
+	return nil
+}
+
+// selectIDIn returns the partition's jobs with the query's id. It needs the lock.
+func selectIDIn(p *ledger.Partition, query *Query, locked func([]Job)) (selected []Job, err error) {
 	if p.IsDeleted || !p.IsUsable() || len(query.ID) > jobtable.MaxID {
 		return nil, p.Failed()
 	}

@@ -41,7 +41,7 @@ type stateScan struct {
 }
 
 func (r *Reader) scanByState(ctx context.Context, query *Query, partitions []*ledger.Partition, yield func([]Job, error) bool) {
-	if err := r.CatchUp(); err != nil {
+	if err := r.CatchUp(ctx); err != nil {
 		yield(nil, err)
 		return
 	}

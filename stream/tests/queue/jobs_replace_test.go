@@ -1,6 +1,8 @@
 package queue_test
 
 import (
+	"context"
+	"strconv"
 	"testing"
 	"time"
 
@@ -56,5 +58,99 @@ func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
 		kit.Is(r.t, old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
 		time.Sleep(open)
 		r.take(q, "new#1")
+	})
+}
+
+// Whichever lookup comes first, a closed queue shows each id as one job.
+func TestFirstLookupShowsEachIDOnce(t *testing.T) {
+	const ids = 5000 // more than counts and pages read of any backlog
+	listed := func(r *queueRig, f stream.JobFilter) (n int) {
+		for _, err := range r.jobsOf("q").List(r.ctx, f) {
+			r.ok(err)
+			n++
+		}
+		return n
+	}
+	counted := func(r *queueRig) int { return int(kit.Must(r.admin().Groups(r.ctx, "q"))(r.t)[0].Queue.Ready) }
+	replace := []stream.Header{stream.Replace(0)}
+	for name, c := range map[string]struct {
+		repeatIn stream.TopicPartition
+		headers  []stream.Header
+		lookup   func(r *queueRig) int
+		want     int
+	}{
+		"list":      {more0, replace, func(r *queueRig) int { return listed(r, stream.JobFilter{}) }, ids},
+		"one topic": {rig.Jobs0, replace, func(r *queueRig) int { return listed(r, stream.JobFilter{Topic: "more"}) }, 0},
+		"one id": {rig.Jobs0, replace, func(r *queueRig) int {
+			return listed(r, stream.JobFilter{Topic: "more", ID: "7", States: []stream.JobState{stream.JobReady}})
+		}, 0},
+		"counts":     {more0, replace, counted, ids},
+		"duplicates": {more0, nil, counted, ids},
+		"cancel": {more0, replace, func(r *queueRig) int {
+			return kit.Must(r.jobsOf("q").Cancel(r.ctx, stream.JobFilter{All: true}))(r.t)
+		}, ids},
+		"page": {more0, replace, func(r *queueRig) int {
+			jobs, _, err := r.jobsOf("q").Page(r.ctx, stream.JobReady, "", 1)
+			r.ok(err)
+			return int(jobs[0].Offset)
+		}, ids},
+	} {
+		if kit.ShortForm() && name != "list" && name != "duplicates" {
+			continue
+		}
+		withJobTopics(t, name, 0, func(r *queueRig, config stream.QueueConfig) {
+			r.ok(r.queue(config).Close(r.ctx))
+			var firsts, repeats []stream.Record
+			for i := range ids {
+				firsts = append(firsts, jobAt(more0, "first", strconv.Itoa(i)))
+				repeats = append(repeats, jobAt(c.repeatIn, "repeat", strconv.Itoa(i), c.headers...))
+			}
+			r.store(firsts...)
+			r.store(repeats...)
+			kit.Eq(r.t, "result", c.lookup(r), c.want)
+		})
+	}
+}
+
+// A lookup in a closed queue orders the replacements of two partitions as opening the queue does.
+func TestLookupKeepsTheOrderOfReplacements(t *testing.T) {
+	withJobTopics(t, "closed", 0, func(r *queueRig, config stream.QueueConfig) {
+		r.ok(r.queue(config).Close(r.ctx))
+		r.store(jobAt(more0, "older", "x", stream.Replace(0)))
+		time.Sleep(time.Second)
+		r.store(jobAt(rig.Jobs0, "newer", "x", stream.Replace(0)))
+		kit.Eq(r.t, "job", string(kit.Must(r.jobsOf("q").Get(r.ctx, "x"))(r.t).Value), "newer")
+	})
+}
+
+// interruptingContext calls fn when it is asked for its error once more than skipped. A lookup asks before it takes the queue's lock.
+type interruptingContext struct {
+	context.Context
+	skipped int
+	fn      func()
+}
+
+func (c *interruptingContext) Err() error {
+	if c.skipped--; c.skipped == -1 {
+		c.fn()
+	}
+	return c.Context.Err()
+}
+
+// An id has an open job at each moment at which one round can follow another, also if that is in an earlier partition.
+func TestGetFindsARoundWheneverTheLastOneEnds(t *testing.T) {
+	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
+		rig.Create(t, r.direct(), "more", 1)
+		q := r.queue(stream.QueueConfig{Topics: []string{"jobs", "more"}})
+		for moment, isInterrupted := 0, true; isInterrupted; moment++ {
+			r.store(jobAt(more0, "first", "x"))
+			first := r.take(q, "first#1")
+			ctx := &interruptingContext{r.ctx, moment, func() { r.ok(first.Finish(r.ctx, nil, jobAt(rig.Jobs0, "second", "x"))) }}
+			if job, err := r.jobsOf("q").Get(ctx, "x"); err != nil || job.State == stream.JobFinished {
+				t.Errorf("moment %d: the job is %v, with the error %v", moment, job.State, err)
+			}
+			isInterrupted = ctx.skipped < 0
+			r.cancel(stream.JobFilter{ID: "x"}, 1)
+		}
 	})
 }
