@@ -102,9 +102,9 @@
 //
 // These apply only on Kafka:
 //
-//   - A record that is stored behind an open transaction arrives only when that has ended. If the job with its id ends in
-//     between, the record is no duplicate. That also holds for a record that the keeper has not copied yet when a partition has
-//     no leader, or when the job ends by its deadline or its lease.
+//   - A record is no duplicate if the keeper has not noticed it yet when the job with its id ends by its deadline or its lease, or
+//     while a partition has no leader. Behind an open transaction, the keeper notices a record within five seconds,
+//     and DedupWindow applies to that moment.
 //   - Lookups, and Enqueue with an id but without Replace, wait for open transactions in the queue's topics, and return
 //     ErrTimeout after RequestTimeout.
 //   - With DeleteFinished, a keeper also deletes the old records that a queue still needs, if its rights hide that queue's

@@ -147,9 +147,15 @@ func (f electedFetcher) Fetch(
 		c.Epoch = p.batchEpoch
 		c.IsVerified = p.err == nil
 		c.Err = p.err
+		c.LogEnd = p.highWatermark
 		c.Records = make([]stream.Record, len(p.records))
+		c.TxnProducers = make([]int64, len(p.records))
 		for n, r := range p.records {
 			c.Records[n] = toRecord(r)
+			c.TxnProducers[n] = kafka.NoProducer
+			if r.Attrs.IsTransactional() {
+				c.TxnProducers[n] = r.ProducerID
+			}
 		}
 		if lost, ok := errors.AsType[*truncation](p.err); ok {
 			c.LostFrom = &lost.end

@@ -40,6 +40,8 @@ type partitionFetch struct {
 	records []*kgo.Record
 	err     error
 
+	highWatermark int64 // of the last response without an error
+
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
 	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
 	newLeader   bool  // this leader has not served offset yet
@@ -130,6 +132,7 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 	if f.err = codeError(p.ErrorCode, f.tp, nil); f.err != nil {
 		return
 	}
+	f.highWatermark = p.HighWatermark
 	opts := kgo.ProcessFetchPartitionOpts{Topic: f.tp.Topic, Partition: f.tp.Partition, KeepControlRecords: o.markers}
 	if o.isolation == stream.ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()

@@ -138,7 +138,7 @@ func (r *Registry) noteArrival(p *ledger.Partition) {
 		return
 	}
 
-	if b.Stable < b.End {
+	if b.Stable < mark.End {
 		mark.OpenTxns = p.Log.OpenTxns()
 	}
 	// A queue that is not open would otherwise store a mark for each append.

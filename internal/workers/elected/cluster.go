@@ -74,7 +74,11 @@ type Cursor struct {
 	IsVerified  bool  // this leader is known to have that batch
 
 	Records []stream.Record
-	Err     error
+	// TxnProducers has mirror.Record.TxnProducer for each of the records.
+	TxnProducers []int64
+	Err          error
+	// LogEnd is the high watermark of the last fetch. It lies beyond Offset if an open transaction holds records back.
+	LogEnd int64
 	// LostFrom is set, with an error, if the log has lost its records from there on, and Offset was among them.
 	LostFrom *int64
 }

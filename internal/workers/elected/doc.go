@@ -22,5 +22,5 @@
 //     precede the election.
 //   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
 //
-// Not guaranteed: a record behind an open transaction counts as arrived only when that has ended.
+// Not guaranteed: a record behind an open transaction is copied only when that has ended, so lookups wait for it.
 package elected

@@ -43,7 +43,7 @@ func newFeed(t *term) (*feed, error) {
 		turn: make(chans.Mutex, 1), stopFetches: func() {},
 		logEnds:    endsLook{isolation: stream.ReadUncommitted, looking: make(chans.Mutex, 1)},
 		stableEnds: endsLook{isolation: stream.ReadCommitted, looking: make(chans.Mutex, 1)},
-		arrivals:   arrivalLook{looking: make(chans.Mutex, 1)},
+		arrivals:   arrivalLook{looking: make(chans.Mutex, 1), isHeldBack: make(chan struct{}, 1)},
 	}
 	t.onClose(func() {
 		f.stopFetching()

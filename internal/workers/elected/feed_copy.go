@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/workers/mirror"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -82,9 +83,16 @@ func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
 	}
 	f.failures.Delete(c.TopicPartition)
 	if end, _ := p.End(); end == c.Offset {
+		if !p.HasArrived(c.LogEnd) {
+			chans.Signal(f.arrivals.isHeldBack)
+		}
 		return 0, nil
 	}
-	return p.Append(c.Records, c.Offset, c.Epoch)
+	records := make([]mirror.Record, len(c.Records))
+	for i, r := range c.Records {
+		records[i] = mirror.Record{Record: r, TxnProducer: c.TxnProducers[i]}
+	}
+	return p.Append(records, c.Offset, c.Epoch)
 }
 
 // returnToRange finds out at which end a log has lost the cursor's offset.

@@ -216,6 +216,7 @@ func (t *term) startFeed() error {
 		return err
 	}
 	t.spawn(t.feed.run)
+	t.spawn(t.feed.dateHeldBack)
 	return nil
 }
 

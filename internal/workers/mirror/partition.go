@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,15 +23,24 @@ type Partition struct {
 	mu    struct {
 		sync.Mutex
 		at         meta.MirrorPosition
-		openedAt   int64 // see Mirror.MarkOpened
-		arrived    int64 // see NoteArrived
-		backlogEnd int64 // see NoteBacklog
-		lastTime   int64 // the timestamp of the last record of Append, or kafka.NoTimestamp
+		openedAt   int64              // see Mirror.MarkOpened
+		arrived    int64              // see NoteArrived
+		openTxns   []jobtable.OpenTxn // among the records below arrived
+		backlogEnd int64              // see NoteBacklog
+		lastTime   int64              // the timestamp of the last record of Append, or kafka.NoTimestamp
 		isRemoved  bool
 		restarts   int
 		watcher    *reader       // nil: none
 		moved      chan struct{} // nil: no call waits
 	}
+}
+
+// Record is a committed record of a cluster.
+type Record struct {
+	stream.Record
+	// TxnProducer is the id of the producer whose transaction had the record, or kafka.NoProducer. A record in a transaction arrives
+	// at its commit, so the queue needs this to tell whether it is a duplicate.
+	TxnProducer int64
 }
 
 func emptyAt(offset int64) meta.MirrorPosition {
@@ -54,14 +64,15 @@ func (p *Partition) truncate(end int64) error {
 	if err != nil {
 		return err
 	}
-	var kept []stream.Record
+	var kept []Record
 	for _, straddling := range copies {
 		var r batch.Record
 		for it := straddling.Iter(); it.Next(&r) && r.Offset < end; {
-			kept = append(kept, stream.Record{
+			record := stream.Record{
 				Offset: r.Offset, LeaderEpoch: straddling.LeaderEpoch(), Timestamp: time.UnixMilli(r.Timestamp),
 				Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
-			})
+			}
+			kept = append(kept, Record{record, straddling.ProducerID()})
 		}
 	}
 	b := p.store.NewBatch()
@@ -77,12 +88,21 @@ func (p *Partition) End() (offset int64, epoch int32) {
 	return p.mu.at.End, p.mu.at.Epoch
 }
 
-// NoteArrived says that the cluster has all records below an offset, which may lie beyond End.
-func (p *Partition) NoteArrived(end int64) {
+// HasArrived reports whether the copy has reached an offset, or NoteArrived has been told of it.
+func (p *Partition) HasArrived(end int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return end <= max(p.mu.arrived, p.mu.at.End)
+}
+
+// NoteArrived says that the cluster has all records below an offset, which may lie beyond End. Those of the open transactions have
+// not arrived yet. It keeps the list.
+func (p *Partition) NoteArrived(end int64, open []jobtable.OpenTxn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if end > max(p.mu.arrived, p.mu.at.End) {
 		p.mu.arrived = end
+		p.mu.openTxns = open
 		if p.mu.watcher != nil {
 			p.mu.watcher.wake()
 		}
@@ -103,7 +123,7 @@ func (p *Partition) Behind(end int64) <-chan struct{} {
 }
 
 // Append copies all committed records between End and a new end, and returns their size. It keeps none of them.
-func (p *Partition) Append(records []stream.Record, end int64, epoch int32) (bytes int, err error) {
+func (p *Partition) Append(records []Record, end int64, epoch int32) (bytes int, err error) {
 	b := p.store.NewBatch()
 	p.addCopies(b, records)
 	bytes = len(b.Changes())
@@ -125,21 +145,26 @@ func (p *Partition) NoteBacklog(end int64) {
 	p.mu.backlogEnd = end
 }
 
-// addCopies puts neighbouring records of one leader epoch into the same copy.
-func (p *Partition) addCopies(b *meta.Batch, records []stream.Record) {
+// addCopies puts neighbouring records of one leader epoch and one TxnProducer into the same copy.
+func (p *Partition) addCopies(b *meta.Batch, records []Record) {
 	var builder batch.Builder
 	var buffer []byte
 	for len(records) > 0 {
 		first := &records[0]
 		builder.Reset(buffer[:0])
 		for i, r := range records {
-			if r.Offset != first.Offset+int64(i) || r.LeaderEpoch != first.LeaderEpoch || builder.Len() >= copyBytes {
+			isAlike := r.LeaderEpoch == first.LeaderEpoch && r.TxnProducer == first.TxnProducer
+			if r.Offset != first.Offset+int64(i) || !isAlike || builder.Len() >= copyBytes {
 				break
 			}
 			builder.Append(r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
 		}
 		records = records[builder.Count():]
-		sealed := builder.Seal(batch.NoProducer())
+		stamp := batch.NoProducer()
+		if first.TxnProducer != kafka.NoProducer {
+			stamp = batch.Stamp{ProducerID: first.TxnProducer, Attributes: batch.AttrTransactional}
+		}
+		sealed := builder.Seal(stamp)
 		sealed.SetOffset(first.Offset, first.LeaderEpoch)
 		b.SetCopy(p.id, sealed)
 		buffer = sealed

@@ -18,11 +18,22 @@ type reader struct {
 
 var _ ledger.CopiedLog = (*reader)(nil)
 
-func (r *reader) OpenTxns() []jobtable.OpenTxn         { return nil }
 func (r *reader) NoteJobs()                            {}
 func (r *reader) Release()                             {}
 func (r *reader) Sync(int64) error                     { return nil }
 func (r *reader) Precede(int64) (meta.Condition, bool) { return nil, false }
+
+// OpenTxns returns those of NoteArrived that the copy has not reached. It reaches a transaction only once that has ended.
+func (r *reader) OpenTxns() (open []jobtable.OpenTxn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, txn := range r.mu.openTxns {
+		if txn.First >= r.mu.at.End {
+			open = append(open, txn)
+		}
+	}
+	return open
+}
 
 // GCWatermark covers all offsets, because only finished records leave the copy.
 func (r *reader) GCWatermark() int64 { return math.MaxInt64 }

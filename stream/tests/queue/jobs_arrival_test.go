@@ -254,7 +254,7 @@ func TestDuplicateOutlastsItsOriginal(t *testing.T) {
 				tx := r.storeInTxn("a", jobAt(rig.Jobs0, "aborted", "y")) // no worker can get the records behind it
 				r.store(jobAt(rig.Jobs0, "duplicate", "x"))
 				abort := sync.OnceFunc(func() { r.ok(tx.Abort(r.ctx)) })
-				if r.differs(seesPastTxns) {
+				if ending == "cancelled" && r.differs(seesPastTxns) { // Cancel would wait for the transaction
 					abort()
 					r.awaitArrival()
 				}
@@ -264,6 +264,25 @@ func TestDuplicateOutlastsItsOriginal(t *testing.T) {
 				r.drain(hindrances[how](r, q, c)(), "later")
 			})
 		}
+	}
+}
+
+// When a job ends, the records of its id that are committed are its duplicates, wherever the open transactions are.
+func TestOnlyCommittedRecordsAreDuplicates(t *testing.T) {
+	for _, how := range []string{"busy", "restart"} {
+		withJobTopics(t, how, 0, func(r *queueRig, c stream.QueueConfig) {
+			q := r.queue(c)
+			r.store(jobAt(more0, "first x", "x"), jobAt(more0, "first y", "y"), jobAt(more0, "first z", "z"))
+			ds := r.receive(q, 0, "first x#1 first y#1 first z#1")
+			first := r.storeInTxn("a", jobAt(rig.Jobs0, "other", "other"))
+			r.ok(r.storeInTxn("b", jobAt(rig.Jobs0, "committed behind", "x")).Commit(r.ctx))
+			second := r.storeInTxn("c", jobAt(rig.Jobs0, "open behind", "y"))
+			r.store(jobAt(rig.Jobs0, "plain behind", "z"))
+			r.ok(q.Accept(r.ctx, ds...))
+			r.ok(second.Commit(r.ctx))
+			r.ok(first.Commit(r.ctx))
+			r.drain(hindrances[how](r, q, c)(), "other", "open behind")
+		})
 	}
 }
 

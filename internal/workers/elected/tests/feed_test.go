@@ -146,3 +146,19 @@ func TestRecordsFromAnOutage(t *testing.T) {
 		in.receive("")
 	})
 }
+
+// A record behind an open transaction is judged by the time at which it was stored, and not by the end of the transaction.
+func TestWindowCountsBehindAnOpenTransaction(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(stream.QueueConfig{DedupWindow: 15 * time.Second})
+		r.produce(job("done"))
+		in.accept("done#1")
+		p := kit.Must(r.kafka.NewProducer(r.ctx, stream.ProducerConfig{TransactionalID: "t"}))(r)
+		tx := kit.Must(p.Begin(r.ctx))(r)
+		kit.Must(tx.ProduceSync(r.ctx, new(job("other"))))(r)
+		r.produce(job("done"))
+		time.Sleep(30 * time.Second)
+		r.ok(tx.Commit(r.ctx))
+		in.wantJobs("other ready")
+	})
+}
