@@ -165,11 +165,12 @@ func (c *candidate) offer() []byte {
 	case c.term != nil && c.failedTerms == 0:
 		incumbency = 1
 	}
-	// 9c9eeab6 offers at most 1 here. It would drop the undos of a job that it cancels, so it keeps a queue only if no later one can.
+	// 9c9eeab6 offers at most 1 here, and 306ef90d at most 3. Each would mishandle what later workflows do, so it keeps a queue only
+	// if no later one can.
 	fitness := oneIf(isOpen)
 	switch {
 	case isWorker && (incumbency > 0 || c.failedTerms == 0):
-		fitness = 3 // a program that only enqueues may be small, or about to exit
+		fitness = 4 // a program that only enqueues may be small, or about to exit
 	case isOpen && incumbency > 0:
 		fitness = 2
 	}
