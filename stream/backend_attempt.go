@@ -117,6 +117,14 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 	return a.queue.txns.call(ctx, call)
 }
 
+func (a *engineAttempt) Continue(ctx context.Context, round jobtable.Round) error {
+	commit, err := a.lease.Continue(ctx, round)
+	if err != nil {
+		return err
+	}
+	return a.queue.engine.confirm(ctx, commit.Wait(ctx))
+}
+
 func (a *engineAttempt) Saved(name string) ([]byte, bool, error) { return a.lease.Note(name) }
 
 func (a *engineAttempt) Recall(from string) (client.Memory, error) { return a.lease.Recall(from) }

@@ -27,8 +27,8 @@ import (
 //	signal    its own                                               Value
 //	message               unread, or none                           Box, Message; Value while it is unread
 //	change    a step's,   cancelled, replaced, run-now, rewound,    Error is the cause of a cancelling;
-//	          if any      rescheduled, sleep-ended, signal-removed, Until is the new due time
-//	                      message-removed
+//	          if any      rescheduled, sleep-ended, signal-removed, Until is the new due time;
+//	                      message-removed, continued                Count is the number of the new round
 //	child     its own     waiting, succeeded, dead, cancelled,      its place; Error, Value
 //	                      replaced, dropped
 //	undo-job  the call's  as for a child                            its place, once it has been enqueued; Error
@@ -36,7 +36,8 @@ import (
 //
 // An attempt that ends in a wait has no event, since the call that waits has one. A step is dropped by Jobs.Rewind. A child without a
 // name is a further descendant, such as the next round of a child. An undo-job without a place has not been enqueued, and never is
-// unless the job is cancelled or replaced. The times of a child are in its own timeline.
+// unless the job is cancelled or replaced. The times of a child are in its own timeline. The calls before the last change "continued" are
+// those of earlier rounds, and have no values.
 type JobEvent struct {
 	Kind, Name, Outcome string
 	// Time is when it began, End when it ended, and Until when its wait ends, all by Options.WallClock. Each may be zero.

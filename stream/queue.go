@@ -202,11 +202,12 @@ func (q *queueClient) newDelivery(lease *lease.Lease) *Delivery {
 func ownRecord(r *records.Record) Record {
 	out := Record{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.Batch.LeaderEpoch(),
-		Timestamp: time.UnixMilli(r.Timestamp), Headers: r.AppendHeaders(nil),
+		Timestamp: time.UnixMilli(r.Timestamp),
 	}
+	out.Value, out.Headers = r.Contents()
 
 	// One allocation holds all bytes. A nil slice stays nil: it is a tombstone, or no key.
-	size := len(r.Key) + len(r.Value)
+	size := len(r.Key) + len(out.Value)
 	for _, h := range out.Headers {
 		size += len(h.Value)
 	}
@@ -218,7 +219,7 @@ func ownRecord(r *records.Record) Record {
 		}
 		return b
 	}
-	out.Key, out.Value = own(r.Key), own(r.Value)
+	out.Key, out.Value = own(r.Key), own(out.Value)
 	for i, h := range out.Headers {
 		out.Headers[i].Value = own(h.Value)
 	}

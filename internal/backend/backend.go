@@ -131,6 +131,7 @@ type Attempt[Record, ChildJob any] interface {
 	Save(ctx context.Context, note client.Note, next []Record) error
 	Saved(name string) (value []byte, ok bool, err error)
 	// These are the methods of lease.Lease, for package job.
+	Continue(ctx context.Context, round jobtable.Round) error
 	Recall(from string) (client.Memory, error)
 	PeekSignal(name string) (client.Arrival, error)
 	PeekMessage(box string) (client.Arrival, error)

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"math"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -81,3 +82,6 @@ const MaxChildrenPerCall = 256
 
 // ErrOlderKeeper says that a call has to wait until the process that runs the queue has been upgraded.
 var ErrOlderKeeper = errors.New("the process that runs the queue has an older Runnel")
+
+// UpgradeDelay is how long a job waits before it tries again what the keeper of its queue lacks.
+const UpgradeDelay = 30 * time.Second

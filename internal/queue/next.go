@@ -239,6 +239,9 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
 		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
+	if err := p.AddRound(&span, &rec); err != nil {
+		return candidate{}, foundNone, err
+	}
 	p.TableFailure = clock.Fault{}
 	return candidate{rec, span}, foundJob, nil
 }

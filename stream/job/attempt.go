@@ -113,9 +113,6 @@ func (a *attempt) errorOf(p *pause) error {
 	return &kafka.Delayed{IsSnooze: true, IsPutDown: p.isStop, Delay: delay}
 }
 
-// upgradeDelay is how long a job waits before it tries a call again that the keeper of its queue lacks.
-const upgradeDelay = 30 * time.Second
-
 // fail decides the attempt. Otherwise a handler could take a step that was not saved for one that has not happened.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
@@ -123,7 +120,7 @@ func (a *attempt) fail(err error) error {
 	}
 
 	if errors.Is(err, client.ErrOlderKeeper) {
-		return a.wait(pause{until: a.now().Add(upgradeDelay), keepsSlot: true, cause: err})
+		return a.wait(pause{until: a.now().Add(client.UpgradeDelay), keepsSlot: true, cause: err})
 	}
 	err = rejectIfFinal(err)
 	a.mu.Lock()

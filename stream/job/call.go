@@ -166,7 +166,7 @@ func (c *call) checkLimits() error {
 	return nil
 }
 
-const nextRoundAdvice = "a long workflow has to Finish with a record for its next round, which begins without notes"
+const nextRoundAdvice = "a long workflow has to Continue, which leaves only its undos, or to Finish with a record for its next round"
 
 func (c *call) warnOfLimits(notes, bytes int64) {
 	c.mu.Lock()

@@ -10,6 +10,8 @@
 // its start. Those calls save what they have done under a name, and a later attempt finds it there and goes on. The code between
 // them runs at every attempt. A name has 1 to 1000 bytes, and each of the six takes a name once in an attempt.
 //
+// Each wake replays all saved calls, so a long loop begins anew with [Job.Continue].
+//
 // Return the errors of these functions, and of [Job.Finish]. Only two are the handler's to decide on: a [*StepError] and
 // ErrNoSignal. Any other has decided the attempt, whatever the handler returns, and all later calls return it without doing
 // anything:

@@ -1,6 +1,7 @@
 package job_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -270,35 +271,91 @@ func TestGuideStepFaults(t *testing.T) {
 	}, streamtest.WithStepFaults())
 }
 
+var Cart = job.Kind[[]string]{Name: "cart"}
+
+// handleCart records each item that is reserved, and with a "-" each that is released.
+func (r *rig) handleCart(q *job.Queue) {
+	Release.Handle(q, func(_ context.Context, j *textJob) error {
+		r.record("-" + j.Args)
+		return nil
+	})
+	reserve := func(ctx context.Context, name, item string) error {
+		if err := job.Undo(ctx, name, kit.Must(Release.Record(q, item))(r)); err != nil {
+			return err
+		}
+		return errOf(job.Try(ctx, name, job.Retry{}, func(context.Context) (int, error) {
+			r.record(item)
+			return 0, nil
+		}))
+	}
+	Cart.Handle(q, func(ctx context.Context, j *job.Job[[]string]) error {
+		items := j.Args
+		for i := range 50 {
+			name := fmt.Sprint("item-", i)
+			item, err := job.Receive[string](ctx, name, "items", time.Hour)
+			if errors.Is(err, job.ErrNoSignal) { // nothing for an hour
+				return j.Finish(ctx, items)
+			} else if err != nil {
+				return err
+			}
+			if err := reserve(ctx, name, item); err != nil { // an Undo and a Try, as in the saga
+				return err
+			}
+			items = append(items, item)
+		}
+		return j.Continue(ctx, items)
+	})
+}
+
 func TestGuideMail(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		Cart := job.Kind[[]string]{Name: "cart"}
-		Cart.Handle(q, func(ctx context.Context, j *job.Job[[]string]) error {
-			items := j.Args
-			for i := range 50 {
-				item, err := job.Receive[string](ctx, fmt.Sprint("item-", i), "items", time.Hour)
-				if errors.Is(err, job.ErrNoSignal) { // nothing for an hour
-					return j.Finish(ctx, items)
-				} else if err != nil {
-					return err
-				}
-				items = append(items, item)
+		r.handleCart(q)
+		r.start()
+		ticket := kit.Must(Cart.Enqueue(ctx, q, nil, stream.JobID("cart-7")))(r)
+		const n = 55
+		for i := range 2 * n {
+			requestID := fmt.Sprint(i / 2)
+			check(job.Send(ctx, q, "cart-7", "items", requestID, "tea")) // the job's id, the box, a key, the value
+		}
+		kit.Eq(r, "items", len(kit.Must(job.Result[[]string](ctx, ticket))(r)), n)
+	})
+}
+
+func TestGuideCartIsCancelledInItsThirdRound(t *testing.T) {
+	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
+		r.handleCart(q)
+		r.start()
+		kit.Must(Cart.Enqueue(ctx, q, nil, stream.JobID("cart-7")))(r)
+		for range 120 {
+			check(job.Send(ctx, q, "cart-7", "items", "", "tea"))
+		}
+		kit.Advance(time.Minute)
+		kit.Must(q.Jobs().Cancel(ctx, stream.JobFilter{ID: "cart-7"}))(r)
+		kit.Advance(time.Minute)
+		kit.Eq(r, "reserved and released", []int{r.count("tea"), r.count("-tea")}, []int{120, 120})
+	})
+}
+
+func TestGuideSubscriptionRefundsOnlyItsMonth(t *testing.T) {
+	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
+		r.handleRefunds()
+		Subscription := job.Kind[int]{Name: "subscription"}
+		Subscription.Handle(q, func(ctx context.Context, j *job.Job[int]) error {
+			if err := cmp.Or(r.undo(ctx, "refund", fmt.Sprint(j.Args)), job.Sleep(ctx, "month", time.Minute)); err != nil {
+				return err
 			}
-			next, err := Cart.Record(q, items, stream.JobID(j.ID)) // the next round
+			next, err := Subscription.Record(q, j.Args+1, stream.JobID(j.ID)) // the next month
 			if err != nil {
 				return err
 			}
 			return j.Finish(ctx, nil, next)
 		})
 		r.start()
-		kit.Must(Cart.Enqueue(ctx, q, nil, stream.JobID("cart-7")))(r)
-		const n = 55
-		for i := range 2 * n {
-			requestID := fmt.Sprint(i / 2)
-			check(job.Send(ctx, q, "cart-7", "items", requestID, "tea")) // the job's id, the box, a key, the value
-		}
+		kit.Must(Subscription.Enqueue(ctx, q, 1, stream.JobID("ann")))(r)
+		kit.Advance(150 * time.Second)
+		kit.Must(q.Jobs().Cancel(ctx, stream.JobFilter{ID: "ann"}))(r)
 		kit.Advance(time.Minute)
-		kit.Eq(r, "items", len(kit.Must(job.ResultOf[[]string](ctx, q, "cart-7"))(r)), n)
+		r.wantEvents("<3 3>")
 	})
 }
 

@@ -18,6 +18,15 @@ type Job[A any] struct {
 	*stream.Delivery
 
 	attempt attempt
+	codec   stream.Codec[A] // of its kind
+}
+
+// currentAttempt makes one up if the application has made the job from a delivery.
+func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
+	if j.attempt.queue != nil {
+		return &j.attempt
+	}
+	return &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: slog.Default()}, delivery: j.Delivery}
 }
 
 // Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see
@@ -28,10 +37,7 @@ type Job[A any] struct {
 //
 // Return its error. If the result or a record is too large, the job is dead with its notes.
 func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) error {
-	a := &j.attempt
-	if a.queue == nil { // the application has made the job from a delivery
-		a = &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: slog.Default()}, delivery: j.Delivery}
-	}
+	a := j.currentAttempt(ctx)
 	if err := a.decision(); err != nil {
 		return err
 	}

@@ -67,7 +67,7 @@ func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Reco
 			k.Name)
 	}
 	var err error
-	if r.Value, err = k.encode(args); err != nil {
+	if r.Value, err = encodeArguments(k.Codec, args); err != nil {
 		return stream.Record{}, fmt.Errorf("%w: the arguments of kind %q: %w", stream.ErrInvalidRecord, k.Name, err)
 	}
 
@@ -84,9 +84,9 @@ func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Reco
 	return r, nil
 }
 
-func (k *Kind[A]) encode(args A) ([]byte, error) {
-	if k.Codec != nil {
-		return k.Codec.Append(nil, args)
+func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
+	if codec != nil {
+		return codec.Append(nil, args)
 	}
 	return marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
 }
@@ -170,7 +170,7 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 
 // run makes one attempt.
 func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watcher, fn func(context.Context, *Job[A]) error) error {
-	j := &Job[A]{Delivery: d}
+	j := &Job[A]{Delivery: d, codec: k.Codec}
 	a := &j.attempt
 	a.queue = q
 	a.kind = k.Name

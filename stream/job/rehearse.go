@@ -132,7 +132,7 @@ func (r *rehearsal) listCalls(events []timeline.Entry) {
 		}
 	}
 	hasGap := false
-	for _, e := range events {
+	for _, e := range timeline.PresentRound(events) {
 		call := timeline.NoteOf(&e.Event)
 		hasGap = hasGap || e.Kind == jobtable.EventGap && e.Name == ""
 		if !isSaved[call] || e.Outcome == jobtable.OutcomeDropped {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -20,7 +21,7 @@ type jobCopy struct {
 	children map[string]stream.ChildJob
 	now      func() time.Time
 
-	isFinished atomic.Bool // the handler has called Finish
+	isFinished atomic.Bool // the handler has called Finish or Continue
 }
 
 func (j *jobCopy) read(ctx context.Context, jobs *stream.Jobs, job stream.Job) (err error) {
@@ -49,6 +50,10 @@ func (j *jobCopy) readChildren(ctx context.Context, jobs *stream.Jobs, job strea
 func (j *jobCopy) Finish(context.Context, []byte, []stream.Record) error {
 	j.isFinished.Store(true)
 	return errRehearsed
+}
+
+func (j *jobCopy) Continue(ctx context.Context, _ jobtable.Round) error {
+	return j.Finish(ctx, nil, nil)
 }
 
 func (j *jobCopy) Save(context.Context, client.Note, []stream.Record) error { return errRehearsed }

@@ -19,8 +19,8 @@ import (
 // or never run. Give them the step's Token, by which they find the effect if there is one, and give the step Retry.RunToEnd. A
 // timeout or a crash can still cut it short, which is logged. So the service must also refuse a later call with a token that it has undone.
 //
-//   - Success, a next round, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its parent. If
-//     that has been cancelled or replaced meanwhile, they run at once.
+//   - Success, a next round from Finish, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its
+//     parent. If that has been cancelled or replaced meanwhile, they run at once.
 //   - stream.Jobs.RunNow brings back only the last dead job of an id. It replaces the earlier ones, whose undos run first. If a later
 //     job of the id is open or has succeeded, an undo could reverse that one's work. Then only those run for which the handler has
 //     called Token since its last Undo.

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
@@ -52,7 +54,7 @@ func (t Ticket) findOwn(ctx context.Context) (own *stream.Job, others []stream.J
 		if err != nil {
 			return nil, nil, err
 		}
-		if j.ID == t.Token || headerOf(j.Record, tokenHeader) == t.Token {
+		if j.ID == t.Token || cmp.Or(headerOf(j.Record, records.HeaderOutboxRow), headerOf(j.Record, tokenHeader)) == t.Token {
 			return &j, nil, nil
 		}
 		j.Value = nil // an id may have many jobs
@@ -139,8 +141,8 @@ func findList(ctx context.Context, client stream.Client, name string, p position
 		return listedAt, false, err
 	}
 	held := newHoldings(name, end)
-	visit := func(records []stream.Record) error {
-		for _, r := range records {
+	visit := func(lists []stream.Record) error {
+		for _, r := range lists {
 			_ = held.read(r) // the relay warns of a record that is no list
 			if held.newest.position() == p {
 				listedAt = held.newestAt

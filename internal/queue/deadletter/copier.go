@@ -216,6 +216,9 @@ func (c *Copier) addDue(b *copyBatch, p *ledger.Partition, state jobtable.State)
 		}
 
 		rec, ok, gap, err := p.RecordAt(span.Offset)
+		if ok {
+			err = p.AddRound(&span, &rec)
+		}
 		switch {
 		case records.DamageEnd(span.Offset, err) > span.Offset:
 			_, err = p.Apply(span, span.First(), c.copyFailedEvent(p, err))
@@ -223,7 +226,8 @@ func (c *Copier) addDue(b *copyBatch, p *ledger.Partition, state jobtable.State)
 			err = p.DropRecords(span, span.Offset, gap.End, !gap.WasDamaged)
 		case err == nil:
 			b.jobs = append(b.jobs, deadJob{partition: p, status: span.First(), record: rec})
-			b.bytes += len(rec.Key) + len(rec.Value)
+			value, _ := rec.Contents()
+			b.bytes += len(rec.Key) + len(value)
 			continue
 		}
 		if err != nil {

@@ -36,9 +36,10 @@ func (job *deadJob) deadLetter(queue string) Copy {
 	header := func(name, value string) kafka.Header {
 		return kafka.Header{Key: errorHeaders + name, Value: []byte(value)}
 	}
-	_, headers := identity.CutOrigin(d.AppendHeaders(nil), d.Offset)
+	value, headers := d.Contents()
+	_, headers = identity.CutOrigin(headers, d.Offset)
 	return Copy{
-		Partition: d.Partition, Key: d.Key, Value: d.Value,
+		Partition: d.Partition, Key: d.Key, Value: value,
 		Headers: slices.DeleteFunc(headers, func(h kafka.Header) bool {
 			return strings.HasPrefix(h.Key, errorHeaders) // of an earlier death
 		}),

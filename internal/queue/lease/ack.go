@@ -51,6 +51,7 @@ type Ack struct {
 	spared       bool          // a Release does not use up the last attempt
 	result       []byte        // of an Accept
 	isCommitted  bool          // see rules.Event
+	isContinued  bool          // a Suspend begins a further round, which is due at once
 }
 
 var ackTypes = [...]AckType{
@@ -190,13 +191,13 @@ func (l *Lease) eventOf(a Ack) rules.Event {
 		Kind: kinds[a.Type], Reason: a.Reason, IsSpared: a.spared, IsExtended: a.Extends, Before: l.before, StartedAt: l.startedAt,
 		RecordTime: l.recordTime, Result: a.result, IsCommitted: a.isCommitted, Worker: l.holder.Name,
 		RetryAt:  q.Clock.ElapsedAfter(q.Now, a.Delay) + l.partition.SteadyShift,
-		IsSilent: a.isSilent && l.number != 0, KindAttempts: a.kindAttempts,
+		IsSilent: a.isSilent && l.number != 0, KindAttempts: a.kindAttempts, IsContinued: a.isContinued,
 	}
 	switch {
 	case a.Type == Reject && a.IsAbortion:
 		e.Kind = rules.Aborted
 		e.Reason = rules.AbortPrefix + a.Reason
-	case a.Type != Suspend || l.isWoken:
+	case a.Type != Suspend || l.isWoken || a.isContinued:
 	case a.Until.IsZero():
 		e.Until = rules.NoDeadline
 	default:
@@ -209,6 +210,8 @@ func (l *Lease) eventOf(a Ack) rules.Event {
 // step.
 func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 	switch {
+	case a.isContinued:
+		return rules.DoubtSettled
 	case l.hasLostStep || l.hasReadNotes && (a.Type == Return && !a.IsOrderly || a.isSilent):
 		return rules.DoubtRaised
 	case l.hasSettledDoubt:

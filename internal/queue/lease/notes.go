@@ -35,6 +35,8 @@ func (l *Lease) lock() error {
 	return err
 }
 
+var errReplaced = errors.New("a later record has replaced the job")
+
 // lockForChange is lock for a call that needs the job to be open.
 func (l *Lease) lockForChange() error {
 	if err := l.lock(); err != nil {
@@ -47,7 +49,7 @@ func (l *Lease) lockForChange() error {
 	case l.job.MayStillSucceed() && l.pendingCancel == nil:
 		return nil
 	case l.job.Is(jobtable.Replaced):
-		why = errors.New("a later record has replaced the job")
+		why = errReplaced
 	case l.job.Is(jobtable.Removed):
 		why = errors.New("the record has left the log")
 	case l.job.Is(jobtable.Cancelled) || l.pendingCancel != nil:

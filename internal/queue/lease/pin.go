@@ -51,11 +51,36 @@ func (l *Lease) Finish(ctx context.Context, result []byte) (*ledger.Commit, erro
 	return q.CommitWithin(0), nil
 }
 
-// lockToFinish is lockForChange once the lease has no pins.
+// Continue ends the lease with the beginning of a further round, and returns the commit that stores that, which starts at once. It
+// copies the value. It waits for the lease's pins. Errors: those of Finish; kafka.ErrDiskFull.
+func (l *Lease) Continue(ctx context.Context, round jobtable.Round) (*ledger.Commit, error) {
+	if err := notes.CheckValue("the value of the next round", round.Value, notes.MaxStepValue); err != nil {
+		return nil, err
+	}
+	if err := l.lockWithoutPins(ctx); err != nil {
+		return nil, err
+	}
+	q := l.queue()
+	defer q.UnlockAndSave()
+	if l.job.Is(jobtable.Replaced) { // only a success would still count
+		return nil, l.lostTo(errReplaced)
+	}
+	if err := notes.BeginRound(l.partition, new(l.job), round); err != nil {
+		return nil, err
+	}
+	l.End(Ack{Type: Suspend, isContinued: true})
+	return q.CommitWithin(0), nil
+}
+
 func (l *Lease) lockToFinish(ctx context.Context, result []byte) error {
 	if err := notes.CheckValue("the result", result, notes.MaxValue); err != nil {
 		return err
 	}
+	return l.lockWithoutPins(ctx)
+}
+
+// lockWithoutPins is lockForChange once the lease has no pins.
+func (l *Lease) lockWithoutPins(ctx context.Context) error {
 	for {
 		if err := l.lockForChange(); err != nil || l.pins == 0 {
 			return err

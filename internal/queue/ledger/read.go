@@ -54,6 +54,22 @@ func (p *Partition) RecordToStart(span *jobtable.Job) (rec records.Record, ok bo
 	return p.recordIn(b, span.Offset)
 }
 
+// AddRound completes the record of a job for a user; see records.Record.Contents.
+func (p *Partition) AddRound(job *jobtable.Job, rec *records.Record) error {
+	if !job.Is(jobtable.HasNotes) {
+		return nil
+	}
+	totals, err := p.Table.NoteTotals(job.Offset)
+	if totals.Continued == 0 || err != nil {
+		return err
+	}
+	round, found, err := p.Table.Round(job.Offset)
+	if found {
+		rec.Round = &round
+	}
+	return err
+}
+
 // upcomingStates are those of the jobs that start after a wait, and so in any order. The first start first.
 var upcomingStates = [...]jobtable.State{jobtable.Ready, jobtable.Retrying, jobtable.Scheduled}
 

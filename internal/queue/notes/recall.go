@@ -19,10 +19,14 @@ func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes in
 	}
 
 	// A long workflow reads all its notes after each wait, so they share two allocations.
-	const usualName = 16
+	const usualName, usualValue = 16, 128
 	maxNotes := int(min(totals.Notes, int64(16*p.Queue.Limits.Chunk)))
 	names := make([]byte, 0, usualName*maxNotes)
-	values := make([]byte, 0, min(max(totals.Bytes, 0), int64(maxBytes)))
+	size := min(max(totals.Bytes, 0), int64(maxBytes))
+	if totals.Continued > 0 { // the total includes the undos of all rounds
+		size = min(size, int64(usualValue*maxNotes))
+	}
+	values := make([]byte, 0, size)
 	type ends struct{ name, value int }
 	all := make([]ends, 0, maxNotes)
 	first := jobtable.Note{Kind: jobtable.HandlerNote, Name: from}

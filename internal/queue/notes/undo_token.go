@@ -19,7 +19,7 @@ func HasToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error
 	if err != nil {
 		return false, err
 	}
-	// The job's own undos have the orders just after that of their call. Any other has been handed over by a child.
+	// The job's own undos have the orders just after that of their call. Any other is from a child or an earlier round.
 	if undo.Order <= call.Order || undo.Order > call.Order+call.Count {
 		_, found, err := t.Note(offset, jobtable.UndoTokenNote, undo.NoteName())
 		return found, err

@@ -108,6 +108,7 @@ type Event struct {
 	IsCommitted  bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
 	IsOverdue    bool // Replaced: the limit of its debounce has run out
 	IsNextRound  bool // Replaced: by its own next round, so it is about to succeed
+	IsContinued  bool // Suspended: it begins a further round
 	IsRepair     bool // RanNow: it follows a repair, which has an event of its own in the timeline
 
 	Doubt Doubt // where an attempt ends

@@ -189,6 +189,11 @@ func (r Rules) suspend(job *jobtable.Job, e *Event) {
 	if r.HasNoAttemptLeft(job) { // see endAttempt
 		job.Attempts = r.MaxAttempts - 1
 	}
+	if e.IsContinued {
+		job.Attempts = 0
+		job.Reason = ""
+		job.Clear(jobtable.Snoozed | jobtable.Extended)
+	}
 	job.Clear(jobtable.Alone | jobtable.Draining)
 	r.detain(job, e.Until)
 }

@@ -59,9 +59,10 @@ func childEvent(kind, name string, child *jobtable.Child, withValue bool) jobtab
 // endCalls gives an end to each call of All whose children have all ended. No note says so, and the job's next event has to do for the
 // time.
 func (l *childList) endCalls(events []jobtable.Event) {
+	present := roundStart(events)
 	for i := range events {
 		e := &events[i]
-		if e.Kind != callnote.All || l.openByCall[e.Name] > 0 {
+		if e.Kind != callnote.All || i >= present && l.openByCall[e.Name] > 0 {
 			continue
 		}
 		e.Outcome = jobtable.OutcomeSucceeded

@@ -115,10 +115,12 @@ func (r *Reader) Events(
 		events = append(events, jobtable.Event{Kind: jobtable.EventParent, Name: link.Name, Place: link.Parent})
 	}
 	slices.SortFunc(r.events, func(a, b jobtable.Event) int { return cmp.Compare(a.Order, b.Order) })
-	r.children.endCalls(r.events)
-	events = append(events, shorten(merge(append(r.events, present...)), totals.Events-r.slots)...)
-	if r.WithValues {
-		err = addValues(p, r.Offset, events)
+	own := withoutCopy(r.events)
+	overwritten := totals.Events - r.slots + int64(len(r.events)-len(own))
+	r.children.endCalls(own)
+	events = append(events, shorten(merge(append(own, present...)), overwritten)...)
+	if r.WithValues { // the job has forgotten those of earlier rounds
+		err = addValues(p, r.Offset, events[roundStart(events):])
 	}
 	undos, undoErr := r.undoEvents()
 	return slices.Concat(events, r.children.events(), undos), cmp.Or(err, undoErr)
@@ -143,6 +145,8 @@ func merge(events []jobtable.Event) (merged []jobtable.Event) {
 				known.Until = 0
 			}
 			continue
+		case beginsRound(&e):
+			clear(steps)
 		case e.Kind == jobtable.EventMessage:
 			messages[e.Message] = len(merged)
 		case e.Kind == callnote.Step && e.Outcome != jobtable.OutcomeDropped:
@@ -164,6 +168,10 @@ func shorten(events []jobtable.Event, overwritten int64) []jobtable.Event {
 	gap := jobtable.Event{Kind: jobtable.EventGap, Count: max(overwritten, 0) + int64(to-from)}
 	if gap.Count == 0 {
 		return events
+	}
+	if start := roundStart(events); from <= start && start < to {
+		gap.Count--
+		return slices.Replace(events, from, to, events[start], gap)
 	}
 	return slices.Replace(events, from, to, gap)
 }

@@ -177,6 +177,28 @@ func storeOfAnEnding(t testing.TB) *fakeStore {
 	return store
 }
 
+// The count of the notes has the rounds too, since that is what keeps an earlier release from running the job.
+func TestStoredKeysOfARound(t *testing.T) {
+	_, tables, err := newFakeStore().open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	totals := NoteTotals{Notes: 3, Bytes: 4, Continued: 2}
+	round := Round{Value: []byte("v"), Token: "T"}
+	table.SetNoteTotals(1, totals)
+	table.SetRound(1, round)
+
+	stored := func(kind NoteKind) string {
+		value, _, err := table.Note(1, kind, "")
+		kit.Check(t, err)
+		return fmt.Sprintf("%x", value)
+	}
+	kit.Eq(t, "bytes", []string{stored(noteTotals), stored(15)}, []string{"86808002" + "080000", "0254" + "020276"})
+	kit.Eq(t, "totals", kit.Must(table.NoteTotals(1))(t), totals)
+	got, _, err := table.Round(1)
+	kit.Check(t, err)
+	kit.Eq(t, "round", got, round)
+}
+
 func TestStoredKeysOfAnEnding(t *testing.T) {
 	const (
 		place   = "00000000000000000000000000000001 04 06"
@@ -334,6 +356,7 @@ func TestCheckKeyRefusesDamage(t *testing.T) {
 		"undo without an order":     {0, noteKey(1, UndoNote, "a"), "01 00 00 00 00"},
 		"undo with half a header":   {0, noteKey(1, UndoNote, numberName(1)), "01 00 00 00 00 0268"},
 		"undo job without a place":  {0, noteKey(1, UndoJobNote, numberName(1)), "0261"},
+		"round without a value":     {0, noteKey(1, roundNote, ""), "0254"},
 		"heir without a place":      {0, noteKey(1, HeirNote, "a"), ""},
 		"ending in no stage":        {0, noteKey(tableNotes, endingList, numberName(1)), "00 00 00 0a 00 00 00 00"},
 		"short deadline":            {0, noteKey(tableNotes, deadlineList, numberName(1)), ""},

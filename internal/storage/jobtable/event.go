@@ -56,6 +56,7 @@ const (
 	OutcomeRunNow         = "run-now"
 	OutcomeRescheduled    = "rescheduled"
 	OutcomeRewound        = "rewound"
+	OutcomeContinued      = "continued"
 	OutcomeSleepEnded     = "sleep-ended"
 	OutcomeSignalRemoved  = "signal-removed"
 	OutcomeMessageRemoved = "message-removed"

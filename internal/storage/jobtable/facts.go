@@ -60,6 +60,12 @@ func (t *Table) SetChildFacts(offset int64, name string, f ChildFacts) {
 	t.setKey(noteKey(offset, childFactsNote, name), f.End.appendTo(appendVarints(nil, f.CheckedAt)))
 }
 
+// RemoveChild removes the note of a child with its facts. The caller corrects the totals.
+func (t *Table) RemoveChild(offset int64, name string) {
+	t.RemoveNote(offset, ChildNote, name)
+	t.RemoveNote(offset, childFactsNote, name)
+}
+
 func decodeChildFacts(v []byte) (ChildFacts, error) {
 	r := reader{rest: v}
 	facts := ChildFacts{r.number(), r.end()}

@@ -33,10 +33,12 @@ const (
 	// HeirNote has as its name the place of a descendant that is no child, such as the next round of one. See HandsOverUndos.
 	HeirNote NoteKind = 12
 
-	// 306ef90d lacks these two, and treats them in the same way.
+	// 306ef90d lacks these, and treats them in the same way.
 	verdictNote NoteKind = 13
-	// UndoTokenNote is empty. It has the name of an UndoNote that a child has handed over, and says that the child took a token for that.
+	// UndoTokenNote is empty. It has the name of an UndoNote from a child or an earlier round, and says that a token was taken for that.
 	UndoTokenNote NoteKind = 14
+	// roundNote holds a Round.
+	roundNote NoteKind = 15
 
 	// These stand under tableNotes, as do successorNote and overdueNote.
 	endingList      NoteKind = 16
@@ -167,6 +169,7 @@ func NotesFrom(offset int64) []KeyRange {
 type NoteTotals struct {
 	Notes, Bytes           int64 // of its handler and its signals
 	Children, OpenChildren int64
+	Continued              int64 // how often it has begun a further round; see RoundUnit
 
 	// A keeper of 9c9eeab6 sets these back to 0.
 	Reached   int64 // the most calls that its handler had begun when it saved one
@@ -230,7 +233,7 @@ func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
 	if _, ok := t.totalsInWork[offset]; ok {
 		t.totalsInWork[offset] = n
 	}
-	v := appendVarints(make([]byte, 0, 32), n.Notes, n.Bytes, n.Children, n.OpenChildren)
+	v := appendVarints(make([]byte, 0, 32), n.Notes+n.Continued*RoundUnit, n.Bytes, n.Children, n.OpenChildren)
 	hasLastPart := n.Order != 0 || n.Heirs != 0 || n.Deadline != 0
 	if hasLastPart || n.Reached != 0 || n.HurriedAt != 0 {
 		v = appendVarints(v, n.Reached, n.RevivedAt, n.HurriedAt)
@@ -244,6 +247,8 @@ func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
 func decodeNoteTotals(v []byte) (NoteTotals, error) {
 	r := reader{rest: v}
 	totals := NoteTotals{Notes: r.number(), Bytes: r.number(), Children: r.number(), OpenChildren: r.number()}
+	totals.Continued = totals.Notes / RoundUnit
+	totals.Notes %= RoundUnit
 	if len(r.rest) > 0 {
 		totals.Reached = r.number()
 		totals.RevivedAt = r.number()
@@ -288,6 +293,8 @@ func checkNote(key, value []byte) (err error) {
 		_, err = DecodeHeir(name)
 	case verdictNote:
 		_, err = decodeVerdict(value)
+	case roundNote:
+		_, err = decodeRound(value)
 	case endingList:
 		_, err = decodeEnding(name, value)
 	case deadlineList, windowEndList, timelineAgeList:

@@ -76,10 +76,27 @@ type tracedJob struct {
 	events []Event
 }
 
-// eventsOf returns the events of a kind that have one of the outcomes, or without outcomes all of that kind.
+// RoundStart returns the index at which the present round of a job begins in its timeline. The job has forgotten the calls before it.
+func RoundStart(events []Event) int {
+	for i := range slices.Backward(events) {
+		if events[i].Outcome == jobtable.OutcomeContinued {
+			return i
+		}
+	}
+	return 0
+}
+
+// presentRound returns the events of that round, which the job's children and undos follow.
+func (j *tracedJob) presentRound() []Event { return j.events[RoundStart(j.events):] }
+
+// eventsOf returns the events of a kind that have one of the outcomes, or without outcomes all of that kind. It leaves out earlier rounds.
 func (j *tracedJob) eventsOf(kind string, outcomes ...string) (events []*Event) {
-	for i := range j.events {
-		e := &j.events[i]
+	all := j.presentRound()
+	if kind == jobtable.EventParent { // it comes first
+		all = j.events
+	}
+	for i := range all {
+		e := &all[i]
 		if e.Kind == kind && (len(outcomes) == 0 || slices.Contains(outcomes, e.Outcome)) {
 			events = append(events, e)
 		}

@@ -413,7 +413,7 @@ func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
 // signalsTakenSince returns the names of those that the job has got from a call on.
 func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
 	isReached := false
-	for _, e := range j.events {
+	for _, e := range j.presentRound() {
 		verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name)))
 		isReached = isReached || verb != "" && e.Name == call && e.Outcome != jobtable.OutcomeDropped
 		if isReached && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded {

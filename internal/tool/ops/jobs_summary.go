@@ -298,9 +298,10 @@ func isPartOf(cause Text, err string) bool {
 
 // lastCall returns the last call of package job that the job still has, or nil.
 func (j *tracedJob) lastCall() *Event {
-	for i, e := range slices.Backward(j.events) {
+	events := j.presentRound()
+	for i, e := range slices.Backward(events) {
 		if verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name))); verb != "" && e.Outcome != jobtable.OutcomeDropped {
-			return &j.events[i]
+			return &events[i]
 		}
 	}
 	return nil

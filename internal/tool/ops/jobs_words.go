@@ -56,6 +56,10 @@ func (e *Event) Caption() (kind string, name, failure Text) {
 			return "attempt " + parts[2] + " of", Text(step), Text(parts[3])
 		}
 		return "attempt " + strconv.Itoa(e.Count), "", e.Error
+	case jobtable.EventChange:
+		if e.Outcome == jobtable.OutcomeContinued {
+			return "round " + strconv.Itoa(e.Count), "", ""
+		}
 	case jobtable.EventMessage:
 		return "message to", e.Box, ""
 	case jobtable.EventGap:
@@ -69,7 +73,7 @@ func (e *Event) Caption() (kind string, name, failure Text) {
 var eventWords = map[string]string{
 	jobtable.OutcomeTimedOut: "timed out", jobtable.OutcomeRunNow: "run now", jobtable.OutcomeRewound: "run again",
 	jobtable.OutcomeSleepEnded: "sleep ended", jobtable.OutcomeSignalRemoved: "signal removed",
-	jobtable.OutcomeMessageRemoved: "message removed",
+	jobtable.OutcomeMessageRemoved: "message removed", jobtable.OutcomeContinued: "begun",
 }
 
 func (e *Event) word() string {

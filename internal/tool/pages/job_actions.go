@@ -65,6 +65,7 @@ func (v *visit) eventActions(address string, t *ops.Timeline) [][]action {
 	isIdle := t.Job.State != stream.JobInWork
 	mayRewind := isIdle
 	isRemoved := map[ops.Text]bool{} // an earlier signal of the name is gone
+	start := ops.RoundStart(t.Events)
 	for i, e := range slices.Backward(t.Events) {
 		add := func(label string, a ops.Action, name ops.Text, pairs ...string) {
 			actions[i] = append(actions[i], repairButton(label, address, a, append(pairs, "name", printableText(name))...))
@@ -75,13 +76,14 @@ func (v *visit) eventActions(address string, t *ops.Timeline) [][]action {
 			mayRewind = false // a rewind cannot drop these
 		case e.Kind == jobtable.EventMessage && e.Outcome == jobtable.OutcomeUnread:
 			add("Remove", ops.ActionRemoveMessage, e.Box, "message", formatInt(e.Message))
+		case i < start: // the job has forgotten the rest
 		case e.Outcome == jobtable.OutcomeSignalRemoved:
 			isRemoved[e.Name] = true
 		case e.Kind == jobtable.EventSignal && isIdle && !isRemoved[e.Name]:
 			add("Remove", ops.ActionRemoveSignal, e.Name)
 		case e.Kind == callnote.Sleep && isIdle && e.Outcome == jobtable.OutcomeWaiting:
 			add("End the sleep", ops.ActionEndSleep, e.Name)
-		case mayRewind && hasEnded && isTargetOfRewind(t.Events, e) && !followsUndo(t.Events, i):
+		case mayRewind && hasEnded && isTargetOfRewind(t.Events[start:], e) && !followsUndo(t.Events, i):
 			add("Run again", ops.ActionRewind, e.Name)
 		}
 	}

@@ -48,6 +48,8 @@ var calls = []reflect.Type{
 	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
 	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](), reflect.TypeFor[paceCall](),
 	reflect.TypeFor[declareCall](), reflect.TypeFor[openWithKindsCall](), reflect.TypeFor[describeWithKindsCall](),
+	// 306ef90d has only those above.
+	reflect.TypeFor[continueCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

@@ -103,10 +103,11 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 	for i, l := range leases {
 		l.InterruptWith(&session.interrupt)
 		r := l.TakeRecord()
+		value, headers := r.Contents()
 		t.jobs[i] = takenJob{id: l.JobID(), attempt: int(l.Attempt), hasSnoozed: l.HasSnoozed(), isTrial: l.IsTrial()}
 		t.jobs[i].record = stream.Record{
 			Topic: l.Topic, Partition: l.Partition, Offset: l.Offset, LeaderEpoch: l.LeaderEpoch,
-			Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
+			Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: value, Headers: headers,
 		}
 	}
 	return leases, nil

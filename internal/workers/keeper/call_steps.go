@@ -1,14 +1,18 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -65,6 +69,36 @@ func (s *saveWithCall) arguments(c *codec) {
 
 func (s *saveWithCall) serve(ctx context.Context, in *incoming) error {
 	return s.serveAs(ctx, in, s.note)
+}
+
+type continueCall struct {
+	lease lease.ID
+	round jobtable.Round
+
+	// hasEnded says that the call has failed because the lease has durably ended, perhaps by an earlier copy of the call.
+	hasEnded bool
+}
+
+func (n *continueCall) arguments(c *codec) {
+	c.leaseID(&n.lease)
+	c.bytes(&n.round.Value)
+	c.text(&n.round.Token)
+	c.require(identity.IsRowToken(n.round.Token))
+}
+
+func (n *continueCall) results(c *codec) { c.flag(&n.hasEnded) }
+
+func (n *continueCall) serve(ctx context.Context, in *incoming) error {
+	a, err := in.attempt(n.lease)
+	if err == nil {
+		err = a.Continue(ctx, n.round)
+	}
+	if !errors.Is(err, kafka.ErrLeaseLost) {
+		return err
+	}
+	status, unsettled := in.settle(ctx, n.lease)
+	n.hasEnded = unsettled == nil && status.HasEnded()
+	return cmp.Or(unsettled, err)
 }
 
 func (c *codec) memory(m *client.Memory) {

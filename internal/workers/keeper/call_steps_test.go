@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -25,6 +27,8 @@ type countingKeeper struct {
 	server  *Server
 	isOlder atomic.Bool
 	calls   atomic.Int64
+	// alter, unless nil, may change the results of a call that has been served, or lose its reply with an error.
+	alter func(served call) error
 }
 
 func (k *countingKeeper) Call(ctx context.Context, request []byte) ([]byte, error) {
@@ -35,7 +39,15 @@ func (k *countingKeeper) Call(ctx context.Context, request []byte) ([]byte, erro
 	if k.isOlder.Load() && int(kind) > kindOf((*offsetsCall)(nil)) {
 		return encodeRefusal(kafka.ErrUnsupported), nil
 	}
-	return k.server.Serve(ctx, Peer{}, request)
+	reply, err := k.server.Serve(ctx, Peer{}, request)
+	_, served, _ := decodeRequest(request)
+	if k.alter == nil || err != nil || decodeReply(reply, served) != nil {
+		return reply, err
+	}
+	if err := k.alter(served); err != nil {
+		return nil, err
+	}
+	return encodeReply(served, nil), nil
 }
 
 // remoteQueues is an engine whose queues are workers of a countingKeeper.
@@ -168,5 +180,81 @@ func TestWorkflowOnAnOlderKeeper(t *testing.T) {
 		k.isOlder.Store(false)
 		kit.Must(job.ResultOf[struct{}](t.Context(), q, "a"))(t)
 		kit.Eq(t, "calls of the step, and children", []int64{steps.Load(), leaves.Load()}, []int64{2, 2})
+	})
+}
+
+var counter = job.Kind[int]{Name: "counter"}
+
+// withCounter runs a job "a" that continues with 1 and then succeeds. It returns the arguments of its attempts, and the errors of Continue.
+func withCounter(t *testing.T, fn func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string)) {
+	withWorkflow(t, nil, func(t *testing.T, k *countingKeeper, q *job.Queue) {
+		var mu sync.Mutex
+		var events []string
+		counter.Handle(q, func(ctx context.Context, j *job.Job[int]) (err error) {
+			if j.Args == 0 {
+				err = j.Continue(ctx, 1)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			events = append(events, fmt.Sprintf("%d#%d:%v", j.Args, j.Attempt, err == nil))
+			return err
+		})
+		kit.Must(counter.Enqueue(t.Context(), q, 0, stream.JobID("a"), stream.Replace(0)))(t)
+		fn(t, k, q, func() string {
+			mu.Lock()
+			defer mu.Unlock()
+			return strings.Join(slices.Compact(slices.Clone(events)), " ")
+		})
+	})
+}
+
+func TestContinueWaitsForANewerKeeper(t *testing.T) {
+	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
+		k.isOlder.Store(true)
+		go q.Run(t.Context())
+		kit.Advance(time.Hour + 15*time.Second)
+		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "continue", "older Runnel")
+		k.isOlder.Store(false)
+		kit.Advance(time.Minute)
+		kit.Eq(t, "attempts", seen(), "0#1:false 0#1:true 1#1:true")
+	})
+}
+
+func TestContinueWhoseReplyIsLostHasHappenedOnce(t *testing.T) {
+	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
+		k.alter = func(served call) error {
+			if _, isContinue := served.(*continueCall); isContinue {
+				return kafka.OutcomeUnknown(ErrAway)
+			}
+			return nil
+		}
+		go q.Run(t.Context())
+		kit.Advance(time.Minute)
+		kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
+	})
+}
+
+// A keeper of 306ef90d counts the rounds of a job as notes, and delivers its first arguments.
+func TestLaterRoundWaitsUnderAnOlderKeeper(t *testing.T) {
+	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
+		var isOlder atomic.Bool
+		k.alter = func(served call) error {
+			switch served := served.(type) {
+			case *continueCall:
+				isOlder.Store(true)
+			case *takeWithMemoryCall:
+				for i := 0; i < len(served.jobs) && isOlder.Load(); i++ {
+					served.jobs[i].record.Value = []byte("0")
+					served.jobs[i].memory.Count += jobtable.RoundUnit
+				}
+			}
+			return nil
+		}
+		go q.Run(t.Context())
+		kit.Advance(time.Hour + 15*time.Second)
+		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "has continued", "older Runnel")
+		isOlder.Store(false)
+		kit.Advance(time.Minute)
+		kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
 	})
 }

@@ -118,6 +118,7 @@ func sampleCalls() []call {
 		&declareCall{worker: "w", declared: declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},
+		&continueCall{id, jobtable.Round{Value: []byte("v"), Token: strings.Repeat("T", 32)}, true},
 	}
 }
 

@@ -187,16 +187,22 @@ func (l *heldJob) send(ctx context.Context, request call, goesOn patience) (mayH
 }
 
 func (l *heldJob) Finish(ctx context.Context, result []byte, next []stream.Record) error {
-	isFirst := l.beginEnding()
 	finish := finishCall{lease: l.id, result: result, records: next}
-	mayHaveRun, err := l.send(ctx, &finish, l.whileInTime)
-	if finish.wasFinished && mayHaveRun && isFirst && l.isInTime() && !l.isOver() {
-		err = nil // only an earlier copy of this call can have ended the lease
-	}
-	l.finishEnding(err == nil)
+	err := l.sendLast(ctx, &finish, &finish.wasFinished)
 	if err == nil {
 		l.interceptAccept()
 	}
+	return err
+}
+
+// sendLast is send for a call that ends the lease. hadEnded is the result which says that the call has found its work done.
+func (l *heldJob) sendLast(ctx context.Context, request call, hadEnded *bool) error {
+	isFirst := l.beginEnding()
+	mayHaveRun, err := l.send(ctx, request, l.whileInTime)
+	if *hadEnded && mayHaveRun && isFirst && l.isInTime() && !l.isOver() {
+		err = nil // only an earlier copy of this call can have ended the lease
+	}
+	l.finishEnding(err == nil)
 	return withDoubt(mayHaveRun, err)
 }
 

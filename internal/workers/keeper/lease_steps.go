@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,7 +31,35 @@ func (l *heldJob) ask(request call) error {
 	return err
 }
 
+func (l *heldJob) Continue(ctx context.Context, round jobtable.Round) error {
+	request := continueCall{lease: l.id, round: round}
+	return olderKeeperError(l.sendLast(ctx, &request, &request.hasEnded))
+}
+
+var errRoundUnknown = fmt.Errorf("%w: the job has continued, and that keeper has only its first round", client.ErrOlderKeeper)
+
+// hasUnknownRound reports whether the memory is that of a job which an older keeper has delivered with the wrong value. Only such a keeper
+// counts the rounds as notes.
+func hasUnknownRound(memory *client.Memory) bool {
+	return memory != nil && memory.Count >= jobtable.RoundUnit
+}
+
+// awaitsNewerKeeper reports whether no handler may get the job. It takes mu.
+func (l *heldJob) awaitsNewerKeeper() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return hasUnknownRound(l.memory)
+}
+
 func (l *heldJob) Recall(from string) (client.Memory, error) {
+	memory, err := l.recall(from)
+	if hasUnknownRound(&memory) {
+		return client.Memory{}, errRoundUnknown
+	}
+	return memory, err
+}
+
+func (l *heldJob) recall(from string) (client.Memory, error) {
 	l.worker.mu.Lock()
 	memory := l.memory
 	l.memory = nil

@@ -151,10 +151,14 @@ func (r *run) Acquire(context.Context) (*heldJob, error) {
 		chans.Signal(r.freed)
 		select {
 		case l := <-r.ready:
-			if l.mayStart() {
+			switch {
+			case !l.mayStart():
+				l.ackLater(unbegun)
+			case l.awaitsNewerKeeper():
+				l.ackLater(lease.Ack{Type: lease.Snooze, Delay: client.UpgradeDelay, Reason: errRoundUnknown.Error()})
+			default:
 				return l, nil
 			}
-			l.ackLater(unbegun)
 		case <-r.taking.Done():
 		}
 	}

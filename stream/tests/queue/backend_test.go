@@ -15,6 +15,7 @@ import (
 	api "github.com/runnelmq/runnel/internal/backend" // a variable has its name
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -128,6 +129,7 @@ func checkBackend(t *testing.T, r *queueRig) {
 	page, next, err := backend.PageJobs(ctx, "q", stream.JobReady, "", 1)
 	kit.Eq(t, "page", fmt.Sprint(len(page), next != "", err), "1 true <nil>")
 
+	kit.Is(t, attempt.Continue(ctx, jobtable.Round{Value: make([]byte, 1<<20+1), Token: identity.Digest("")}), stream.ErrRecordTooLarge)
 	r.ok(attempt.Finish(ctx, []byte("done"), nil))
 	kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", wait.Ticket{At: &parent}))(t).Result), "done")
 

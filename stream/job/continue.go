@@ -1,0 +1,51 @@
+package job
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/identity"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Continue durably ends the attempt, and has the handler called again with these arguments. Temporal calls it continue-as-new. Use it in a
+// long loop, since each wake replays all saved calls. Return its error.
+//
+// The new round has no saved calls, new tokens and a first attempt. It is still the same job, with its id, key, headers, progress, unread
+// mail, deadline, parent and undos. So a cancel undoes all rounds, and All, Ticket.Wait and Result get the outcome of the last. A signal
+// passes on unless the round has had an Await for it. A child that is dead stays a child. If each round is final, as in a subscription,
+// Finish with a record for the next one instead.
+//
+// The arguments have at most 1 MiB. A job can continue with up to 100 000 undos, and those that it has noted itself count towards
+// stream.MaxJobNoteBytes in all rounds. Beyond these limits it is dead, and keeps its undos. On a full disk Continue waits as Finish does.
+// Under the keeper of an earlier Runnel, the job waits as for Undo.
+func (j *Job[A]) Continue(ctx context.Context, args A) error {
+	a := j.currentAttempt(ctx)
+	if err := a.decision(); err != nil {
+		return err
+	}
+	ctx = context.WithoutCancel(usercode.OrBackground(ctx))
+
+	if err := j.beginRound(ctx, a, args); err != nil {
+		_ = a.goPastFailures(ctx) // the attempt has failed in any case
+		return a.fail(fmt.Errorf("continue: %w", err))
+	}
+	return nil
+}
+
+func (j *Job[A]) beginRound(ctx context.Context, a *attempt, args A) error {
+	current, err := internals.AttemptOf(a.delivery)
+	if err != nil {
+		return err
+	}
+	value, err := encodeArguments(j.codec, args)
+	if err != nil {
+		return fmt.Errorf("%w: the arguments: %w", stream.ErrInvalidRecord, err)
+	}
+	// A round that begins again after a restore has the same token, unless it has other arguments.
+	round := jobtable.Round{Value: value, Token: identity.Digest(a.delivery.Token() + " continued with " + string(value))}
+	return a.whenThereIsRoom(func() error { return current.Continue(ctx, round) })
+}
