@@ -28,7 +28,7 @@ import (
 //	message               unread, or none                           Box, Message; Value while it is unread
 //	change    a step's,   cancelled, replaced, run-now, rewound,    Error is the cause of a cancelling;
 //	          if any      rescheduled, sleep-ended, signal-removed, Until is the new due time;
-//	                      message-removed, continued                Count is the number of the new round
+//	                      message-removed, step-retried, continued  Count is the number of the new round
 //	child     its own     waiting, succeeded, dead, cancelled,      its place; Error, Value
 //	                      replaced, dropped
 //	undo-job  the call's  as for a child                            its place, once it has been enqueued; Error
@@ -101,10 +101,24 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 // Errors: ErrUnknownJob; ErrInvalidConfig if the job is running or lacks the call, if a later job has had its id, or if the rewind
 // would drop children, a received message, an Undo or a step that an Undo precedes.
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
+	return j.repair(ctx, &job, operator.Rewind, step)
+}
+
+// RetryStep is RunNow for a dead workflow whose handler has returned a *job.StepError. It gives that step new attempts with its old token,
+// even if other calls have followed its failure, as they do on the goroutines of an errgroup. No step that has succeeded runs again. So
+// do not use it if the handler has made up for the failure, such as by paying in another way.
+//
+// Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if a later job has had its id;
+// ErrUnsupported under the keeper of an earlier Runnel.
+func (j *Jobs) RetryStep(ctx context.Context, job Job) error {
+	return j.repair(ctx, &job, operator.RetryStep, "")
+}
+
+func (j *Jobs) repair(ctx context.Context, job *Job, kind operator.RepairKind, name string) error {
 	if err := j.check(); err != nil {
 		return err
 	}
-	rewind := operator.Repair{Kind: operator.Rewind, At: placeOf(job.Topic, job.Partition, job.Offset), ID: job.ID, Name: step}
-	_, err := j.backend().RepairJob(usercode.OrBackground(ctx), j.queue, rewind)
+	repair := operator.Repair{Kind: kind, At: placeOf(job.Topic, job.Partition, job.Offset), ID: job.ID, Name: name}
+	_, err := j.backend().RepairJob(usercode.OrBackground(ctx), j.queue, repair)
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -98,9 +99,9 @@ func (w *world) addFreshJob() {
 	w.check(q.Accept(w.ctx, kit.Must(q.Receive(w.ctx, 1))(w)...))
 	w.check(q.Close(w.ctx))
 
-	job := stream.Record{Topic: w.fresh(), Headers: []stream.Header{stream.JobID(w.fresh())}}
+	open := stream.Record{Topic: w.fresh(), Headers: []stream.Header{stream.JobID(w.fresh())}}
 	p := kit.Must(w.engine.NewProducer(w.ctx, stream.ProducerConfig{}))(w)
-	kit.Must(p.ProduceSync(w.ctx, &job))(w)
+	kit.Must(p.ProduceSync(w.ctx, &open))(w)
 	w.check(p.Close(w.ctx))
 }
 
@@ -124,6 +125,21 @@ func (w *world) addFreshWorkflow() {
 	s := kit.Must(cron.Open(w.ctx, w.engine, cron.SchedulerConfig{Name: "main"}))(w)
 	w.check(s.Set(w.ctx, cron.Job{Name: "tick", Schedule: "@daily", Topic: name}))
 	w.check(s.Close(w.ctx))
+}
+
+// addFreshFailure is addFreshJob, after which the open job dies of a step.
+func (w *world) addFreshFailure() {
+	if w.engine == nil {
+		w.engine = kit.Must(stream.Open(w.dir, nil))(w)
+		defer w.close()
+	}
+	w.addFreshJob()
+	name := w.fresh()
+	q := kit.Must(w.engine.NewQueue(w.ctx, stream.QueueConfig{Group: name, Topics: []string{name}, KeepFinished: time.Hour}))(w)
+	d := kit.Must(q.Receive(w.ctx, 1))(w)[0]
+	w.check(d.Save(w.ctx, "try:pay", []byte(`{"attempts":1,"failed":true,"passed":true}`)))
+	w.check(q.Reject(w.ctx, &job.StepError{Step: "pay", Attempts: 1}, d))
+	w.check(q.Close(w.ctx))
 }
 
 // readBacklog makes q read all its records. Until then each description reads a bounded number of them, which only the
@@ -283,6 +299,7 @@ var commandCalls = []call{
 	commandLine("queues_send", constant, "queues send $DIR --group new$N --id new$N --box b --value 1").after((*world).addFreshJob),
 	commandLine("queues_cancel-job", constant, "queues cancel-job $DIR --group new$N --id new$N").after((*world).addFreshJob),
 	commandLine("queues_rewind", constant, "queues rewind $DIR --group new$N --id new$N --step pay").after((*world).addFreshWorkflow),
+	commandLine("queues_retry-step", constant, "queues retry-step $DIR --group new$N --id new$N").after((*world).addFreshFailure),
 	commandLine("queues_end-sleep", constant, "queues end-sleep $DIR --group new$N --id new$N").after((*world).addFreshWorkflow),
 	commandLine("queues_remove-signal", constant, "queues remove-signal $DIR --group new$N --id new$N --name go").
 		after((*world).addFreshWorkflow),

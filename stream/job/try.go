@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -46,7 +47,7 @@ type StepError struct {
 }
 
 func (e *StepError) Error() string {
-	text := fmt.Sprintf("step %.100q has failed in attempt %d: %s", e.Step, e.Attempts, e.Message)
+	text := callnote.FailureText(e.Step, e.Attempts) + e.Message
 	if e.InDoubt {
 		text += "; it may have had its effect"
 	}
@@ -63,7 +64,7 @@ func (e *StepError) Error() string {
 // job. Only the text of its error is saved, so return an answer that the handler needs, such as a decline, as a value.
 //
 // A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
-// gone on, on any goroutine, to another call or to Finish.
+// gone on, on any goroutine, to another call or to Finish. stream.Jobs.RetryStep does so even then.
 //
 // fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
 // ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
@@ -341,8 +342,12 @@ func (a *attempt) stepFailureIn(err error) error {
 	if i < 0 {
 		return nil
 	}
-	if slices.ContainsFunc(a.mu.unpassed, func(t *try) bool { return t.name == a.mu.failures[i].Step }) {
+	failure := a.mu.failures[i]
+	if !strings.Contains(kafka.Shorten(fmt.Sprint(err), kafka.MaxReason), callnote.FailureText(failure.Step, failure.Attempts)) {
+		err = fmt.Errorf("%v; the handler has returned: %w", failure, err) // RetryStep finds the step by that text
+	}
+	if slices.ContainsFunc(a.mu.unpassed, func(t *try) bool { return t.name == failure.Step }) {
 		return err
 	}
-	return fmt.Errorf("%w; the handler has gone on after that step, so RunNow does not call it again", err)
+	return fmt.Errorf("%w; %s, but RetryStep does", err, callnote.WentOn)
 }

@@ -4,6 +4,7 @@ package callnote
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"time"
 )
@@ -77,6 +78,20 @@ type Failures struct {
 	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
 	RunNow int64 `json:"run_now,omitzero"`
 }
+
+const hasFailed = " has failed in attempt "
+
+// FailureText returns how the text of a job.StepError begins. The reason of a dead job shows by it which step the job has died of, so
+// it never changes.
+func FailureText(step string, attempts int) string {
+	return fmt.Sprintf("step %.100q%s%d: ", step, hasFailed, attempts)
+}
+
+// NamesFailure reports whether a text may have a FailureText.
+func NamesFailure(text string) bool { return strings.Contains(text, `"`+hasFailed) }
+
+// WentOn follows that text if the step is passed.
+const WentOn = "the handler has gone on after that step, so RunNow does not call it again"
 
 // Undos is the note of Undo. The queue keeps the records elsewhere.
 type Undos struct {

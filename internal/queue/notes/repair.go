@@ -41,6 +41,8 @@ type Rewinding struct {
 	step    string
 	from    jobtable.Event
 	Dropped []jobtable.Event // in their order
+	// DropsSignals says that the signals go too that the dropped calls have got.
+	DropsSignals bool
 }
 
 // PlanRewind returns what it takes to run a job again from the call with that name. Errors: kafka.ErrInvalidConfig.
@@ -107,8 +109,12 @@ func (r *Rewinding) check(p *ledger.Partition, job *jobtable.Job, kept []jobtabl
 func (r *Rewinding) Apply(p *ledger.Partition, job *jobtable.Job) error {
 	edit := edit{partition: p, job: job}
 	edit.totals, edit.err = TotalsOf(p, job)
+	var signals []string
 	for _, e := range r.Dropped {
 		edit.remove(timeline.NoteOf(&e))
+		if r.DropsSignals && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded && edit.discountSignal(e.Name) {
+			signals = append(signals, e.Name)
+		}
 		if e.Kind == callnote.Step {
 			edit.remove(callnote.Name(callnote.Try, e.Name))
 			counter := callnote.Name(callnote.Rewound, e.Name)
@@ -127,6 +133,10 @@ func (r *Rewinding) Apply(p *ledger.Partition, job *jobtable.Job) error {
 		e.Outcome = jobtable.OutcomeDropped
 		e.End = cmp.Or(e.End, p.Queue.Now.Wall)
 		timeline.Add(p, job.Offset, &edit.totals, e)
+	}
+	for _, name := range signals {
+		p.Table.RemoveSignal(job.Offset, name)
+		timeline.Add(p, job.Offset, &edit.totals, jobtable.Event{Kind: jobtable.EventChange, Name: name, Outcome: jobtable.OutcomeSignalRemoved})
 	}
 	edit.totals.Reached = min(edit.totals.Reached, max(r.from.Position-1, 0))
 	return edit.apply(jobtable.OutcomeRewound, r.step)
@@ -151,6 +161,16 @@ func (e *edit) remove(name string) []byte {
 		e.count(-1, name, value)
 	}
 	return value
+}
+
+// discountSignal precedes the removal of a signal, and reports whether the job has it.
+func (e *edit) discountSignal(name string) bool {
+	value, found, err := Get(e.partition, e.job, jobtable.SignalNote, name)
+	e.err = cmp.Or(e.err, err)
+	if found {
+		e.count(-1, name, value)
+	}
+	return found
 }
 
 // set follows remove, if the job may have the note.
@@ -220,18 +240,18 @@ func EndSleep(p *ledger.Partition, job *jobtable.Job, sleep string, isDryRun boo
 // job has gone on from there. With isDryRun it only checks. Errors: kafka.ErrInvalidConfig.
 func RemoveSignal(p *ledger.Partition, job *jobtable.Job, signal string, isDryRun bool) error {
 	name := callnote.Name(callnote.Await, signal)
-	value, found, signalErr := Get(p, job, jobtable.SignalNote, signal)
 	calls, callsErr := callsOf(p, job)
 	e, note, isAwaited := editWait(p, job, name)
+	found := e.discountSignal(signal)
 	i := slices.IndexFunc(calls, func(e jobtable.Event) bool { return timeline.NoteOf(&e) == name })
 	wasTaken := isAwaited && note.Outcome == callnote.Signalled
-	switch err := cmp.Or(signalErr, callsErr, e.err); {
+	switch err := cmp.Or(callsErr, e.err); {
 	case err != nil:
 		return err
 	case !found:
 		return Refuse("the job has no signal %.100q", signal)
 	case wasTaken && i < len(calls)-1:
-		return Refuse("the job has acted on the signal %.100q; pause the queue, and run it again from there first", signal)
+		return Refuse("the job has acted on the signal %.100q; run it again from there, and have that drop the signals", signal)
 	case isDryRun:
 		return nil
 	}
@@ -245,6 +265,5 @@ func RemoveSignal(p *ledger.Partition, job *jobtable.Job, signal string, isDryRu
 		}
 	}
 	p.Table.RemoveSignal(job.Offset, signal)
-	e.count(-1, signal, value)
 	return e.apply(jobtable.OutcomeSignalRemoved, signal)
 }

@@ -40,16 +40,23 @@ const (
 	RemoveSignal RepairKind = 3
 	// RemoveMessage takes an unread message out of its box.
 	RemoveMessage RepairKind = 4
+	// RetryStep gives new attempts to the step that a job has died of, and has the job run. 306ef90d lacks this and the next.
+	RetryStep RepairKind = 5
+	// RewindWithoutSignals is Rewind, and also removes the signals that the dropped calls have got.
+	RewindWithoutSignals RepairKind = 6
 )
 
-// Repair durably changes an open or dead job. For a rewind, it returns the steps whose functions are called again.
+// revives reports whether the repair brings a dead job back.
+func (k RepairKind) revives() bool { return k == Rewind || k == RewindWithoutSignals || k == RetryStep }
+
+// Repair durably changes an open or dead job. For a rewind or a retry, it returns the steps whose functions are called again.
 // Errors: kafka.ErrUnknownJob; ErrInvalidConfig if the repair is not possible, or would change nothing.
 func (o *Operator) Repair(ctx context.Context, r Repair) (repeated []string, _ error) {
 	q := o.queue
 	if q.IsReadOnly && !r.IsDryRun {
 		return nil, kafka.ErrReadOnly
 	}
-	if r.Kind == Rewind {
+	if r.Kind.revives() {
 		o.classifyForRevival(ctx, &query.Filter{ID: r.ID})
 	}
 	err := o.reader.WithPartition(ctx, r.At, func(p *ledger.Partition) error {
@@ -78,8 +85,10 @@ func (o *Operator) changeNotes(p *ledger.Partition, job *jobtable.Job, r *Repair
 	switch {
 	case !job.Is(jobtable.HasNotes):
 		err = notes.Refuse("the job has no steps and no signals")
-	case r.Kind == Rewind:
+	case r.Kind == Rewind || r.Kind == RewindWithoutSignals:
 		repeated, err = o.rewind(p, job, r)
+	case r.Kind == RetryStep:
+		repeated, err = o.retryStep(p, job, r)
 	case r.Kind == EndSleep:
 		err = notes.EndSleep(p, job, r.Name, r.IsDryRun)
 	case r.Kind == RemoveSignal:
@@ -87,7 +96,7 @@ func (o *Operator) changeNotes(p *ledger.Partition, job *jobtable.Job, r *Repair
 	default:
 		err = fmt.Errorf("%w: this release does not know the repair %d", kafka.ErrUnsupported, r.Kind)
 	}
-	isWaiting := job.Is(jobtable.Suspended) || job.State == jobtable.Retrying || job.State.IsDead() && r.Kind == Rewind
+	isWaiting := job.Is(jobtable.Suspended) || job.State == jobtable.Retrying || job.State.IsDead() && r.Kind.revives()
 	if err == nil && isWaiting && !r.IsDryRun {
 		_, err = o.endWait(p, *job, *job, rules.Event{Kind: rules.RanNow, IsRepair: true})
 	}
@@ -110,7 +119,22 @@ func (o *Operator) rewind(p *ledger.Partition, job *jobtable.Job, r *Repair) (re
 	if r.IsDryRun {
 		return repeated, nil
 	}
+	plan.DropsSignals = r.Kind == RewindWithoutSignals
 	return repeated, plan.Apply(p, job)
+}
+
+func (o *Operator) retryStep(p *ledger.Partition, job *jobtable.Job, r *Repair) (retried []string, _ error) {
+	plan, err := notes.PlanStepRetry(p, job)
+	if err == nil && job.ID != "" {
+		err = o.checkRevivable(p, job)
+	}
+	if err == nil && !r.IsDryRun {
+		err = plan.Apply(p, job)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return plan.Steps(), nil
 }
 
 // checkRevivable refuses a dead job that RunNow would finish.

@@ -56,6 +56,7 @@ const (
 	OutcomeRunNow         = "run-now"
 	OutcomeRescheduled    = "rescheduled"
 	OutcomeRewound        = "rewound"
+	OutcomeStepRetried    = "step-retried"
 	OutcomeContinued      = "continued"
 	OutcomeSleepEnded     = "sleep-ended"
 	OutcomeSignalRemoved  = "signal-removed"

@@ -33,6 +33,7 @@ type Action string
 // The actions, with what RepairRequest.Name is for them.
 const (
 	ActionRun           Action = "run"
+	ActionRetryStep     Action = "retry-step"
 	ActionCancel        Action = "cancel"
 	ActionCancelTree    Action = "cancel-tree"
 	ActionSignal        Action = "signal"         // the signal's
@@ -56,6 +57,8 @@ type RepairRequest struct {
 	Key       Text  `json:"key,omitzero"`
 	Message   int64 `json:"message,omitzero"`
 	SkipsUndo bool  `json:"skips_undo,omitzero"`
+	// DropsSignals has a rewind remove the signals that the dropped calls have got.
+	DropsSignals bool `json:"drops_signals,omitzero"`
 }
 
 // Repaired is the result of RepairJob and PlanRepairJob.
@@ -68,7 +71,9 @@ type Repaired struct {
 	// Jobs counts those that have changed.
 	Jobs     int  `json:"jobs,omitzero"`
 	HasUndos bool `json:"has_undos,omitzero"`
-	Executed bool `json:"executed"`
+	// HasSignals says that a rewind drops calls that have got signals.
+	HasSignals bool `json:"has_signals,omitzero"`
+	Executed   bool `json:"executed"`
 }
 
 // repair is one that has been asked for. Each of its methods for an action checks it, describes it, and returns how to do it.
@@ -88,7 +93,7 @@ var repairs = map[Action]func(*repair, context.Context) (applyFunc, error){
 	ActionRun: (*repair).run, ActionCancel: (*repair).cancel, ActionCancelTree: (*repair).cancel,
 	ActionSignal: (*repair).signal, ActionSend: (*repair).send,
 	ActionRemoveSignal: (*repair).removeSignal, ActionRemoveMessage: (*repair).removeMessage,
-	ActionRewind: (*repair).rewind, ActionEndSleep: (*repair).endSleep,
+	ActionRewind: (*repair).rewind, ActionRetryStep: (*repair).retryStep, ActionEndSleep: (*repair).endSleep,
 }
 
 func refusal(format string, args ...any) error {
@@ -164,8 +169,9 @@ func quoted(name Text) string {
 }
 
 // listed returns the first names, in their order.
-func listed(names []Text) string {
-	const most = 20
+func listed(names []Text) string { return listedUpTo(20, names) }
+
+func listedUpTo(most int, names []Text) string {
 	var texts []string
 	for _, name := range names[:min(len(names), most)] {
 		texts = append(texts, quoted(name))
@@ -211,6 +217,9 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 			return nil, err
 		}
 		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
+		if job.needsStepRetry() {
+			r.effectf("Nor does the step that it has died of, so it is likely to die again. Retry the step instead.")
+		}
 		if dead := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead)); dead > 0 {
 			r.effectf("It has had %s, which this does not bring back. Run what is still dead first.",
 				english.Plural(dead, "dead child", "dead children"))
@@ -387,38 +396,4 @@ func (r *repair) endSleep(ctx context.Context) (applyFunc, error) {
 	r.noteWhenItRuns()
 	_, apply, err := r.edit(ctx, operator.EndSleep, name)
 	return apply, err
-}
-
-func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
-	if err := r.checkDeadline(); err != nil {
-		return nil, err
-	}
-	repeated, apply, err := r.edit(ctx, operator.Rewind, r.req.Name)
-	r.effectf("The job forgets %s and all that it has done since, and runs again from there.", quoted(r.req.Name))
-	var steps []Text
-	for _, step := range repeated {
-		steps = append(steps, Text(step))
-	}
-	if len(steps) > 0 {
-		r.effectf("These steps get new tokens, so their effects happen again: %s.", listed(steps))
-	}
-	if signals := r.job.signalsTakenSince(r.req.Name); len(signals) > 0 {
-		r.effectf("These signals stay, and count again at once: %s. To have the job wait for new ones, pause the queue first, and "+
-			"remove them after this.", listed(signals))
-	}
-	r.noteWhenItRuns()
-	return apply, err
-}
-
-// signalsTakenSince returns the names of those that the job has got from a call on.
-func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
-	isReached := false
-	for _, e := range j.presentRound() {
-		verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name)))
-		isReached = isReached || verb != "" && e.Name == call && e.Outcome != jobtable.OutcomeDropped
-		if isReached && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded {
-			names = append(names, e.Name)
-		}
-	}
-	return names
 }

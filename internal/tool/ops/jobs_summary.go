@@ -300,7 +300,7 @@ func isPartOf(cause Text, err string) bool {
 func (j *tracedJob) lastCall() *Event {
 	events := j.presentRound()
 	for i, e := range slices.Backward(events) {
-		if verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name))); verb != "" && e.Outcome != jobtable.OutcomeDropped {
+		if e.isCall() {
 			return &events[i]
 		}
 	}

@@ -73,7 +73,7 @@ func (e *Event) Caption() (kind string, name, failure Text) {
 var eventWords = map[string]string{
 	jobtable.OutcomeTimedOut: "timed out", jobtable.OutcomeRunNow: "run now", jobtable.OutcomeRewound: "run again",
 	jobtable.OutcomeSleepEnded: "sleep ended", jobtable.OutcomeSignalRemoved: "signal removed",
-	jobtable.OutcomeMessageRemoved: "message removed", jobtable.OutcomeContinued: "begun",
+	jobtable.OutcomeMessageRemoved: "message removed", jobtable.OutcomeStepRetried: "step retried", jobtable.OutcomeContinued: "begun",
 }
 
 func (e *Event) word() string {

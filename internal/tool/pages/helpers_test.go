@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,9 @@ func eachShop(t *testing.T, config stream.QueueConfig, test func(*shop)) {
 func (s *shop) handle(ctx context.Context, j *job.Job[string]) error {
 	for call := range strings.FieldsSeq(j.Args) {
 		verb, name, _ := strings.Cut(call, ":")
+		if verb == "continue" {
+			return j.Continue(ctx, strings.ReplaceAll(name, "+", " "))
+		}
 		if err := s.call(ctx, verb, name); err != nil {
 			return err
 		}
@@ -101,6 +105,13 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 		_, err = job.All[struct{}](ctx, "parts", children...)
 	case "ignore":
 		_ = s.call(ctx, "step", name)
+	case "finally": // the error of the first step is returned after the other calls
+		first, others, _ := strings.Cut(name, "+")
+		err = s.call(ctx, "step", first)
+		for call := range strings.SplitSeq(others, "+") {
+			verb, name, _ := strings.Cut(call, ":")
+			err = cmp.Or(err, s.call(ctx, verb, name))
+		}
 	case "reject":
 		err = stream.Reject(errors.New(name))
 	case "fail":

@@ -48,6 +48,9 @@ func (v *visit) jobActions(job *ops.JobDetails, t *ops.Timeline, address string)
 			repairButton("Send a signal", address, ops.ActionSignal, "name", printableText(signal)),
 			repairButton("Send a message", address, ops.ActionSend, "name", printableText(box)))
 	}
+	if job.HasDiedOfStep() {
+		actions = append(actions, repairButton("Retry the step", address, ops.ActionRetryStep))
+	}
 	actions = append(actions, v.basicActions(&job.Job, address)...)
 	isDead := func(child ops.Branch) bool { return child.State == jobtable.OutcomeDead }
 	if job.OpenChildren > 0 || slices.ContainsFunc(t.Children, isDead) {

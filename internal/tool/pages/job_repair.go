@@ -15,6 +15,7 @@ var repairDialogs = map[ops.Action]struct {
 	isDestructive bool
 }{
 	ops.ActionRun:           {"Run JOB now", "Run now", "", false},
+	ops.ActionRetryStep:     {"Retry the step that JOB has died of", "Retry the step", "The job tries the step again.", false},
 	ops.ActionCancel:        {"Cancel JOB", "Cancel the job", "", true},
 	ops.ActionCancelTree:    {"Cancel JOB with its children", "Cancel with children", "", true},
 	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The job has got the signal.", false},
@@ -26,7 +27,7 @@ var repairDialogs = map[ops.Action]struct {
 }
 
 const errUnknownRepair = inputError("the changes of a job are run, cancel, cancel-tree, signal, send, remove-signal, " +
-	"remove-message, rewind and end-sleep")
+	"remove-message, retry-step, rewind and end-sleep")
 
 // questionScreen asks whether a change of one job or schedule is meant.
 type questionScreen struct {
@@ -50,7 +51,7 @@ type field struct{ Name, Label, Value, Example string }
 func (v *visit) repairRequest() ops.RepairRequest {
 	request := ops.RepairRequest{
 		OneJob: v.oneJob(), Action: ops.Action(v.query.Get("change")), State: v.state(), Name: ops.Text(v.name("name")),
-		SkipsUndo: v.query.Get("undo") == "skip",
+		SkipsUndo: v.query.Get("undo") == "skip", DropsSignals: v.query.Get("signal") == "drop",
 	}
 	if _, isKnown := repairDialogs[request.Action]; !isKnown {
 		v.refuse("%v", errUnknownRepair)
@@ -122,6 +123,11 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 		s.Alternative = &action{"Run the undos after all", v.here("undo", "")}
 	case plan.HasUndos:
 		s.Alternative = &action{"Cancel without the undos", v.here("undo", "skip")}
+	case request.DropsSignals:
+		s.Button += ", without the signals"
+		s.Alternative = &action{"Keep the signals after all", v.here("signal", "")}
+	case plan.HasSignals:
+		s.Alternative = &action{"Drop the signals", v.here("signal", "drop")}
 	}
 	return v.render(status, "question", s)
 }

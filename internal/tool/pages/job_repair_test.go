@@ -182,3 +182,48 @@ func TestQuestionsWarnOfWhatFollows(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryOfAStepNamesWhatHasRunSince(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "step:quote finally:broken+step:mail+step:book")
+		s.sees(order+"&change=run", "Retry the step instead.")
+		s.sees(order+"&change=rewind&name=broken", `"broken", "mail", "book". That is 3 steps.`)
+		question := s.linkTo(order, "Retry the step")
+		s.sees(question, `The step "broken" gets new attempts with its old token`, `gone on with 2 calls: "mail", "book".`)
+		kit.Contains(s.t, s.confirm(question), "tries the step again", "change broken step retried")
+		s.requireCalls("quote", "broken", "mail", "book", "broken")
+
+		coping := s.start("coping", "ignore:broken step:card reject:unpaid")
+		kit.Eq(s.t, "button", s.linkTo(coping, "Retry the step"), "")
+		s.sees(coping+"&change=retry-step", "That is not possible", "not died of the failure of a step")
+	})
+}
+
+func TestRunAgainOffersToDropSignals(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "await:first step:quote await:ok step:pay sleep:nap")
+		for _, name := range []string{"first", "ok", "early"} {
+			kit.Check(s.t, job.Signal(s.t.Context(), s.queue, "order", name, true))
+		}
+		settle()
+		question := s.linkTo(order+"&change=rewind&name=quote", "Drop the signals")
+		s.sees(question, `so the job waits for new ones: "ok".`, "Keep the signals after all")
+		kit.Contains(s.t, s.confirm(question), "waits for the signal ok", "change ok signal removed")
+		s.requireCalls("quote", "pay", "quote")
+		notes := kit.Must(s.queue.Jobs().Notes(s.t.Context(), "order"))(s.t)
+		kit.Eq(s.t, "other signals", string(notes[stream.SignalPrefix+"first"])+string(notes[stream.SignalPrefix+"early"]), "truetrue")
+	})
+}
+
+func TestEarlierRoundsAreShownWithoutButtons(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		order := s.start("order", "step:old await:ok continue:step:new+await:ok")
+		kit.Check(s.t, job.Signal(s.t.Context(), s.queue, "order", "ok", true))
+		settle()
+		s.sees(order, "This job waits for the signal ok", "step old succeeded", "round 2 begun", "step new succeeded")
+		page := s.get(order)
+		kit.Eq(s.t, "buttons", []int{strings.Count(page, "change=rewind"), strings.Count(page, "change=remove-signal")}, []int{1, 0})
+		s.sees(order+"&change=rewind&name=new", "forgets")
+		kit.Eq(s.t, "offer", s.linkTo(order+"&change=rewind&name=new", "Drop the signals"), "")
+	})
+}

@@ -1,0 +1,98 @@
+package notes
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// A step that has failed for good stays failed once its handler has gone on to another call, since the handler may have acted on that. But a
+// handler that has died of the failure has not coped with it, whatever its other goroutines have done meanwhile.
+
+// StepRetry is the failed steps of a dead job that get new attempts.
+type StepRetry struct {
+	returned []failedStep // the job has died of these
+	others   []failedStep // any revival renews these
+}
+
+type failedStep struct {
+	name string
+	callnote.Failures
+}
+
+// PlanStepRetry finds the steps whose errors a dead job has as its reason. The reason is all that workers of earlier releases leave to go
+// by. Errors: kafka.ErrInvalidConfig.
+func PlanStepRetry(p *ledger.Partition, job *jobtable.Job) (r StepRetry, _ error) {
+	if !job.State.IsDead() {
+		return r, Refuse("the job is not dead")
+	}
+	failed, err := failedSteps(p, job)
+	if err != nil {
+		return r, err
+	}
+	for _, step := range failed {
+		switch {
+		case strings.Contains(job.Reason, callnote.FailureText(step.name, step.Attempts)):
+			r.returned = append(r.returned, step)
+		case !step.IsPassed:
+			r.others = append(r.others, step)
+		}
+	}
+	if len(r.returned) == 0 {
+		return r, Refuse("the job has not died of the failure of a step")
+	}
+	return r, nil
+}
+
+// failedSteps returns those that have no attempt left and no value, by name.
+func failedSteps(p *ledger.Partition, job *jobtable.Job) (failed []failedStep, _ error) {
+	var tried []failedStep
+	prefix := callnote.Name(callnote.Try, "")
+	first := jobtable.Note{Kind: jobtable.HandlerNote, Name: prefix}
+	err := p.Table.ScanNotes(job.Offset, first, jobtable.HandlerNote, func(_ jobtable.NoteKind, note, value []byte) (more bool) {
+		name, isTry := strings.CutPrefix(string(note), prefix)
+		step := failedStep{name: name}
+		if isTry && json.Unmarshal(value, &step.Failures) == nil && (step.IsFailed || step.IsLastCall) {
+			tried = append(tried, step)
+		}
+		return isTry
+	})
+	for _, step := range tried {
+		_, hasValue, readErr := Get(p, job, jobtable.HandlerNote, callnote.Name(callnote.Step, step.name))
+		err = cmp.Or(err, readErr)
+		if !hasValue {
+			failed = append(failed, step)
+		}
+	}
+	return failed, err
+}
+
+// Steps returns the names of all that are called again, those that the job has died of first.
+func (r *StepRetry) Steps() (names []string) {
+	for _, step := range append(r.returned, r.others...) {
+		names = append(names, step.name)
+	}
+	return names
+}
+
+// Apply makes the steps such that the revival of the job renews them. They keep their tokens.
+func (r *StepRetry) Apply(p *ledger.Partition, job *jobtable.Job) error {
+	edit := edit{partition: p, job: job}
+	edit.totals, edit.err = TotalsOf(p, job)
+	for _, step := range r.returned {
+		step.IsPassed = false
+		value, err := json.Marshal(step.Failures)
+		edit.err = cmp.Or(edit.err, err)
+		name := callnote.Name(callnote.Try, step.name)
+		edit.remove(name)
+		edit.set(name, value)
+	}
+	if edit.err != nil {
+		return edit.err
+	}
+	return edit.apply(jobtable.OutcomeStepRetried, r.returned[0].name)
+}
