@@ -1,9 +1,13 @@
 package client
 
 import (
+	"context"
+	"iter"
 	"math"
 	"math/rand/v2"
 	"sync"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Reports holds the figures that the relays of outboxes report to their client, for its metrics. M is stream.OutboxMetrics, which
@@ -18,6 +22,19 @@ type report[M any] struct {
 	relay    int64
 	isLeader bool
 	figures  M
+	find     RowFinder
+}
+
+// RowFinder yields the rows of an outbox that have not been sent, and whose job's id begins with the text, or whose key that is.
+type RowFinder func(ctx context.Context, text string) iter.Seq2[UnsentRow, error]
+
+// UnsentRow is a row of an outbox that is pending, or has failed.
+type UnsentRow struct {
+	ID         int64
+	Topic      string
+	Key, Value []byte
+	Headers    []kafka.Header
+	Failure    string // "": it is pending
 }
 
 // ClientID returns a random positive number that stays the same while the client is open.
@@ -31,7 +48,7 @@ func (r *Reports[M]) ClientID() int64 {
 }
 
 // Set stores the figures of a relay. Of several relays with one name, the leader's count.
-func (r *Reports[M]) Set(name string, relay int64, isLeader bool, figures M) {
+func (r *Reports[M]) Set(name string, relay int64, isLeader bool, figures M, find RowFinder) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if last := r.byName[name]; last.isLeader && last.relay != relay && !isLeader {
@@ -40,7 +57,7 @@ func (r *Reports[M]) Set(name string, relay int64, isLeader bool, figures M) {
 	if r.byName == nil {
 		r.byName = map[string]report[M]{}
 	}
-	r.byName[name] = report[M]{relay, isLeader, figures}
+	r.byName[name] = report[M]{relay, isLeader, figures, find}
 }
 
 // Delete removes the figures of a relay.
@@ -64,4 +81,15 @@ func (r *Reports[M]) All() map[string]M {
 		all[name] = last.figures
 	}
 	return all
+}
+
+// Finders returns the means to search each outbox, by name.
+func (r *Reports[M]) Finders() map[string]RowFinder {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	finders := make(map[string]RowFinder, len(r.byName))
+	for name, last := range r.byName {
+		finders[name] = last.find
+	}
+	return finders
 }

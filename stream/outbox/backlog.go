@@ -88,5 +88,5 @@ func (r *relay) noteProgress(ctx context.Context) error {
 
 // report hands the figures to the client's metrics.
 func (r *relay) report() {
-	r.reports.Set(r.config.Name, r.roster.self.relay, r.status.Leader, r.status)
+	r.reports.Set(r.config.Name, r.roster.self.relay, r.status.Leader, r.status, r.tables.findUnsent)
 }

@@ -31,7 +31,7 @@ func TestOutbox(t *testing.T) {
 			{stream.OutboxMetrics{At: now.Add(-time.Hour)}, []string{"Healthy"}},
 			{stream.OutboxMetrics{Err: errors.New("no connection")}, []string{"Outbox failing", "no connection", "not counted yet"}},
 		} {
-			internals.OutboxReportsOf(eng).Set("shop", 1, c.report.Leader, c.report)
+			internals.OutboxReportsOf(eng).Set("shop", 1, c.report.Leader, c.report, nil)
 			shows(t, get(t, h, "?"), c.want...)
 		}
 	})

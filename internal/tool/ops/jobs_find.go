@@ -31,10 +31,12 @@ var (
 	allStates        = append([]stream.JobState{stream.JobFinished}, unfinishedStates...)
 )
 
+var errNoSearchText = refusal("a search needs an id, the beginning of one, or a key")
+
 func findJobs(ctx context.Context, b backendClient, req FindRequest, out Out[FoundJob]) error {
 	text := string(req.Text)
 	if text == "" {
-		return refusal("a search needs an id, the beginning of one, or a key")
+		return errNoSearchText
 	}
 	queues, err := b.queuesWithJobs(ctx, out)
 	if err != nil {

@@ -266,7 +266,7 @@ func (s summarizer) earlierJobBeingUndone(ctx context.Context, job *tracedJob) *
 			break
 		}
 		ref := new(jobOf(&found)).Ref()
-		if earlier := s.get(ctx, ref); earlier != nil && (len(earlier.undosLeft()) > 0 || s.endingChild(ctx, earlier) != nil) {
+		if earlier := s.get(ctx, ref); earlier != nil && s.isBeingUndone(ctx, earlier) {
 			return &Event{Job: ref}
 		}
 	}
@@ -343,6 +343,11 @@ func (j *tracedJob) undosLeft() []*Event {
 	return j.eventsOf(jobtable.EventUndoJob, jobtable.OutcomeWaiting, jobtable.OutcomeDead)
 }
 
+// isBeingUndone reports whether a finished job, or one of its cancelled descendants, has undos left.
+func (s summarizer) isBeingUndone(ctx context.Context, job *tracedJob) bool {
+	return len(job.undosLeft()) > 0 || s.endingChild(ctx, job) != nil
+}
+
 // endingChild returns a child that has been cancelled, and has not reported its end because it is still being undone; or nil.
 func (s summarizer) endingChild(ctx context.Context, job *tracedJob) *Event {
 	if s.depth++; s.depth > maxClauses {
@@ -350,7 +355,7 @@ func (s summarizer) endingChild(ctx context.Context, job *tracedJob) *Event {
 	}
 	for _, e := range job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting) {
 		child := s.get(ctx, e.Job)
-		if child != nil && child.State == stream.JobFinished && (len(child.undosLeft()) > 0 || s.endingChild(ctx, child) != nil) {
+		if child != nil && child.State == stream.JobFinished && s.isBeingUndone(ctx, child) {
 			return e
 		}
 	}

@@ -24,6 +24,8 @@ type Timeline struct {
 	Tree
 	// Undos are in the order in which they run.
 	Undos []Branch `json:"undos,omitzero"`
+	// IsBeingUndone says that the job is finished, and that it or a descendant has undos left.
+	IsBeingUndone bool `json:"being_undone,omitzero"`
 }
 
 // Tree has some of a job's children, by name. Those that have not succeeded are chosen first.
@@ -67,6 +69,7 @@ func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Time
 	for _, e := range job.eventsOf(jobtable.EventUndoJob) {
 		t.Undos = append(t.Undos, r.undoOf(ctx, job, e))
 	}
+	t.IsBeingUndone = job.State == stream.JobFinished && summarizer{relatives: r}.isBeingUndone(ctx, job)
 	t.Tree = r.treeOf(ctx, job, 1)
 	t.Events = slices.DeleteFunc(job.events, isAboutRelatives)
 	return out.Send(t)

@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -46,7 +49,7 @@ func (v *visit) searchJobs() error {
 				if v.hidesMatch(request, job) {
 					return nil
 				}
-				return send(v.newJobRow(form.Queue, job))
+				return send(v.newFoundRow(ctx, request.Group, job))
 			})
 		})
 	})
@@ -70,11 +73,16 @@ func (v *visit) findJobs() error {
 	}
 	return v.streamSearch("find", s, func() (searchProgress, error) {
 		return v.sendJobs("runnel queues find", func(ctx context.Context, send func(jobRow) error) error {
-			return ops.FindJobs.Run(ctx, v.target, ops.FindRequest{Text: ops.Text(text)}, func(found ops.FoundJob) error {
-				if v.hidesText(text, &found.Job) {
+			// The outboxes come first, so that a row which is sent meanwhile is not missed.
+			request := ops.FindRequest{Text: ops.Text(text)}
+			if err := v.findRows(ctx, request, send); err != nil {
+				return err
+			}
+			return ops.FindJobs.Run(ctx, v.target, request, func(found ops.FoundJob) error {
+				if v.hidesText(text, found.Topic, found.Record) {
 					return nil
 				}
-				row := v.newJobRow(printableText(found.Group), found.Job)
+				row := v.newFoundRow(ctx, found.Group, found.Job)
 				row.Queue = printableText(found.Group)
 				return send(row)
 			})
@@ -82,12 +90,67 @@ func (v *visit) findJobs() error {
 	})
 }
 
-// hidesText reports whether the program's hook hides the id or the key by which findJobs has found a job.
-func (v *visit) hidesText(text string, job *ops.Job) bool {
+// findRows sends the jobs that are still in an outbox.
+func (v *visit) findRows(ctx context.Context, request ops.FindRequest, send func(jobRow) error) error {
+	err := ops.FindRows.Run(ctx, v.target, request, func(found ops.FoundRow) error {
+		if v.hidesText(string(request.Text), found.Topic, found.Record) {
+			return nil
+		}
+		record := v.hidden(found.Topic, found.Record)
+		where := fmt.Sprintf("row %d of %s", found.Row, printableText(ops.Text(found.Outbox)))
+		row := jobRow{
+			recordRow: recordRow{Key: shortened(record.Key, previewLength), preview: newPreview(record.Value)},
+			ID:        cmp.Or(shortened(record.Header(stream.HeaderJobID), stream.MaxJobID), where),
+			Kind:      shortened(record.Header(stream.HeaderKind), previewLength),
+			Status:    status{"in the outbox", "busy"}, When: where, Time: -1, Error: found.Failure,
+		}
+		if found.Failure != "" {
+			row.Status = status{"stuck in the outbox", "bad"}
+		}
+		return send(row)
+	})
+	if errors.Is(err, stream.ErrUnsupported) { // the program has an older Runnel
+		return nil
+	}
+	return err
+}
+
+// newFoundRow is newJobRow, and also says if a job that is cancelled or replaced still has to be undone.
+func (v *visit) newFoundRow(ctx context.Context, queue ops.Text, job ops.Job) jobRow {
+	row := v.newJobRow(printableText(queue), job)
+	if job.Outcome != stream.JobCancelled && job.Outcome != stream.JobReplaced {
+		return row
+	}
+	at := ops.OneJob{Group: queue, Topic: job.Topic, Partition: job.Record.Partition, Offset: job.Record.Offset}
+	_ = ops.ShowTimeline.Run(ctx, v.target, at, func(t ops.Timeline) error { // without a timeline, the row stays as it is
+		if t.IsBeingUndone {
+			row.Status = statusOfUndoing(&t)
+		}
+		if last := t.Summary.Phrases[len(t.Summary.Phrases)-1]; t.IsBeingUndone && last.Role == ops.RoleError {
+			row.Error = string(last.Text)
+		}
+		return nil
+	})
+	return row
+}
+
+func statusOfUndoing(t *ops.Timeline) status {
+	word := t.Job.Word()
+	switch {
+	case slices.ContainsFunc(t.Undos, func(undo ops.Branch) bool { return undo.State == jobtable.OutcomeDead }):
+		return status{word + ", with a dead undo", "bad"}
+	case t.Summary.IsFailure:
+		return status{word + ", with a failing undo", "bad"}
+	}
+	return status{word + ", and being undone", "busy"}
+}
+
+// hidesText reports whether the program's hook hides the id or the key by which findJobs has found a record.
+func (v *visit) hidesText(text, topic string, record ops.Record) bool {
 	if v.site.config.Hide == nil {
 		return false
 	}
-	shown := v.hidden(job.Topic, job.Record)
+	shown := v.hidden(topic, record)
 	return string(shown.Key) != text && !bytes.HasPrefix(shown.Header(stream.HeaderJobID), []byte(text))
 }
 

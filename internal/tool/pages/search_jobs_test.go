@@ -23,3 +23,18 @@ func TestFindCoversAllQueuesAndStates(t *testing.T) {
 		s.sees("?find=rder", "Found 0 jobs.")
 	})
 }
+
+func TestFindSaysWhatIsLeftToUndo(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		for id, undo := range map[string]string{"dead": "broken", "failing": "flaky", "busy": "slow", "done": "refund"} {
+			s.start("order-"+id, "undo:"+undo+" sleep:nap")
+		}
+		s.start("order-parent", "all:undo:broken+sleep:nap")
+		kit.Must(s.queue.Jobs().CancelTree(s.t.Context(), stream.JobFilter{IDPrefix: "order-"}))(s.t)
+		settle()
+		s.sees("?find=order-", "cancelled, with a dead undo order-dead", "declined", "cancelled, with a failing undo order-failing",
+			"cancelled, and being undone order-busy", "cancelled order-done", "cancelled, with a failing undo order-parent")
+		s.sees("?queue=q&search=jobs&id=order-dead", "cancelled, with a dead undo order-dead")
+		kit.Must(s.queue.Jobs().Cancel(s.t.Context(), stream.JobFilter{States: []stream.JobState{stream.JobInWork}}))(s.t)
+	})
+}

@@ -5,6 +5,7 @@ package drivers
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,8 +21,10 @@ const day = 24 * time.Hour
 
 func (w *world) metrics() stream.OutboxMetrics { return w.eng.Metrics().Outboxes["runnel_outbox"] }
 
-func (w *world) page() string {
-	request := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil)
+func (w *world) page() string { return w.pageAt("") }
+
+func (w *world) pageAt(query string) string {
+	request := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/"+query, nil)
 	request.RemoteAddr = "127.0.0.1:1"
 	response := httptest.NewRecorder()
 	web.Handler(w.eng, &web.Options{Authenticate: func(http.ResponseWriter, *http.Request) bool { return true }}).ServeHTTP(response, request)
@@ -42,6 +45,26 @@ func TestFailedRowIsShown(t *testing.T) {
 		kit.Await(w.t, hang, "the page to be healthy", func() bool { return strings.Contains(w.page(), "Healthy") })
 		w.stop()
 		kit.Eq(w.t, "outboxes after the stop", w.eng.Metrics().Outboxes, nil)
+	})
+}
+
+func TestSearchFindsRowsThatAreNotSent(t *testing.T) {
+	onBoth(t, func(w *world) {
+		order := func(topic, id, value string) stream.Record {
+			return stream.Record{Topic: topic, Value: []byte(value), Headers: []stream.Header{stream.JobID(id)}}
+		}
+		w.addRecords(order("late", "order-1", ""), order(job("").Topic, "order-sent", ""))
+		w.start()
+		kit.Await(w.t, hang, "the failed row", func() bool { return w.metrics().Failed == 1 && w.metrics().Sent == 1 })
+		lift := streamtest.FillDisk(w.t, w.eng)
+		defer lift()
+		mentions := slices.Repeat([]stream.Record{order(job("").Topic, "other", "about order-2")}, 70)
+		w.addRecords(append(mentions, order(job("").Topic, "order-2'%", ""))...)
+
+		page := w.pageAt("?find=order-")
+		kit.Contains(w.t, page, "stuck in the outbox", "row 1 of runnel_outbox", "the topic does not exist", "row 73 of runnel_outbox",
+			"Found 2 jobs. The search is complete.")
+		kit.Contains(w.t, w.pageAt("?find=order-2%27%25"), "in the outbox", "Found 1 job.")
 	})
 }
 

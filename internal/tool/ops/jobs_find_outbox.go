@@ -1,0 +1,49 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// FindRows searches the outboxes whose relays run in the program, for the rows that FindJobs would find if they had been sent. An
+// outbox that cannot be searched is a note.
+var FindRows = defineOnBackend("outbox.find", ReadAll, findRows)
+
+// outboxSearchTime keeps a database that is silent, or has a huge backlog, from using up the time of a whole search.
+const outboxSearchTime = 2 * time.Second
+
+// FoundRow is a record that waits in an outbox. It has no partition and no offset yet.
+type FoundRow struct {
+	Outbox string `json:"outbox"`
+	Row    int64  `json:"row"`
+	Topic  string `json:"topic"`
+	Record Record `json:"record"`
+	// Failure says why the row cannot be sent. It is "" for one that is pending.
+	Failure string `json:"failure,omitzero"`
+}
+
+func findRows(ctx context.Context, b backendClient, req FindRequest, out Out[FoundRow]) error {
+	if req.Text == "" {
+		return errNoSearchText
+	}
+	for name, find := range internals.OutboxReportsOf(b.client).Finders() {
+		limited, stop := context.WithTimeout(ctx, outboxSearchTime)
+		for row, err := range find(limited, string(req.Text)) {
+			if err != nil {
+				out.Notef("%v", fmt.Errorf("outbox %s could not be searched to its end: %w", kafka.Printable(name), err))
+				break
+			}
+			record := recordOf(&stream.Record{Key: row.Key, Value: row.Value, Headers: row.Headers})
+			if out.Send(FoundRow{Outbox: name, Row: row.ID, Topic: row.Topic, Record: record, Failure: row.Failure}) != nil {
+				break
+			}
+		}
+		stop()
+	}
+	return ctx.Err()
+}
