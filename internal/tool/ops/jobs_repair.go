@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
@@ -33,6 +32,7 @@ type Action string
 // The actions, with what RepairRequest.Name is for them.
 const (
 	ActionRun           Action = "run"
+	ActionRunTree       Action = "run-tree"
 	ActionRetryStep     Action = "retry-step"
 	ActionCancel        Action = "cancel"
 	ActionCancelTree    Action = "cancel-tree"
@@ -71,6 +71,8 @@ type Repaired struct {
 	// Jobs counts those that have changed.
 	Jobs     int  `json:"jobs,omitzero"`
 	HasUndos bool `json:"has_undos,omitzero"`
+	// HasDeadDescendants says that ActionRunTree would bring back more than ActionRun does.
+	HasDeadDescendants bool `json:"has_dead_descendants,omitzero"`
 	// HasSignals says that a rewind drops calls that have got signals.
 	HasSignals bool `json:"has_signals,omitzero"`
 	Executed   bool `json:"executed"`
@@ -90,7 +92,8 @@ type repair struct {
 type applyFunc func(context.Context) (jobs int, _ error)
 
 var repairs = map[Action]func(*repair, context.Context) (applyFunc, error){
-	ActionRun: (*repair).run, ActionCancel: (*repair).cancel, ActionCancelTree: (*repair).cancel,
+	ActionRun: (*repair).run, ActionRunTree: (*repair).runTree,
+	ActionCancel: (*repair).cancel, ActionCancelTree: (*repair).cancel,
 	ActionSignal: (*repair).signal, ActionSend: (*repair).send,
 	ActionRemoveSignal: (*repair).removeSignal, ActionRemoveMessage: (*repair).removeMessage,
 	ActionRewind: (*repair).rewind, ActionRetryStep: (*repair).retryStep, ActionEndSleep: (*repair).endSleep,
@@ -130,7 +133,7 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 }
 
 func (req RepairRequest) suitsOlderKeeper() bool {
-	return req.Action == ActionRun || req.Action == ActionSignal || req.Action == ActionCancel && !req.SkipsUndo
+	return req.Action == ActionRun || req.Action == ActionRunTree || req.Action == ActionSignal || req.Action == ActionCancel && !req.SkipsUndo
 }
 
 func planRepairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[Repaired]) error {
@@ -210,25 +213,24 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 	case !slices.Contains(hastening.states, job.State):
 		return nil, refusal("the job is %s, and does not wait for a time", job.Word())
 	case job.State == stream.JobDead:
-		if err := r.checkHasItsID(ctx); err != nil {
-			return nil, err
-		}
-		if err := r.checkDeadline(); err != nil {
+		if err := r.checkRevival(ctx); err != nil {
 			return nil, err
 		}
 		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
 		if job.needsStepRetry() {
 			r.effectf("Nor does the step that it has died of, so it is likely to die again. Retry the step instead.")
 		}
-		if dead := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead)); dead > 0 {
-			r.effectf("It has had %s, which this does not bring back. Run what is still dead first.",
-				english.Plural(dead, "dead child", "dead children"))
-		}
+		r.offerDescendants(ctx)
 	default:
 		r.effectf("The job starts as soon as a worker and its key are free.")
 	}
 	r.noteWhenItRuns()
 	return r.change(backend.RunNow), nil
+}
+
+// checkRevival refuses a dead job that RunNow would finish.
+func (r *repair) checkRevival(ctx context.Context) error {
+	return cmp.Or(r.checkHasItsID(ctx), r.checkDeadline())
 }
 
 // checkDeadline refuses to bring back a dead job whose time is over.
@@ -247,7 +249,7 @@ func (r *repair) checkHasItsID(ctx context.Context) error {
 		return nil
 	}
 	holder, err := r.jobs(r.queue).Get(ctx, string(r.job.ID))
-	isTaken := err == nil && placeOf(&holder) != r.result.Job.place()
+	isTaken := err == nil && placeOf(&holder) != r.job.Ref().place()
 	reachesHolder := r.req.Action == ActionSignal || r.req.Action == ActionSend || holder.Outcome == 0
 	if isTaken && reachesHolder {
 		return refusal("a later job has the id of this one")

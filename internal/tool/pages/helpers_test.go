@@ -97,6 +97,12 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 		err = job.Undo(ctx, name, inner("step:"+name))
 	case "all":
 		_, err = job.All[struct{}](ctx, "parts", inner("sleep:idle"), inner(name))
+	case "need":
+		var outcomes []job.Outcome[struct{}]
+		outcomes, err = job.All[struct{}](ctx, "parts", inner(name), inner(name))
+		if err == nil && cmp.Or(outcomes[0].Err, outcomes[1].Err) != nil {
+			err = stream.Reject(errors.New("a part is missing"))
+		}
 	case "many":
 		children := slices.Repeat([]stream.Record{inner(name)}, 210)
 		if strings.Contains(name, "broken") {
@@ -130,6 +136,10 @@ func (s *shop) step(ctx context.Context, name string) error {
 		return fmt.Errorf("503 in call %d", n)
 	case "broken":
 		return stream.Reject(errors.New("declined"))
+	case "once":
+		if n <= 4 {
+			return stream.Reject(errors.New("declined"))
+		}
 	case "slow":
 		<-ctx.Done()
 	}

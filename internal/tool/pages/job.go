@@ -84,9 +84,10 @@ func (v *visit) loadJob(rows int) (*ops.JobDetails, []ops.JobPart, error) {
 	return parts[0].Job, parts[1:], v.tolerate(err)
 }
 
-// title returns the name of a job in a heading.
+// title returns the name of a job in a heading. One without an id goes by its kind, and by its name as a child or an undo.
 func (row *jobRow) title() string {
-	return cmp.Or(row.ID, fmt.Sprintf("%s-%d at %d", row.Topic, row.Partition, row.Offset))
+	place := fmt.Sprintf("%s-%d at %d", row.Topic, row.Partition, row.Offset)
+	return cmp.Or(row.ID, joinParts(row.Kind, cmp.Or(row.childName, place)))
 }
 
 func (v *visit) showJob() error {

@@ -15,6 +15,7 @@ var repairDialogs = map[ops.Action]struct {
 	isDestructive bool
 }{
 	ops.ActionRun:           {"Run JOB now", "Run now", "", false},
+	ops.ActionRunTree:       {"Run JOB now, with its dead descendants", "Run all now", "", false},
 	ops.ActionRetryStep:     {"Retry the step that JOB has died of", "Retry the step", "The job tries the step again.", false},
 	ops.ActionCancel:        {"Cancel JOB", "Cancel the job", "", true},
 	ops.ActionCancelTree:    {"Cancel JOB with its children", "Cancel with children", "", true},
@@ -26,7 +27,7 @@ var repairDialogs = map[ops.Action]struct {
 	ops.ActionEndSleep:      {"End the sleep of JOB", "End the sleep", "The sleep is over.", false},
 }
 
-const errUnknownRepair = inputError("the changes of a job are run, cancel, cancel-tree, signal, send, remove-signal, " +
+const errUnknownRepair = inputError("the changes of a job are run, run-tree, cancel, cancel-tree, signal, send, remove-signal, " +
 	"remove-message, retry-step, rewind and end-sleep")
 
 // questionScreen asks whether a change of one job or schedule is meant.
@@ -123,6 +124,8 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 		s.Alternative = &action{"Run the undos after all", v.here("undo", "")}
 	case plan.HasUndos:
 		s.Alternative = &action{"Cancel without the undos", v.here("undo", "skip")}
+	case plan.HasDeadDescendants:
+		s.Alternative = &action{"Run its dead descendants too", v.here("change", string(ops.ActionRunTree))}
 	case request.DropsSignals:
 		s.Button += ", without the signals"
 		s.Alternative = &action{"Keep the signals after all", v.here("signal", "")}
@@ -161,9 +164,7 @@ func (v *visit) applyRepair() error {
 	if !v.hasHistory(printableText(request.Group)) { // the job may be gone by the time that the browser asks for it
 		next = v.queueAddress()
 	}
-	if request.Action == ops.ActionCancelTree {
-		request.Action = ops.ActionCancel
-	}
-	v.redirect(next + "&done=" + string(request.Action) + "&jobs=" + formatInt(done.Jobs))
+	change := strings.TrimSuffix(string(request.Action), "-tree") // the outcome counts the jobs
+	v.redirect(next + "&done=" + change + "&jobs=" + formatInt(done.Jobs))
 	return nil
 }

@@ -227,3 +227,22 @@ func TestEarlierRoundsAreShownWithoutButtons(t *testing.T) {
 		kit.Eq(s.t, "offer", s.linkTo(order+"&change=rewind&name=new", "Drop the signals"), "")
 	})
 }
+
+func TestRunNowOffersTheDeadDescendants(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		// Each of two children has two children, whose step fails at its first call.
+		order := s.start("order", "need:need:step:once")
+		s.requireCalls("once", "once", "once", "once")
+		child := s.linkTo(order, "parts/00001")
+		s.sees(child, "script · parts/00001")
+		s.sees(child+"&change=run", "Run script · parts/00001 now?")
+
+		s.sees(order+"&change=run", "It has 6 dead descendants, which this does not bring back.")
+		question := s.linkTo(order+"&change=run", "Run its dead descendants too")
+		s.sees(question, "The job and 6 dead descendants begin again")
+		kit.Contains(s.t, s.confirm(question), "7 jobs can run now.", "This job succeeded")
+
+		alone := s.start("alone", "step:broken")
+		kit.Eq(s.t, "offer", s.linkTo(alone+"&change=run", "Run its dead descendants too"), "")
+	})
+}

@@ -244,6 +244,8 @@ type jobRow struct {
 	SameKind string // address of a search; "": the kind is too long for one
 	Took     string // the last attempt of a job in the history
 	Result   *preview
+
+	childName string // that its parent has given it
 }
 
 func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
@@ -265,6 +267,7 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	if job.State == stream.JobFinished {
 		v.addEnd(&row, queue, &job)
 	}
+	row.childName = shortened(record.Header(stream.HeaderChild), previewLength)
 	kind := record.Header(stream.HeaderKind)
 	if len(kind) > 0 {
 		row.Kind = shortened(kind, previewLength)
