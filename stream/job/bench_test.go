@@ -84,3 +84,35 @@ func BenchmarkLoop(b *testing.B) {
 		})
 	}
 }
+
+// Each signal comes when the job waits for it, so each wake replays all earlier ones.
+func BenchmarkAwaitLoop(b *testing.B) {
+	const signals = 1000
+	eng := kit.Must(stream.Open(b.TempDir(), nil))(b)
+	defer eng.Close()
+	q := kit.Must(job.Open(b.Context(), eng, job.Config{Name: "jobs"}))(b)
+	waitsFor := make(chan int, 2*signals)
+	square.Handle(q, func(ctx ctxType, j *job.Job[int]) error {
+		sum := 0
+		for i := range signals {
+			n, err := job.Await[int](ctx, strconv.Itoa(i), time.Hour)
+			if err != nil {
+				waitsFor <- i
+				return err
+			}
+			sum += n
+		}
+		return j.Finish(ctx, sum)
+	})
+	defer streamtest.Go(b, q.Run)()
+
+	for b.Loop() {
+		ticket := kit.Must(square.Enqueue(b.Context(), q, 0, stream.JobID("loop")))(b)
+		for i := range signals {
+			for <-waitsFor != i {
+			}
+			kit.Check(b, job.Signal(b.Context(), q, "loop", strconv.Itoa(i), 1))
+		}
+		kit.Eq(b, "sum", kit.Must(job.Result[int](b.Context(), ticket))(b), signals)
+	}
+}

@@ -2,6 +2,7 @@ package job
 
 import (
 	"sort"
+	"strings"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -16,6 +17,9 @@ type past struct {
 	source internals.Attempt
 	memory client.Memory // with all notes
 	err    error
+
+	signalsOnce sync.Once
+	signals     []client.SavedNote // see takenSignal
 }
 
 // recall returns the past, which does not change.
@@ -39,9 +43,28 @@ func (p *past) read(d *stream.Delivery) (err error) {
 	return err
 }
 
+// takenSignal returns the value of a signal that an earlier attempt has got. A long loop replays thousands, so the first call reads all.
+func (p *past) takenSignal(name string) ([]byte, error) {
+	p.signalsOnce.Do(func() {
+		// An older keeper gives other notes instead. What is missing for that reason, or after an error, is asked for by itself.
+		for next := stream.SignalPrefix; strings.HasPrefix(next, stream.SignalPrefix); {
+			more, _ := p.source.Recall(next)
+			p.signals = append(p.signals, more.Notes...)
+			next = more.Next
+		}
+	})
+	note := stream.SignalPrefix + name
+	if i := findNote(p.signals, note); i >= 0 {
+		return p.signals[i].Value, nil
+	}
+	value, _, err := p.source.Saved(note)
+	return value, err
+}
+
 // find returns the index of a note, or -1.
-func (p *past) find(name string) int {
-	notes := p.memory.Notes
+func (p *past) find(name string) int { return findNote(p.memory.Notes, name) }
+
+func findNote(notes []client.SavedNote, name string) int {
 	i := sort.Search(len(notes), func(i int) bool { return notes[i].Name >= name })
 	if i == len(notes) || notes[i].Name != name {
 		return -1

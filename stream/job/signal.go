@@ -21,30 +21,37 @@ func Await[T any](ctx context.Context, name string, timeout time.Duration) (valu
 		return value, err
 	}
 	defer c.end(&err)
-	if note.Outcome == "" {
-		signal, err := c.look(&note, timeout, c.past.source.PeekSignal, name)
-		if err != nil {
-			return value, c.fail(err)
-		}
-		if signal.Value != nil {
-			note.Outcome = callnote.Signalled
-		}
-		if err := c.saveIfNews(ctx, note); err != nil {
+	var signal []byte
+	switch note.Outcome {
+	case "":
+		if signal, err = c.takeSignal(ctx, &note, timeout); err != nil {
 			return value, err
+		}
+	case callnote.Signalled:
+		if signal, err = c.past.takenSignal(name); err != nil {
+			return value, c.fail(err)
 		}
 	}
 	if note.Outcome != callnote.Signalled {
 		return value, c.withoutArrival(note)
 	}
-
-	signal, _, err := c.delivery.Saved(stream.SignalPrefix + name) // this marks it as read
-	if err == nil {
-		value, err = decodeOrNone[T](signal)
-	}
-	if err != nil {
+	if value, err = decodeOrNone[T](signal); err != nil {
 		return value, c.fail(err)
 	}
 	return value, nil
+}
+
+// takeSignal saves the note of Await, with its outcome if it has one by now. It returns the signal, if that is the outcome.
+func (c *call) takeSignal(ctx context.Context, note *callnote.Wait, timeout time.Duration) ([]byte, error) {
+	signal, err := c.look(note, timeout, c.past.source.PeekSignal, c.name)
+	if err == nil && signal.Value != nil {
+		note.Outcome = callnote.Signalled
+		_, _, err = c.past.source.Saved(stream.SignalPrefix + c.name) // this marks it as read, which a replay does not
+	}
+	if err != nil {
+		return nil, c.fail(err)
+	}
+	return signal.Value, c.saveIfNews(ctx, *note)
 }
 
 // look returns the signal or the message for a call that waits, if one has come in time. Otherwise it brings the note up to date.

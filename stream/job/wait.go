@@ -22,6 +22,8 @@ func beginWait(ctx context.Context, verb, name string) (c *call, note callnote.W
 		err = c.checkLimits()
 	case verb == callnote.Sleep && bytes.HasSuffix(c.saved, endOfSleep): // a long loop replays many of these
 		note.Outcome = callnote.TimedOut
+	case verb == callnote.Await && bytes.HasSuffix(c.saved, endOfAwait):
+		note.Outcome = callnote.Signalled
 	default:
 		if note, err = decodeWaitNote(c.saved); err != nil {
 			err = c.fail(err)
@@ -33,8 +35,11 @@ func beginWait(ctx context.Context, verb, name string) (c *call, note callnote.W
 	return c, note, err
 }
 
-// endOfSleep is how the note of a sleep ends once that is over.
-var endOfSleep = []byte(`Z","outcome":"` + callnote.TimedOut + `"}`)
+// These are how the note of a sleep ends once that is over, and that of an Await once it has its signal.
+var (
+	endOfSleep = []byte(`Z","outcome":"` + callnote.TimedOut + `"}`)
+	endOfAwait = []byte(`"outcome":"` + callnote.Signalled + `"}`)
+)
 
 func decodeWaitNote(data []byte) (callnote.Wait, error) {
 	note, err := decode[callnote.Wait](data, otherCode)

@@ -2,12 +2,14 @@ package notes
 
 import (
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"strings"
 )
 
 // ReadMemory returns a job's totals, and the notes of its handler from a name on. It stops once those have maxBytes, or when the
-// lock has been held long enough.
+// lock has been held long enough. From a name with kafka.SignalPrefix on, it returns the job's signals instead, with that prefix.
 func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes int) (client.Memory, error) {
 	totals, err := TotalsOf(p, job)
 	m := client.Memory{
@@ -30,11 +32,17 @@ func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes in
 	type ends struct{ name, value int }
 	all := make([]ends, 0, maxNotes)
 	first := jobtable.Note{Kind: jobtable.HandlerNote, Name: from}
-	err = p.Table.ScanNotes(job.Offset, first, jobtable.HandlerNote, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
+	prefix := ""
+	if signal, isSignal := strings.CutPrefix(from, kafka.SignalPrefix); isSignal {
+		first = jobtable.Note{Kind: jobtable.SignalNote, Name: signal}
+		prefix = kafka.SignalPrefix
+	}
+	err = p.Table.ScanNotes(job.Offset, first, first.Kind, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
 		if len(all) >= maxNotes || len(all) > 0 && len(names)+len(values) >= maxBytes {
-			m.Next = string(name)
+			m.Next = prefix + string(name)
 			return false
 		}
+		names = append(names, prefix...)
 		names = append(names, name...)
 		values = append(values, value...)
 		all = append(all, ends{len(names), len(values)})

@@ -104,6 +104,34 @@ func TestCallsOfALoopFollowItsRounds(t *testing.T) {
 	})
 }
 
+// The signals together exceed one reply.
+func TestReplayReadsItsSignalsInBatches(t *testing.T) {
+	const signals = 60
+	valueOf := func(i int) string { return strings.Repeat(fmt.Sprintf("%02d", i), 15_000) }
+	handler := func(ctx context.Context, _ *job.Queue) error {
+		for i := range signals {
+			value, err := job.Await[string](ctx, fmt.Sprint(i), 0)
+			if err != nil {
+				return err
+			}
+			if value != valueOf(i) {
+				return stream.Reject(fmt.Errorf("signal %d is %.10q", i, value))
+			}
+		}
+		return nil
+	}
+	withWorkflow(t, handler, func(t *testing.T, k *countingKeeper, q *job.Queue) {
+		go q.Run(t.Context())
+		for i := range signals {
+			kit.Advance(100 * time.Millisecond)
+			kit.Check(t, job.Signal(t.Context(), q, "a", fmt.Sprint(i), valueOf(i)))
+		}
+		kit.Must(job.ResultOf[struct{}](t.Context(), q, "a"))(t)
+		t.Logf("%d calls", k.calls.Load())
+		kit.Eq(t, "at most 12 calls for each signal", k.calls.Load() <= 12*signals, true)
+	})
+}
+
 func TestChildrenAreReadInBatches(t *testing.T) {
 	var keeper *countingKeeper
 	var calls int64
