@@ -261,6 +261,14 @@ func (a admin) ListNotes(
 	}
 }
 
+func (a admin) PageUndos(ctx context.Context, name string, from query.UndoCursor) (query.UndoPage, error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return query.UndoPage{}, err
+	}
+	return q.Reader.Undos(ctx, from)
+}
+
 func (a admin) ListChildren(ctx context.Context, name string, parent ledger.Place, first string) iter.Seq2[ChildJob, error] {
 	return func(yield func(ChildJob, error) bool) {
 		q, err := a.queue(ctx, name)

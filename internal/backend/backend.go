@@ -37,6 +37,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
@@ -77,6 +78,8 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error)
 	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
 	ListNotes(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
+	// PageUndos returns the next undos that the queue's jobs hold, for job.Queue.Rehearse.
+	PageUndos(ctx context.Context, queue string, from query.UndoCursor) (query.UndoPage, error)
 	// ListChildren is ChildrenOf from the name first on.
 	ListChildren(ctx context.Context, queue string, parent ledger.Place, first string) iter.Seq2[ChildJob, error]
 	// CountChildren returns how many children a job has, and how many of those have not ended.

@@ -25,13 +25,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Finding is an open job that the handlers of a Queue cannot take over as it is.
+// Finding is a job that the handlers of a Queue cannot take over as it is, or whose undos they cannot run.
 type Finding struct {
 	Job stream.Job
 	// Call is the call that shows it, as the name of its note, such as "step:reserve". It is "" if none does.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
-	// that do not fit, which includes a stored field that the type lacks. Any other says that the handler would not come to the calls that the job has saved in their order.
+	// that do not fit, which includes a stored field that the type lacks. Any other says that the handler would not come to the calls
+	// that the job has saved in their order.
 	Err error
 }
 
@@ -41,14 +42,18 @@ func (f Finding) String() string {
 		f.Job.Partition, f.Job.Offset, f.Err)
 }
 
-// Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle and
-// before Run, or in a test on a restored backup. It changes no job, and works while other instances run them.
+// Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle. It
+// changes no job, and works while other instances run them. Let a finding fail a test on a restored backup, but in production only log
+// it: one job with bad data, such as a signal of a wrong type, is a finding for any release.
 //
 // Of each job it checks the kind and the arguments. A workflow that has saved calls is replayed, with a context that has ended, as far
 // as its last one, which returns an error. No step's function is called, but the code between the calls runs, as in any replay. That
 // finds saved values that do not fit, and a new or renamed call that comes before saved ones. It passes over a new call on another
 // goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job whose
 // steps have no events in its timeline, because an earlier Runnel has saved them, it takes a step inside another for a missed one.
+//
+// Last, it checks the kind and the arguments of each undo that has yet to run, also in dead and cancelled jobs. If the process that runs
+// the queue is too old for that, the logger is told.
 //
 // It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
@@ -57,6 +62,7 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 		States: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying},
 	}
 	return func(yield func(Finding, error) bool) {
+		isReported := map[ledger.Place]bool{}
 		for job, err := range q.jobs.List(ctx, open) {
 			var r *rehearsal
 			if err == nil {
@@ -66,12 +72,20 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 			if err == nil {
 				finding = q.rehearse(r)
 			}
+			if finding.Err != nil {
+				isReported[placeOf(&job)] = true
+			}
 			isGone := errors.Is(err, stream.ErrUnknownJob)
 			if (finding.Err != nil || err != nil && !isGone) && !yield(finding, err) || ctx.Err() != nil && err != nil {
 				return
 			}
 		}
+		q.rehearseUndos(ctx, isReported, yield)
 	}
+}
+
+func placeOf(job *stream.Job) ledger.Place {
+	return ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
 }
 
 // rehearsal is the watcher of a handler that runs on a copy of its job.
@@ -111,8 +125,7 @@ func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsa
 	if local, ok := jobs.(backend.Local); ok {
 		r.copy.now = local.WallClock
 	}
-	at := ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
-	events, err := jobs.JobTimeline(ctx, q.config.Group, at, job.ID)
+	events, err := jobs.JobTimeline(ctx, q.config.Group, placeOf(&job), job.ID)
 	if err != nil && !errors.Is(err, stream.ErrUnsupported) {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -128,5 +129,59 @@ func TestRehearsalChecksKindsAndArguments(t *testing.T) {
 		kit.Is(r, findings[0].Err, job.ErrWrongType)
 		kit.Is(r, findings[1].Err, job.ErrUnknownKind)
 		kit.Says(r, findings[2].Err, job.ErrWrongType, "Amount")
+	})
+}
+
+func TestRehearsalChecksUndos(t *testing.T) {
+	withRig(t, job.Config{Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
+		handler := func(ctx ctxType, j *textJob) error {
+			switch j.ID {
+			case "parent": // it has only the undo of its child
+				return cmp.Or(errOf(job.All[struct{}](ctx, "all", r.child("child"))), job.Sleep(ctx, "rest", day))
+			case "child":
+				return r.undo(ctx, "first", "a")
+			case "dead":
+				return cmp.Or(r.undo(ctx, "first", "a"), stream.Reject(errBroken))
+			case "long": // only its oldest undo does not fit, and that is beyond the first page
+				squares := slices.Repeat([]stream.Record{r.squareOf(2)}, 600)
+				return cmp.Or(r.undo(ctx, "first", "a"), job.Undo(ctx, "many", squares...), job.Sleep(ctx, "rest", day))
+			case "cancelled": // a dead undo holds back the other
+				return cmp.Or(r.undo(ctx, "first", "a"), job.Undo(ctx, "second", r.squareOf(-1)), job.Abort(errBroken))
+			}
+			return cmp.Or(r.undo(ctx, "first", "a", "b"), job.Sleep(ctx, "rest", day))
+		}
+		ids := []string{"cancelled", "dead", "long", "open", "parent"}
+		for _, id := range ids {
+			r.enqueue(id)
+		}
+		r.run(handler)
+		kit.Advance(time.Second)
+		r.deploy()
+
+		for _, c := range []struct {
+			handleUndo func(q *job.Queue)
+			want       error
+		}{
+			{func(q *job.Queue) { refund.Handle(q, func(ctxType, *textJob) error { panic("it runs") }) }, nil},
+			{func(*job.Queue) {}, job.ErrUnknownKind},
+			{func(q *job.Queue) {
+				job.Kind[int]{Name: refund.Name}.Handle(q, func(ctxType, *job.Job[int]) error { return nil })
+			}, job.ErrWrongType},
+		} {
+			var found []string
+			for _, finding := range r.rehearse(func(q *job.Queue) {
+				flow.Handle(q, handler)
+				square.Handle(q, func(ctxType, *job.Job[int]) error { return nil })
+				c.handleUndo(q)
+			}) {
+				kit.Says(r, finding.Err, c.want, `its undo "first" of kind "refund"`)
+				kit.Eq(r, "call", finding.Call, "undo:first")
+				found = append(found, finding.Job.ID)
+			}
+			slices.Sort(found)
+			if c.want != nil {
+				kit.Eq(r, "jobs with a finding", found, ids)
+			}
+		}
 	})
 }

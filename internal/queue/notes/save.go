@@ -49,10 +49,7 @@ func checkUndos(q *ledger.Queue, n *client.Note, undos []jobtable.Undo, totals *
 		if err := q.CheckTopic(undo.Topic); err != nil {
 			return err
 		}
-		size += overhead + len(undo.Key) + len(undo.Value)
-		for _, h := range undo.Headers {
-			size += len(h.Key) + len(h.Value)
-		}
+		size += overhead + undo.Size()
 	}
 	if size > MaxStepValue {
 		return fmt.Errorf("%w: the records have %d bytes, the limit is %d", kafka.ErrRecordTooLarge, size, MaxStepValue)

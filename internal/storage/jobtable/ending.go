@@ -129,6 +129,15 @@ type Undo struct {
 // NoteName returns the name of its UndoNote and its UndoJobNote.
 func (u *Undo) NoteName() string { return numberName(math.MaxInt64 - u.Order) }
 
+// Size returns the bytes of its record's key, value and headers.
+func (u *Undo) Size() int {
+	size := len(u.Key) + len(u.Value)
+	for _, h := range u.Headers {
+		size += len(h.Key) + len(h.Value)
+	}
+	return size
+}
+
 // SetUndo gives a job an undo.
 func (t *Table) SetUndo(offset int64, u *Undo) {
 	v := appendText(appendText(appendVarints(nil, int64(u.Partition)), u.Name), u.Topic)

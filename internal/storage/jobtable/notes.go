@@ -139,6 +139,12 @@ func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, 
 // FirstWithNotes returns the lowest offset from this one on that has notes, or math.MaxInt64.
 func (t *Table) FirstWithNotes(from int64) (int64, error) { return t.firstOffset(kindNote, from) }
 
+// FirstJobWithNotes is FirstWithNotes without the notes that belong to no job.
+func (t *Table) FirstJobWithNotes(from int64) (offset int64, ok bool, err error) {
+	offset, err = t.FirstWithNotes(from)
+	return offset, offset < tableNotes && err == nil, err
+}
+
 func (t *Table) firstOffset(kind byte, from int64) (first int64, err error) {
 	first = math.MaxInt64
 	scanErr := t.buffered.scan(offsetKey(kind, from), string([]byte{kind + 1}), func(key, _ []byte) (more bool) {

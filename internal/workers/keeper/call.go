@@ -50,6 +50,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[declareCall](), reflect.TypeFor[openWithKindsCall](), reflect.TypeFor[describeWithKindsCall](),
 	// 306ef90d has only those above.
 	reflect.TypeFor[continueCall](),
+	reflect.TypeFor[undosCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -128,7 +129,7 @@ func OnlyReads(request []byte) bool {
 	_, decoded, _ := decodeRequest(request)
 	switch decoded.(type) {
 	case *describeCall, *describeWithKindsCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall,
-		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall:
+		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall, *undosCall:
 		return true
 	}
 	repair, isRepair := decoded.(*repairCall)

@@ -21,6 +21,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -119,6 +120,12 @@ func sampleCalls() []call {
 		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
 		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},
 		&continueCall{id, jobtable.Round{Value: []byte("v"), Token: strings.Repeat("T", 32)}, true},
+		&undosCall{query.UndoCursor{Job: place, Note: "a"}, query.UndoPage{
+			Undos: []query.HeldUndo{{Job: place, Undo: jobtable.Undo{
+				Name: "n", Topic: "t", Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h", Value: []byte("w")}},
+			}}},
+			Next: query.UndoCursor{Job: place, Note: "b"}, IsLast: true,
+		}},
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 )
 
@@ -106,6 +107,44 @@ func (t *timelineCall) results(c *codec) {
 
 func (t *timelineCall) serve(ctx context.Context, in *incoming) (err error) {
 	t.entries, err = in.backend.JobTimeline(ctx, in.queueName, t.at, t.id)
+	return err
+}
+
+// PageUndos implements backend.Backend.
+func (c *Client) PageUndos(ctx context.Context, queue string, from query.UndoCursor) (query.UndoPage, error) {
+	request := undosCall{from: from}
+	err := c.read(ctx, queue, &request)
+	return request.page, err
+}
+
+type undosCall struct {
+	from query.UndoCursor
+
+	page query.UndoPage
+}
+
+func (c *codec) undoCursor(cursor *query.UndoCursor) {
+	c.place(&cursor.Job)
+	c.text(&cursor.Note)
+}
+
+func (u *undosCall) arguments(c *codec) { c.undoCursor(&u.from) }
+
+func (u *undosCall) results(c *codec) {
+	list(c, &u.page.Undos, func(c *codec, undo *query.HeldUndo) {
+		c.place(&undo.Job)
+		c.text(&undo.Name)
+		c.text(&undo.Topic)
+		c.bytes(&undo.Key)
+		c.bytes(&undo.Value)
+		list(c, &undo.Headers, (*codec).header)
+	})
+	c.undoCursor(&u.page.Next)
+	c.flag(&u.page.IsLast)
+}
+
+func (u *undosCall) serve(ctx context.Context, in *incoming) (err error) {
+	u.page, err = in.backend.PageUndos(ctx, in.queueName, u.from)
 	return err
 }
 
