@@ -48,9 +48,9 @@ func NotBefore(t time.Time) Header {
 }
 
 // NotAfter returns the header with which a queue cancels a job that is still open at t, by Options.WallClock, as Jobs.CancelTree does.
-// The job does not start from then on. One that is dead by then stays dead, and is cancelled if it is brought back. A next round has
-// a deadline only if its own record says so. t is rounded up to a millisecond. A cluster without FullQueues refuses the record with
-// ErrUnsupported.
+// The job does not start from then on. One that is dead by then stays dead, and is cancelled if it is brought back. The queue logs
+// each expiry, and a dead job that holds undos, at a bounded rate. A next round has a deadline only if its own record says so. t is
+// rounded up to a millisecond. A cluster without FullQueues refuses the record with ErrUnsupported.
 func NotAfter(t time.Time) Header {
 	return Header{Key: HeaderDeadline, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
@@ -334,6 +334,8 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 // with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again, and a dead parent after its
 // children. Only the last job of an id comes back: an earlier one is finished as replaced, if the call selects the later one too or
 // that has the header Replace. One whose id an open job blocks is finished as a duplicate. Those two are logged, and not counted.
+// job.Undo says which of their undos run. A dead job does come back after a later one of its id has succeeded, once
+// QueueConfig.DedupWindow is over.
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, backend.RunNow, f, time.Time{})

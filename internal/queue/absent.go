@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // The holder of a numbered lease is absent while it is no member, as after a restart of this process. Its job may be running.
@@ -54,6 +55,18 @@ func (q *Queue) checkDeletable() error {
 	}
 	defer q.ledger.UnlockAndSave()
 	return q.checkIdle()
+}
+
+// warnOfForgottenUndos logs the undos that go with a queue which is about to be deleted. It takes the lock.
+func (q *Queue) warnOfForgottenUndos() {
+	if q.ledger.Lock() != nil {
+		return
+	}
+	defer q.ledger.Unlock()
+	q.loadAllTables()
+	for _, p := range q.ledger.Partitions() {
+		unwind.WarnOfForgottenUndos(p)
+	}
 }
 
 // checkIdle returns an error while the queue is open, or an absent holder has a lease.

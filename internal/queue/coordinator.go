@@ -303,6 +303,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 			return kafka.Certain(err)
 		}
 
+		q.warnOfForgottenUndos()
 		_ = q.stop(unknown) // a failed store fails the deletion too
 		if err := c.options.Store.DeleteQueue(name); err != nil {
 			_ = c.add(name, q.ledger.Settings).rewrite() // it goes on with the state that the store turns out to have

@@ -37,6 +37,7 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 			q.ids.NoteLoaded(p)
 		}
 	}
+	_, _ = t.Jobs.HasHadUndos() // this remembers the answer, which the store no longer has once the topic is deleted
 	return nil
 }
 

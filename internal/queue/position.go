@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
@@ -70,6 +71,7 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 				return err
 			}
 		}
+		unwind.WarnOfForgottenUndos(p.Partition)
 		p.restartAt(start.Offset)
 	}
 	q.noteLostChildren()

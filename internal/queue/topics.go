@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
 // partition returns nil if the queue has no such partition.
@@ -88,6 +89,7 @@ func (q *Queue) replaceTopic(name string, t *ledger.Topic) {
 	old.IsDropped = true
 	delete(q.rotations, old)
 	for _, p := range old.Partitions {
+		unwind.WarnOfForgottenUndos(p)
 		own(p).abandon()
 	}
 	if len(old.Partitions) > 0 {
@@ -158,6 +160,7 @@ func (q *Queue) dropTopics(names []string) error {
 		return err
 	}
 	q.members.EndSessions(names)
+	q.loadAllTables() // for the warning of their undos
 
 	for _, name := range names {
 		t := q.ledger.Topics[name]

@@ -60,7 +60,8 @@ func (r *rig) booking(children map[string][]string) func(ctxType, *textJob) erro
 		if err := cmp.Or(job.Sleep(ctx, "wait", time.Minute), r.undo(ctx, "release", j.ID)); err != nil {
 			return err
 		}
-		if r.record(j.ID); strings.HasPrefix(j.ID, "weak") && r.count(j.ID) == 1 {
+		r.record(j.ID)
+		if strings.HasPrefix(j.ID, "weak") && r.count(j.ID) == 1 {
 			return stream.Reject(errBroken)
 		}
 		return j.Finish(ctx, "booked")
@@ -257,7 +258,8 @@ func (r *rig) order(ctx ctxType, j *textJob) error {
 	if err := r.undo(ctx, "pay", j.Args+"/token"); err != nil {
 		return err
 	}
-	if r.record("ship " + j.Args); r.count("ship "+j.Args) == 1 {
+	r.record("ship " + j.Args)
+	if r.count("ship "+j.Args) == 1 {
 		return stream.Reject(errBroken)
 	}
 	return job.Sleep(ctx, "deliver", 2*time.Minute)
@@ -315,4 +317,67 @@ func TestRetryAllSparesAJobThatHasSucceededBetweenTwoDeadOnes(t *testing.T) {
 		r.retryAll(1)
 		r.wantUndone("1/child", "1/token")
 	})
+}
+
+func TestDeadlineIsLoggedAlsoForADeadJobWithUndos(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.handleRefunds()
+		deadline := stream.NotAfter(time.Now().Add(time.Minute))
+		for _, id := range []string{"seat", "parent", "plain"} {
+			r.enqueue(id, deadline)
+		}
+		for i := range 40 {
+			r.enqueue(fmt.Sprint("late-", i), deadline, stream.NotBefore(time.Now().Add(day)))
+		}
+		r.run(func(ctx ctxType, j *textJob) (err error) {
+			switch j.ID {
+			case "seat", "child":
+				err = r.undo(ctx, "release", j.ID)
+			case "parent":
+				_, err = job.All[struct{}](ctx, "all", r.child("child"))
+			}
+			return cmp.Or(err, stream.Reject(errBroken))
+		})
+		r.wantLog(0, "deadline")
+		r.wantUndone()
+		r.wantJob("seat", stream.JobDead, 1, "broken")
+		r.wantLog(2, "holds undos beyond its deadline", "undos=1")
+		r.wantLog(0, "holds undos", "id=plain")
+		r.wantLog(10, "its deadline has passed", "id=late-")
+
+		r.cancelTree("seat", 1)
+		r.cancelTree("parent", 2)
+		r.wantUndone("child", "seat")
+	})
+}
+
+func TestQueueThatForgetsJobsWithUndosSaysSo(t *testing.T) {
+	for name, forget := range map[string]func(r *rig) error{
+		"its topic is deleted": func(r *rig) error { return r.client.Admin().DeleteTopic(r.Context(), "jobs") },
+		"its topic is taken out": func(r *rig) error {
+			return r.client.Admin().DeleteOffsets(r.Context(), "jobs", stream.TopicPartition{Topic: "jobs"})
+		},
+		"its offsets are set": func(r *rig) error {
+			return r.client.Admin().SetOffsets(r.Context(), "jobs", stream.Offsets{{Topic: "jobs"}: {Offset: 1}})
+		},
+		"it is deleted": func(r *rig) error { return r.client.Admin().DeleteGroup(r.Context(), "jobs") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDiskRig(t, job.Config{}, func(r *rig) {
+				r.enqueue("a")
+				r.run(r.saga)
+				kit.Advance(time.Second)
+				if r.client == r.eng { // the next process has not seen the undos come
+					r.powerCut()
+					r.run(r.saga)
+					kit.Advance(time.Second)
+				}
+				r.stop()
+				kit.Check(r, r.q.Close(r.Context()))
+				kit.Check(r, forget(r))
+				_, _ = r.q.Jobs().Get(r.Context(), "a") // a closed queue learns of a deleted topic at its next call
+				r.wantLog(1, "any undos of theirs do not run", "partition=jobs-0")
+			})
+		})
+	}
 }

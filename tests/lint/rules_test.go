@@ -96,7 +96,7 @@ var queueParts = map[string][]string{
 	"ids":        {"succession", "ledger", "rules", "records"},
 	"keys":       {"ledger", "rules", "records"},
 	"kinds":      {"ledger", "rules", "records"},
-	"notes":      {"timeline", "history", "ledger", "rules", "callnote"},
+	"notes":      {"timeline", "history", "ledger", "rules", "callnote", "identity"},
 	"timeline":   {"ledger", "rules", "callnote"},
 	"history":    {"ledger", "rules"},
 	"deadletter": {"ledger", "rules", "records", "clock", "identity"},

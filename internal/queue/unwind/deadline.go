@@ -33,8 +33,12 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 			totals.Deadline, _ = rules.DeadlineOf(&rec.Record)
 		}
 	}
-	if err == nil && job.IsOpen() && job.Followers == 0 && totals.Deadline == first.Time {
+	switch {
+	case err != nil || job.Followers > 0 || totals.Deadline != first.Time:
+	case job.IsOpen():
 		err = u.Expire(p, job)
+	case job.State.IsDead():
+		u.warnOfHeldUndos(p, &job)
 	}
 	if err != nil {
 		return false, err
@@ -43,6 +47,45 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 	p.MarkUnsaved()
 	u.queue.Spend(ledger.JobCost)
 	return true, nil
+}
+
+// warnOfHeldUndos logs that a dead job stays beyond its deadline, if a cancel of its tree would run undos.
+func (u *Unwinder) warnOfHeldUndos(p *ledger.Partition, job *jobtable.Job) {
+	undos := u.countUndos(p.Key(job.Offset))
+	if undos > 0 {
+		u.queue.Drops.Warn("dead job holds undos beyond its deadline; cancel it with its tree to run them", "queue", u.queue.Name,
+			"id", job.ID, "partition", p.TP, "offset", job.Offset, "undos", undos)
+	}
+}
+
+// maxCountedJobs bounds the reads of countUndos.
+const maxCountedJobs = 256
+
+// countUndos counts those of a job and of its first unfinished descendants. It passes over what it cannot read.
+func (u *Unwinder) countUndos(top ledger.Key) (undos int64) {
+	jobs := []ledger.Key{top}
+	for i := 0; i < len(jobs); i++ {
+		u.queue.Spend(ledger.JobCost)
+		at := jobs[i]
+		totals, _ := at.Partition.Table.NoteTotals(at.Offset)
+		undos += totals.Undos
+		for _, kind := range [...]jobtable.NoteKind{jobtable.ChildNote, jobtable.HeirNote} {
+			if totals.Children+totals.Heirs == 0 || len(jobs) == maxCountedJobs {
+				break
+			}
+			descendants, _ := at.Partition.Table.Notes(at.Offset, kind, "", maxCountedJobs-len(jobs))
+			for _, n := range descendants {
+				place, mayBeOpen, _ := notes.DescendantOf(n)
+				if !mayBeOpen {
+					continue
+				}
+				if p, isLinked, _ := u.findLinked(place, at); isLinked {
+					jobs = append(jobs, p.Key(place.Offset))
+				}
+			}
+		}
+	}
+	return undos
 }
 
 // hasPassedDeadline reports whether CancelExpired has something to do in any partition. It passes over one that cannot be read.
@@ -89,5 +132,10 @@ func (u *Unwinder) expireIfDue(p *ledger.Partition, offset int64) error {
 
 // Expire cancels a single job whose deadline has passed.
 func (u *Unwinder) Expire(p *ledger.Partition, job jobtable.Job) error {
-	return u.cancel(p, job, rules.Order{IsTree: true}, rules.ReasonDeadline)
+	if err := u.cancel(p, job, rules.Order{IsTree: true}, rules.ReasonDeadline); err != nil {
+		return err
+	}
+	u.queue.Drops.Warn("job is cancelled, since its deadline has passed", "queue", u.queue.Name, "id", job.ID, "partition", p.TP,
+		"offset", job.Offset)
+	return nil
 }

@@ -127,6 +127,20 @@ func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobta
 	return nil
 }
 
+// WarnOfForgottenUndos logs that the queue is about to forget all jobs of a partition, if those may have undos. They get no endings,
+// and their timelines go with them. It does not count the undos, since the store may have lost the notes of a deleted topic already.
+func WarnOfForgottenUndos(p *ledger.Partition) {
+	if p.Table == nil {
+		return
+	}
+	if mayHaveAny, _ := p.Topic.Jobs.HasHadUndos(); !mayHaveAny {
+		return
+	}
+	if _, hasNotes, _ := p.Table.FirstJobWithNotes(0); hasNotes || p.Table.Spans(jobtable.ByOffset) > 0 {
+		p.Queue.Drops.Warn("queue forgets the jobs of a partition, and any undos of theirs do not run", "queue", p.Queue.Name, "partition", p.TP)
+	}
+}
+
 // NoteUndoJobEnd implements notes.Endings.
 func (u *Unwinder) NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, _ error) {
 	if u.enqueuing[of] != nil {
