@@ -50,6 +50,7 @@ type Job struct {
 //   - With a stream.JobID, a tick is a duplicate while an earlier one is open, and for QueueConfig.DedupWindow after that.
 //     With stream.Replace too, it takes the place of the open one. SkipIfOpen cannot be combined with an id.
 //   - With stream.NotBefore, the ticks before that time all wait for it, and later ones do not wait.
+//   - With stream.NotAfter, a queue cancels every tick after that time. The logger is warned of that.
 func (j Job) WithRecord(r stream.Record) Job {
 	j.Topic = r.Topic
 	j.Key = r.Key
@@ -92,6 +93,8 @@ func validateJobs(jobs []Job) error {
 func isJobID(h stream.Header) bool { return h.Key == stream.HeaderJobID }
 
 func isReplace(h stream.Header) bool { return h.Key == stream.HeaderReplace }
+
+func isDeadline(h stream.Header) bool { return h.Key == stream.HeaderDeadline }
 
 func (j Job) describe(err error) error { return fmt.Errorf("cron job %q: %w", j.Name, err) }
 

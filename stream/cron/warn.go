@@ -33,13 +33,17 @@ func (g *jobGroup) warn(logger *slog.Logger, message string, args ...any) {
 func warnOfJobs(logger *slog.Logger, jobs iter.Seq[Job], now int64) {
 	type key struct{ schedule, zone string }
 	var (
-		withID     jobGroup
-		bySchedule = map[key]*jobGroup{}
-		inOrder    []*jobGroup
+		withID       jobGroup
+		withDeadline jobGroup
+		bySchedule   = map[key]*jobGroup{}
+		inOrder      []*jobGroup
 	)
 	for job := range jobs {
 		if slices.ContainsFunc(job.Headers, isJobID) && !slices.ContainsFunc(job.Headers, isReplace) {
 			withID.add(job)
+		}
+		if slices.ContainsFunc(job.Headers, isDeadline) {
+			withDeadline.add(job)
 		}
 		k := key{job.Schedule, zoneName(job.Location)}
 		if bySchedule[k] == nil {
@@ -51,6 +55,10 @@ func warnOfJobs(logger *slog.Logger, jobs iter.Seq[Job], now int64) {
 	if withID.count > 0 {
 		withID.warn(logger, "cron: all ticks have the same JobID, so a queue drops them during its DedupWindow; "+
 			"SkipIfOpen does not")
+	}
+	if withDeadline.count > 0 {
+		withDeadline.warn(logger, "cron: all ticks have the same NotAfter, so a queue cancels every tick after that time; "+
+			"MaxLateness and cron.Tick count from each tick")
 	}
 	warnOfSchedules(logger, inOrder, now)
 }

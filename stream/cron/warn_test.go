@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -54,5 +55,15 @@ func TestIDWithReplaceGivesNoWarning(t *testing.T) {
 		replacing.Headers = []stream.Header{stream.JobID("hourly"), stream.Replace(0)}
 		start(replacing)()
 		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 0)
+	})
+}
+
+func TestFixedDeadlineGivesAWarning(t *testing.T) {
+	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
+		expiring := hourly
+		expiring.Headers = []stream.Header{stream.NotAfter(time.Now().Add(90 * time.Minute))}
+		start(expiring, nightly)()
+		kit.Contains(r.t, r.log.String(), "the same NotAfter", "jobs=1")
+		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 1)
 	})
 }
