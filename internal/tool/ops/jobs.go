@@ -104,6 +104,12 @@ func (j *Job) NotAfter() *int64 {
 	return &deadline
 }
 
+// isDeadBeyondDeadline reports whether the job is dead, and its deadline has passed at a time in ms since 1970.
+func (j *Job) isDeadBeyondDeadline(now int64) bool {
+	deadline := j.NotAfter()
+	return j.State == stream.JobDead && deadline != nil && *deadline <= now
+}
+
 // Kind returns the job's kind, or nil.
 func (j *Job) Kind() []byte {
 	if kind := j.Record.Header(stream.HeaderKind); len(kind) > 0 {
@@ -172,6 +178,9 @@ type JobsChanged struct {
 	Executed bool `json:"executed"`
 	// StillWaiting counts those among the jobs of RunJobsNow that go on waiting; see Job.IgnoresRunNow.
 	StillWaiting int `json:"still_waiting,omitzero"`
+	// Repeats counts the ids of its dead jobs for which a later job has succeeded. MayHaveMoreRepeats says that not all were checked.
+	Repeats            int  `json:"repeats,omitzero"`
+	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -181,6 +190,7 @@ type jobChange struct {
 	note   string // a format for the queue's name and the jobs
 	// isIgnoredBy reports whether the change counts a job on which it has no lasting effect. It may be nil.
 	isIgnoredBy func(*Job) bool
+	revives     bool // it brings dead jobs back
 }
 
 var (
@@ -200,6 +210,7 @@ var (
 		},
 		note:        "queue %s ends the wait of %s",
 		isIgnoredBy: (*Job).IgnoresRunNow,
+		revives:     true,
 	}
 	rescheduling = jobChange{
 		states: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying},
@@ -211,7 +222,7 @@ var (
 )
 
 // survey says how many of the selected jobs change, by state, and returns their sums.
-func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest, o Observer) (JobsChanged, error) {
+func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Jobs, req JobRequest, o Observer) (JobsChanged, error) {
 	sums := JobsChanged{Group: req.Group}
 	f := req.filter()
 	f.States = slices.DeleteFunc(slices.Clone(c.states), func(state stream.JobState) bool {
@@ -245,6 +256,9 @@ func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest
 	if len(counts) > 0 && ctx.Err() == nil {
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
 	}
+	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
+		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)
+	}
 	return sums, failed.err()
 }
 
@@ -253,7 +267,7 @@ func (c jobChange) plan(ctx context.Context, b backendClient, req JobRequest, ou
 	if err != nil {
 		return err
 	}
-	sums, err := c.survey(ctx, jobs, req, out)
+	sums, err := c.survey(ctx, b, jobs, req, out)
 	if err != nil {
 		return err
 	}
@@ -265,12 +279,15 @@ func (c jobChange) execute(ctx context.Context, b backendClient, req JobRequest,
 	if err != nil {
 		return err
 	}
-	sums, _ := c.survey(ctx, jobs, req, out) // a job whose record cannot be read may still be changed
+	sums, _ := c.survey(ctx, b, jobs, req, out) // a job whose record cannot be read may still be changed
 	n, err := c.apply(ctx, jobs, req)
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(err, out.Send(JobsChanged{Group: req.Group, Jobs: n, Executed: true, StillWaiting: min(sums.StillWaiting, n)}))
+	sums.Jobs = n
+	sums.Executed = true
+	sums.StillWaiting = min(sums.StillWaiting, n)
+	return errors.Join(err, out.Send(sums))
 }
 
 // QueuePause is the request of PauseQueue, and its result.

@@ -44,6 +44,11 @@ const (
 	ActionEndSleep      Action = "end-sleep"      // the sleep's; "": the one that the job is in
 )
 
+// revives reports whether the action brings a dead job back.
+func (a Action) revives() bool {
+	return a == ActionRun || a == ActionRunTree || a == ActionRetryStep || a == ActionRewind
+}
+
 // RepairRequest is that of RepairJob and PlanRepairJob.
 type RepairRequest struct {
 	OneJob
@@ -128,6 +133,9 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 		return Repaired{}, nil, refusal("the job has moved on, and is %s now", job.Word())
 	}
 	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
+	if req.Action.revives() && isRepeat(ctx, r.jobs(r.queue), &job.Job, r.info.DedupWindow, r.now()) {
+		r.effectf("A later job of its id has succeeded, so the work is done twice.")
+	}
 	apply, err := prepare(r, ctx)
 	return r.result, apply, err
 }
@@ -235,8 +243,7 @@ func (r *repair) checkRevival(ctx context.Context) error {
 
 // checkDeadline refuses to bring back a dead job whose time is over.
 func (r *repair) checkDeadline() error {
-	deadline := r.job.NotAfter()
-	if r.job.State == stream.JobDead && deadline != nil && *deadline <= r.now().UnixMilli() {
+	if r.job.isDeadBeyondDeadline(r.now().UnixMilli()) {
 		return refusal("the job's deadline has passed, so it would only be cancelled, and its undos would run")
 	}
 	return nil

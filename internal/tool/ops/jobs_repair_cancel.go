@@ -28,17 +28,25 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	}
 
 	var c casualties
+	leavesChildren := false
 	if isTree {
 		c = r.casualtiesBelow(ctx, r.job, 1)
 		r.describeCasualties(c)
 	} else if open := r.openChildren(ctx, r.job); open > 0 {
 		r.effectf("It has %s, which this does not cancel.", english.Plural(open, "open child", "open children"))
+		leavesChildren = true
 	}
 	undos := append(c.undos, r.undosOf(r.job)...)
 	if heldBack, isUndo := r.undosBehind(ctx); !isUndo || len(undos) > 0 {
 		r.describeUndos(undos)
 	} else {
 		r.describeRelease(heldBack)
+	}
+	if len(undos) > 0 && !r.req.SkipsUndo && r.hasLaterJob(ctx) {
+		r.effectf("A later job has had its id. An undo that goes by the id, and not by a token, reverses the work of that job.")
+	}
+	if leavesChildren && !r.hasNoEvents {
+		r.describeLateUndos()
 	}
 
 	switch {
@@ -50,6 +58,25 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		return r.change(backend.CancelWithoutUndo), nil
 	}
 	return r.change(backend.Cancel), nil
+}
+
+// hasLaterJob reports whether the job is dead, and its id is known to lead to another.
+func (r *repair) hasLaterJob(ctx context.Context) bool {
+	if r.job.State != stream.JobDead || r.job.ID == "" {
+		return false
+	}
+	holder, err := r.jobs(r.queue).Get(ctx, string(r.job.ID))
+	return err == nil && placeOf(&holder) != r.job.Ref().place()
+}
+
+// describeLateUndos says what becomes of the undos of the children that go on.
+func (r *repair) describeLateUndos() {
+	r.result.HasUndos = true
+	if r.req.SkipsUndo {
+		r.effectf("The undos of a child that succeeds afterwards are dropped too.")
+	} else {
+		r.effectf("If a child succeeds afterwards, its undos run.")
+	}
 }
 
 // undosBehind returns those that wait for the job, if that is an undo itself.

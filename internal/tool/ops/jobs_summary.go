@@ -23,9 +23,13 @@ type summarizer struct {
 }
 
 // summarize follows what a job waits for from job to job, and prefers the way that ends at a failure.
-func summarize(ctx context.Context, r *relatives, job *tracedJob, now int64) Sentence {
+func summarize(ctx context.Context, r *relatives, job *tracedJob, now int64, holdsUndos bool) Sentence {
 	s := summarizer{relatives: r, now: now}
-	return say("This job ").then(s.describe(ctx, job)).complete()
+	opening := "This job "
+	if holdsUndos {
+		opening = "This job holds undos beyond its deadline, which run only if you cancel it. It "
+	}
+	return say(opening).then(s.describe(ctx, job)).complete()
 }
 
 func (s summarizer) describe(ctx context.Context, job *tracedJob) Sentence {

@@ -26,6 +26,8 @@ type Timeline struct {
 	Undos []Branch `json:"undos,omitzero"`
 	// IsBeingUndone says that the job is finished, and that it or a descendant has undos left.
 	IsBeingUndone bool `json:"being_undone,omitzero"`
+	// HoldsUndos says that the job is dead beyond its deadline, and that a cancel of its tree would run undos.
+	HoldsUndos bool `json:"holds_undos,omitzero"`
 }
 
 // Tree has some of a job's children, by name. Those that have not succeeded are chosen first.
@@ -65,7 +67,8 @@ func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Time
 
 	// The jobs that can be read go first to the way up, then to the sentence, and last to the tree.
 	t := Timeline{Job: job.Job, Now: b.now().UnixMilli(), Ancestors: r.ancestorsOf(ctx, job)}
-	t.Summary = summarize(ctx, r, job, t.Now)
+	t.HoldsUndos = job.isDeadBeyondDeadline(t.Now) && r.hasUndosInTree(ctx, job, 1)
+	t.Summary = summarize(ctx, r, job, t.Now, t.HoldsUndos)
 	for _, e := range job.eventsOf(jobtable.EventUndoJob) {
 		t.Undos = append(t.Undos, r.undoOf(ctx, job, e))
 	}
@@ -73,6 +76,18 @@ func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Time
 	t.Tree = r.treeOf(ctx, job, 1)
 	t.Events = slices.DeleteFunc(job.events, isAboutRelatives)
 	return out.Send(t)
+}
+
+// hasUndosInTree reports whether a job, or an open or dead descendant that can be read, has an undo that is not over.
+func (r *relatives) hasUndosInTree(ctx context.Context, job *tracedJob, depth int) bool {
+	if len(job.undosLeft()) > 0 {
+		return true
+	}
+	children := job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting, jobtable.OutcomeDead)
+	return depth <= maxAncestors && slices.ContainsFunc(children, func(e *Event) bool {
+		child := r.get(ctx, e.Job)
+		return child != nil && r.hasUndosInTree(ctx, child, depth+1)
+	})
 }
 
 func isAboutRelatives(e Event) bool {

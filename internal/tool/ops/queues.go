@@ -165,6 +165,7 @@ type Redriven struct {
 }
 
 func redrive(ctx context.Context, b backendClient, req DeadRequest, out Out[Redriven]) error {
+	countRepeats(ctx, b, req.Group, req.filter(), out)
 	n, err := b.jobs(req.Group).RunNow(ctx, req.filter())
 	if err != nil && n == 0 {
 		return err

@@ -76,6 +76,7 @@ type confirmScreen struct {
 	frame
 	Queue         string
 	Sequel        string
+	Warning       string
 	Terms         []setting
 	Address, Back string
 	IsDestructive bool
@@ -132,10 +133,11 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		return v.invalid
 	}
 
-	planned, isExact, err := v.countJobs(change.plan, request)
+	sums, isExact, err := v.countJobs(change.plan, request)
 	if err != nil {
 		return err
 	}
+	planned := sums.Jobs
 	jobs := formatCount(planned, "job")
 	switch {
 	case !isExact:
@@ -157,31 +159,46 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		s.Sequel += " Workflows that wait for a sleep, a signal, a message or their children go on waiting, and are not counted."
 	}
 	s.IsDestructive = name == "cancel"
+	s.Warning = repeatsWarning(sums)
 	return nil
+}
+
+// repeatsWarning returns the words for dead jobs whose work a later job has done, or "".
+func repeatsWarning(sums ops.JobsChanged) string {
+	switch {
+	case sums.Repeats > 0:
+		return fmt.Sprintf("A later job has succeeded for %s of these dead jobs, so that work is done twice. Cancel such a job instead.",
+			formatCount(sums.Repeats, "id"))
+	case sums.MayHaveMoreRepeats:
+		return "Not all dead jobs could be checked. If a later job of the same id has succeeded, that work is done twice."
+	}
+	return ""
 }
 
 // countJobs returns how many jobs a change would hit, or an estimate if they are too many or some are damaged.
 func (v *visit) countJobs(
 	plan ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
-) (jobs int, isExact bool, _ error) {
+) (sums ops.JobsChanged, isExact bool, _ error) {
 	ctx, cancel := context.WithTimeout(v.ctx(), countingTime)
 	defer cancel()
-	jobs, err := v.runOnVisible(ctx, plan, request)
+	sums, err := v.runOnVisible(ctx, plan, request)
 	v.takeNotes() // the question says the same
 	if err == nil || ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
-		return jobs, true, err
+		return sums, true, err
 	}
 
+	sums.MayHaveMoreRepeats = v.query.Get("change") == "run" && (len(request.States) == 0 || request.States[0] == stream.JobDead)
 	if _, terms := v.jobSelection(); len(terms) > 1 || len(request.States) == 0 {
-		return int(v.counted()), false, nil
+		sums.Jobs = int(v.counted())
+		return sums, false, nil
 	}
 	queue, err := v.loadQueue()
 	for _, j := range jobStates {
 		if j.state == request.States[0] && j.count != nil {
-			jobs = int(j.count(queue.Queue))
+			sums.Jobs = int(j.count(queue.Queue))
 		}
 	}
-	return jobs, false, err
+	return sums, false, err
 }
 
 func (v *visit) counted() int64 {
@@ -201,8 +218,8 @@ func (v *visit) hasGrown() (bool, error) {
 	if v.invalid != nil {
 		return false, v.invalid
 	}
-	jobs, isExact, err := v.countJobs(change.plan, request)
-	return !isExact || int64(jobs)-*asked > *asked/10, err
+	sums, isExact, err := v.countJobs(change.plan, request)
+	return !isExact || int64(sums.Jobs)-*asked > *asked/10, err
 }
 
 // redirect is http.Redirect for a query. That would put the path before it, which may lack a prefix that only the
@@ -269,27 +286,30 @@ func (v *visit) apply(name string) (jobs int, _ error) {
 	if v.invalid != nil {
 		return 0, v.invalid
 	}
-	return v.runOnVisible(v.ctx(), change.apply, request)
+	sums, err := v.runOnVisible(v.ctx(), change.apply, request)
+	return sums.Jobs, err
 }
 
-// runOnVisible runs a change or its plan, and returns the number of jobs. It leaves out those that a search would not
+// runOnVisible runs a change or its plan, and counts the jobs on which that has an effect. It leaves out those that a search would not
 // find, so that the number does not tell whether a hidden key or id has been guessed.
 func (v *visit) runOnVisible(
 	ctx context.Context, op ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
-) (jobs int, _ error) {
+) (sums ops.JobsChanged, _ error) {
 	run := func(part ops.JobRequest) error {
 		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
-			jobs += changed.Jobs - changed.StillWaiting
+			sums.Jobs += changed.Jobs - changed.StillWaiting
+			sums.Repeats += changed.Repeats
+			sums.MayHaveMoreRepeats = sums.MayHaveMoreRepeats || changed.MayHaveMoreRepeats
 			return nil
 		})
 	}
 	hidesAny, err := v.hidesAnyMatch(ctx, request)
 	if err != nil {
-		return 0, err
+		return sums, err
 	}
 	if !hidesAny {
 		err = run(request)
-		return jobs, err
+		return sums, err
 	}
 	err = ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
 		if v.hidesMatch(request, job) {
@@ -300,7 +320,7 @@ func (v *visit) runOnVisible(
 		part.Partition, part.Offset = &job.Record.Partition, &job.Record.Offset
 		return run(part)
 	})
-	return jobs, err
+	return sums, err
 }
 
 // outcome says what the change has done from which the browser comes. Its word is "" if there was none.

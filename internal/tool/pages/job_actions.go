@@ -34,6 +34,9 @@ func (v *visit) jobActions(job *ops.JobDetails, t *ops.Timeline, address string)
 	if !v.mayChange(&job.Job) {
 		return nil
 	}
+	if t.HoldsUndos {
+		actions = append(actions, repairButton("Cancel and run the undos", address, ops.ActionCancelTree))
+	}
 	if job.ID != "" {
 		var signal, box ops.Text // that it waits for
 		for _, e := range t.Events {

@@ -127,7 +127,8 @@ func TestCancelSaysWhatItReaches(t *testing.T) {
 		change, effects, outcome string
 		undos                    []string
 	}{
-		{"cancel", `It has 2 open children, which this does not cancel. These undos run: "refund".`, "Cancelled 1 job.", []string{"refund"}},
+		{"cancel", `It has 2 open children, which this does not cancel. These undos run: "refund". ` +
+			"If a child succeeds afterwards, its undos run.", "Cancelled 1 job.", []string{"refund"}},
 		{"cancel&undo=skip", `are dropped, and never run: "refund".`, "Cancelled 1 job.", nil},
 		{
 			"cancel-tree", `This also cancels 2 children, and 2 jobs further down. These undos run: "unpack", "refund".`,
@@ -244,5 +245,55 @@ func TestRunNowOffersTheDeadDescendants(t *testing.T) {
 
 		alone := s.start("alone", "step:broken")
 		kit.Eq(s.t, "offer", s.linkTo(alone+"&change=run", "Run its dead descendants too"), "")
+	})
+}
+
+func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.start("again", "step:ship")
+		again := s.start("again", "step:broken") // the success was before it
+		s.start("taken", "step:broken")
+		s.start("taken", "step:ship")
+		s.start("taken", "sleep:nap") // it keeps the dead one from coming back
+		all := s.linkTo("?queue=q&state=dead", "Run all now")
+		kit.Eq(s.t, "a warning", strings.Contains(s.get(all)+s.get(again+"&change=run"), "twice"), false)
+
+		first := s.start("order", "undo:refund step:pay step:broken")
+		s.start("order", "step:pay step:ship")
+		for _, change := range []string{"run", "retry-step", "rewind&name=broken"} {
+			s.sees(first+"&change="+change, "A later job of its id has succeeded, so the work is done twice.")
+		}
+		s.sees(first+"&change=cancel", "An undo that goes by the id, and not by a token, reverses the work of that job.")
+		s.sees(all, "A later job has succeeded for 1 id of these dead jobs")
+
+		var notes noteList
+		target := ops.InProgram(s.client, &notes)
+		request := ops.JobRequest{Group: "q", ID: "order"}
+		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), target, request, func(changed ops.JobsChanged) error {
+			kit.Eq(s.t, "jobs and repeats", fmt.Sprint(changed.Jobs, changed.Repeats), "1 1")
+			return nil
+		}))
+		kit.Contains(s.t, strings.Join(notes, " "), `a later job has succeeded for 1 id of the dead jobs, such as "order"`)
+	})
+}
+
+func TestDeadJobBeyondItsDeadlineOffersTheCancel(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		deadline := stream.NotAfter(time.Now().Add(time.Minute))
+		addressOf := func(calls string) string {
+			ticket := kit.Must(script.Enqueue(s.t.Context(), s.queue, calls, deadline))(s.t)
+			return jobAddress("q", ticket.Topic, ticket.Partition, ticket.Offset)
+		}
+		seat, plain := addressOf("undo:release reject:full"), addressOf("reject:full")
+		settle()
+		const button = "Cancel and run the undos"
+		kit.Eq(s.t, "button before the deadline", s.linkTo(seat, button), "")
+
+		time.Sleep(time.Minute)
+		kit.Eq(s.t, "button without undos", s.linkTo(plain, button), "")
+		s.sees(seat, "This job holds undos beyond its deadline, which run only if you cancel it. It died")
+		s.sees(s.linkTo(seat, button), `These undos run: "release".`)
+		s.confirm(s.linkTo(seat, button))
+		s.requireCalls("release")
 	})
 }

@@ -1,0 +1,76 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A dead job frees its id. If a later job of that id has succeeded, bringing the dead one back does the work a second time.
+
+// isRepeat reports whether RunNow would bring a dead job back although a later job of its id has succeeded. It is false if that cannot
+// be read.
+func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow time.Duration, now time.Time) bool {
+	if dead.State != stream.JobDead || dead.ID == "" || dead.Ended == nil {
+		return false
+	}
+	hasSucceeded := false
+	for later, err := range jobs.List(ctx, stream.JobFilter{ID: string(dead.ID), States: []stream.JobState{stream.JobFinished}}) {
+		if err != nil || later.Ended.UnixMilli() < *dead.Ended {
+			break
+		}
+		isEarlier := later.Topic == dead.Topic && later.Partition == dead.Record.Partition && later.Offset < dead.Record.Offset
+		if later.Outcome != stream.JobAccepted || isEarlier {
+			continue
+		}
+		if now.Sub(later.Ended) < dedupWindow { // it still blocks the id
+			return false
+		}
+		// A replacement keeps the dead job from coming back. A next round has that header too, but its first round need not.
+		isReplacement := slices.ContainsFunc(later.Headers, func(h stream.Header) bool { return h.Key == stream.HeaderReplace })
+		hasSucceeded = hasSucceeded || !isReplacement
+	}
+	if !hasSucceeded {
+		return false
+	}
+	holder, err := jobs.Get(ctx, string(dead.ID))
+	return err == nil && holder.Outcome != 0 // an open job would block the id
+}
+
+// repeatsTime bounds the lookups of countRepeats, which makes one for each dead job with an id.
+const repeatsTime = 2 * time.Second
+
+// countRepeats returns for how many ids of the selected dead jobs isRepeat is true, and says so in a note.
+func countRepeats(ctx context.Context, b backendClient, queue Text, f stream.JobFilter, o Observer) (ids int, mayBeMore bool) {
+	info, err := b.PeekQueue(ctx, string(queue))
+	if err != nil || info.KeepFinished == 0 { // only the history could tell
+		return 0, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, repeatsTime)
+	defer cancel()
+
+	f.States = []stream.JobState{stream.JobDead}
+	jobs := b.jobs(queue)
+	isCounted := map[string]bool{}
+	var first Text
+	for job, err := range jobs.List(ctx, f) {
+		if ctx.Err() != nil {
+			break
+		}
+		if err == nil && job.ID != "" && !isCounted[job.ID] && isRepeat(ctx, jobs, new(jobOf(&job)), info.DedupWindow, b.now()) {
+			isCounted[job.ID] = true
+			first = cmp.Or(first, Text(job.ID))
+		}
+	}
+	if len(isCounted) > 0 {
+		o.Notef("a later job has succeeded for %s of the dead jobs, such as %s, so that work is done twice; "+
+			"cancel such a job instead of running it", count(len(isCounted), "id"), quoted(first))
+	}
+	if ctx.Err() != nil {
+		o.Notef("not all dead jobs could be checked for a later job of their id that has succeeded")
+	}
+	return len(isCounted), ctx.Err() != nil
+}
