@@ -27,6 +27,8 @@ type AttemptProbe interface {
 	// Leave follows a call outside any step that has saved a note, and reports whether the attempt has to end for a replay. record
 	// keeps what the job remembers now.
 	Leave(call string, record func() Replay) (mustReplay bool)
+	// BeginNextRound precedes a Finish with a next round, which does not get the job's undos. leftUndos reads their names.
+	BeginNextRound(leftUndos func() []string)
 	// End gets what becomes of the job.
 	End(err error)
 }

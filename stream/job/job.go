@@ -52,6 +52,9 @@ func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) 
 		next, err = a.queue.choosePartitions(ctx, next)
 	}
 	if err == nil {
+		if p, isProbed := a.watcher.(probe); isProbed {
+			p.beforeFinish(ctx, a.queue, next)
+		}
 		err = a.whenThereIsRoom(func() error { return j.Delivery.Finish(ctx, value, next...) })
 	}
 	if err != nil {

@@ -2,10 +2,12 @@ package job
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -59,4 +61,27 @@ func (p probe) leave(c *call, err error) error {
 		return c.wait(pause{until: c.now(), keepsSlot: true})
 	}
 	return err
+}
+
+// beforeFinish tells the probe if the records have a next round.
+func (p probe) beforeFinish(ctx context.Context, q *Queue, next []stream.Record) {
+	isNextRound := func(r stream.Record) bool {
+		return p.job.ID != "" && string(lastHeader(r.Headers, stream.HeaderJobID)) == p.job.ID
+	}
+	if slices.ContainsFunc(next, isNextRound) {
+		p.BeginNextRound(func() []string { return p.finalUndos(ctx, q) })
+	}
+}
+
+// finalUndos returns the names of the undos that end with the job's success. A child has none, since it hands them to its parent.
+func (p probe) finalUndos(ctx context.Context, q *Queue) (undos []string) {
+	for e := range q.jobs.Timeline(ctx, p.job) { // it fails only at a crash
+		switch {
+		case e.Kind == jobtable.EventParent && e.Name != "":
+			return nil
+		case e.Kind == jobtable.EventUndoJob:
+			undos = append(undos, e.Name)
+		}
+	}
+	return undos
 }

@@ -227,6 +227,7 @@ func (c *campaign) run(t *testing.T, runs int) string {
 			return fmt.Sprintf("Torture: the workload has not come to %v, which %s names", c.replayFault.at, faultVariable)
 		}
 		if i == 0 && r.steps != nil && c.replay == 0 && c.replayFault.name == "" && !r.skipped.Load() {
+			r.steps.logLeftUndos(t)
 			if failure := c.runStepFaults(t, r.steps.calls); failure != "" {
 				return failure
 			}

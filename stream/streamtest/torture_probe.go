@@ -1,6 +1,7 @@
 package streamtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ type stepProbe struct {
 	victim  *client.ProbedJob     // that has the fault; nil: none has come to it yet
 	isOver  bool                  // the fault has no further part
 
+	leftUndo map[string]string // by kind, the name of an undo that one of its rounds has left behind
+
 	deathsAfterRevival int       // of the victim
 	lastWake           time.Time // the latest end of a Sleep
 }
@@ -50,7 +53,10 @@ type lateReplay struct {
 
 func newStepProbe(r *tortureRun, fault stepFault) *stepProbe {
 	isLearning := fault.name == "" && r.seed%stepModulus == 0
-	return &stepProbe{run: r, fault: fault, isLearning: isLearning, replays: map[kindCall]lateReplay{}, asked: map[string]askedCalls{}}
+	return &stepProbe{
+		run: r, fault: fault, isLearning: isLearning, replays: map[kindCall]lateReplay{}, asked: map[string]askedCalls{},
+		leftUndo: map[string]string{},
+	}
 }
 
 func (s *stepProbe) hasStruck() bool {
@@ -184,6 +190,17 @@ func (a *attemptProbe) Leave(call string, record func() client.Replay) (mustRepl
 		a.isOver = a.isOver || mustReplay
 	}
 	return mustReplay
+}
+
+func (a *attemptProbe) BeginNextRound(leftUndos func() []string) {
+	if !a.isLearning {
+		return
+	}
+	undos := leftUndos()
+	if len(undos) > 0 && a.lock() {
+		defer a.mu.Unlock()
+		a.leftUndo[a.job.Kind] = cmp.Or(a.leftUndo[a.job.Kind], undos[0])
+	}
 }
 
 func (a *attemptProbe) End(err error) {

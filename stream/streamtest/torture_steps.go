@@ -2,7 +2,9 @@ package streamtest
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +28,9 @@ import (
 // Torture itself fails a run in which a replay asks for other calls than the attempt before, or for the same in another order. It
 // compares those on the handler's own goroutine. After the first run it also replays each workflow hours and weeks later, without an
 // effect, which finds a branch on the clock. A failure names the step and the fault, and prints how to repeat it.
+//
+// The cancel strikes the first round of a workflow. A cancel in a later one does not run the undos of rounds that have ended with
+// job.Job.Finish. The test's log names those. That is no failure, since it is right where each round is final, as in a subscription.
 func WithStepFaults() Option { return func(c *config) { c.stepFaults = true } }
 
 const (
@@ -94,6 +99,17 @@ func parseStepFault(text string) (f stepFault, ok bool) {
 	kind, kindErr := url.QueryUnescape(parts[1])
 	name, nameErr := url.QueryUnescape(parts[3])
 	return stepFault{parts[0], kindCall{kind, callnote.Name(parts[2], name)}}, kindErr == nil && nameErr == nil
+}
+
+// logLeftUndos names the undos that a cancel would not have run, in the first run.
+func (s *stepProbe) logLeftUndos(t *testing.T) {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, kind := range slices.Sorted(maps.Keys(s.leftUndo)) {
+		t.Logf("Torture: a cancel in a later round of kind %q leaves noted undos behind, such as %q, since the rounds end with Finish. "+
+			"Use Job.Continue if a cancel has to undo all rounds.", kind, s.leftUndo[kind])
+	}
 }
 
 // runStepFaults follows the first run, which has seen these calls. It returns the report of the first run that fails, or "".

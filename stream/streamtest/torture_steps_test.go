@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -267,4 +268,45 @@ func TestTortureStepFaultsNeedAStep(t *testing.T) {
 func TestTortureRefusesAStepFaultThatNeverComes(t *testing.T) {
 	t.Setenv("RUNNEL_TORTURE_FAULT", "cancel/order/step/typo")
 	kit.Contains(t, streamtest.TortureReport(t, 1, 0, runShop(""), checkShop, streamtest.WithStepFaults()), `has not come to step "typo"`)
+}
+
+// Each round of a cart notes an undo, and begins the next with Finish. That passes, since a subscription looks the same.
+func TestTortureStepFaultsNameTheUndosOfEarlierRounds(t *testing.T) {
+	const variable = "RUNNEL_TEST_CART"
+	if os.Getenv(variable) == "" {
+		out := tortureChild(t.Name(), variable+"=1")
+		kit.Contains(t, out, "--- PASS", `a cancel in a later round of kind "cart" leaves noted undos behind, such as "release"`)
+		kit.Eq(t, "lines", strings.Count(out, "leaves noted undos"), 1)
+		return
+	}
+
+	streamtest.Torture(t, 1, func(t *orderTrial, c stream.Client) error {
+		q, err := job.Open(t.Context(), c, job.Config{Name: "shop", Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			return err
+		}
+		releaseKind.Handle(q, func(context.Context, *job.Job[string]) error { return nil })
+		// A list notes no undos, and a ticket has only one round.
+		for name, rounds := range map[string]int{"cart": 3, "list": 3, "ticket": 1} {
+			kind := job.Kind[int]{Name: name}
+			kind.Handle(q, func(ctx context.Context, j *job.Job[int]) error {
+				release, err := releaseKind.Record(q, job.Token(ctx, "reserve"))
+				if err == nil && name != "list" {
+					err = job.Undo(ctx, "release", release)
+				}
+				if err != nil || j.Args == rounds {
+					return err
+				}
+				next, err := kind.Record(q, j.Args+1, stream.JobID(j.ID))
+				if err != nil {
+					return err
+				}
+				return j.Finish(ctx, nil, next)
+			})
+			if _, err := kind.Enqueue(t.Context(), q, 1, stream.JobID(name)); err != nil {
+				return err
+			}
+		}
+		return q.Run(t.Context())
+	}, nil, streamtest.WithStepFaults())
 }
