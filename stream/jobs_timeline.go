@@ -35,9 +35,9 @@ import (
 //	gap       a Kind                                                Count is the events that are left out
 //
 // An attempt that ends in a wait has no event, since the call that waits has one. A step is dropped by Jobs.Rewind. A child without a
-// name is a further descendant, such as the next round of a child. An undo-job without a place has not been enqueued, and never is
-// unless the job is cancelled or replaced. The times of a child are in its own timeline. The calls before the last change "continued" are
-// those of earlier rounds, and have no values.
+// name is a further descendant, such as the next round of a child. An undo-job without a place has not been enqueued, and never is unless
+// the job is cancelled or replaced, or succeeds after its parent was. If it is dropped, Error says why. The times of a child are in its
+// own timeline. The calls before the last change "continued" are those of earlier rounds, and have no values.
 type JobEvent struct {
 	Kind, Name, Outcome string
 	// Time is when it began, End when it ended, and Until when its wait ends, all by Options.WallClock. Each may be zero.
@@ -73,8 +73,9 @@ func newJobEvent(e *timeline.Entry) JobEvent {
 // children, and its undos. Of a long one it has the first 100 and the last 400 events, and 200 children: the failed ones first, but
 // with room for 20 open ones.
 //
-// A finished job keeps its timeline for QueueConfig.KeepFinished, but its values only with QueueConfig.KeepValues. While the disk is
-// short of room, only the calls of a workflow are recorded. Errors: ErrUnknownJob, also if the job there has another ID.
+// A finished job keeps its timeline for QueueConfig.KeepFinished, but its values only with QueueConfig.KeepValues. So does a removed job
+// whose undos have been dropped. While the disk is short of room, only the calls of a workflow are recorded. Errors: ErrUnknownJob, also
+// if the job there has another ID.
 func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error] {
 	return func(yield func(JobEvent, error) bool) {
 		var entries []timeline.Entry

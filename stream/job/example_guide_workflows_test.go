@@ -140,16 +140,47 @@ func TestGuideRehearse(t *testing.T) {
 			return err
 		})
 
-		mayStart := func() error {
-			for finding, err := range q.Rehearse(ctx) { // after Handle, before Run
-				check(err)
-				return fmt.Errorf("this release does not fit an open job: %v", finding)
+		var t failures
+		for finding, err := range q.Rehearse(ctx) { // in a test, after Handle
+			check(err)
+			t.Errorf("this release does not fit: %v", finding)
+		}
+		kit.Contains(r, strings.Join(t, "\n"), "reserve")
+	})
+}
+
+// failures stands for the testing.T of the guide's test.
+type failures []string
+
+func (f *failures) Errorf(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
+
+// A signal of a wrong type is a finding for the unchanged program too, which has to start all the same.
+func TestGuideRehearseInProduction(t *testing.T) {
+	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
+		handler := func(ctx context.Context, j *textJob) error {
+			approver, err := job.Await[string](ctx, "approval", 0)
+			if err != nil {
+				return err
 			}
-			return nil
+			return j.Finish(ctx, approver)
 		}
-		if err := mayStart(); err == nil || !strings.Contains(err.Error(), "reserve") {
-			r.Errorf("the rehearsal gave %v", err)
+		r.enqueue("mistyped")
+		r.enqueue("good")
+		r.run(handler)
+		check(job.Signal(ctx, q, "mistyped", "approval", 17))
+		kit.Advance(time.Second)
+		r.deploy()
+		q = r.q
+		check(job.Signal(ctx, q, "good", "approval", "ann"))
+		flow.Handle(q, handler)
+
+		logger := r.config.Logger
+		for finding, err := range q.Rehearse(ctx) { // after Handle, before Run
+			logger.Warn("a job may not fit this release", "error", cmp.Or(err, finding.Err), "id", finding.Job.ID)
 		}
+		r.start()
+		r.wantLog(1, "may not fit", "wrong type", "id=mistyped")
+		r.wantResult("good", "ann")
 	})
 }
 
