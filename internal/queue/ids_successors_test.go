@@ -71,6 +71,21 @@ func TestNextRoundLosesToAReplacement(t *testing.T) {
 	}
 }
 
+// A quick replacement can be producing its own next round when its announcement comes.
+func TestLateAnnouncementSparesTheNextRoundOfItsRecord(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(replacement)
+		pin := f.pinFinish(f.take("0/1")[0])
+		f.nextRound(pin)
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 0}))
+		f.log.commit(1)
+		kit.Check(f, pin.Resolve(true))
+		synctest.Wait()
+		f.wantDrained("1/1")
+		f.wantNoSuccessor()
+	})
+}
+
 func TestNextRoundThatIsAbortedLeavesNoTrace(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		withQueue(t, meta.Queue{}, 0, func(f *fixture) {

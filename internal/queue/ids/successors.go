@@ -118,8 +118,11 @@ func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error 
 		successors.Expect(jobtable.Successor{Offset: offset, ID: id})
 	}
 	// A record that has lost the id already is not the last, however late its announcement comes.
-	if isPending && !successors.At(offset, id).IsSuperseded || !isPending && job.IsOpen() {
+	switch {
+	case isPending && !successors.At(offset, id).IsSuperseded:
 		successors.SupersedeEarlier(id)
+	case !isPending && job.IsOpen(): // its reading has superseded the earlier next rounds, so one that is left is its own
+		successors.SupersedeAnnounced(id)
 	}
 	return nil
 }

@@ -124,7 +124,13 @@ func (l *Lines) SupersedeNextRounds(id string) {
 
 // SupersedeEarlier follows the announcement of a record in p. Within a partition, the log has the order.
 func (p *Partition) SupersedeEarlier(id string) {
-	p.lines.supersede(id, func(s *successor) bool { return s.IsNextRound || s.partition != p })
+	p.lines.SupersedeNextRounds(id)
+	p.SupersedeAnnounced(id)
+}
+
+// SupersedeAnnounced is SupersedeEarlier without the next rounds.
+func (p *Partition) SupersedeAnnounced(id string) {
+	p.lines.supersede(id, func(s *successor) bool { return !s.IsNextRound && s.partition != p })
 }
 
 func (l *Lines) supersede(id string, isChosen func(*successor) bool) {
