@@ -88,6 +88,21 @@ func TestTicketAndParentGetTheLastRound(t *testing.T) {
 	})
 }
 
+// Such a ticket knows its job by a checksum of the first arguments.
+func TestTicketWithoutAnIDOutlastsARound(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "first" {
+				return j.Continue(ctx, "second")
+			}
+			return stream.Reject(errBroken)
+		})
+		ticket := kit.Must(flow.Enqueue(r.Context(), r.q, "first"))(r)
+		kit.Advance(time.Second)
+		kit.Says(r, ticket.Wait(r.Context()), job.ErrDead, "broken")
+	})
+}
+
 func TestRoundHasFreshStepsTokensAndAttempts(t *testing.T) {
 	withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 2}}, func(r *rig) {
 		r.enqueue("a", stream.Header{Key: "tenant", Value: []byte("t")})

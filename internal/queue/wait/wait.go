@@ -190,6 +190,7 @@ func (ws *Waits) completeWait(ctx context.Context, job query.Job) (query.Job, er
 	}
 	defer q.Unlock()
 	job.AddRecord()
+	job.Record.Round = nil // a caller in another process compares the record with its ticket, which is that of the first round
 	if job.End.Outcome == jobtable.WasCancelled || job.End.Outcome == jobtable.WasReplaced {
 		err := fmt.Errorf("%w: %s offset %d in queue %q", kafka.ErrJobCancelled, job.TopicPartition, job.Status.Offset, q.Name)
 		if cause := rules.CauseOf(job.Status.Reason); cause != "" {
