@@ -195,3 +195,35 @@ func TestWaitCutsNoStepOfAGroup(t *testing.T) {
 		}
 	})
 }
+
+// Each branch takes its token before any calls Undo. The last goes by the job's id, and would reverse the work of the later job.
+func TestUndoInAGroupHasOnlyItsOwnToken(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.handleRefunds()
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "later" {
+				return job.Sleep(ctx, "rest", time.Hour)
+			}
+			var branches []func(ctxType) error
+			for i := range 20 {
+				branches = append(branches, func(ctx ctxType) error {
+					token := job.Token(ctx, fmt.Sprint("pay-", i))
+					time.Sleep(time.Duration(2+i) * time.Second)
+					return r.undo(ctx, fmt.Sprint("refund-", i), token)
+				})
+			}
+			branches = append(branches, func(ctx ctxType) error {
+				time.Sleep(time.Second)
+				return r.undo(ctx, "by id", j.ID)
+			})
+			return cmp.Or(inGroup(ctx, branches...), stream.Reject(errBroken))
+		})
+		kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "broken")
+		kit.Must(flow.Enqueue(r.Context(), r.q, "later", stream.JobID("a")))(r)
+		kit.Advance(time.Second)
+		r.retryAll(0)
+		kit.Advance(time.Minute)
+		kit.Eq(r, "undos by the id", r.count("<a"), 0)
+		kit.Eq(r, "starts and ends of undos", len(r.events), 2*20)
+	})
+}

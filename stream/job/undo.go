@@ -23,7 +23,7 @@ import (
 //     parent. If that has been cancelled or replaced meanwhile, they run at once.
 //   - stream.Jobs.RunNow brings back only the last dead job of an id. It replaces the earlier ones, whose undos run first. If a later
 //     job of the id is open or has succeeded, an undo could reverse that one's work. Then only those run for which the handler has
-//     called Token since its last Undo.
+//     called Token since its last Undo. On a further goroutine, the record has to contain the token.
 //   - The log and the timeline name each undo that is dropped, unless its workflow or its round has succeeded.
 //   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
 //     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
@@ -50,7 +50,8 @@ func Undo(ctx context.Context, name string, records ...stream.Record) (err error
 	if err := c.checkLimits(); err != nil {
 		return err
 	}
-	if err := c.saveWith(ctx, client.Note{IsUndo: true}, callnote.Undos{Jobs: len(records), Steps: steps}, records...); err != nil {
+	note := callnote.Undos{Jobs: len(records), Steps: steps, IsInBranch: !c.isInOrder()}
+	if err := c.saveWith(ctx, client.Note{IsUndo: true}, note, records...); err != nil {
 		return c.fail(err)
 	}
 	return nil

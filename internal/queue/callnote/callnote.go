@@ -98,4 +98,7 @@ type Undos struct {
 	Jobs int `json:"jobs"`
 	// Steps are those whose tokens the handler has asked for since its last Undo.
 	Steps []string `json:"steps,omitzero"`
+	// IsInBranch says that the call was not on the handler's own goroutine. Other goroutines may then have added to Steps, or taken
+	// from them.
+	IsInBranch bool `json:"in_branch,omitzero"`
 }

@@ -28,6 +28,9 @@ func HasToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error
 	value, _, err := t.Note(offset, jobtable.HandlerNote, name)
 	var note callnote.Undos
 	_ = json.Unmarshal(value, &note) // any handler can set a note of this name
+	if note.IsInBranch {
+		return showsToken(undo), err
+	}
 	for _, step := range note.Steps {
 		event, isSaved, stepErr := t.CallEvent(offset, callnote.Name(callnote.Step, step))
 		if err := cmp.Or(err, stepErr); err != nil {
