@@ -45,7 +45,7 @@ func (a *alarm) clear() {
 // setAlarms has the lease renewed, and ended if that fails. It needs mu.
 func (l *heldJob) setAlarms(now time.Time) {
 	w := l.worker
-	if l.cause == nil || l.cause == kafka.ErrJobCancelled { // see client.WhileLeased
+	if l.cause == nil {
 		w.mu.expiry.ringBy(l.until)
 	}
 	if l.run == nil {
