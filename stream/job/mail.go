@@ -45,6 +45,8 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // for Await, and ends with ErrNoSignal. A message that comes after it stays for the next call.
 //
 // The job needs an id, and is dead without one. A message that does not fit T stays in the box, and fails the attempt with ErrWrongType.
+// If the job dies of it, it stays with that job: a later job of the id does not get it, and the dead one does after stream.Jobs.RunNow.
+// The other messages of a dead job pass to the next job of its id, and the queue logs when that reads one.
 func Receive[T any](ctx context.Context, name, box string, timeout time.Duration) (value T, err error) {
 	c, note, err := beginWait(ctx, callnote.Receive, name)
 	if err != nil {

@@ -178,6 +178,9 @@ func (l *Lease) End(a Ack) {
 	if counts && !l.revoked {
 		l.kind.CountEnd(&job, &e)
 	}
+	if job.State.IsDead() && !l.revoked && !l.partition.IsDeleted {
+		l.blamePeeked(job)
+	}
 }
 
 // eventOf returns the event of an acknowledgement.

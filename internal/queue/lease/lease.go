@@ -60,6 +60,8 @@ type Lease struct {
 	hasReadNotes, hasSettledDoubt, hasLostStep bool
 	running                                    atomic.Pointer[[]client.RunningStep] // see BeginStep
 
+	peeked map[string]int64 // the number of a message by its box; see mail.go
+
 	// Transactions; see pin.go.
 	pins          int
 	isFinishing   bool // one of them finishes the job

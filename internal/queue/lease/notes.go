@@ -76,6 +76,7 @@ func (l *Lease) Save(n client.Note, undos ...jobtable.Undo) (*ledger.Commit, err
 		return nil, err
 	}
 	defer q.Unlock()
+	l.settlePeek(&n)
 	err := l.save(&n, undos)
 	l.endStep(n.Name)
 	if n.Position > 0 {
@@ -105,14 +106,14 @@ func (l *Lease) save(n *client.Note, undos []jobtable.Undo) error {
 	if n.Message == 0 {
 		return notes.Save(p, &job, n, l.holder.Name, undos)
 	}
-	message, err := mail.Peek(p.Queue, l.id, n.Box, n.Message)
+	message, err := mail.Peek(p, &job, n.Box, n.Message)
 	if message == nil {
 		return cmp.Or(err, client.ErrMessageGone)
 	}
 	if err := notes.Save(p, &job, n, l.holder.Name, nil); err != nil {
 		return err
 	}
-	message.Remove(p.Queue)
+	message.Take(p.Queue)
 	return nil
 }
 
@@ -166,19 +167,6 @@ func (l *Lease) PeekSignal(name string) (signal client.Arrival, _ error) {
 		signal.Time = facts.Time
 	}
 	return signal, err
-}
-
-// PeekMessage returns a copy of the oldest message in a box of the job's id. Errors: kafka.ErrLeaseLost, ErrClosed.
-func (l *Lease) PeekMessage(box string) (client.Arrival, error) {
-	if err := l.lock(); err != nil {
-		return client.Arrival{}, err
-	}
-	defer l.queue().Unlock()
-	message, err := mail.Peek(l.queue(), l.id, box, 0)
-	if message == nil {
-		return client.Arrival{}, err
-	}
-	return client.Arrival{Value: message.Value, Time: message.Time, Number: message.Number}, nil
 }
 
 // Children returns the job's children with the first of these names, and at least one; see notes.Book.Child. One that it lacks has no

@@ -1,9 +1,11 @@
 // Package mail keeps the messages that are sent to an id. They belong to the id and not to a job, so a next round or a replacement
 // finds them without any move. They go when a job ends and no other takes its id.
+// A message of which a job has died is the exception: it stays with that job (dead.go).
 //
 // The mail of an id is in one of the queue's topics: that of the job that had the id at the first message.
 //
-// The package owns the mailboxes and the keys of messages in the topics, and changes no job. Everything in it needs the queue's lock.
+// The package owns the mailboxes and the keys of messages in the topics. Of a job it changes only that it has notes. Everything in it
+// needs the queue's lock.
 package mail
 
 import (
@@ -136,42 +138,6 @@ func (m *mailbox) count(q *ledger.Queue, name string, box jobtable.Box, sign int
 	m.topic.Jobs.SetMailbox(m.id, m.Mailbox)
 	q.Edits++
 	q.MarkUnsaved(m.topic)
-}
-
-// Unread is a message in its box. It is valid while the lock is held.
-type Unread struct {
-	jobtable.Message
-	mailbox mailbox
-	box     jobtable.Box
-}
-
-// Peek returns the oldest message in a box of an id, or with a number that one. It returns nil if there is none.
-func Peek(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
-	m, err := find(q, id)
-	if m.topic == nil || len(box) > MaxBoxName {
-		return nil, err
-	}
-	u := &Unread{mailbox: m}
-	if u.box, err = m.topic.Jobs.Box(&m.Mailbox, box); u.box.Messages == 0 {
-		return nil, err
-	}
-	var ok bool
-	if u.Message, ok, err = m.topic.Jobs.MessageFrom(&m.Mailbox, box, u.box.From); ok {
-		u.box.From = u.Number
-	}
-	if ok && number > u.Number {
-		u.Message, ok, err = m.topic.Jobs.MessageFrom(&m.Mailbox, box, number)
-	}
-	if !ok || number != 0 && number != u.Number {
-		return nil, err
-	}
-	return u, nil
-}
-
-// Remove takes the message out of its box.
-func (u *Unread) Remove(q *ledger.Queue) {
-	u.mailbox.topic.Jobs.RemoveMessage(&u.mailbox.Mailbox, &u.Message)
-	u.mailbox.count(q, u.Box, u.box, -1, u.Value)
 }
 
 // Tidy removes some of what the topic of a partition does not need any more. No timer waits for it.

@@ -21,17 +21,21 @@ func HasUnread(q *ledger.Queue, id string) (bool, error) {
 	return m.topic != nil, err
 }
 
-// UnreadEvents returns the events for the first messages of an id, and one that counts the others.
-func UnreadEvents(q *ledger.Queue, id string, withValues bool) ([]jobtable.Event, error) {
-	m, err := find(q, id)
-	if m.topic == nil {
-		return nil, err
+// UnreadEvents returns the events for the messages that a job keeps. With hasID, those for the mail of its id follow.
+func UnreadEvents(p *ledger.Partition, job *jobtable.Job, hasID bool) ([]jobtable.Event, error) {
+	kept, err := keptMessages(p, job)
+	if err != nil || !hasID {
+		return eventsOf(kept, true), err
 	}
-	return m.events(withValues)
+	m, err := find(p.Queue, job.ID)
+	if m.topic == nil {
+		return eventsOf(kept, true), err
+	}
+	ofID, err := m.events(true)
+	return append(eventsOf(kept, true), ofID...), err
 }
 
-func (m *mailbox) events(withValues bool) (events []jobtable.Event, _ error) {
-	messages, err := m.topic.Jobs.Messages(&m.Mailbox, maxShown)
+func eventsOf(messages []jobtable.Message, withValues bool) (events []jobtable.Event) {
 	for _, message := range messages {
 		e := jobtable.Event{
 			Kind: jobtable.EventMessage, Outcome: jobtable.OutcomeUnread, Box: message.Box, Time: message.Time, Message: message.Number,
@@ -41,19 +45,52 @@ func (m *mailbox) events(withValues bool) (events []jobtable.Event, _ error) {
 		}
 		events = append(events, e)
 	}
+	return events
+}
+
+// events returns those for the first messages, and one that counts the others.
+func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
+	messages, err := m.topic.Jobs.Messages(&m.Mailbox, maxShown)
+	events := eventsOf(messages, withValues)
 	if others := m.Messages - int64(len(messages)); others > 0 {
 		events = append(events, jobtable.Event{Kind: jobtable.EventGap, Name: jobtable.EventMessage, Count: others})
 	}
 	return events, err
 }
 
-// NoteEnd follows any change of a job. If that has ended the last job of an id, the unread messages go to the log and to the job's
-// timeline. The change cannot fail any more, so after an error they stay for the next job of the id.
-func NoteEnd(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job, e *rules.Event) {
-	hasID := func(job *jobtable.Job) bool { return job.IsOpen() || job.State.IsDead() }
-	if old.ID == "" || !hasID(old) || hasID(job) || e.Kind == rules.Replaced {
+// Follow does what a change of a job means for the mail of its id. The change cannot fail any more, so after an error the messages stay
+// for the next job of the id. It opens no log.
+func Follow(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job, e *rules.Event) {
+	id := cmp.Or(old.ID, job.ID)
+	if id == "" {
 		return
 	}
+	q := p.Queue
+	switch wasOpen, wasDead := old.IsOpen(), old.State.IsDead(); {
+	case !wasOpen && job.IsOpen():
+		if m, _ := find(q, id); m.topic != nil {
+			_ = m.inherit(q, old, job)
+		}
+	case wasOpen && job.State.IsDead():
+		_ = NoteSentToDead(q, id)
+	case (wasOpen || wasDead) && !job.IsOpen() && !job.State.IsDead():
+		dropKept(p, old, job)
+		if e.Kind != rules.Replaced {
+			closeIfLast(p, registry, old, job, e)
+		}
+	}
+}
+
+// dropKept reports the fatal messages of a job that has ended. They go with its other notes.
+func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
+	if kept, _ := keptMessages(p, old); len(kept) > 0 {
+		warnOfUnread(p.Queue, old.ID, int64(len(kept)))
+		addToTimeline(p, job, eventsOf(kept, p.Queue.Settings.KeepValues))
+	}
+}
+
+// closeIfLast drops the unread messages of an id whose last job has ended. They go to the log and to the job's timeline.
+func closeIfLast(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job, e *rules.Event) {
 	q := p.Queue
 	m, _ := find(q, old.ID)
 	if m.topic == nil {
@@ -66,18 +103,33 @@ func NoteEnd(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job
 	if goesOn || err != nil {
 		return
 	}
-
-	q.Drops.Warn("job has ended without reading its messages", "queue", q.Name, "id", old.ID, "messages", m.Messages)
-	events, eventsErr := m.events(q.Settings.KeepValues)
-	totals, err := notes.TotalsOf(p, job)
-	if cmp.Or(eventsErr, err) == nil && (job.State == jobtable.Finished || job.Is(jobtable.HasNotes)) {
-		job.Set(jobtable.HasNotes)
-		for _, event := range events {
-			timeline.Add(p, job.Offset, &totals, event)
-		}
-		p.Table.SetNoteTotals(job.Offset, totals)
+	if events, err := m.events(q.Settings.KeepValues); err == nil {
+		addToTimeline(p, job, events)
 	}
-	m.topic.Jobs.CloseMailbox(old.ID, m.Mailbox)
+	m.close(q)
+}
+
+// close drops the messages.
+func (m *mailbox) close(q *ledger.Queue) {
+	warnOfUnread(q, m.id, m.Messages)
+	m.topic.Jobs.CloseMailbox(m.id, m.Mailbox)
 	q.MarkUnsaved(m.topic)
 	m.topic.Partitions[0].NeedsMaintenance() // for Tidy
+}
+
+func warnOfUnread(q *ledger.Queue, id string, messages int64) {
+	q.Drops.Warn("job has ended without reading its messages", "queue", q.Name, "id", id, "messages", messages)
+}
+
+// addToTimeline gives events to a job that has just ended, as far as that is possible.
+func addToTimeline(p *ledger.Partition, job *jobtable.Job, events []jobtable.Event) {
+	totals, err := notes.TotalsOf(p, job)
+	if err != nil || job.State != jobtable.Finished && !job.Is(jobtable.HasNotes) {
+		return
+	}
+	job.Set(jobtable.HasNotes)
+	for _, event := range events {
+		timeline.Add(p, job.Offset, &totals, event)
+	}
+	p.Table.SetNoteTotals(job.Offset, totals)
 }

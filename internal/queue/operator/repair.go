@@ -154,7 +154,7 @@ func (o *Operator) checkRevivable(p *ledger.Partition, job *jobtable.Job) error 
 }
 
 func removeMessage(p *ledger.Partition, job *jobtable.Job, r *Repair) error {
-	message, err := mail.Peek(p.Queue, job.ID, r.Name, r.Message)
+	message, err := mail.Peek(p, job, r.Name, r.Message)
 	switch {
 	case message == nil:
 		return cmp.Or(err, notes.Refuse("the box %.100q has no such message", r.Name))

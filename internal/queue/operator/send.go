@@ -72,8 +72,13 @@ func (o *Operator) deliverTo(holder ids.Holder, letter *mail.Letter) error {
 		return err
 	}
 	number, err := o.post.Deliver(o.queue, p.Topic, letter)
-	if err == nil {
-		_ = notes.AddEvent(p, &job, jobtable.Event{Kind: jobtable.EventMessage, Box: letter.Box, Message: number}) // the letter counts
+	if err != nil {
+		return err
 	}
-	return err
+	// The letter counts, even if these fail.
+	_ = notes.AddEvent(p, &job, jobtable.Event{Kind: jobtable.EventMessage, Box: letter.Box, Message: number})
+	if job.State.IsDead() {
+		_ = mail.NoteSentToDead(o.queue, letter.ID)
+	}
+	return nil
 }

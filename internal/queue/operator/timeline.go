@@ -98,7 +98,7 @@ func withEnd(events []jobtable.Event, job *query.Job) []jobtable.Event {
 func (o *Operator) presentEvents(p *ledger.Partition, job *query.Job, isFinished bool) (events []jobtable.Event, err error) {
 	status := &job.Status
 	if !isFinished && status.ID != "" && !status.Is(jobtable.Cancelled) {
-		events, err = o.unreadEvents(status)
+		events, err = o.unreadEvents(p, status)
 	}
 	if l := o.leases.At(p.Key(status.Offset)); l != nil && !isFinished {
 		events = append(events, l.Events()...)
@@ -106,13 +106,14 @@ func (o *Operator) presentEvents(p *ledger.Partition, job *query.Job, isFinished
 	return events, err
 }
 
-// unreadEvents leaves out the messages of a dead job whose id an open job has, since that one will read them.
-func (o *Operator) unreadEvents(job *jobtable.Job) ([]jobtable.Event, error) {
-	if job.State.IsDead() {
-		holder, err := o.ids.OpenHolder(job.ID)
-		if err != nil || holder.Partition != nil {
-			return nil, err
-		}
+// unreadEvents leaves out the mail of a dead job's id if an open job has that, since that one will read it.
+func (o *Operator) unreadEvents(p *ledger.Partition, job *jobtable.Job) ([]jobtable.Event, error) {
+	if !job.State.IsDead() {
+		return mail.UnreadEvents(p, job, true)
 	}
-	return mail.UnreadEvents(o.queue, job.ID, true)
+	holder, err := o.ids.OpenHolder(job.ID)
+	if err != nil {
+		return nil, err
+	}
+	return mail.UnreadEvents(p, job, holder.Partition == nil)
 }

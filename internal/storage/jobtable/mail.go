@@ -13,6 +13,8 @@ type Mailbox struct {
 	Number      int64
 	Messages    int64
 	LastMessage int64 // the highest Message.Number so far
+	// DeadUpTo is the number up to which the messages were sent to a job that is dead now, or 0. A keeper of 306ef90d drops it.
+	DeadUpTo int64
 }
 
 // HasMail reports whether an id may have a mailbox. Once that is so, it stays so in this process, since finding out that none is left
@@ -34,6 +36,9 @@ func (t *Topic) Mailbox(id string) (m Mailbox, found bool, err error) {
 func decodeMailbox(v []byte) (Mailbox, error) {
 	r := reader{rest: v}
 	m := Mailbox{Number: r.upTo(math.MaxInt64), Messages: r.number(), LastMessage: r.upTo(maxOffset)}
+	if len(r.rest) > 0 {
+		m.DeadUpTo = r.upTo(maxOffset)
+	}
 	if r.failed {
 		return Mailbox{}, corrupt("mailbox of a job", v)
 	}
@@ -44,9 +49,13 @@ func decodeMailbox(v []byte) (Mailbox, error) {
 func (t *Topic) SetMailbox(id string, m Mailbox) {
 	if m.Messages <= 0 {
 		t.buffered.delete(string(kindMailbox) + id)
-	} else {
-		t.enlist(mailboxList, id, appendVarints(nil, m.Number, m.Messages, m.LastMessage))
+		return
 	}
+	v := appendVarints(nil, m.Number, m.Messages, m.LastMessage)
+	if m.DeadUpTo != 0 {
+		v = appendVarints(v, m.DeadUpTo)
+	}
+	t.enlist(mailboxList, id, v)
 }
 
 // CloseMailbox takes a mailbox from its id. RemoveClosedMail removes its contents.
@@ -176,6 +185,58 @@ func decodeMessage(key string, v []byte) (Message, error) {
 	message.Box = key[boxAt : len(key)-8]
 	message.Number = numberAt(key[len(key)-8:], 0)
 	return message, nil
+}
+
+// FatalMessage is a message of which a job has died. It is in the box of the id until another job has that, and then only in this note.
+type FatalMessage struct {
+	Message      // without IsMoved, only its Box and its Number
+	IsMoved bool // it has left its box
+}
+
+func (m *FatalMessage) noteName() string { return numberName(m.Number) + m.Box }
+
+// Note returns the note in which a job keeps the message.
+func (m *FatalMessage) Note() Note {
+	n := Note{Kind: fatalMessageNote, Name: m.noteName()}
+	if m.IsMoved {
+		n.Value = append(appendVarints(nil, m.Time), m.Value...)
+	}
+	return n
+}
+
+// FatalMessages returns those of a job, the oldest first. There is at most one for each death and box.
+func (t *Table) FatalMessages(offset int64) (messages []FatalMessage, err error) {
+	scanErr := t.ScanNotes(offset, Note{Kind: fatalMessageNote}, fatalMessageNote, func(_ NoteKind, name, value []byte) (more bool) {
+		var m FatalMessage
+		m, err = decodeFatalMessage(string(name), value)
+		messages = append(messages, m)
+		return err == nil
+	})
+	if err := cmp.Or(scanErr, err); err != nil {
+		return nil, err
+	}
+	return messages, nil
+}
+
+// RemoveFatalMessage removes the note of one.
+func (t *Table) RemoveFatalMessage(offset int64, m *FatalMessage) {
+	t.RemoveNote(offset, fatalMessageNote, m.noteName())
+}
+
+func decodeFatalMessage(name string, v []byte) (FatalMessage, error) {
+	const boxAt = 8
+	r := reader{rest: v}
+	m := FatalMessage{IsMoved: len(v) > 0}
+	if m.IsMoved {
+		m.Time = r.number()
+		m.Value = append([]byte{}, r.rest...)
+	}
+	if r.failed || len(name) <= boxAt {
+		return FatalMessage{}, corrupt("message of a dead job", v)
+	}
+	m.Number = numberAt(name, 0)
+	m.Box = name[boxAt:]
+	return m, nil
 }
 
 // SendKey is the hash of the key by which a repeated message is known.

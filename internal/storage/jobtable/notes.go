@@ -39,6 +39,8 @@ const (
 	UndoTokenNote NoteKind = 14
 	// roundNote holds a Round.
 	roundNote NoteKind = 15
+	// fatalMessageNote holds a FatalMessage.
+	fatalMessageNote NoteKind = 22
 
 	// These stand under tableNotes, as do successorNote and overdueNote.
 	endingList      NoteKind = 16
@@ -301,6 +303,8 @@ func checkNote(key, value []byte) (err error) {
 		_, err = decodeVerdict(value)
 	case roundNote:
 		_, err = decodeRound(value)
+	case fatalMessageNote:
+		_, err = decodeFatalMessage(name, value)
 	case endingList:
 		_, err = decodeEnding(name, value)
 	case deadlineList, windowEndList, timelineAgeList:

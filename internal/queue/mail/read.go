@@ -1,0 +1,75 @@
+package mail
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// Unread is a message that a job can read. It is valid while the lock is held.
+type Unread struct {
+	jobtable.Message
+	keptBy ledger.Key // the job in whose notes it is; without a partition, it is in its box
+
+	mailbox mailbox
+	box     jobtable.Box
+}
+
+// Peek returns the oldest message that a job has in a box, or with a number that one. It returns nil if there is none.
+func Peek(p *ledger.Partition, job *jobtable.Job, box string, number int64) (*Unread, error) {
+	kept, err := keptMessages(p, job)
+	if err != nil {
+		return nil, err
+	}
+	for _, message := range kept {
+		if message.Box == box && (number == 0 || number == message.Number) {
+			return &Unread{Message: message, keptBy: p.Key(job.Offset)}, nil
+		}
+	}
+	return peekInBox(p.Queue, job.ID, box, number)
+}
+
+// peekInBox is Peek for the messages that belong to the id.
+func peekInBox(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
+	m, err := find(q, id)
+	if m.topic == nil || len(box) > MaxBoxName {
+		return nil, err
+	}
+	u := &Unread{mailbox: m}
+	if u.box, err = m.topic.Jobs.Box(&m.Mailbox, box); u.box.Messages == 0 {
+		return nil, err
+	}
+	var ok bool
+	if u.Message, ok, err = m.topic.Jobs.MessageFrom(&m.Mailbox, box, u.box.From); ok {
+		u.box.From = u.Number
+	}
+	if ok && number > u.Number {
+		u.Message, ok, err = m.topic.Jobs.MessageFrom(&m.Mailbox, box, number)
+	}
+	if !ok || number != 0 && number != u.Number {
+		return nil, err
+	}
+	return u, nil
+}
+
+// Take is Remove for a message that a handler has received. It warns of one that was meant for another job.
+func (u *Unread) Take(q *ledger.Queue) {
+	if u.Number <= u.mailbox.DeadUpTo {
+		q.Drops.Warn("job reads a message that was sent to an earlier job of its id, which has died", "queue", q.Name, "id", u.mailbox.id,
+			"box", u.Box, "sent", time.UnixMilli(u.Time))
+	}
+	u.Remove(q)
+}
+
+// Remove takes the message out of its box, or out of the notes of its job.
+func (u *Unread) Remove(q *ledger.Queue) {
+	if p := u.keptBy.Partition; p != nil {
+		p.Table.RemoveFatalMessage(u.keptBy.Offset, &jobtable.FatalMessage{Message: u.Message})
+		p.MarkUnsaved()
+		q.Edits++
+		return
+	}
+	u.mailbox.topic.Jobs.RemoveMessage(&u.mailbox.Mailbox, &u.Message)
+	u.mailbox.count(q, u.Box, u.box, -1, u.Value)
+}
