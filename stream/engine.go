@@ -186,6 +186,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 	e.mu.queueTxns = map[string]*queueTxns{}
 	b.Injection.Clients = harness{e}
 	b.Queues().SetUndoProducer(e.produceUndo)
+	b.Queues().SetStartProducer(e.produceStart)
 	if writer := b.Remote.Writer(); writer != nil {
 		go e.closeWhenTakenOver(writer)
 	}

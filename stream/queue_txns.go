@@ -39,7 +39,7 @@ type queueTxns struct {
 	}
 }
 
-// txnPin is the change of a queue that goes with some records: a *lease.Pin, or an *unwind.Pin.
+// txnPin is the change of a queue that goes with some records: a *lease.Pin, an *unwind.Pin or a *mail.Pin.
 type txnPin interface {
 	Link(places []ledger.Place) error
 	NeedsFlush() bool
@@ -50,11 +50,11 @@ type txnPin interface {
 	Resolve(isCommitted bool) error
 }
 
-// txnCall is one call of Finish or Save, or an undo.
+// txnCall is one call of Finish or Save, an undo, or the start of a message.
 type txnCall struct {
 	pin     txnPin
 	records []Record
-	linked  []int // the indexes of the records that are children or next rounds
+	linked  []int // the indexes of the records that are children, next rounds or starts
 	result  chan error
 
 	observed observedCall

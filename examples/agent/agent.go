@@ -69,12 +69,13 @@ func Open(ctx context.Context, c stream.Client, s Services) (*Agent, error) {
 	return a, nil
 }
 
-// Say puts a question into a chat, and begins the chat unless it is open. A repeated request is dropped.
+// Say puts a question into a chat. It begins the chat if that is not open, or is just timing out. A repeated request is dropped.
 func (a *Agent) Say(ctx context.Context, tenant, chat, request, question string) error {
-	if _, err := Turn.Enqueue(ctx, a.Queue, Chat{Tenant: tenant}, stream.JobID(chat)); err != nil {
+	first, err := Turn.Record(a.Queue, Chat{Tenant: tenant}, stream.JobID(chat))
+	if err != nil {
 		return err
 	}
-	return job.Send(ctx, a.Queue, chat, "questions", request, question)
+	return job.SendOrStart(ctx, a.Queue, first, "questions", request, question)
 }
 
 // Draft returns the answer that waits for its approval, if there is one.

@@ -101,6 +101,28 @@ func TestAnswerWithoutApprovalIsRefunded(t *testing.T) {
 	})
 }
 
+// A question comes while no worker runs, and after its chat has run out of patience. A new chat answers it.
+func TestQuestionToAChatThatHasTimedOut(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx, services := t.Context(), newMock()
+		agent, err := Open(ctx, eng, services)
+		check(t, err)
+		stop := streamtest.Go(t, agent.Run)
+		check(t, agent.Say(ctx, "acme", "chat", "request-1", "tabs"))
+		check(t, agent.Approve(ctx, "chat", 1))
+		time.Sleep(time.Minute)
+		stop()
+
+		time.Sleep(patience)
+		check(t, agent.Say(ctx, "acme", "chat", "request-2", "spaces"))
+		streamtest.Go(t, agent.Run)
+		time.Sleep(time.Minute)
+		if draft, _, err := agent.Draft(ctx, "chat"); !strings.Contains(draft, "spaces") {
+			t.Errorf("the draft is %q: %v", draft, err)
+		}
+	})
+}
+
 // timedModel notes when the model is called about the topic "busy".
 type timedModel struct {
 	*mock

@@ -66,7 +66,7 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
 
-	// SendMessage is job.Send.
+	// SendMessage is job.Send, or for a letter with a start job.SendOrStart.
 	SendMessage(ctx context.Context, queue string, letter mail.Letter) error
 	// RepairJob is Rewind, or another operator.Repair.
 	RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error)

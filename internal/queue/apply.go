@@ -74,7 +74,7 @@ func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	p.trackCandidate(job)
 	keys.TrackOverdue(p.Partition, old, job)
 	q.unwinder.Follow(p.Partition, old, job, e)
-	mail.Follow(p.Partition, q.ids, old, job, e)
+	mail.Follow(p.Partition, q.starter, old, job, e)
 	p.followEnd(old, job, e)
 
 	switch job.State {

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -63,6 +64,7 @@ type Coordinator struct {
 	beganAt int64 // wall clock in ms
 	cache   *records.Cache
 	undos   atomic.Pointer[func(*unwind.Pin) error] // see SetUndoProducer
+	starts  atomic.Pointer[func(*mail.Pin) error]   // see SetStartProducer
 	admin   chans.Mutex                             // held to create, delete and close queues
 	mu      struct {
 		sync.Mutex
@@ -154,6 +156,16 @@ func (c *Coordinator) SetUndoProducer(produce func(*unwind.Pin) error) { c.undos
 
 func (c *Coordinator) produceUndo(pin *unwind.Pin) error {
 	if produce := c.undos.Load(); produce != nil {
+		return (*produce)(pin)
+	}
+	return errors.Join(kafka.ErrUnsupported, pin.Resolve(false))
+}
+
+// SetStartProducer precedes the first member of a queue; see mail.NewStarter.
+func (c *Coordinator) SetStartProducer(produce func(*mail.Pin) error) { c.starts.Store(&produce) }
+
+func (c *Coordinator) produceStart(pin *mail.Pin) error {
+	if produce := c.starts.Load(); produce != nil {
 		return (*produce)(pin)
 	}
 	return errors.Join(kafka.ErrUnsupported, pin.Resolve(false))

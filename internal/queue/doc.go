@@ -30,7 +30,7 @@
 //	member      the callers that ask for jobs: receivers, pools, external workers and Kafka clients, with their requests and rates
 //	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions
 //	unwind      what follows a cancelling: the job's descendants and its undos; and deadlines
-//	mail        the messages of ids
+//	mail        the messages of ids, and the jobs that they start
 //	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
 //	keys        what a key allows: its slots, its rate, and the line for them
 //	kinds       which worker runs which kinds, and the lines of jobs that wait for theirs
@@ -95,7 +95,8 @@
 //   - A numbered lease ends only by its holder or by its time, not with its member or this process.
 //   - A pinned lease does not end. So a voucher in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken, or its rate is used up.
-//   - No descendant of a job starts once that has been cancelled with its tree. An undo is enqueued once.
+//   - No descendant of a job starts once that has been cancelled with its tree. An undo is enqueued once, and a message
+//     starts at most one job.
 //   - At most one open job has a given id, and the id leads to it.
 //   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone. It takes
 //     three crashes, of this process or of workers of Run.
@@ -105,7 +106,7 @@
 //     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.
 //
 // Goroutines: a queue has a dispatcher while it has members or work, a copier while dead jobs lack their copies, and one for each
-// log sync or undo that it waits for. An idle queue without waiting jobs has no timer.
+// log sync, undo or start that it waits for. An idle queue without waiting jobs has no timer.
 //
 // Locks: Coordinator.admin, then the lock of the queue's ledger, then whatever Host and Log take. The queue's lock is released
 // for the syncs of rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves,

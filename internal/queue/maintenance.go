@@ -27,7 +27,7 @@ func (q *Queue) listTasks() {
 	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry, keys.EndWindow})
 	all := slices.Concat(ofScan, []task{
 		q.notes.PassOnReport, q.notes.CheckLink, q.notes.CheckParent, q.ids.ForgetExpired, history.ForgetExpired,
-		history.ForgetTimeline, mail.Tidy, q.kinds.Sweep, indexKeys,
+		history.ForgetTimeline, mail.Tidy, q.starter.Advance, q.kinds.Sweep, indexKeys,
 		func(p *ledger.Partition) (bool, error) { return own(p).checkCompacted() },
 	})
 	q.tasks = [...][]task{query.TasksOfGet: ofGet, query.TasksOfScan: ofScan, query.AllTasks: all}
@@ -93,7 +93,7 @@ func (p *partition) arm() {
 
 	at := min(p.nextStart(), history.NextExpiry(p.Partition), q.ids.NextExpiry(p.Partition), q.kinds.NextTask(p.Partition))
 	byWallClock := min(keys.NextWindowEnd(p.Partition), q.unwinder.NextTask(p.Partition))
-	at = min(at, byWallClock)
+	at = min(at, byWallClock, q.starter.NextTask())
 	if q.ledger.Settings.KeepDead > 0 {
 		at = min(at, p.FirstKeptUntil(jobtable.Dead.Index(), q.ledger.Settings.KeepDead))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/operator"
@@ -29,6 +30,7 @@ func (q *Queue) addParts() {
 	q.history = history.New(q.ledger, c.options.HistoryGrew, historyOf)
 	q.notes = notes.New(&q.leases, &q.unwinder, q.history, notesOf)
 	q.unwinder.Init(q.ledger, unwind.Parts{Leases: &q.leases, Notes: q.notes, IDs: q.ids, Produce: c.produceUndo}, unwindOf)
+	q.starter = mail.NewStarter(q.ledger, q.ids, c.produceStart)
 	q.copier = deadletter.New(q.ledger, c.options.Host.Copy, copierOf)
 	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Kinds: q.kinds, Poison: &q.poison, Totals: &q.totals})
 	q.members = member.NewSet(q.ledger, core{q}, &q.leases, q.kinds, &q.poison)
@@ -38,7 +40,8 @@ func (q *Queue) addParts() {
 	q.Intake = intake.New(q.ledger, q.Reader, q.ids, intakeOf)
 	q.Waits = wait.New(q.ledger, q.Reader, &q.leases, q.members.OtherWorkers)
 	q.Operator = operator.New(q.ledger, operator.Parts{
-		Reader: q.Reader, Leases: &q.leases, Notes: q.notes, IDs: q.ids, Unwinder: &q.unwinder, Totals: &q.totals,
+		Reader: q.Reader, Leases: &q.leases, Notes: q.notes, IDs: q.ids, Unwinder: &q.unwinder, Starter: q.starter,
+		Totals: &q.totals,
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/operator"
@@ -44,6 +45,7 @@ type Queue struct {
 	kinds    *kinds.Registry
 	notes    *notes.Book
 	unwinder unwind.Unwinder
+	starter  *mail.Starter
 	history  *history.History
 	copier   *deadletter.Copier
 	poison   poison.Candidates

@@ -352,6 +352,19 @@ func TestGuideMail(t *testing.T) {
 	})
 }
 
+func TestGuideSendOrStart(t *testing.T) {
+	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
+		r.handleCart(q)
+		r.start()
+		for _, requestID := range []string{"1", "1", "2"} {
+			cart, err := Cart.Record(q, nil, stream.JobID("cart-7"))
+			check(err)
+			check(job.SendOrStart(ctx, q, cart, "items", requestID, "milk"))
+		}
+		kit.Eq(r, "items", kit.Must(job.ResultOf[[]string](ctx, q, "cart-7"))(r), []string{"milk", "milk"})
+	})
+}
+
 func TestGuideCartIsCancelledInItsThirdRound(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
 		r.handleCart(q)

@@ -11,11 +11,13 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // Send durably puts a value into a mailbox of the job with this id, as JSON, and wakes the job. Receive takes it from there. The job has
 // to be open or dead. Its mail belongs to the id, so unread messages pass to its next round or its replacement. If there is none, they are
-// logged, and shown in its timeline.
+// logged, and shown in its timeline; SendOrStart has a job started for them instead.
 //
 // A message whose key the box has had within a day is dropped, which is no error, also if the job has ended since. So with a key, Send
 // can be repeated after any error. "" is no key.
@@ -26,16 +28,57 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 	if err := checkID(q, id); err != nil {
 		return err
 	}
+	return send(ctx, q, mail.Letter{ID: id, Box: box, Key: key}, value)
+}
+
+// SendOrStart is Send for a message that must not be left without a job; Temporal calls this signal-with-start. start is a record from
+// Kind.Record with a stream.JobID, and the message goes to that id. The queue enqueues start
+//
+//   - if the id has no open job, and the call then returns once that is durable. As for Enqueue, a dead job does not count;
+//   - or later, if the id's job succeeds without a next round, and has not read the message.
+//
+// QueueConfig.DedupWindow does not apply. A message starts at most one job, and several that wait start only one at a time. It starts
+// none because its job is cancelled or dies. If the job that it has started does not read it either, it is logged as for Send.
+//
+// A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, it is accepted again: it starts
+// a job if it came from Send, and otherwise reaches only a job that is open.
+//
+// The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored.
+//
+// Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box, and gives stream.ErrRecordTooLarge
+// above 1 MiB, stream.ErrInvalidRecord without an id or with stream.Replace, and stream.ErrInvalidConfig in a topic that is not the
+// queue's. stream.ErrUnsupported says that the process that runs the queue has to be upgraded first.
+func SendOrStart[T any](ctx context.Context, q *Queue, start stream.Record, box, key string, value T) error {
+	if q == nil {
+		return errNilQueue
+	}
+	ctx = usercode.OrBackground(ctx)
+	if err := q.checkTopic(string(lastHeader(start.Headers, stream.HeaderKind)), start.Topic); err != nil {
+		return err
+	}
+	placed, err := q.choosePartitions(ctx, []stream.Record{start})
+	if err != nil {
+		return err
+	}
+	record := &jobtable.StartRecord{Topic: start.Topic, Partition: -1, Key: start.Key, Value: start.Value, Headers: start.Headers}
+	if placed[0].Offset == client.KeepsPartition {
+		record.Partition = max(placed[0].Partition, -1)
+	}
+	id := string(lastHeader(start.Headers, stream.HeaderJobID))
+	return send(ctx, q, mail.Letter{ID: id, Box: box, Key: key, Start: record}, value)
+}
+
+// send sends a letter with this value.
+func send[T any](ctx context.Context, q *Queue, letter mail.Letter, value T) error {
 	backend, err := internals.BackendOfJobs(q.jobs)
 	if err != nil {
 		return err
 	}
-	letter := mail.Letter{ID: id, Box: box, Key: key}
 	if letter.Value, err = encode(&value); err == nil {
 		err = letter.Check()
 	}
 	if err != nil {
-		return fmt.Errorf("message to box %.100q: %w", box, err)
+		return fmt.Errorf("message to box %.100q: %w", letter.Box, err)
 	}
 	return backend.SendMessage(usercode.OrBackground(ctx), q.config.Group, letter)
 }

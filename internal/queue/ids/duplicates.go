@@ -109,6 +109,13 @@ func (r *Registry) isBlockedBy(p, other *ledger.Partition, id string, owner *job
 		}
 	}
 	isInWindow := owner.List == jobtable.AcceptedIDs && q.IsInWindow(owner.Time, at.wall)
+	if isInWindow && rec != nil {
+		isStart, err := r.isStart(p, rec.Offset, id)
+		if err != nil {
+			return false, err
+		}
+		isInWindow = !isStart
+	}
 	return at.event <= owner.Event || isInWindow, nil
 }
 

@@ -106,6 +106,25 @@ func (r *Registry) ExpectNextRound(p *ledger.Partition, offset int64, of *jobtab
 	return nil
 }
 
+// ExpectStart notes that the record at an offset is the job that a message starts. It is stored like a next round. But the record
+// replaces no job, and only DedupWindow does not apply to it.
+func (r *Registry) ExpectStart(p *ledger.Partition, offset int64, id string) error {
+	if err := r.LoadSuccessorsOf(p); err != nil {
+		return err
+	}
+	r.of(p).successors.Expect(jobtable.Successor{Offset: offset, ID: id, IsNextRound: true})
+	return nil
+}
+
+// isStart reports whether ExpectStart has been called for a record that replaces no job.
+func (r *Registry) isStart(p *ledger.Partition, offset int64, id string) (bool, error) {
+	if err := r.LoadSuccessorsOf(p); err != nil {
+		return false, err
+	}
+	expected := r.of(p).successors.At(offset, id)
+	return expected.IsNextRound && !expected.IsSuperseded, nil
+}
+
 // Announce follows the producing of a record that replaces the job with an id. LoadSuccessorsOf must have succeeded.
 func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error {
 	job, err := p.Table.Get(offset)

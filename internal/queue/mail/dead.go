@@ -36,16 +36,15 @@ func NoteSentToDead(q *ledger.Queue, id string) error {
 func (m *mailbox) setDeadUpTo(q *ledger.Queue, number int64) {
 	if m.DeadUpTo != number {
 		m.DeadUpTo = number
-		m.topic.Jobs.SetMailbox(m.id, m.Mailbox)
-		q.MarkUnsaved(m.topic)
+		m.store(q)
 	}
 }
 
 // inherit passes a mailbox to a job that has just got its id, or got it back. The dead jobs of the id keep their fatal messages.
-func (m *mailbox) inherit(q *ledger.Queue, old, job *jobtable.Job) error {
-	// A job that is neither a next round nor a replacement finds mail only after a death, which 306ef90d has not noted.
-	mayFollowDeath := !job.Is(jobtable.Replaces)
-	if m.DeadUpTo == 0 && !mayFollowDeath {
+// isUnexpected says that it is no next round, replacement or start. Such a job finds mail only after a death, which a keeper of
+// 306ef90d has not noted.
+func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool) error {
+	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil
 	}
 	dead, err := deadJobsOf(q, m.id)

@@ -1,16 +1,15 @@
 // Package mail keeps the messages that are sent to an id. They belong to the id and not to a job, so a next round or a replacement
 // finds them without any move. They go when a job ends and no other takes its id.
 // A message of which a job has died is the exception: it stays with that job (dead.go).
+// A message may bring the record of a job, to be enqueued if no other job reads it (start.go, starter.go).
 //
 // The mail of an id is in one of the queue's topics: that of the job that had the id at the first message.
 //
-// The package owns the mailboxes and the keys of messages in the topics. Of a job it changes only that it has notes. Everything in it
-// needs the queue's lock.
+// The package owns the mailboxes, the starts and the keys of messages in the topics. Of a job it changes only that it has notes.
+// Everything in it needs the queue's lock, unless it says otherwise.
 package mail
 
 import (
-	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -26,7 +25,8 @@ const (
 	MaxBoxName     = jobtable.MaxID // bytes
 	MaxKey         = 1024           // bytes
 	MaxBoxMessages = 10_000
-	MaxBoxBytes    = 16 << 20
+	MaxBoxBytes    = 16 << 20           // of its messages and their starts
+	MaxStart       = notes.MaxStepValue // bytes of the record that a message may start
 	// KeyMemory is how long a repeated key is known.
 	KeyMemory = 24 * time.Hour
 )
@@ -36,6 +36,8 @@ type Letter struct {
 	ID, Box string
 	Key     string // "": none
 	Value   []byte
+	// Start, if set, is enqueued if the id has no open job, or if its job succeeds with the message unread; see Starter.
+	Start *jobtable.StartRecord
 }
 
 // Check returns an error unless the letter is within the limits. It needs no lock.
@@ -46,13 +48,10 @@ func (l *Letter) Check() error {
 	case len(l.Key) > MaxKey:
 		return fmt.Errorf("%w: the key of a message has %d bytes, the limit is %d", kafka.ErrInvalidRecord, len(l.Key), MaxKey)
 	}
-	return notes.CheckValue("the message", l.Value, notes.MaxValue)
-}
-
-func (l *Letter) sendKey() (k jobtable.SendKey) {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.ID, l.Box, l.Key))
-	copy(k[:], sum[:])
-	return k
+	if err := notes.CheckValue("the message", l.Value, notes.MaxValue); err != nil {
+		return err
+	}
+	return l.checkStart()
 }
 
 // mailbox is that of an id, with its topic.
@@ -71,36 +70,14 @@ func find(q *ledger.Queue, id string) (m mailbox, err error) {
 	return m, err
 }
 
-// IsRepeat reports whether a letter with the same key has come within KeyMemory.
-func IsRepeat(q *ledger.Queue, l *Letter) (bool, error) {
-	if l.Key == "" {
-		return false, nil
-	}
-	var sentAt int64
-	t, err := q.FindTopic(func(t *jobtable.Topic) (found bool, err error) {
-		sentAt, found, err = t.SentAt(l.sendKey())
-		return found, err
-	})
-	if t == nil || !hasExpired(q, sentAt) {
-		return t != nil, err
-	}
-	t.Jobs.RemoveSendKey(l.sendKey(), sentAt)
-	q.MarkUnsaved(t)
-	return false, nil
-}
-
-func hasExpired(q *ledger.Queue, sentAt int64) bool {
-	return kafka.Elapsed(sentAt, q.Now.Wall) >= KeyMemory
-}
-
 // Post numbers the messages of one queue. The zero value is ready.
 type Post struct{ lastNumber int64 }
 
-// Deliver stores a letter that is no repeat, and returns its number. A new mailbox goes to the topic, which is loaded.
-// Errors: kafka.ErrBufferFull, ErrDiskFull. After an error nothing has changed.
-func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter) (number int64, _ error) {
+// Deliver stores a letter that is no repeat, and returns its number. earlier is the result of Screen. A new mailbox goes to the topic,
+// which is loaded. Errors: kafka.ErrBufferFull, ErrDiskFull. After an error nothing has changed.
+func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter, earlier *Earlier) (number int64, _ error) {
 	m, err := find(q, l.ID)
-	if err := cmp.Or(err, notes.CheckRoom(q, "message to the box", l.Box)); err != nil {
+	if err != nil {
 		return 0, err
 	}
 	var box jobtable.Box
@@ -109,34 +86,56 @@ func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter) (numbe
 	} else if box, err = m.topic.Jobs.Box(&m.Mailbox, l.Box); err != nil {
 		return 0, err
 	}
-	if box.Messages >= MaxBoxMessages || box.Bytes+int64(len(l.Value)) > MaxBoxBytes {
-		return 0, fmt.Errorf("%w: the box %q of job %q has %d unread messages with %d bytes", kafka.ErrBufferFull, l.Box, l.ID,
-			box.Messages, box.Bytes)
+	size := int64(len(l.Value)) + l.startSize()
+	if err := checkRoom(q, l, box, 1, size); err != nil {
+		return 0, err
 	}
 
 	// An operator names a message by its number, so a later mailbox of the id should not have that again.
 	now := max(q.Now.Wall, 0)
-	post.lastNumber = max(post.lastNumber+1, m.LastMessage+1, min(now, 1<<50)<<10)
+	post.lastNumber = max(post.lastNumber+1, m.LastMessage+1, min(now, 1<<50)<<timeShift)
 	m.LastMessage = post.lastNumber
 	if box.Messages == 0 {
 		box.From = m.LastMessage
 	}
 	m.topic.Jobs.AddMessage(&m.Mailbox, &jobtable.Message{Box: l.Box, Number: m.LastMessage, Time: q.Now.Wall, Value: l.Value})
+	m.addStart(l, m.LastMessage)
 	if l.Key != "" {
-		m.topic.Jobs.AddSendKey(l.sendKey(), now)
+		hasHadStart := l.Start != nil || earlier.HasHadStart()
+		earlier.forget(q)
+		m.topic.Jobs.SetSendKey(l.sendKey(), jobtable.Sent{Time: now, Mailbox: m.Number, Message: m.LastMessage, HasHadStart: hasHadStart})
 	}
-	m.count(q, l.Box, box, 1, l.Value)
+	m.count(q, l.Box, box, 1, size)
 	return m.LastMessage, nil
 }
 
-// count follows the adding or the removal of a message.
-func (m *mailbox) count(q *ledger.Queue, name string, box jobtable.Box, sign int64, value []byte) {
-	box.Messages += sign
-	box.Bytes += sign * int64(len(value))
-	m.Messages += sign
+// timeShift is by how many bits the number of a message is shifted against the wall clock in ms, at least.
+const timeShift = 10
+
+// checkRoom returns an error unless the disk and the letter's box have room for further messages and bytes.
+func checkRoom(q *ledger.Queue, l *Letter, box jobtable.Box, messages, bytes int64) error {
+	if err := notes.CheckRoom(q, "message to the box", l.Box); err != nil {
+		return err
+	}
+	if box.Messages+messages > MaxBoxMessages || box.Bytes+bytes > MaxBoxBytes {
+		return fmt.Errorf("%w: the box %q of job %q has %d unread messages with %d bytes", kafka.ErrBufferFull, l.Box, l.ID,
+			box.Messages, box.Bytes)
+	}
+	return nil
+}
+
+// count adds messages and bytes, which may be negative, to the totals of a box and of its mailbox.
+func (m *mailbox) count(q *ledger.Queue, name string, box jobtable.Box, messages, bytes int64) {
+	box.Messages += messages
+	box.Bytes += bytes
+	m.Messages += messages
 	m.topic.Jobs.SetBox(&m.Mailbox, name, box)
-	m.topic.Jobs.SetMailbox(m.id, m.Mailbox)
+	m.store(q)
 	q.Edits++
+}
+
+func (m *mailbox) store(q *ledger.Queue) {
+	m.topic.Jobs.SetMailbox(m.id, m.Mailbox)
 	q.MarkUnsaved(m.topic)
 }
 
@@ -149,14 +148,19 @@ func Tidy(p *ledger.Partition) (worked bool, err error) {
 	jobs := p.Topic.Jobs
 	removed, err := jobs.RemoveClosedMail(q.Limits.Chunk)
 	if removed == 0 && err == nil {
-		key, sentAt, ok, err := jobs.OldestSendKey()
-		if !ok || !hasExpired(q, sentAt) {
-			return false, err
-		}
-		jobs.RemoveSendKey(key, sentAt)
-		removed = 1
+		removed, err = forgetExpired(q, jobs)
 	}
-	q.Spend(removed * ledger.JobCost)
-	q.MarkUnsaved(p.Topic)
-	return err == nil, err
+	if removed == 0 && err == nil {
+		var isRemoved bool
+		if worked, isRemoved, err = jobs.RemoveStrayStarts(); isRemoved {
+			removed = 1
+		} else if worked {
+			q.Spend(ledger.JobCost)
+		}
+	}
+	if removed > 0 {
+		q.Spend(removed * ledger.JobCost)
+		q.MarkUnsaved(p.Topic)
+	}
+	return worked || removed > 0, err
 }

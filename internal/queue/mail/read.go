@@ -14,6 +14,7 @@ type Unread struct {
 
 	mailbox mailbox
 	box     jobtable.Box
+	start   *jobtable.MessageStart // nil: it has none
 }
 
 // Peek returns the oldest message that a job has in a box, or with a number that one. It returns nil if there is none.
@@ -50,6 +51,9 @@ func peekInBox(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
 	if !ok || number != 0 && number != u.Number {
 		return nil, err
 	}
+	if u.start, err = m.topic.Jobs.StartOf(&m.Mailbox, u.Number); err != nil {
+		return nil, err
+	}
 	return u, nil
 }
 
@@ -70,6 +74,12 @@ func (u *Unread) Remove(q *ledger.Queue) {
 		q.Edits++
 		return
 	}
-	u.mailbox.topic.Jobs.RemoveMessage(&u.mailbox.Mailbox, &u.Message)
-	u.mailbox.count(q, u.Box, u.box, -1, u.Value)
+	jobs := u.mailbox.topic.Jobs
+	jobs.RemoveMessage(&u.mailbox.Mailbox, &u.Message)
+	size := int64(len(u.Value))
+	if u.start != nil {
+		jobs.RemoveStart(u.start)
+		size += u.start.Size
+	}
+	u.mailbox.count(q, u.Box, u.box, -1, -size)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -60,7 +59,7 @@ func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
 
 // Follow does what a change of a job means for the mail of its id. The change cannot fail any more, so after an error the messages stay
 // for the next job of the id. It opens no log.
-func Follow(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job, e *rules.Event) {
+func Follow(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	id := cmp.Or(old.ID, job.ID)
 	if id == "" {
 		return
@@ -69,14 +68,16 @@ func Follow(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job,
 	switch wasOpen, wasDead := old.IsOpen(), old.State.IsDead(); {
 	case !wasOpen && job.IsOpen():
 		if m, _ := find(q, id); m.topic != nil {
-			_ = m.inherit(q, old, job)
+			wasDue, _ := starter.IsDue(id)
+			_ = starter.endDue(id)
+			_ = m.inherit(q, old, !wasDue && !job.Is(jobtable.Replaces))
 		}
 	case wasOpen && job.State.IsDead():
 		_ = NoteSentToDead(q, id)
 	case (wasOpen || wasDead) && !job.IsOpen() && !job.State.IsDead():
 		dropKept(p, old, job)
 		if e.Kind != rules.Replaced {
-			closeIfLast(p, registry, old, job, e)
+			closeIfLast(p, starter, old, job, e)
 		}
 	}
 }
@@ -89,14 +90,24 @@ func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
 	}
 }
 
-// closeIfLast drops the unread messages of an id whose last job has ended. They go to the log and to the job's timeline.
-func closeIfLast(p *ledger.Partition, registry *ids.Registry, old, job *jobtable.Job, e *rules.Event) {
+// closeIfLast drops the unread messages of an id whose last job has ended. They go to the log and to the job's timeline. After a
+// success, one that has a start makes that due instead.
+func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	q := p.Queue
 	m, _ := find(q, old.ID)
 	if m.topic == nil {
 		return
 	}
-	goesOn, err := registry.GoesOn(old.ID, old.State.IsDead())
+	if e.Kind == rules.Accepted {
+		if start, err := m.nextStart(q, 0); start != nil || err != nil {
+			starter.MakeDue(m.topic, old.ID, 0) // it ends without a record if a next round follows
+			return
+		}
+	}
+	if isDue, err := starter.IsDue(old.ID); isDue || err != nil {
+		return
+	}
+	goesOn, err := starter.ids.GoesOn(old.ID, old.State.IsDead())
 	if sabotage.On(sabotage.MailNotPassedOn) {
 		goesOn = goesOn && e.Kind != rules.Accepted
 	}

@@ -82,8 +82,10 @@ func (o *Operator) sweep(ctx context.Context, f query.Filter, order rules.Order)
 	return n, cmp.Or(o.queue.Flush(ctx), err)
 }
 
-// sweepOnce cancels the jobs that are there now. hasEscaped says that one has finished with a transaction instead.
+// sweepOnce cancels the jobs that are there now. hasEscaped says that one has finished with a transaction instead, or that
+// the id has mail, of which a job may have left some that starts another.
 func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep) (n int64, hasEscaped bool, err error) {
+	o.starter.AwaitAll(ctx, f.ID) // a job that a message is about to start must not come after the call
 	if copying, ok := o.queue.Host.(ledger.CopyingHost); ok {
 		err = copying.CatchUp(ctx)
 	}
@@ -94,6 +96,9 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 	more, hasEscaped, waitErr := s.AwaitPinned(ctx)
 	if waitErr != nil {
 		return n, false, kafka.OutcomeUnknown(waitErr)
+	}
+	if f.ID != "" && n+more == 0 && !hasEscaped {
+		hasEscaped, _ = o.HasMail(ctx, f.ID)
 	}
 	return n + more, hasEscaped, err
 }

@@ -31,6 +31,7 @@ type Parts struct {
 	Notes    *notes.Book
 	IDs      *ids.Registry
 	Unwinder *unwind.Unwinder
+	Starter  *mail.Starter
 	Totals   *stats.Totals
 }
 
@@ -42,6 +43,7 @@ type Operator struct {
 	notes    *notes.Book
 	ids      *ids.Registry
 	unwinder *unwind.Unwinder
+	starter  *mail.Starter
 	totals   *stats.Totals
 	post     mail.Post
 }
@@ -50,7 +52,7 @@ type Operator struct {
 func New(q *ledger.Queue, parts Parts) *Operator {
 	return &Operator{
 		queue: q, reader: parts.Reader, leases: parts.Leases, notes: parts.Notes, ids: parts.IDs, unwinder: parts.Unwinder,
-		totals: parts.Totals,
+		starter: parts.Starter, totals: parts.Totals,
 	}
 }
 

@@ -12,8 +12,10 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Send durably puts a letter into its box, unless it is a repeat, and wakes the job with its id.
-// Errors: kafka.ErrUnknownJob, ErrBufferFull, ErrDiskFull; ErrInvalidRecord and ErrRecordTooLarge for the limits.
+// Send durably puts a letter into its box, unless it is a repeat, and wakes the job with its id. If the letter has a start and the id
+// no open job, it returns once a job has been enqueued.
+// Errors: kafka.ErrUnknownJob, ErrBufferFull, ErrDiskFull; ErrInvalidRecord and ErrRecordTooLarge for the limits; ErrInvalidConfig for a
+// start in a topic of another queue.
 func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 	q := o.queue
 	if q.IsReadOnly {
@@ -29,56 +31,89 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 	if err := q.LockWithin(ctx); err != nil {
 		return err
 	}
-	err := o.deliver(letter, noJob)
+	number, err := o.deliver(*letter, noJob)
 	q.UnlockAndSave()
+	if err == nil && letter.Start != nil {
+		err = o.starter.Await(ctx, letter.ID, number)
+	}
 	if err != nil {
 		return err
 	}
 	return q.Flush(ctx)
 }
 
-// deliver follows the lookup of the letter's id, which has returned noJob. The job may have ended since, or begun its next round.
-func (o *Operator) deliver(letter *mail.Letter, noJob error) error {
+// deliver returns the number of the new message, or 0 if the letter is a repeat. noJob is the error of the lookup of the letter's id.
+// The job may have ended since, or begun its next round.
+func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ error) {
 	q := o.queue
-	if isRepeat, err := mail.IsRepeat(q, letter); isRepeat || err != nil {
-		return err
+	needsOpenJob := letter.Start != nil
+	if needsOpenJob {
+		if err := q.CheckTopic(letter.Start.Topic); err != nil {
+			return 0, err
+		}
 	}
-	holder, err := o.ids.OpenHolder(letter.ID)
-	hasSuccessor := o.ids.HasSuccessor(letter.ID)
-	if holder.Partition == nil && err == nil && !hasSuccessor && noJob == nil {
-		holder, err = o.ids.DeadHolder(letter.ID)
+	isRepeat, dropped, err := mail.Screen(q, &letter)
+	if isRepeat || err != nil {
+		return 0, err
 	}
-	switch {
+	if dropped.HasHadStart() {
+		letter.Start = nil
+	}
+
+	holder, holderErr := o.ids.OpenHolder(letter.ID)
+	isDue, err := o.starter.IsDue(letter.ID)
+	switch err := cmp.Or(holderErr, err); {
 	case err != nil:
-		return err
+		return 0, err
 	case holder.Partition != nil:
-		return o.deliverTo(holder, letter)
-	case !hasSuccessor:
-		return cmp.Or(noJob, q.UnknownID(letter.ID))
+		return o.deliverTo(holder, &letter, dropped)
+	case isDue || o.ids.HasSuccessor(letter.ID):
+		return o.deliverAhead(&letter, dropped, false)
+	case letter.Start != nil:
+		return o.deliverAhead(&letter, dropped, true)
+	case needsOpenJob: // the message has had its chance to start a job
+		return 0, nil
+	case noJob != nil:
+		return 0, noJob
 	}
-	home, err := q.FindTopic(func(*jobtable.Topic) (bool, error) { return true, nil })
-	if home == nil {
-		return cmp.Or(err, q.UnknownID(letter.ID))
+	if holder, err = o.ids.DeadHolder(letter.ID); holder.Partition == nil {
+		return 0, cmp.Or(err, q.UnknownID(letter.ID))
 	}
-	_, err = o.post.Deliver(q, home, letter)
-	return err
+	return o.deliverTo(holder, &letter, dropped)
 }
 
-func (o *Operator) deliverTo(holder ids.Holder, letter *mail.Letter) error {
+// deliverAhead stores a letter for a job that has yet to come. With starts, that is the job of the letter's own start.
+func (o *Operator) deliverAhead(letter *mail.Letter, dropped *mail.Earlier, starts bool) (number int64, _ error) {
+	q := o.queue
+	home, err := q.FindTopic(func(*jobtable.Topic) (bool, error) { return true, nil })
+	if home == nil {
+		return 0, cmp.Or(err, q.UnknownID(letter.ID))
+	}
+	if starts {
+		if err := mail.NoteSentToDead(q, letter.ID); err != nil { // no other job can have left the mail that is there
+			return 0, err
+		}
+	}
+	if number, err = o.post.Deliver(q, home, letter, dropped); err == nil && starts {
+		o.starter.MakeDue(home, letter.ID, number)
+	}
+	return number, err
+}
+
+func (o *Operator) deliverTo(holder ids.Holder, letter *mail.Letter, dropped *mail.Earlier) (number int64, _ error) {
 	p := holder.Partition
 	// Waking comes first: it does no harm if the letter is refused, and no commit falls between the two.
 	job, err := o.notes.Wake(p, holder.Job)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	number, err := o.post.Deliver(o.queue, p.Topic, letter)
-	if err != nil {
-		return err
+	if number, err = o.post.Deliver(o.queue, p.Topic, letter, dropped); err != nil {
+		return 0, err
 	}
 	// The letter counts, even if these fail.
 	_ = notes.AddEvent(p, &job, jobtable.Event{Kind: jobtable.EventMessage, Box: letter.Box, Message: number})
 	if job.State.IsDead() {
 		_ = mail.NoteSentToDead(o.queue, letter.ID)
 	}
-	return nil
+	return number, nil
 }

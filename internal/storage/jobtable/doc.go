@@ -14,7 +14,7 @@
 //
 // Besides its jobs, a table has their notes (notes.go) and timelines (event.go), the links of children to their parents
 // (children.go), what is left to do for cancelled jobs (ending.go), and the history of finished jobs (history.go). A Topic has the
-// mail of ids (mail.go).
+// mail of ids (mail*.go).
 // A Translation carries all that over to a copy of the log with other offsets.
 //
 // Invariants

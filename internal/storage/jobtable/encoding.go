@@ -31,6 +31,11 @@ const (
 	kindSendKeyAge    = 't'
 	kindUndoMark      = 'u'
 	kindEndingID      = 'w'
+
+	// And these, which 306ef90d passes over too. Package meta has taken 'x'.
+	kindDueStart       = 'p'
+	kindStart          = 's'
+	kindDroppedMessage = 'z'
 )
 
 // maxOffset keeps sums of stored offsets from overflowing.

@@ -161,8 +161,21 @@ func storeOfAnEnding(t testing.TB) *fakeStore {
 	topic.SetMailbox("i", mailbox)
 	topic.SetBox(&mailbox, "b", Box{Messages: 1, Bytes: 2, From: 3})
 	topic.AddMessage(&mailbox, &message)
-	topic.AddSendKey(SendKey{15: 1}, 2)
-	topic.CloseMailbox("j", Mailbox{Number: 2})
+	sent := Sent{Time: 2, Mailbox: 1, Message: 3, HasHadStart: true}
+	topic.SetSendKey(SendKey{15: 1}, sent)
+	start := MessageStart{Mailbox: 1, Message: 3, Box: "b", Size: 5, SendKey: SendKey{15: 1}, Record: StartRecord{
+		Topic: "t", Partition: -1, Value: []byte("v"), Headers: []kafka.Header{{Key: "h"}},
+	}}
+	topic.AddStart(&start)
+	topic.AddStart(&MessageStart{Mailbox: 1, Message: 4, Box: "b", Size: 5, IsSpent: true})
+	topic.SetDueStart("i", DueStart{Time: 1, From: 3})
+	topic.SetMailbox("k", Mailbox{Number: 3, Messages: 1, LastMessage: 2, DeadUpTo: 2, StartsFrom: 1})
+	topic.AddMessage(&Mailbox{Number: 4}, &message)
+	topic.CloseMailbox("l", Mailbox{Number: 4})
+	kit.Must(topic.RemoveClosedMail(10))(t)
+	fatal := FatalMessage{Message: message, IsMoved: true}
+	table.SetNote(1, fatal.Note())
+	topic.CloseMailbox("j", Mailbox{Number: 5})
 	store.checkpoint(topic)
 
 	gotUndo, _, undoErr := table.NewestUndo(1, "")
@@ -174,6 +187,9 @@ func storeOfAnEnding(t testing.TB) *fakeStore {
 	kit.Eq(t, "ending", gotEnding, ending)
 	kit.Eq(t, "timeline", gotEvents, []Event{call, child})
 	kit.Eq(t, "messages", gotMessages, []Message{message})
+	kit.Eq(t, "start", kit.Must(topic.StartFrom(&mailbox, 0))(t), &start)
+	kit.Eq(t, "start without a message", kit.Must(topic.StartFrom(&mailbox, 4))(t) == nil, true)
+	kit.Eq(t, "fatal messages", kit.Must(table.FatalMessages(1))(t), []FatalMessage{fatal})
 	return store
 }
 
@@ -215,6 +231,8 @@ func TestStoredKeysOfAnEnding(t *testing.T) {
 			"6e 0000000000000001 0b 7ffffffffffffffe": "0275" + place + "08 72",
 			"6e 0000000000000001 0c" + place:          "",
 
+			"6e 0000000000000001 16 0000000000000003 62": "08 76",
+
 			"6e 2000000000000000 10 0000000000000001":                  "02 00 04 08 0269 0272 0263 04 76",
 			"6e 2000000000000000 11 0000000000000005 0000000000000001": "",
 			"6e 2000000000000000 12 0000000000000002 ffffffffffffffff": "",
@@ -223,10 +241,15 @@ func TestStoredKeysOfAnEnding(t *testing.T) {
 			"6e 2000000000000000 15 0000000000000002":                  call + child,
 		},
 		AllPartitions: {
-			"62 69":                  "02 04 06",
-			"63 0000000000000001 62": "02 04 06",
-			"65 0000000000000002":    "",
-			"6b" + sendKey:           "04",
+			"62 69":                                "02 04 06",
+			"63 0000000000000001 62":               "02 04 06",
+			"62 6b":                                "06 02 04 04 02",
+			"65 0000000000000005":                  "",
+			"6b" + sendKey:                         "04 02 06 02",
+			"70 69":                                "02 06",
+			"73 0000000000000001 0000000000000003": "0a 00 0262 20" + sendKey + "01 0274 00 020276 0268 00",
+			"73 0000000000000001 0000000000000004": "0a 02 0262",
+			"7a 0000000000000003 0000000000000004": "",
 			"6d 0000000000000001 01 62 0000000000000003": "08 76",
 			"74 0000000000000002" + sendKey:              "",
 			"75":                                         "",
@@ -365,6 +388,9 @@ func TestCheckKeyRefusesDamage(t *testing.T) {
 		"short mailbox":             {AllPartitions, string(kindMailbox) + "a", "02 02"},
 		"short box":                 {AllPartitions, boxKey(&Mailbox{}, "a"), "02 02"},
 		"message without a number":  {AllPartitions, messagePrefix(&Mailbox{}, "a"), "02"},
+		"short start":               {AllPartitions, new(MessageStart).Key(), "02 00 0262"},
+		"short due start":           {AllPartitions, string(kindDueStart) + "a", "02"},
+		"short dropped message":     {AllPartitions, string(kindDroppedMessage) + "a", ""},
 		"key without a time":        {AllPartitions, SendKey{}.key(), ""},
 		"owner in no list":          {AllPartitions, ownerKey("a"), "0000 0000 0200"},
 		"unknown change":            {AllPartitions, deltaKey(0), "0000"},
@@ -505,4 +531,24 @@ func FuzzReplay(f *testing.F) {
 		store.keys[firstDelta] = string(delta)
 		useDamaged(t, store)
 	})
+}
+
+// 306ef90d stores a key with only its time, and leaves the start of a message that it removes.
+func TestMailOfAnEarlierKeeper(t *testing.T) {
+	kit.Eq(t, "key", kit.Must(decodeSent(unhex("04")))(t), Sent{Time: 2})
+
+	topic, _, err := newFakeStore().open(DefaultLimits, 1)
+	kit.Check(t, err)
+	mailbox := Mailbox{Number: 1}
+	topic.AddMessage(&mailbox, &Message{Box: "b", Number: 2})
+	for number := range int64(4) {
+		topic.AddStart(&MessageStart{Mailbox: 1, Message: number, Box: "b"})
+	}
+	for isChecked := true; isChecked; {
+		isChecked, _, err = topic.RemoveStrayStarts()
+		kit.Check(t, err)
+	}
+	for number := range int64(4) {
+		kit.Eq(t, "the start is left", kit.Must(topic.StartOf(&mailbox, number))(t) != nil, number == 2)
+	}
 }

@@ -125,12 +125,16 @@ const (
 	sendKeyAgeList
 	undoMarkList
 	endingIDList
+	startList
+	dueStartList
+	droppedMessageList
 	topicLists
 )
 
 var topicListKinds = [topicLists]string{
 	mailboxList: string(kindMailbox), closedMailboxList: string(kindClosedMailbox), sendKeyAgeList: string(kindSendKeyAge),
-	undoMarkList: string(kindUndoMark), endingIDList: string(kindEndingID),
+	undoMarkList: string(kindUndoMark), endingIDList: string(kindEndingID), startList: string(kindStart),
+	dueStartList: string(kindDueStart), droppedMessageList: string(kindDroppedMessage),
 }
 
 func (t *Topic) firstListed(i int) (name string, ok bool, err error) {

@@ -13,8 +13,10 @@ type Mailbox struct {
 	Number      int64
 	Messages    int64
 	LastMessage int64 // the highest Message.Number so far
-	// DeadUpTo is the number up to which the messages were sent to a job that is dead now, or 0. A keeper of 306ef90d drops it.
-	DeadUpTo int64
+
+	// A keeper of 306ef90d sets these back to 0.
+	DeadUpTo   int64 // the messages up to this number were sent to a job that is dead now
+	StartsFrom int64 // no message with a lower number has a MessageStart; a scan from there skips the tombstones
 }
 
 // HasMail reports whether an id may have a mailbox. Once that is so, it stays so in this process, since finding out that none is left
@@ -38,6 +40,7 @@ func decodeMailbox(v []byte) (Mailbox, error) {
 	m := Mailbox{Number: r.upTo(math.MaxInt64), Messages: r.number(), LastMessage: r.upTo(maxOffset)}
 	if len(r.rest) > 0 {
 		m.DeadUpTo = r.upTo(maxOffset)
+		m.StartsFrom = r.upTo(maxOffset)
 	}
 	if r.failed {
 		return Mailbox{}, corrupt("mailbox of a job", v)
@@ -52,8 +55,8 @@ func (t *Topic) SetMailbox(id string, m Mailbox) {
 		return
 	}
 	v := appendVarints(nil, m.Number, m.Messages, m.LastMessage)
-	if m.DeadUpTo != 0 {
-		v = appendVarints(v, m.DeadUpTo)
+	if m.DeadUpTo != 0 || m.StartsFrom != 0 {
+		v = appendVarints(v, m.DeadUpTo, m.StartsFrom)
 	}
 	t.enlist(mailboxList, id, v)
 }
@@ -64,14 +67,14 @@ func (t *Topic) CloseMailbox(id string, m Mailbox) {
 	t.enlist(closedMailboxList, numberName(m.Number), nil)
 }
 
-// RemoveClosedMail removes up to limit keys of closed mailboxes, and returns their number.
+// RemoveClosedMail removes up to limit keys of closed mailboxes, and returns their number. Each message leaves a DroppedMessage.
 func (t *Topic) RemoveClosedMail(limit int) (removed int, _ error) {
 	name, ok, err := t.firstListed(closedMailboxList)
 	if !ok {
 		return 0, err
 	}
 	var keys []string
-	for _, prefix := range [...]string{string(kindBox) + name, string(kindMessage) + name} {
+	for _, prefix := range [...]string{string(kindBox) + name, string(kindMessage) + name, string(kindStart) + name} {
 		err := t.buffered.scan(prefix, prefixEnd(prefix), func(key, _ []byte) (more bool) {
 			keys = append(keys, string(key))
 			return len(keys) < limit
@@ -82,6 +85,9 @@ func (t *Topic) RemoveClosedMail(limit int) (removed int, _ error) {
 	}
 	for _, key := range keys {
 		t.buffered.delete(key)
+		if key[0] == kindMessage {
+			t.enlist(droppedMessageList, key[len(key)-8:]+name, nil)
+		}
 	}
 	if len(keys) < limit {
 		t.unlist(closedMailboxList, name)
@@ -136,14 +142,23 @@ func messagePrefix(m *Mailbox, box string) string {
 	return string(kindMessage) + numberName(m.Number) + string([]byte{byte(len(box))}) + box
 }
 
+func messageKey(m *Mailbox, box string, number int64) string {
+	return messagePrefix(m, box) + numberName(number)
+}
+
+// hasMessage reports whether a mailbox, which may be closed, has a message.
+func (t *Topic) hasMessage(m *Mailbox, box string, number int64) (bool, error) {
+	return t.buffered.get(messageKey(m, box, number), func([]byte) error { return nil })
+}
+
 // AddMessage stores one. The caller counts it.
 func (t *Topic) AddMessage(m *Mailbox, message *Message) {
-	t.buffered.set(messagePrefix(m, message.Box)+numberName(message.Number), append(appendVarints(nil, message.Time), message.Value...))
+	t.buffered.set(messageKey(m, message.Box, message.Number), append(appendVarints(nil, message.Time), message.Value...))
 }
 
 // RemoveMessage undoes AddMessage.
 func (t *Topic) RemoveMessage(m *Mailbox, message *Message) {
-	t.buffered.delete(messagePrefix(m, message.Box) + numberName(message.Number))
+	t.buffered.delete(messageKey(m, message.Box, message.Number))
 }
 
 // MessageFrom returns the first message of a box from a number on.
@@ -239,58 +254,7 @@ func decodeFatalMessage(name string, v []byte) (FatalMessage, error) {
 	return m, nil
 }
 
-// SendKey is the hash of the key by which a repeated message is known.
-type SendKey [16]byte
-
-func (k SendKey) key() string { return string(kindSendKey) + string(k[:]) }
-
-// SentAt returns when the message with a key came.
-func (t *Topic) SentAt(k SendKey) (time int64, found bool, err error) {
-	if hasAny, err := t.hasListed(sendKeyAgeList); !hasAny {
-		return 0, false, err
-	}
-	found, err = t.buffered.get(k.key(), func(value []byte) (err error) {
-		time, err = decodeSentAt(value)
-		return err
-	})
-	return time, found && err == nil, err
-}
-
-func decodeSentAt(v []byte) (int64, error) {
-	r := reader{rest: v}
-	time := r.upTo(math.MaxInt64)
-	if r.failed {
-		return 0, corrupt("key of a message", v)
-	}
-	return time, nil
-}
-
-// AddSendKey remembers one that the topic does not have. The time is not negative.
-func (t *Topic) AddSendKey(k SendKey, time int64) {
-	t.buffered.set(k.key(), appendVarints(nil, time))
-	t.enlist(sendKeyAgeList, numberName(time)+string(k[:]), nil)
-}
-
-// RemoveSendKey undoes AddSendKey.
-func (t *Topic) RemoveSendKey(k SendKey, time int64) {
-	t.buffered.delete(k.key())
-	t.unlist(sendKeyAgeList, numberName(time)+string(k[:]))
-}
-
-// OldestSendKey returns the one with the lowest time.
-func (t *Topic) OldestSendKey() (k SendKey, time int64, ok bool, _ error) {
-	name, ok, err := t.firstListed(sendKeyAgeList)
-	if !ok {
-		return k, 0, false, err
-	}
-	if len(name) != 8+len(k) {
-		return k, 0, false, corrupt("key of a message", []byte(name))
-	}
-	copy(k[:], name[8:])
-	return k, numberAt(name, 0), true, nil
-}
-
-// checkMailKey is CheckKey for the kinds of this file. It passes all others.
+// checkMailKey is CheckKey for the kinds of mail. It passes all others.
 func checkMailKey(key, value []byte) (err error) {
 	switch key[0] {
 	case kindMailbox:
@@ -300,7 +264,13 @@ func checkMailKey(key, value []byte) (err error) {
 	case kindMessage:
 		_, err = decodeMessage(string(key), value)
 	case kindSendKey:
-		_, err = decodeSentAt(value)
+		_, err = decodeSent(value)
+	case kindStart:
+		_, err = decodeStart(string(key), value)
+	case kindDueStart:
+		_, err = decodeDueStart(value)
+	case kindDroppedMessage:
+		_, err = decodeDroppedMessage(string(key[1:]))
 	}
 	return err
 }

@@ -21,6 +21,8 @@ type Topic struct {
 	buffered buffer // of the keys beside the ids
 	lists    [topicLists]list
 
+	startsCheckedTo string // see RemoveStrayStarts
+
 	changed     []*Table // since the last commit
 	youngTables []*Table // since the last checkpoint
 	youngJobs   int

@@ -32,7 +32,10 @@ func (tr *Translation) Run() error {
 	if err := tr.forEachKey(&tr.From.ids.draft, kindOwner, tr.addOwner); err != nil {
 		return err
 	}
-	for _, kind := range []byte{kindMailbox, kindBox, kindClosedMailbox, kindSendKey, kindMessage, kindSendKeyAge, kindUndoMark} {
+	for _, kind := range []byte{
+		kindMailbox, kindBox, kindClosedMailbox, kindSendKey, kindMessage, kindDueStart, kindStart, kindSendKeyAge, kindUndoMark,
+		kindDroppedMessage,
+	} {
 		if err := tr.forEachKey(&tr.From.ids.draft, kind, tr.addTopicKey); err != nil {
 			return err
 		}

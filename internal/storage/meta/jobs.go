@@ -66,6 +66,21 @@ func (s *Store) HasUndoJob(p PartitionID, queue string, offset int64, u *jobtabl
 	return s.get(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), func([]byte) error { return nil })
 }
 
+// SpendStart adds the proof to the batch that a message of a queue in this topic has started its job.
+func (b *Batch) SpendStart(topic TopicID, queue string, s jobtable.MessageStart) {
+	s.IsSpent = true
+	b.set(append(PartitionID{topic, jobtable.AllPartitions}.jobsPrefix(queue), s.Key()...), s.Encode())
+}
+
+// HasSpentStart reports whether a batch with SpendStart has been committed, and the start not removed since.
+func (s *Store) HasSpentStart(topic TopicID, queue string, start *jobtable.MessageStart) (isSpent bool, err error) {
+	_, err = s.get(append(PartitionID{topic, jobtable.AllPartitions}.jobsPrefix(queue), start.Key()...), func(value []byte) error {
+		isSpent = jobtable.IsSpentStart(value)
+		return nil
+	})
+	return isSpent, err
+}
+
 // deleteNotesFrom adds the removal of the notes of a queue's jobs in p, from an offset on, to the batch.
 func (b *Batch) deleteNotesFrom(p PartitionID, queue string, offset int64) {
 	for _, keys := range jobtable.NotesFrom(offset) {

@@ -51,6 +51,7 @@ var calls = []reflect.Type{
 	// 306ef90d has only those above.
 	reflect.TypeFor[continueCall](),
 	reflect.TypeFor[undosCall](),
+	reflect.TypeFor[sendOrStartCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -284,5 +285,18 @@ func TestLaterRoundWaitsUnderAnOlderKeeper(t *testing.T) {
 		isOlder.Store(false)
 		kit.Advance(time.Minute)
 		kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
+	})
+}
+
+// An older keeper would drop a message that has to start a job, so it does not get one.
+func TestSendOrStartUnderAnOlderKeeper(t *testing.T) {
+	withWorkflow(t, loop, func(t *testing.T, k *countingKeeper, _ *job.Queue) {
+		start := &jobtable.StartRecord{Topic: "q", Partition: -1, Headers: []stream.Header{stream.JobID("b")}}
+		letter := mail.Letter{ID: "b", Box: "box", Start: start}
+		client := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
+		k.isOlder.Store(true)
+		kit.Says(t, client.SendMessage(t.Context(), "q", letter), kafka.ErrUnsupported, "older Runnel")
+		k.isOlder.Store(false)
+		kit.Check(t, client.SendMessage(t.Context(), "q", letter))
 	})
 }

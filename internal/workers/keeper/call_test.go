@@ -126,6 +126,9 @@ func sampleCalls() []call {
 			}}},
 			Next: query.UndoCursor{Job: place, Note: "b"}, IsLast: true,
 		}},
+		&sendOrStartCall{sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Start: &jobtable.StartRecord{
+			Topic: "t", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{stream.JobID("id")},
+		}}}},
 	}
 }
 

@@ -3,13 +3,16 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // The calls in this file are the methods of backend.Backend that read and repair workflows.
@@ -20,7 +23,14 @@ func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Lett
 	if letter.Key == "" {
 		goesOn = c.unlessSent
 	}
-	return c.write(ctx, queue, &sendCall{letter: letter}, goesOn)
+	if letter.Start == nil {
+		return c.write(ctx, queue, &sendCall{letter: letter}, goesOn)
+	}
+	err := c.write(ctx, queue, &sendOrStartCall{sendCall{letter: letter}}, goesOn)
+	if errors.Is(err, kafka.ErrUnsupported) {
+		return fmt.Errorf("a message cannot start a job, since %v: %w", client.ErrOlderKeeper, err)
+	}
+	return err
 }
 
 type sendCall struct {
@@ -37,6 +47,23 @@ func (s *sendCall) arguments(c *codec) {
 
 func (s *sendCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.SendMessage(ctx, in.queueName, s.letter)
+}
+
+// sendOrStartCall sends a letter with a start. It is no refinement, since an older keeper could drop the message.
+type sendOrStartCall struct{ sendCall }
+
+func (s *sendOrStartCall) arguments(c *codec) {
+	s.sendCall.arguments(c)
+	if c.isReading {
+		s.letter.Start = new(jobtable.StartRecord)
+	}
+	r := s.letter.Start
+	c.text(&r.Topic)
+	number(c, &r.Partition)
+	c.require(r.Partition >= -1)
+	c.bytes(&r.Key)
+	c.bytes(&r.Value)
+	list(c, &r.Headers, (*codec).header)
 }
 
 // RepairJob implements backend.Backend. A second copy could drop the steps that the first has repeated.

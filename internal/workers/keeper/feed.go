@@ -52,7 +52,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	case *openWithKindsCall:
 		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
 	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall, *sendCall, *repairCall, *timelineCall,
-		*noteCall:
+		*noteCall, *sendOrStartCall:
 		err = in.feed.CatchUp(ctx)
 	case *changeCall:
 		err = in.catchUpFor(ctx, r.change)

@@ -1,0 +1,238 @@
+package mail
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// Starter enqueues the jobs that messages start.
+//
+//  1. An id gets a jobtable.DueStart when a letter with a start finds no open job, or when its job succeeds and leaves such a letter
+//     unread. The commit that stores the letter or the success stores that too.
+//  2. The starter commits the record of one start in a transaction, which also marks the start as spent (pin.go). So no crash lets
+//     a message start two jobs. The record is a successor of the id until it is read, and no other start is enqueued meanwhile.
+//  3. The due start ends when any job opens with the id.
+//
+// Its memory follows the number of due starts.
+type Starter struct {
+	queue   *ledger.Queue
+	ids     *ids.Registry
+	produce func(*Pin) error
+
+	isListed  map[*ledger.Topic]bool // due has had the due starts that the topic had stored
+	due       []string               // the ids to look at
+	later     map[string]bool        // those to look at again at retryAt
+	retryAt   int64                  // by Clock.Elapsed; 0: none
+	pause     time.Duration          // by which retryAt was last put off
+	enqueuing map[string]*Pin
+}
+
+// NewStarter returns a starter. produce commits a record as Pin says. It runs without the lock, and may wait.
+func NewStarter(q *ledger.Queue, registry *ids.Registry, produce func(*Pin) error) *Starter {
+	return &Starter{
+		queue: q, ids: registry, produce: produce,
+		isListed: map[*ledger.Topic]bool{}, later: map[string]bool{}, enqueuing: map[string]*Pin{},
+	}
+}
+
+// IsDue reports whether a message is about to start a job of the id.
+func (s *Starter) IsDue(id string) (bool, error) {
+	t, _, err := s.findDue(id)
+	return t != nil, err
+}
+
+// findDue returns the due start of an id with its topic, which is nil if there is none.
+func (s *Starter) findDue(id string) (t *ledger.Topic, due jobtable.DueStart, err error) {
+	t, err = s.queue.FindTopic(func(t *jobtable.Topic) (found bool, err error) {
+		due, found, err = t.DueStart(id)
+		return found, err
+	})
+	return t, due, err
+}
+
+// MakeDue has the first start of an id from a message on enqueued. The topic is loaded.
+func (s *Starter) MakeDue(t *ledger.Topic, id string, from int64) {
+	t.Jobs.SetDueStart(id, jobtable.DueStart{Time: s.queue.Now.Wall, From: from})
+	s.queue.MarkUnsaved(t)
+	s.due = append(s.due, id)
+	t.Partitions[0].NeedsMaintenance()
+	s.queue.Wake()
+}
+
+// endDue removes the due start of an id, if it has one.
+func (s *Starter) endDue(id string) error {
+	t, _, err := s.findDue(id)
+	if t != nil {
+		t.Jobs.RemoveDueStart(id)
+		s.queue.MarkUnsaved(t)
+		delete(s.later, id)
+		s.pause = 0
+	}
+	return err
+}
+
+// retryBackoff is for a due start whose record has failed, or that waits for a successor which may never be read.
+var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Minute}
+
+// retryLater has Advance look at an id again after a pause, which grows while no due start ends.
+func (s *Starter) retryLater(id string) {
+	s.later[id] = true
+	if s.retryAt == 0 {
+		s.pause = retryBackoff.Next(s.pause)
+		s.retryAt = s.queue.ElapsedIn(s.pause)
+		s.wake()
+	}
+}
+
+// wake has a round call Advance, and set the timer for NextTask.
+func (s *Starter) wake() {
+	for _, t := range s.queue.Topics {
+		if len(t.Partitions) > 0 {
+			t.Partitions[0].Wake()
+		}
+	}
+}
+
+// NextTask returns when Advance has something to do, by Clock.Elapsed.
+func (s *Starter) NextTask() int64 { return cmp.Or(s.retryAt, ledger.Never) }
+
+// maxEnqueuing bounds the starts that Advance has waiting for a transaction, each of which has a goroutine.
+const maxEnqueuing = 256
+
+// Advance looks at one due start of an open queue. It is a task of each partition.
+func (s *Starter) Advance(p *ledger.Partition) (worked bool, err error) {
+	q := s.queue
+	if !q.IsOpen || q.IsReadOnly {
+		return false, nil
+	}
+	if !s.isListed[p.Topic] {
+		stored, err := p.Topic.Jobs.IDsWithDueStarts()
+		if err != nil {
+			return false, err
+		}
+		s.due = append(s.due, stored...)
+		maps.DeleteFunc(s.isListed, func(t *ledger.Topic, _ bool) bool { return t.IsDropped })
+		s.isListed[p.Topic] = true
+	}
+	if s.retryAt != 0 && s.retryAt <= q.Now.Elapsed {
+		s.retryAt = 0
+		s.due = append(s.due, slices.Sorted(maps.Keys(s.later))...)
+		clear(s.later)
+	}
+	if len(s.due) == 0 || len(s.enqueuing) >= maxEnqueuing { // Pin.Resolve asks for another round
+		return false, nil
+	}
+
+	id := s.due[0]
+	s.due = s.due[1:]
+	q.Spend(ledger.JobCost)
+	if _, err := s.start(id); err != nil { // it may be an error of another partition, and must not hold up this one
+		s.logFailure(id, err)
+		s.retryLater(id)
+	}
+	return true, nil
+}
+
+func (s *Starter) logFailure(id string, err error) {
+	s.queue.Drops.Error("cannot enqueue the job that a message starts; will retry", "queue", s.queue.Name, "id", id, "error", err)
+}
+
+// start returns the pin of the record that is being enqueued for an id. It begins that if a start is due, and else returns nil.
+func (s *Starter) start(id string) (*Pin, error) {
+	if pin := s.enqueuing[id]; pin != nil {
+		return pin, nil
+	}
+	t, due, err := s.findDue(id)
+	if t == nil {
+		return nil, err
+	}
+	if s.ids.HasSuccessor(id) { // the due start ends when that is read, unless it was aborted
+		s.retryLater(id)
+		return nil, nil
+	}
+
+	// A keeper of 306ef90d may have run a job of the id since, and has left the due start.
+	open, openErr := s.ids.OpenHolder(id)
+	dead, deadErr := s.ids.DeadHolder(id)
+	m, err := find(s.queue, id)
+	if err := cmp.Or(openErr, deadErr, err); err != nil {
+		return nil, err
+	}
+	if open.Partition != nil || dead.Partition != nil && dead.Job.Time > due.Time || m.topic == nil {
+		return nil, s.endDue(id)
+	}
+
+	switch start, err := m.nextStart(s.queue, due.From); {
+	case err != nil:
+		return nil, err
+	case start != nil:
+		return s.enqueue(&m, start), nil
+	case dead.Partition == nil:
+		m.close(s.queue)
+	}
+	return nil, s.endDue(id)
+}
+
+// Await returns once the record of an id's due start, if it has one, is committed or has failed. message is the number of the
+// caller's own, or 0. It takes the lock. The error matches kafka.ErrOutcomeUnknown, unless that message has been removed.
+func (s *Starter) Await(ctx context.Context, id string, message int64) error {
+	q := s.queue
+	for {
+		if err := q.LockWithin(ctx); err != nil {
+			return kafka.OutcomeUnknown(err)
+		}
+		pin, err := s.start(id)
+		q.UnlockAndSave()
+		if pin != nil {
+			err = chans.Await(ctx, pin.done)
+		}
+		switch {
+		case err != nil:
+			return kafka.OutcomeUnknown(err)
+		case pin == nil || pin.err == nil && pin.Start.Message >= message:
+			return nil
+		case pin.err != nil && !pin.isRefused:
+			return kafka.OutcomeUnknown(pin.err)
+		case pin.Start.Message == message:
+			return errors.Join(pin.err, q.Flush(ctx))
+		}
+		// That was the start of another message. It was refused, or its job may have ended already.
+	}
+}
+
+// AwaitAll is Await for all due starts, or with an id for that one, up to the first failure. It takes the lock.
+func (s *Starter) AwaitAll(ctx context.Context, id string) {
+	due := []string{id}
+	if id == "" {
+		due = s.listDue(ctx)
+	}
+	for _, id := range due {
+		if s.Await(ctx, id, 0) != nil {
+			return // in an outage, each would wait as long again
+		}
+	}
+}
+
+// listDue returns the ids with due starts, as far as they can be read. It takes the lock.
+func (s *Starter) listDue(ctx context.Context) (due []string) {
+	if s.queue.LockWithin(ctx) != nil {
+		return nil
+	}
+	defer s.queue.UnlockAndSave()
+	_, _ = s.queue.FindTopic(func(t *jobtable.Topic) (bool, error) {
+		ofTopic, _ := t.IDsWithDueStarts()
+		due = append(due, ofTopic...)
+		return false, nil
+	})
+	return due
+}
