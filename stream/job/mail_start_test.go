@@ -92,9 +92,11 @@ func TestSendOrStartAcceptsTheKeyOfDroppedMail(t *testing.T) {
 					r.postOrStart("chat", "1", "a")
 				}
 				r.run(r.readOne)
-				kit.Advance(time.Second)
-				r.post("chat", "1", "a") // Send drops it as ever
-				r.postOrStart("chat", "1", "a")
+				if when == "after the end" {
+					r.settled("chat:")
+					r.post("chat", "1", "a") // Send drops it as ever
+					r.postOrStart("chat", "1", "a")
+				}
 				r.settled("chat: a:a")
 				r.postOrStart("chat", "1", "a")
 				r.settled("chat: a:a")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -225,5 +226,22 @@ func TestInstancesLeaveOutWhatTheyDoNotKnow(t *testing.T) {
 		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 		defer cancel()
 		r.ok(other.queue.Close(ctx))
+	})
+}
+
+// A view reads the records that have come since the last keeper, and shows each id as one job from its first answer on.
+func TestViewCountsEachIDOnce(t *testing.T) {
+	const ids = 5000 // more than counts read of any backlog
+	withRig(t, func(r *rig) {
+		r.ok(r.open(plain).Close())
+		var records []stream.Record
+		for i := range 2 * ids {
+			records = append(records, job(fmt.Sprint(i%ids), stream.Replace(0)))
+		}
+		r.produce(records...)
+		w := r.newWatcher()
+		groups := kit.Must(w.Admin().Groups(backend.OnlyLooking(r.ctx), "q"))(r)
+		kit.Eq(r, "ready", groups[0].Queue.Ready, ids)
+		kit.Eq(r, "writes", w.writes.Load(), 0)
 	})
 }
