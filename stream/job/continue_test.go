@@ -12,17 +12,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// rounds returns a handler that notes an undo and sleeps for an hour in each round. It adds a "+" to its arguments until they have that
+// rounds returns a handler that notes an undo and sleeps for a minute in each round. It adds a "+" to its arguments until they have that
 // many, and then has them as its result.
 func (r *rig) rounds(last int) func(ctxType, *textJob) error {
 	return func(ctx ctxType, j *textJob) error {
-		if err := cmp.Or(r.undo(ctx, "seat", j.Args), job.Sleep(ctx, "rest", time.Hour)); err != nil {
+		if err := cmp.Or(r.undo(ctx, "seat", j.Args), job.Sleep(ctx, "rest", time.Minute)); err != nil {
 			return err
 		}
 		if strings.Count(j.Args, "+") == last {
@@ -36,18 +37,19 @@ func TestEachEndOfALaterRoundUndoesAllRounds(t *testing.T) {
 	ends := map[string]func(r *rig){
 		"cancel":   func(r *rig) { r.cancel(stream.JobFilter{ID: "a"}, 1) },
 		"replace":  func(r *rig) { kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), stream.Replace(0)))(r) },
-		"deadline": func(*rig) { kit.Advance(20 * time.Minute) },
+		"deadline": func(*rig) { kit.Advance(20 * time.Second) },
 	}
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
-			withDaysRig(t, job.Config{}, func(r *rig) {
-				r.enqueue("a", stream.NotAfter(time.Now().Add(165*time.Minute)))
+			withRig(t, job.Config{}, func(r *rig) {
+				began := time.Now()
+				r.enqueue("a", stream.NotAfter(began.Add(165*time.Second)))
 				r.run(r.rounds(9))
-				kit.Advance(90 * time.Minute)
+				kit.Advance(90 * time.Second)
 				r.powerCut()
 				r.handleRefunds()
 				r.run(r.rounds(9))
-				kit.Advance(time.Hour)
+				kit.Advance(time.Until(began.Add(150 * time.Second)))
 				r.wantEvents("")
 				end(r)
 				kit.Advance(time.Minute)
@@ -358,7 +360,7 @@ func TestCostOfARoundDoesNotGrow(t *testing.T) {
 			costs = append(costs, (allocated[i+1]-allocated[i])/stretch)
 		}
 		early, late := slices.Min(costs[:3]), slices.Min(costs[len(costs)-3:])
-		r.Logf("bytes for each round: %d early, %d late", early, late)
+		r.Logf("bytes for each round: %d", costs)
 		kit.Eq(r, "late rounds cost less than twice as much", late < 2*early, true)
 	})
 }
@@ -385,5 +387,98 @@ func TestUndoOfAnEarlierRoundKeepsItsToken(t *testing.T) {
 		r.retryAll(0)
 		kit.Advance(time.Minute)
 		r.wantEvents("<token token>")
+	})
+}
+
+// A handler may drop the error of a wait. It must not get past that, or forget the wait, by continuing.
+func TestContinueAfterAWaitDoesNothing(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		r.run(func(ctx ctxType, j *textJob) error {
+			r.record(j.Args)
+			if j.Args == "next" {
+				return nil
+			}
+			_ = job.Sleep(ctx, "rest", time.Minute)
+			return j.Continue(ctx, "next")
+		})
+		kit.Advance(30 * time.Second)
+		r.wantEvents("a")
+		kit.Advance(time.Minute)
+		r.wantEvents("a a next")
+	})
+}
+
+// Nothing that a round has counted or doubted may hold for the next one.
+func TestRoundBeginsWithoutTheCountsOfTheLast(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		handler := func(ctx ctxType, j *textJob) error {
+			if j.Args == "next" {
+				kit.Check(r, job.Progress(ctx, 1))
+				failure, _ := errors.AsType[*job.StepError](errOf(r.try(ctx, "fails", job.Retry{MaxAttempts: 1}, failFirst(1))))
+				r.record(fmt.Sprint("in doubt: ", failure.InDoubt))
+				return job.Sleep(ctx, "rest", time.Hour)
+			}
+			if _, err := job.All[int](ctx, "all", r.squareOf(2)); err != nil {
+				return err
+			}
+			if r.record("cut"); r.count("cut") == 1 {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return j.Continue(ctx, "next")
+		}
+		r.run(handler)
+		kit.Advance(time.Second)
+		r.powerCut()
+		r.run(handler)
+		kit.Advance(5 * time.Minute)
+		r.wantEvents("cut cut fails in doubt: false")
+		progress, _, _ := job.ProgressOf[int](r.Context(), r.q, "a")
+		j := r.get("a")
+		at := ledger.Place{TopicPartition: stream.TopicPartition{Topic: j.Topic, Partition: j.Partition}, Offset: j.Offset}
+		children, _, err := r.backend().CountChildren(r.Context(), "jobs", at)
+		kit.Eq(r, "progress and children", fmt.Sprint(progress, children, err), "1 0 <nil>")
+	})
+}
+
+func TestRoundsHaveMoreNotesThanOneJobMay(t *testing.T) {
+	counter := job.Kind[int]{Name: "counter"}
+	runRig(t, backendtest.Engine, stream.Options{}, job.Config{}, func(r *rig) {
+		counter.Handle(r.q, func(ctx ctxType, j *job.Job[int]) (err error) {
+			for i := 0; i < stream.MaxJobNotes/3 && err == nil; i++ {
+				err = j.Save(ctx, strconv.Itoa(i), make([]byte, stream.MaxJobNoteBytes/stream.MaxJobNotes))
+			}
+			if err != nil || j.Args == 3 {
+				return err
+			}
+			return j.Continue(ctx, j.Args+1)
+		})
+		ticket := kit.Must(counter.Enqueue(r.Context(), r.q, 0))(r)
+		r.start()
+		kit.Check(r, ticket.Wait(r.Context()))
+	})
+}
+
+// Only the success of such a job counts, and Continue is none.
+func TestOverdueJobThatContinuesIsUndone(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("a", stream.Replace(time.Second))
+		r.run(func(ctx ctxType, j *textJob) error {
+			if err := r.undo(ctx, "seat", j.Args); err != nil {
+				return err
+			}
+			time.Sleep(5 * time.Second)
+			err := j.Continue(ctx, "next")
+			r.record(fmt.Sprint(errors.Is(err, stream.ErrLeaseLost)))
+			return err
+		})
+		kit.Advance(3 * time.Second)
+		later := stream.NotBefore(time.Now().Add(time.Hour))
+		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), later, stream.Replace(time.Second)))(r)
+		kit.Advance(time.Minute)
+		r.wantEvents("true <a a>")
 	})
 }
