@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/records"
 )
 
 // The headers of W3C Trace Context.
@@ -21,9 +22,9 @@ func (d *Delivery) copyNext(next []Record) []Record {
 	if d.NextTrace != nil {
 		trace.Headers = d.NextTrace
 	}
-	records := slices.Clone(next)
-	for i := range records {
-		r := &records[i]
+	copies := slices.Clone(next)
+	for i := range copies {
+		r := &copies[i]
 		r.Key = bytes.Clone(r.Key)
 		r.Value = bytes.Clone(r.Value)
 		r.Acks = AcksDefault
@@ -39,21 +40,21 @@ func (d *Delivery) copyNext(next []Record) []Record {
 			r.Headers[n].Value = bytes.Clone(r.Headers[n].Value)
 		}
 	}
-	return records
+	return copies
 }
 
 // passOnToken gives each record an outbox token that follows from the job's, if it has one. A job that runs again after a
 // restore then produces records that outbox.Once knows. call names a call that the job makes only once.
-func (d *Delivery) passOnToken(call string, records []Record) {
+func (d *Delivery) passOnToken(call string, next []Record) {
 	token, ok := d.header(kafka.HeaderOutbox)
 	if !ok {
 		return
 	}
-	for i := range records {
-		r := &records[i]
+	for i := range next {
+		r := &next[i]
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %q %q", token, d.Topic, call, i, r.Key, r.Value))
 		derived := base32.StdEncoding.AppendEncode(nil, sum[:20])
-		r.Headers = slices.DeleteFunc(r.Headers, func(h Header) bool { return h.Key == kafka.HeaderOutbox })
+		r.Headers = slices.DeleteFunc(r.Headers, records.IdentifiesJob)
 		r.Headers = append(r.Headers, Header{Key: kafka.HeaderOutbox, Value: derived})
 	}
 }

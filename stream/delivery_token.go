@@ -30,6 +30,7 @@ func (r *Record) cutOrigin() identity.Record {
 // each attempt, after a restore and after a move, and for an outbox row that is sent again. Each other job has another, also one
 // with the same ID, and so has the same record in another queue. Offset is no such key, since a restore or a move gives it to
 // other jobs. A job that is enqueued anew after a restore is another job, even if Finish or a parent enqueues it.
+// Each round of job.Job.Continue has a token of its own, and is another job to outbox.Once.
 func (d *Delivery) Token() string {
 	if d == nil {
 		return ""

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"github.com/runnelmq/runnel/stream"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +23,7 @@ The jobs with exactly that id come first, and at once. For the others it reads a
 			return a.withTarget(dir, ops.FindJobs.Access, func(t *ops.Target) error {
 				ctx, cancel := context.WithTimeout(a.ctx, timeout)
 				defer cancel()
+				noteRows(ctx, a, t, req)
 				table := newFoundTable(a.out)
 				err := ops.FindJobs.Run(ctx, t, req, table.print)
 				switch {
@@ -36,6 +40,18 @@ The jobs with exactly that id come first, and at once. For the others it reads a
 	durationFlag(c, &timeout, "timeout", "end the search after this `duration` (default 20s)")
 	require(c, "text")
 	return c
+}
+
+// noteRows names the jobs that are still in an outbox of the running program. They have no place and no state, so they are no results.
+func noteRows(ctx context.Context, a *app, t *ops.Target, req ops.FindRequest) {
+	err := ops.FindRows.Run(ctx, t, req, func(r ops.FoundRow) error {
+		id := idCell(ops.Text(r.Record.Header(stream.HeaderJobID)))
+		a.out.Notef("job %s is still row %d of outbox %s: %s", id, r.Row, r.Outbox, cmp.Or(r.Failure, "it waits to be sent"))
+		return nil
+	})
+	if err != nil && req.Text != "" && !errors.Is(err, stream.ErrUnsupported) {
+		a.out.Notef("%v", err)
+	}
 }
 
 // foundTable prints jobs of several queues.

@@ -239,8 +239,11 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
 		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
-	if err := p.AddRound(&span, &rec); err != nil {
+	switch isLost, err := p.AddRound(&span, &rec); {
+	case err != nil:
 		return candidate{}, foundNone, err
+	case isLost:
+		return instead(span, rules.Event{Kind: rules.RoundLost})
 	}
 	p.TableFailure = clock.Fault{}
 	return candidate{rec, span}, foundJob, nil

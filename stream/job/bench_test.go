@@ -116,3 +116,21 @@ func BenchmarkAwaitLoop(b *testing.B) {
 		kit.Eq(b, "sum", kit.Must(job.Result[int](b.Context(), ticket))(b), signals)
 	}
 }
+
+// A wake costs the same after any number of rounds, although each leaves the store ten steps to drop.
+func BenchmarkRounds(b *testing.B) {
+	const wakes = 10
+	for _, rounds := range []int{50, 500} {
+		b.Run(fmt.Sprint(rounds), func(b *testing.B) {
+			measure(b, 1, rounds*wakes, "wake", func(ctx ctxType, j *job.Job[int]) (err error) {
+				for i := j.Args * wakes; i < (j.Args+1)*wakes && err == nil; i++ {
+					err = cmp.Or(countingStep(ctx, i), job.Sleep(ctx, strconv.Itoa(i), time.Millisecond))
+				}
+				if err != nil || j.Args == rounds {
+					return err
+				}
+				return cmp.Or(j.Continue(ctx, j.Args+1), errBroken) // measure takes nil for the end of the job
+			})
+		})
+	}
+}

@@ -166,7 +166,7 @@ func (c *call) checkLimits() error {
 	return nil
 }
 
-const nextRoundAdvice = "a long workflow has to Continue, which leaves only its undos, or to Finish with a record for its next round"
+const nextRoundAdvice = "Continue drops all but its undos, and Finish with a record for its next round drops those too"
 
 func (c *call) warnOfLimits(notes, bytes int64) {
 	c.mu.Lock()

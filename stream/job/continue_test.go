@@ -482,3 +482,22 @@ func TestOverdueJobThatContinuesIsUndone(t *testing.T) {
 		r.wantEvents("true <a a>")
 	})
 }
+
+// The listing has the arguments of the first round, and the notes that are read afterwards are those of the second.
+func TestRehearsalPassesOverAJobThatContinuesMeanwhile(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		kit.Must(job.Kind[int]{Name: "unknown"}.Enqueue(r.Context(), r.q, 0, stream.NotBefore(time.Now().Add(time.Second))))(r)
+		r.enqueue("a")
+		r.run(func(ctx ctxType, j *textJob) error {
+			return cmp.Or(job.Sleep(ctx, j.Args, 10*time.Second), j.Continue(ctx, j.Args+"+"))
+		})
+		kit.Advance(100 * time.Millisecond)
+		var found []string
+		for finding, err := range r.q.Rehearse(r.Context()) {
+			kit.Check(r, err)
+			found = append(found, finding.Job.ID)
+			kit.Advance(15 * time.Second)
+		}
+		kit.Eq(r, "findings", found, []string{""})
+	})
+}

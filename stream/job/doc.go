@@ -45,11 +45,15 @@
 //	progress     the last value of Progress
 package job
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/queue/callnote"
+)
 
 var (
 	// ErrDead: the job or child has been given up. The message has its last error.
-	ErrDead = errors.New("the job is dead")
+	ErrDead = errors.New(callnote.OtherDeath)
 	// ErrNoSignal: the timeout of Await or Receive has passed.
 	ErrNoSignal = errors.New("no signal has come")
 	// ErrUnknownKind fails the attempt of a job that has no handler. The job is tried again like any other. Before that it waits, without

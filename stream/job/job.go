@@ -66,7 +66,8 @@ func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) 
 
 // Token returns an idempotency key for one step of the handler's job: 32 letters and digits. Like stream.Delivery.Token, it is the
 // same in each attempt, after a restore and after a move. Give it to the service that the step calls, so that a step that runs
-// again has no second effect. Only stream.Jobs.Rewind gives a step a new one. It returns "" if ctx is not that of a handler.
+// again has no second effect. Only stream.Jobs.Rewind and Job.Continue give a step a new one.
+// It returns "" if ctx is not that of a handler.
 func Token(ctx context.Context, step string) string {
 	a, err := attemptOf(ctx)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -72,6 +73,9 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 			if err == nil {
 				finding = q.rehearse(r)
 			}
+			if finding.Err != nil && q.hasContinued(ctx, &job) { // its arguments and its notes may be of different rounds
+				continue
+			}
 			if finding.Err != nil {
 				isReported[placeOf(&job)] = true
 			}
@@ -82,6 +86,16 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 		}
 		q.rehearseUndos(ctx, isReported, yield)
 	}
+}
+
+// hasContinued reports whether a job has begun a further round since it was listed.
+func (q *Queue) hasContinued(ctx context.Context, job *stream.Job) bool {
+	for now, err := range q.jobs.List(ctx, stream.JobFilter{Topic: job.Topic, Partition: &job.Partition, Offset: &job.Offset}) {
+		if err == nil && !bytes.Equal(lastHeader(now.Headers, records.HeaderRound), lastHeader(job.Headers, records.HeaderRound)) {
+			return true
+		}
+	}
+	return false
 }
 
 func placeOf(job *stream.Job) ledger.Place {

@@ -98,7 +98,8 @@ func (c *call) withoutArrival(note callnote.Wait) error {
 }
 
 // Signal durably gives a value to Await in the open or dead job with this id, as JSON. The first signal of a name counts; a
-// later one changes nothing, and is no error. The queue logs one that has another value, and a signal that the job never reads.
+// later one changes nothing, and is no error, unless the job has continued since.
+// The queue logs one that has another value, and a signal that the job never reads.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
 func Signal[T any](ctx context.Context, q *Queue, id, name string, value T) error {

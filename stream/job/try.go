@@ -343,7 +343,8 @@ func (a *attempt) stepFailureIn(err error) error {
 		return nil
 	}
 	failure := a.mu.failures[i]
-	if !strings.Contains(kafka.Shorten(fmt.Sprint(err), kafka.MaxReason), callnote.FailureText(failure.Step, failure.Attempts)) {
+	reason := callnote.OwnPart(kafka.Shorten(fmt.Sprint(err), kafka.MaxReason))
+	if !strings.Contains(reason, callnote.FailureText(failure.Step, failure.Attempts)) {
 		err = fmt.Errorf("%v; the handler has returned: %w", failure, err) // RetryStep finds the step by that text
 	}
 	if slices.ContainsFunc(a.mu.unpassed, func(t *try) bool { return t.name == failure.Step }) {

@@ -91,7 +91,6 @@ func TestRetryStepGoesByTheErrorThatTheHandlerHasReturned(t *testing.T) {
 			withRig(t, job.Config{}, func(r *rig) {
 				r.enqueue(id)
 				r.run(func(ctx ctxType, _ *textJob) error {
-					once := job.Retry{MaxAttempts: 1}
 					a, b := errOf(r.try(ctx, "a", once, failFirst(9))), errOf(r.try(ctx, "b", once, failFirst(9)))
 					kit.Check(r, errOf(r.try(ctx, "c", once, failFirst(0))))
 					return c.result(a, b)
@@ -106,6 +105,47 @@ func TestRetryStepGoesByTheErrorThatTheHandlerHasReturned(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The parent has coped with its own step, which has the name and the error of its child's.
+func TestRetryStepIgnoresTheErrorOfAChild(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("parent")
+		r.run(func(ctx ctxType, j *textJob) error {
+			if _, err := r.try(ctx, "pay", once, failFirst(9)); j.ID == "child" {
+				return err
+			}
+			outcomes, err := job.All[struct{}](ctx, "all", r.child("child"))
+			if err != nil {
+				return err
+			}
+			return stream.Reject(outcomes[0].Err)
+		})
+		r.wantJob("parent", stream.JobDead, 1, `step "pay" has failed in attempt 1`)
+		r.wantRefusal(r.retryStep("parent"), "not died of the failure of a step")
+	})
+}
+
+// A power cut has ended the only call of the step.
+func TestRetryStepRenewsAStepThatWasCutShort(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		handler := func(ctx ctxType, _ *textJob) error {
+			return errOf(r.try(ctx, "pay", once, func(ctx ctxType, calls int) error {
+				if calls == 1 {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			}))
+		}
+		r.run(handler)
+		kit.Advance(time.Second)
+		r.powerCut()
+		r.run(handler)
+		kit.Advance(5 * time.Minute)
+		kit.Check(r, r.retryStep("a"))
+		r.wantJob("a", stream.JobFinished, 1, "")
+	})
 }
 
 func TestRetryStepLeavesTheIDToALaterJob(t *testing.T) {

@@ -18,6 +18,8 @@ const (
 	maxChain = 16
 	// chainKey is the entry of the tracestate that counts these jobs. Spans inherit it, and headers carry it.
 	chainKey = "runnel"
+	// roundHeader is on a job that has continued, and may do so for ever.
+	roundHeader = "runnel.round"
 )
 
 // runningJobKey is the context's key for the runningJob of a handler.
@@ -35,7 +37,8 @@ func (o *operation) startAttempt(ctx context.Context, d *stream.Delivery) (conte
 	ambient := trace.SpanContextFromContext(ctx)
 	ctx, carried := o.client.propagator.extract(ctx, d.Headers)
 	chain, _ := strconv.Atoi(carried.TraceState().Get(chainKey)) // 0 if it is missing
-	hasEnded := d.Snoozed || chain < 0 || chain >= maxChain
+	hasContinued := (&carrier{d.Headers}).has(roundHeader)
+	hasEnded := d.Snoozed || hasContinued || chain < 0 || chain >= maxChain
 
 	// Without an SDK no new trace would begin, and the old one should still reach the services that have one.
 	if hasEnded && !o.client.placeholders.areInUse() {

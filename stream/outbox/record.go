@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,12 +24,10 @@ const (
 
 var errBadRecord = fmt.Errorf("%w: the column record is not what Add writes", stream.ErrInvalidRecord)
 
-func isTokenHeader(h stream.Header) bool { return h.Key == tokenHeader }
-
 // withToken returns r as the relay produces it. A record that is passed on loses the token of its earlier row.
 func withToken(r stream.Record, token string) stream.Record {
 	headers := make([]stream.Header, 0, len(r.Headers)+1)
-	headers = slices.DeleteFunc(append(headers, r.Headers...), isTokenHeader)
+	headers = slices.DeleteFunc(append(headers, r.Headers...), records.IdentifiesJob)
 	r.Headers = append(headers, stream.Header{Key: tokenHeader, Value: []byte(token)})
 	return r
 }

@@ -87,8 +87,17 @@ func FailureText(step string, attempts int) string {
 	return fmt.Sprintf("step %.100q%s%d: ", step, hasFailed, attempts)
 }
 
-// NamesFailure reports whether a text may have a FailureText.
-func NamesFailure(text string) bool { return strings.Contains(text, `"`+hasFailed) }
+// OtherDeath is the text of job.ErrDead. The reason of that other job follows it.
+const OtherDeath = "the job is dead"
+
+// OwnPart returns as much of the reason of a job as is surely not that of another job, such as a child.
+func OwnPart(reason string) string {
+	own, _, _ := strings.Cut(reason, OtherDeath+": ")
+	return own
+}
+
+// NamesFailure reports whether the reason of a job may have the FailureText of one of its steps.
+func NamesFailure(reason string) bool { return strings.Contains(OwnPart(reason), `"`+hasFailed) }
 
 // WentOn follows that text if the step is passed.
 const WentOn = "the handler has gone on after that step, so RunNow does not call it again"

@@ -217,7 +217,7 @@ func (c *Copier) addDue(b *copyBatch, p *ledger.Partition, state jobtable.State)
 
 		rec, ok, gap, err := p.RecordAt(span.Offset)
 		if ok {
-			err = p.AddRound(&span, &rec)
+			_, err = p.AddRound(&span, &rec)
 		}
 		switch {
 		case records.DamageEnd(span.Offset, err) > span.Offset:
@@ -226,8 +226,7 @@ func (c *Copier) addDue(b *copyBatch, p *ledger.Partition, state jobtable.State)
 			err = p.DropRecords(span, span.Offset, gap.End, !gap.WasDamaged)
 		case err == nil:
 			b.jobs = append(b.jobs, deadJob{partition: p, status: span.First(), record: rec})
-			value, _ := rec.Contents()
-			b.bytes += len(rec.Key) + len(value)
+			b.bytes += rec.ContentSize()
 			continue
 		}
 		if err != nil {

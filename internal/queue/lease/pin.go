@@ -54,7 +54,7 @@ func (l *Lease) Finish(ctx context.Context, result []byte) (*ledger.Commit, erro
 // Continue ends the lease with the beginning of a further round, and returns the commit that stores that, which starts at once. It
 // copies the value. It waits for the lease's pins. Errors: those of Finish; kafka.ErrDiskFull.
 func (l *Lease) Continue(ctx context.Context, round jobtable.Round) (*ledger.Commit, error) {
-	if err := notes.CheckValue("the value of the next round", round.Value, notes.MaxStepValue); err != nil {
+	if err := notes.CheckValue("the value for Continue", round.Value, notes.MaxStepValue); err != nil {
 		return nil, err
 	}
 	if err := l.lockWithoutPins(ctx); err != nil {

@@ -54,20 +54,21 @@ func (p *Partition) RecordToStart(span *jobtable.Job) (rec records.Record, ok bo
 	return p.recordIn(b, span.Offset)
 }
 
-// AddRound completes the record of a job for a user; see records.Record.Contents.
-func (p *Partition) AddRound(job *jobtable.Job, rec *records.Record) error {
+// AddRound completes the record of a job for a user; see records.Record.Contents. isLost says that the job has continued, and that a
+// repair has lost the value of its round.
+func (p *Partition) AddRound(job *jobtable.Job, rec *records.Record) (isLost bool, _ error) {
 	if !job.Is(jobtable.HasNotes) {
-		return nil
+		return false, nil
 	}
 	totals, err := p.Table.NoteTotals(job.Offset)
 	if totals.Continued == 0 || err != nil {
-		return err
+		return false, err
 	}
 	round, found, err := p.Table.Round(job.Offset)
 	if found {
-		rec.Round = &round
+		rec.Round = &records.Round{Round: round, Number: totals.Continued + 1}
 	}
-	return err
+	return !found && err == nil, err
 }
 
 // upcomingStates are those of the jobs that start after a wait, and so in any order. The first start first.

@@ -201,7 +201,7 @@ func (r *Request) Lease(p *ledger.Partition, span *jobtable.Job, rec *records.Re
 	}
 
 	l.NoteOrder(r.order.IsStanding)
-	r.bytes += rec.Size()
+	r.bytes += rec.ContentSize()
 	if r.bytes >= r.order.MaxBytes {
 		r.max = len(r.leases)
 	}

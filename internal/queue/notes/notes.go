@@ -208,7 +208,7 @@ func Set(p *ledger.Partition, job *jobtable.Job, totals jobtable.NoteTotals, not
 		return err
 	}
 	for _, n := range notes {
-		p.Table.SetNote(job.Offset, n)
+		p.Table.SetRoundNote(job.Offset, &totals, n)
 	}
 	p.Table.SetNoteTotals(job.Offset, totals)
 	if job.State == jobtable.InWork {

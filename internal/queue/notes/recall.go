@@ -1,11 +1,12 @@
 package notes
 
 import (
+	"strings"
+
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
-	"strings"
 )
 
 // ReadMemory returns a job's totals, and the notes of its handler from a name on. It stops once those have maxBytes, or when the

@@ -41,7 +41,7 @@ type Rewinding struct {
 	step    string
 	from    jobtable.Event
 	Dropped []jobtable.Event // in their order
-	// DropsSignals says that the signals go too that the dropped calls have got.
+	// DropsSignals says that the signals of the dropped calls go too, also those that have come too late.
 	DropsSignals bool
 }
 
@@ -112,7 +112,7 @@ func (r *Rewinding) Apply(p *ledger.Partition, job *jobtable.Job) error {
 	var signals []string
 	for _, e := range r.Dropped {
 		edit.remove(timeline.NoteOf(&e))
-		if r.DropsSignals && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded && edit.discountSignal(e.Name) {
+		if r.DropsSignals && e.Kind == callnote.Await && edit.discountSignal(e.Name) {
 			signals = append(signals, e.Name)
 		}
 		if e.Kind == callnote.Step {
@@ -129,13 +129,13 @@ func (r *Rewinding) Apply(p *ledger.Partition, job *jobtable.Job) error {
 	}
 
 	for _, e := range r.Dropped {
-		p.Table.RemoveNote(job.Offset, jobtable.CallNote, timeline.NoteOf(&e))
+		p.Table.RemoveRoundNote(job.Offset, &edit.totals, jobtable.CallNote, timeline.NoteOf(&e))
 		e.Outcome = jobtable.OutcomeDropped
 		e.End = cmp.Or(e.End, p.Queue.Now.Wall)
 		timeline.Add(p, job.Offset, &edit.totals, e)
 	}
 	for _, name := range signals {
-		p.Table.RemoveSignal(job.Offset, name)
+		p.Table.RemoveSignal(job.Offset, &edit.totals, name)
 		timeline.Add(p, job.Offset, &edit.totals, jobtable.Event{Kind: jobtable.EventChange, Name: name, Outcome: jobtable.OutcomeSignalRemoved})
 	}
 	edit.totals.Reached = min(edit.totals.Reached, max(r.from.Position-1, 0))
@@ -188,7 +188,7 @@ func (e *edit) count(sign int64, name string, value []byte) {
 func (e *edit) apply(outcome, name string) error {
 	p := e.partition
 	for _, name := range e.removed {
-		p.Table.RemoveNote(e.job.Offset, jobtable.HandlerNote, name)
+		p.Table.RemoveRoundNote(e.job.Offset, &e.totals, jobtable.HandlerNote, name)
 	}
 	p.Queue.Edits++
 	timeline.Add(p, e.job.Offset, &e.totals, jobtable.Event{Kind: jobtable.EventChange, Name: name, Outcome: outcome})
@@ -264,6 +264,6 @@ func RemoveSignal(p *ledger.Partition, job *jobtable.Job, signal string, isDryRu
 			return err
 		}
 	}
-	p.Table.RemoveSignal(job.Offset, signal)
+	p.Table.RemoveSignal(job.Offset, &e.totals, signal)
 	return e.apply(jobtable.OutcomeSignalRemoved, signal)
 }

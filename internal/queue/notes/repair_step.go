@@ -36,7 +36,7 @@ func PlanStepRetry(p *ledger.Partition, job *jobtable.Job) (r StepRetry, _ error
 	}
 	for _, step := range failed {
 		switch {
-		case strings.Contains(job.Reason, callnote.FailureText(step.name, step.Attempts)):
+		case strings.Contains(callnote.OwnPart(job.Reason), callnote.FailureText(step.name, step.Attempts)):
 			r.returned = append(r.returned, step)
 		case !step.IsPassed:
 			r.others = append(r.others, step)

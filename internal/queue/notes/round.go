@@ -1,10 +1,10 @@
 package notes
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -20,13 +20,10 @@ import (
 // MaxUndos is how many undos a job can take into a further round.
 const MaxUndos = 100_000
 
-// earlierChildPrefix begins the name that a child gets if it outlasts its round, since the next round may use its name again.
-const earlierChildPrefix = "(round "
-
 // BeginRound makes a job in work forget its calls, and gives it the value for its next attempts. After an error nothing has changed.
 func BeginRound(p *ledger.Partition, job *jobtable.Job, round jobtable.Round) error {
 	totals, err := TotalsOf(p, job)
-	if err := cmp.Or(err, CheckRoom(p.Queue, "next round of the job", job.ID), checkUndosOfRound(p.Queue, job, totals.Undos)); err != nil {
+	if err := cmp.Or(err, CheckRoom(p.Queue, "further round of the job", job.ID), checkUndosOfRound(p.Queue, job, totals.Undos)); err != nil {
 		return err
 	}
 	end := roundEnd{partition: p, job: job, totals: totals}
@@ -41,8 +38,13 @@ func BeginRound(p *ledger.Partition, job *jobtable.Job, round jobtable.Round) er
 	end.totals.Continued++
 	end.totals.Reached = 0
 	timeline.AddRound(p, job.Offset, &end.totals)
+	for _, n := range end.kept {
+		if n.Kind == jobtable.SignalNote {
+			timeline.Add(p, job.Offset, &end.totals, jobtable.Event{Kind: jobtable.EventSignal, Name: n.Name})
+		}
+	}
 	p.Table.SetRound(job.Offset, round)
-	return Set(p, job, end.totals)
+	return Set(p, job, end.totals, end.kept...)
 }
 
 func checkUndosOfRound(q *ledger.Queue, job *jobtable.Job, undos int64) error {
@@ -62,18 +64,14 @@ type roundEnd struct {
 	job       *jobtable.Job
 	totals    jobtable.NoteTotals // as they will be
 
-	notes         []string // of the handler
-	calls         []jobtable.Event
-	tokenUndos    []string // the note names of those for which HasToken holds
-	signals       []jobtable.SignalFacts
-	endedChildren []string
-	lateChildren  []lateChild
-}
-
-// lateChild is one that is open or dead. It stays a child, since it may yet succeed and hand over undos.
-type lateChild struct {
-	note jobtable.Note
-	at   ledger.Key
+	notes      []string // of the handler
+	calls      []jobtable.Event
+	tokenUndos []string // the note names of those for which HasToken holds
+	signals    []jobtable.SignalFacts
+	children   []string
+	// heirs are the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
+	heirs []ledger.Key
+	kept  []jobtable.Note // the new round gets these
 }
 
 func (r *roundEnd) read() (err error) {
@@ -83,9 +81,11 @@ func (r *roundEnd) read() (err error) {
 	if r.calls, err = callsOf(r.partition, r.job); err != nil {
 		return err
 	}
-	return cmp.Or(
-		r.readHandlerNotes(), r.readUndos(), r.forEachNote(jobtable.SignalNote, r.readSignal), r.forEachNote(jobtable.ChildNote, r.readChild),
-	)
+	err = cmp.Or(r.readHandlerNotes(), r.readUndos(), r.forEachNote(jobtable.SignalNote, r.readSignal))
+	if err == nil && r.totals.Children > 0 {
+		err = r.forEachNote(jobtable.ChildNote, r.readChild)
+	}
+	return err
 }
 
 // readUndos asks HasToken about those of this round while their calls are still there.
@@ -113,7 +113,9 @@ func (r *roundEnd) readUndos() error {
 func (r *roundEnd) readHandlerNotes() error {
 	first := jobtable.Note{Kind: jobtable.HandlerNote}
 	return r.partition.Table.ScanNotes(r.job.Offset, first, jobtable.HandlerNote, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
-		if string(name) != callnote.Progress {
+		if string(name) == callnote.Progress {
+			r.kept = append(r.kept, jobtable.Note{Kind: jobtable.HandlerNote, Name: callnote.Progress, Value: bytes.Clone(value)})
+		} else {
 			r.notes = append(r.notes, string(name))
 			r.discount(len(name) + len(value))
 		}
@@ -152,73 +154,70 @@ func (r *roundEnd) readSignal(n jobtable.Note) error {
 	if facts.WasRead || wasAwaited {
 		r.signals = append(r.signals, facts)
 		r.discount(len(n.Name) + len(n.Value))
+	} else {
+		r.kept = append(r.kept, n)
 	}
 	return cmp.Or(factsErr, awaitErr)
 }
 
 func (r *roundEnd) readChild(n jobtable.Note) error {
-	child, err := jobtable.DecodeChild(n.Value)
-	if err != nil {
+	r.children = append(r.children, n.Name)
+	at, mayBeOpen, err := DescendantOf(n)
+	other := r.partition.Queue.PartitionAt(&at)
+	if !mayBeOpen || other == nil {
 		return err
 	}
-	isLate := false
-	other := r.partition.Queue.PartitionAt(&child.Place)
-	if other != nil && (child.Outcome == jobtable.NoOutcome || child.Outcome == jobtable.Died) {
-		if isLate, err = r.isParentOf(other, child.Place.Offset); err != nil {
-			return err
-		}
+	if err := other.Attach(); err != nil {
+		return err
 	}
-
-	switch {
-	case !isLate:
-		r.endedChildren = append(r.endedChildren, n.Name)
-		r.totals.Children--
-		if child.Outcome == jobtable.NoOutcome {
-			r.totals.OpenChildren--
-		}
-	case !strings.HasPrefix(n.Name, earlierChildPrefix):
-		r.lateChildren = append(r.lateChildren, lateChild{n, other.Key(child.Place.Offset)})
+	link, found, err := other.Table.Link(at.Offset)
+	if found && link.Parent == r.partition.StoredPlace(r.job.Offset) {
+		r.heirs = append(r.heirs, other.Key(at.Offset))
 	}
-	return nil
+	return err
 }
 
-func (r *roundEnd) isParentOf(p *ledger.Partition, offset int64) (bool, error) {
-	if err := p.Attach(); err != nil {
-		return false, err
-	}
-	link, found, err := p.Table.Link(offset)
-	return found && link.Parent == r.partition.StoredPlace(r.job.Offset), err
-}
-
+// apply removes all notes of the round. The totals are still those of that round.
 func (r *roundEnd) apply() {
 	p := r.partition
 	offset := r.job.Offset
 	for _, name := range r.notes {
-		p.Table.RemoveNote(offset, jobtable.HandlerNote, name)
+		p.Table.RemoveRoundNote(offset, &r.totals, jobtable.HandlerNote, name)
+	}
+	for _, n := range r.kept {
+		p.Table.RemoveRoundNote(offset, &r.totals, n.Kind, n.Name)
 	}
 	for _, e := range r.calls {
-		p.Table.RemoveNote(offset, jobtable.CallNote, timeline.NoteOf(&e))
+		p.Table.RemoveRoundNote(offset, &r.totals, jobtable.CallNote, timeline.NoteOf(&e))
 		timeline.Add(p, offset, &r.totals, e)
 	}
 	for _, name := range r.tokenUndos {
 		p.Table.SetNote(offset, jobtable.Note{Kind: jobtable.UndoTokenNote, Name: name})
 	}
 	for _, s := range r.signals {
-		p.Table.RemoveSignal(offset, s.Name)
+		p.Table.RemoveSignal(offset, &r.totals, s.Name)
 		if !s.WasRead {
 			p.Queue.Drops.Warn("job has continued without reading a signal that came after its timeout", "queue", p.Queue.Name, "id", s.JobID,
 				"signal", s.Name, "came", time.UnixMilli(s.Time))
 		}
 	}
-	for _, name := range r.endedChildren {
+	r.releaseChildren()
+	p.Queue.Spend((len(r.notes) + len(r.children)) * ledger.RecordCost)
+}
+
+// releaseChildren frees their names for the new round.
+func (r *roundEnd) releaseChildren() {
+	p := r.partition
+	offset := r.job.Offset
+	for _, name := range r.children {
 		p.Table.RemoveChild(offset, name)
 	}
-	for _, child := range r.lateChildren {
-		p.Table.RemoveChild(offset, child.note.Name)
-		child.note.Name = fmt.Sprintf("%s%d) %s", earlierChildPrefix, r.totals.Continued+1, child.note.Name)
-		p.Table.SetNote(offset, child.note)
-		child.at.Partition.Table.SetLink(child.at.Offset, jobtable.Link{Parent: p.StoredPlace(offset), Name: child.note.Name})
-		child.at.Partition.MarkUnsaved()
+	for _, heir := range r.heirs {
+		p.Table.SetNote(offset, jobtable.Heir(heir.Partition.StoredPlace(heir.Offset), true))
+		heir.Partition.Table.SetLink(heir.Offset, jobtable.Link{Parent: p.StoredPlace(offset)})
+		heir.Partition.MarkUnsaved()
 	}
-	p.Queue.Spend((len(r.notes) + len(r.endedChildren)) * ledger.RecordCost)
+	r.totals.Children = 0
+	r.totals.OpenChildren = 0
+	r.totals.Heirs += int64(len(r.heirs))
 }

@@ -86,7 +86,7 @@ func (s *selector) readRecord(job *Job) bool {
 	}
 
 	job.Record = rec
-	job.Err = p.AddRound(status, &job.Record)
+	_, job.Err = p.AddRound(status, &job.Record)
 	totals, err := notes.TotalsOf(p, status)
 	job.HasNotes = totals.Notes+totals.Children > 0 || err != nil
 	switch {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
-	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Record is a record with its partition. Its bytes stay valid, are shared, and must not be changed.
@@ -17,25 +16,7 @@ type Record struct {
 	batch.Record
 	Batch batch.Batch // decompressed
 	// Round is set for a job that has continued, if the record is meant for a user; see Contents.
-	Round *jobtable.Round
-}
-
-// HeaderOutboxRow is what Contents calls the kafka.HeaderOutbox of a job that has continued.
-const HeaderOutboxRow = kafka.HeaderOutbox + ".row"
-
-// Contents returns the value and the headers of the job's present round. They share their bytes with the record.
-func (r *Record) Contents() (value []byte, headers []kafka.Header) {
-	headers = r.AppendHeaders(nil)
-	if r.Round == nil {
-		return r.Value, headers
-	}
-	// Workers of all releases take the job's tokens from this header. It goes first, since that of a move has to stay the last.
-	for i := range headers {
-		if headers[i].Key == kafka.HeaderOutbox {
-			headers[i].Key = HeaderOutboxRow
-		}
-	}
-	return r.Round.Value, slices.Insert(headers, 0, kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(r.Round.Token)})
+	Round *Round
 }
 
 // PlaceOnly stands for a record that has left the log.

@@ -25,6 +25,7 @@ const (
 	Started
 	ClockWentBack
 	AttemptsLowered
+	RoundLost    // it has continued, and a repair has lost its arguments
 	Postponed    // its id is not its own yet or not any more, or its key has used up its rate
 	Detained     // the last job of its id is being undone
 	FoundDamaged // also in Unclassified

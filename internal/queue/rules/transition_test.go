@@ -125,6 +125,8 @@ func startCases() []transitionCase {
 			want: status{State: jobtable.Ready, Flags: slot | waited, ReadyBatch: FirstLine, RetryAt: 500}},
 		{name: "after its hour", in: in(jobtable.Ready), job: status{ReadyBatch: FirstLine}, event: Event{Kind: TakenFromLine},
 			keepsState: true},
+		{name: "round lost", in: awaitingWorkers, job: status{Flags: slot}, event: Event{Kind: RoundLost},
+			want: status{State: jobtable.Dead, Time: 1000, Reason: "the job has continued, and a repair has lost the arguments of its round"}},
 		{name: "lowered", in: awaitingWorkers, job: status{Flags: slot, Attempts: 4}, event: Event{Kind: AttemptsLowered},
 			want: status{State: jobtable.Dead, Attempts: 4, Time: 1000, Reason: "MaxAttempts was lowered to 3"}},
 		{name: "read before", in: awaitingWorkers, job: status{Key: 1, Flags: slot},

@@ -47,7 +47,7 @@ func (c *Call) Store(p *ledger.Partition, offset int64, totals *jobtable.NoteTot
 	e.Worker = cmp.Or(by.Worker, e.Worker)
 	describe(e, n.Name, n.Value, q.Now.Wall)
 	e.Message = n.Message
-	p.Table.SetNote(offset, jobtable.Note{Kind: jobtable.CallNote, Name: c.name, Value: e.Encode()})
+	p.Table.SetRoundNote(offset, totals, jobtable.Note{Kind: jobtable.CallNote, Name: c.name, Value: e.Encode()})
 }
 
 // Saver is what a note does not say of the call that has set it.

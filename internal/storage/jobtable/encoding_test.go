@@ -213,6 +213,11 @@ func TestStoredKeysOfARound(t *testing.T) {
 	got, _, err := table.Round(1)
 	kit.Check(t, err)
 	kit.Eq(t, "round", got, round)
+
+	table.SetRoundNote(1, &totals, Note{HandlerNote, "a", []byte("v")})
+	found, err := table.buffered.get(noteKey(1, HandlerNote, "\x00\x00\x00\x00\x00\x00\x00\x02a"), func([]byte) error { return nil })
+	kit.Eq(t, "key with the round", fmt.Sprint(found, err), "true <nil>")
+	kit.Eq(t, "notes", kit.Must(table.Notes(1, HandlerNote, "", 9))(t), []Note{{HandlerNote, "a", []byte("v")}})
 }
 
 func TestStoredKeysOfAnEnding(t *testing.T) {

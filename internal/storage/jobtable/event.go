@@ -127,6 +127,9 @@ func DecodeEvent(v []byte) (Event, error) {
 
 // CallEvent returns the event of one of a job's calls.
 func (t *Table) CallEvent(offset int64, call string) (e Event, found bool, err error) {
+	if call, err = t.storedName(offset, CallNote, call); err != nil {
+		return e, false, err
+	}
 	found, err = t.buffered.get(noteKey(offset, CallNote, call), func(value []byte) (err error) {
 		e, err = DecodeEvent(value)
 		return err

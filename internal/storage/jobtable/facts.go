@@ -26,8 +26,8 @@ func (t *Table) SetSignalFacts(offset int64, f SignalFacts) {
 }
 
 // RemoveSignal removes a signal with its facts. The caller corrects the totals.
-func (t *Table) RemoveSignal(offset int64, name string) {
-	t.RemoveNote(offset, SignalNote, name)
+func (t *Table) RemoveSignal(offset int64, totals *NoteTotals, name string) {
+	t.RemoveRoundNote(offset, totals, SignalNote, name)
 	t.RemoveNote(offset, signalFactsNote, name)
 }
 

@@ -73,6 +73,9 @@ func noteKey(offset int64, kind NoteKind, name string) string {
 
 // Note returns a copy of a note's value.
 func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, found bool, err error) {
+	if name, err = t.storedName(offset, kind, name); err != nil {
+		return nil, false, err
+	}
 	found, err = t.buffered.get(noteKey(offset, kind, name), func(stored []byte) error {
 		value = bytes.Clone(stored)
 		return nil
@@ -80,7 +83,7 @@ func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, fo
 	return value, found, err
 }
 
-// SetNote keeps the note's value.
+// SetNote keeps the note's value. The kinds that belong to a round need SetRoundNote.
 func (t *Table) SetNote(offset int64, n Note) { t.setKey(noteKey(offset, n.Kind, n.Name), n.Value) }
 
 // RemoveNote undoes SetNote.
@@ -91,8 +94,22 @@ func (t *Table) RemoveNote(offset int64, kind NoteKind, name string) {
 // ScanNotes visits the notes of a job from a kind and a name on, up to the end of the last kind, until visit returns false. Name
 // and value are valid during the visit, which must not change the table.
 func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kind NoteKind, name, value []byte) (more bool)) error {
-	return t.buffered.scan(noteKey(offset, from.Kind, from.Name), noteKey(offset, last+1, ""), func(key, value []byte) bool {
-		return visit(NoteKind(key[offsetKeyLength]), key[offsetKeyLength+1:], value)
+	var totals NoteTotals
+	if from.Kind <= SignalNote || from.Kind <= CallNote && CallNote <= last {
+		var err error
+		if totals, err = t.NoteTotals(offset); err != nil {
+			return err
+		}
+	}
+	prefixLength := len(totals.roundPrefix(HandlerNote))
+	first := noteKey(offset, from.Kind, totals.roundPrefix(from.Kind)+from.Name)
+	return t.buffered.scan(first, noteKey(offset, last+1, ""), func(key, value []byte) bool {
+		kind := NoteKind(key[offsetKeyLength])
+		name := key[offsetKeyLength+1:]
+		if kind.belongsToRound() {
+			name = name[min(prefixLength, len(name)):]
+		}
+		return visit(kind, name, value)
 	})
 }
 

@@ -145,7 +145,7 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 func (out *Queue) countNotes(ctx context.Context, q *queue.Queue, job *query.Job) error {
 	totals, totalsErr := q.Reader.NoteTotals(ctx, job.Place())
 	hasMail, mailErr := q.Operator.HasMail(ctx, job.Status.ID)
-	if totals.Notes+totals.Children > 0 {
+	if totals.Notes+totals.Children+totals.Continued > 0 {
 		out.WithNotes++
 	}
 	if totals.Deadline != 0 {

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -10,8 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// FindRows searches the outboxes whose relays run in the program, for the rows that FindJobs would find if they had been sent. An
-// outbox that cannot be searched is a note.
+// FindRows searches the outboxes whose relays run in the program, for the rows that FindJobs would find if they had been sent.
 var FindRows = defineOnBackend("outbox.find", ReadAll, findRows)
 
 // outboxSearchTime keeps a database that is silent, or has a huge backlog, from using up the time of a whole search.
@@ -31,11 +31,12 @@ func findRows(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 	if req.Text == "" {
 		return errNoSearchText
 	}
+	var failed failures
 	for name, find := range internals.OutboxReportsOf(b.client).Finders() {
 		limited, stop := context.WithTimeout(ctx, outboxSearchTime)
 		for row, err := range find(limited, string(req.Text)) {
 			if err != nil {
-				out.Notef("%v", fmt.Errorf("outbox %s could not be searched to its end: %w", kafka.Printable(name), err))
+				failed.add(fmt.Errorf("outbox %s could not be searched to its end: %v", kafka.Printable(name), err))
 				break
 			}
 			record := recordOf(&stream.Record{Key: row.Key, Value: row.Value, Headers: row.Headers})
@@ -45,5 +46,5 @@ func findRows(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 		}
 		stop()
 	}
-	return ctx.Err()
+	return cmp.Or(ctx.Err(), failed.err())
 }

@@ -107,14 +107,24 @@ func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
 	return apply, err
 }
 
-// signalsTakenSince returns the names of those that the job has got from a call on.
+// signalsTakenSince returns the names of those that the job has got from a call on, also after their timeouts.
 func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
 	isReached := false
 	for _, e := range j.presentRound() {
 		isReached = isReached || e.isCall() && e.Name == call
-		if isReached && e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded {
+		if isReached && e.Kind == callnote.Await && e.isCall() && (e.Outcome == jobtable.OutcomeSucceeded || j.hasSignal(e.Name)) {
 			names = append(names, e.Name)
 		}
 	}
 	return names
+}
+
+// hasSignal reports whether the last word of the present round on a signal is that it has come.
+func (j *tracedJob) hasSignal(name Text) (has bool) {
+	for _, e := range j.presentRound() {
+		if e.Name == name && (e.Kind == jobtable.EventSignal || e.Outcome == jobtable.OutcomeSignalRemoved) {
+			has = e.Kind == jobtable.EventSignal
+		}
+	}
+	return has
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -50,6 +51,13 @@ func (r *repair) runTree(ctx context.Context) (applyFunc, error) {
 	n, isAll := r.countDeadTree(ctx)
 	r.effectf("The job and %s begin again with their first attempts, each job after those below it.", countAtLeast(n, isAll, "dead descendant"))
 	r.effectf("Steps that have succeeded do not run again. A descendant stays dead if its deadline has passed, or an open job has its id.")
+	var names []Text
+	for _, e := range r.job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead) {
+		names = append(names, e.Name)
+	}
+	if len(names) > 0 {
+		r.effectf("The job has seen these children die: %s. If it has made up for one of them, both will have had their effects.", listed(names))
+	}
 	r.noteWhenItRuns()
 	return r.reviveTree, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 )
@@ -117,7 +118,8 @@ func (r *recurring) key() []byte {
 // hasSent reports whether a job with the schedule's key is one of its ticks. Several schedules may have been given the same key.
 func (r *recurring) hasSent(job *stream.Job) bool {
 	_, isTick := cron.Tick(job.Record)
-	return isTick && (r.Key == nil || r.isIDOfTick(job.ID) || bytes.Equal(job.Value, r.Value))
+	hasOtherValue := slices.ContainsFunc(job.Headers, func(h stream.Header) bool { return h.Key == records.HeaderRound })
+	return isTick && (r.Key == nil || r.isIDOfTick(job.ID) || hasOtherValue || bytes.Equal(job.Value, r.Value))
 }
 
 // isIDOfTick reports whether SkipIfOpen has given the id to a tick of this schedule.
@@ -168,10 +170,12 @@ func showSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out
 func (r *recurring) record(now time.Time) (stream.Record, error) {
 	record := stream.Record{Topic: r.Topic, Partition: -1, Key: r.key(), Value: r.Value, Headers: r.Headers}
 	if r.Scheduler == "" {
-		if len(r.jobs) == 0 {
+		// A job that has continued shows the value and the token of its present round.
+		i := slices.IndexFunc(r.jobs, func(job FoundJob) bool { return job.Record.Header(records.HeaderRound) == nil })
+		if i < 0 {
 			return record, refusal("cron.Run does not store the record of a job, and no queue has that of an earlier tick to copy")
 		}
-		record = r.jobs[0].Record.toStream(r.Topic)
+		record = r.jobs[i].Record.toStream(r.Topic)
 		record.Timestamp = time.Time{}
 		record.Headers = slices.DeleteFunc(record.Headers, func(h stream.Header) bool {
 			return h.Key == tickHeader || h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value))

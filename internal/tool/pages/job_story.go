@@ -84,7 +84,7 @@ func (v *visit) newTree(queue string, from ops.Tree) tree {
 	t := tree{More: from.MoreChildren}
 	for _, child := range from.Children {
 		b := branch{Tree: v.newTree(queue, child.Tree)}
-		b.Name = shortName(cmp.Or(child.Name, "next round"))
+		b.Name = shortName(cmp.Or(child.Name, "descendant"))
 		b.Status = statusFor(child.State)
 		b.Error = shortError(string(child.Error))
 		if child.Value != "" && v.site.config.Hide == nil { // see newChildRow

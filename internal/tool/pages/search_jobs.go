@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -75,10 +76,11 @@ func (v *visit) findJobs() error {
 		return v.sendJobs("runnel queues find", func(ctx context.Context, send func(jobRow) error) error {
 			// The outboxes come first, so that a row which is sent meanwhile is not missed.
 			request := ops.FindRequest{Text: ops.Text(text)}
-			if err := v.findRows(ctx, request, send); err != nil {
-				return err
+			outboxErr := v.findRows(ctx, request, send)
+			if outboxErr == errPageFull {
+				return outboxErr
 			}
-			return ops.FindJobs.Run(ctx, v.target, request, func(found ops.FoundJob) error {
+			err := ops.FindJobs.Run(ctx, v.target, request, func(found ops.FoundJob) error {
 				if v.hidesText(text, found.Topic, found.Record) {
 					return nil
 				}
@@ -86,6 +88,7 @@ func (v *visit) findJobs() error {
 				row.Queue = printableText(found.Group)
 				return send(row)
 			})
+			return cmp.Or(err, outboxErr)
 		})
 	})
 }
@@ -121,6 +124,12 @@ func (v *visit) newFoundRow(ctx context.Context, queue ops.Text, job ops.Job) jo
 	if job.Outcome != stream.JobCancelled && job.Outcome != stream.JobReplaced {
 		return row
 	}
+	if v.undoLookups >= v.site.config.Search.Time/4 { // a debounced id may have hundreds of such jobs
+		row.Status.Word += ", undos not looked up"
+		return row
+	}
+	defer func(began time.Time) { v.undoLookups += time.Since(began) }(time.Now())
+
 	at := ops.OneJob{Group: queue, Topic: job.Topic, Partition: job.Record.Partition, Offset: job.Record.Offset}
 	_ = ops.ShowTimeline.Run(ctx, v.target, at, func(t ops.Timeline) error { // without a timeline, the row stays as it is
 		if t.IsBeingUndone {

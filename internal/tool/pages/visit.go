@@ -31,6 +31,7 @@ type visit struct {
 	overview    *ops.Overview // nil until loadOverview
 	invalid     error         // the first parameter that could not be read
 	hasAnswered bool
+	undoLookups time.Duration // that newFoundRow has taken
 
 	mu       sync.Mutex
 	notes    []string

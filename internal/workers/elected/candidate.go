@@ -165,8 +165,8 @@ func (c *candidate) offer() []byte {
 	case c.term != nil && c.failedTerms == 0:
 		incumbency = 1
 	}
-	// 9c9eeab6 offers at most 1 here, and 306ef90d at most 3. Each would mishandle what later workflows do, so it keeps a queue only
-	// if no later one can.
+	// 9c9eeab6 offers at most 1 here, and 306ef90d at most 3. Each would mishandle what later workflows do, so a later worker
+	// is preferred.
 	fitness := oneIf(isOpen)
 	switch {
 	case isWorker && (incumbency > 0 || c.failedTerms == 0):

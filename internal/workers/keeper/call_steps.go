@@ -132,16 +132,22 @@ func (t *takeWithMemoryCall) serve(ctx context.Context, in *incoming) error {
 	size := int64(0)
 	for i, l := range leases {
 		job := &t.jobs[i]
-		hasKind := slices.ContainsFunc(job.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
-		if !hasKind || t.needsWholeLease || size >= maxReplyBytes {
+		if !job.hasKind() || t.needsWholeLease || size >= maxReplyBytes {
 			continue
 		}
 		if memory, err := l.RecallAtStart(); err == nil { // or else the handler asks, and gets the error
 			job.memory = &memory
-			size += memory.Bytes
+			for _, n := range memory.Notes {
+				size += int64(len(n.Name) + len(n.Value))
+			}
 		}
 	}
 	return err
+}
+
+// hasKind reports whether the job may be one of package job.
+func (j *takenJob) hasKind() bool {
+	return slices.ContainsFunc(j.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
 }
 
 type recallCall struct {

@@ -263,29 +263,39 @@ func TestContinueWhoseReplyIsLostHasHappenedOnce(t *testing.T) {
 	})
 }
 
-// A keeper of 306ef90d counts the rounds of a job as notes, and delivers its first arguments.
+// A keeper of 306ef90d counts the rounds of a job as notes, and delivers its first arguments. A large take has no room for the count.
 func TestLaterRoundWaitsUnderAnOlderKeeper(t *testing.T) {
-	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
-		var isOlder atomic.Bool
-		k.alter = func(served call) error {
-			switch served := served.(type) {
-			case *continueCall:
-				isOlder.Store(true)
-			case *takeWithMemoryCall:
-				for i := 0; i < len(served.jobs) && isOlder.Load(); i++ {
-					served.jobs[i].record.Value = []byte("0")
-					served.jobs[i].memory.Count += jobtable.RoundUnit
+	for _, isLargeTake := range []bool{false, true} {
+		withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
+			var isOlder atomic.Bool
+			k.alter = func(served call) error {
+				switch served := served.(type) {
+				case *continueCall:
+					isOlder.Store(true)
+				case *recallCall:
+					if isOlder.Load() {
+						served.memory.Count += jobtable.RoundUnit
+					}
+				case *takeWithMemoryCall:
+					for i := 0; i < len(served.jobs) && isOlder.Load(); i++ {
+						taken := &served.jobs[i]
+						taken.record.Value = []byte("0")
+						taken.memory.Count += jobtable.RoundUnit
+						if isLargeTake {
+							taken.memory = nil
+						}
+					}
 				}
+				return nil
 			}
-			return nil
-		}
-		go q.Run(t.Context())
-		kit.Advance(time.Hour + 15*time.Second)
-		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "has continued", "older Runnel")
-		isOlder.Store(false)
-		kit.Advance(time.Minute)
-		kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
-	})
+			go q.Run(t.Context())
+			kit.Advance(time.Hour + 15*time.Second)
+			kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "has continued", "older Runnel")
+			isOlder.Store(false)
+			kit.Advance(time.Minute)
+			kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
+		})
+	}
 }
 
 // An older keeper would drop a message that has to start a job, so it does not get one.

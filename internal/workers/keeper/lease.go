@@ -22,6 +22,7 @@ type heldJob struct {
 	attempt     int
 	leaderEpoch int32
 	isTrial     bool
+	lacksMemory bool             // the reply of its take had no room for that
 	delivery    *stream.Delivery // until takeDelivery
 	handler     client.HandlerContext
 	// The keeper's wall clock showed wall at some moment from repliedAfter to takenAt, by this process's clock.
@@ -55,6 +56,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 			id:   lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
 			wall: time.UnixMilli(take.now), repliedAfter: repliedAfter, takenAt: now, until: sent.Add(take.grant),
 		}
+		l.lacksMemory = j.memory == nil && take.waited != nil && j.hasKind()
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
 		hidden.Of(l.delivery).Bind(l.delivery, w.config.Group, l)
 		w.mu.leases[l] = struct{}{}

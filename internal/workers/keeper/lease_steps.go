@@ -46,6 +46,13 @@ func hasUnknownRound(memory *client.Memory) bool {
 
 // awaitsNewerKeeper reports whether no handler may get the job. It takes mu.
 func (l *heldJob) awaitsNewerKeeper() bool {
+	if l.lacksMemory {
+		if memory, err := l.recall(""); err == nil { // or else the handler asks, and gets the error
+			l.worker.mu.Lock()
+			l.memory = &memory
+			l.worker.mu.Unlock()
+		}
+	}
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	return hasUnknownRound(l.memory)

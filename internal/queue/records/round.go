@@ -1,0 +1,53 @@
+package records
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// Round is the present round of a job that has continued.
+type Round struct {
+	jobtable.Round
+	Number int64 // from 2
+}
+
+// Contents adds these headers for a job that has continued. No record in a log has them.
+const (
+	// HeaderRound has the number of the round, in decimal.
+	HeaderRound = "runnel.round"
+	// HeaderOutboxRow has the value of the record's own kafka.HeaderOutbox.
+	HeaderOutboxRow = kafka.HeaderOutbox + ".row"
+)
+
+// IdentifiesJob reports whether a header stands for one job or one of its rounds, so that no other record may inherit it.
+func IdentifiesJob(h kafka.Header) bool {
+	return h.Key == kafka.HeaderOutbox || h.Key == HeaderOutboxRow || h.Key == HeaderRound
+}
+
+// Contents returns the value and the headers of the job's present round. They share their bytes with the record.
+func (r *Record) Contents() (value []byte, headers []kafka.Header) {
+	headers = r.AppendHeaders(nil)
+	if r.Round == nil {
+		return r.Value, headers
+	}
+	for i := range headers {
+		if headers[i].Key == kafka.HeaderOutbox {
+			headers[i].Key = HeaderOutboxRow
+		}
+	}
+	// Workers of all releases take the job's tokens from kafka.HeaderOutbox. The header of a move has to stay the last.
+	token := kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(r.Round.Token)}
+	number := kafka.Header{Key: HeaderRound, Value: strconv.AppendInt(nil, r.Round.Number, 10)}
+	return r.Round.Value, slices.Insert(headers, 0, token, number)
+}
+
+// ContentSize returns about how many bytes the record has with its Contents.
+func (r *Record) ContentSize() int {
+	if r.Round == nil {
+		return r.Size()
+	}
+	return r.Size() - len(r.Value) + len(r.Round.Value)
+}
