@@ -20,6 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
@@ -119,6 +120,10 @@ func checkBackend(t *testing.T, r *queueRig) {
 	kit.Eq(t, "children from b", only(t, backend.ListChildren(ctx, "q", parent, "b")).Name, "b")
 	all, open, err := backend.CountChildren(ctx, "q", parent)
 	kit.Eq(t, "children", fmt.Sprint(all, open, err), "2 1 <nil>")
+	r.ok(attempt.Save(ctx, client.Note{Name: "undo:refund", IsUndo: true}, []stream.Record{{Topic: "jobs", Value: []byte("4")}}))
+	undos := kit.Must(backend.PageUndos(ctx, "q", query.UndoCursor{}))(t).Undos
+	kit.Eq(t, "undos", len(undos), 1)
+	kit.Eq(t, "undo", fmt.Sprintf("%v %s %s", undos[0].Job == parent, undos[0].Name, undos[0].Value), "true refund 4")
 
 	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
 	kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
