@@ -26,8 +26,10 @@ type call struct {
 	began      int64  // see client.Note
 	isInStep   bool
 	outerStep  *call // the outermost step that it is inside; nil if there is none, or if it was not given that step's context
-	isRunning  bool  // it counts in attempt.mu.running, which guards it
-	hasSaved   bool  // it has begun to save a note
+	// isInStepToEnd says that it has begun inside a step with Retry.RunToEnd.
+	isInStepToEnd bool
+	isRunning     bool // it counts in attempt.mu.running, which guards it
+	hasSaved      bool // it has begun to save a note
 
 	saved    []byte // nil while it has no note
 	failures []byte // the note of those, for a step that has no value
@@ -39,16 +41,22 @@ func begin(ctx context.Context, verb, name string) (*call, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &call{attempt: a, verb: verb, name: name, note: callnote.Name(verb, name)}
-	if step, ok := ctx.Value(stepKey{}).(*call); ok && step.attempt == a {
-		c.isInStep = true
-		c.outerStep = step
-	}
+	c := a.newCall(ctx, verb, name)
 	if err := c.admit(ctx); err != nil {
 		c.holdBack(err)
 		return nil, err
 	}
 	return c, nil
+}
+
+func (a *attempt) newCall(ctx context.Context, verb, name string) *call {
+	c := &call{attempt: a, verb: verb, name: name, note: callnote.Name(verb, name)}
+	if step, ok := ctx.Value(stepKey{}).(*call); ok && step.attempt == a {
+		c.isInStep = true
+		c.outerStep = step
+		c.isInStepToEnd = isRunningToEnd(ctx)
+	}
+	return c
 }
 
 // admit returns an error unless the call may do its work.
@@ -213,7 +221,8 @@ func (c *call) saveNote(ctx context.Context, note client.Note, saved *[]byte, ne
 	c.mu.Lock()
 	c.mu.isLive = true
 	c.mu.Unlock()
-	if err := c.whenThereIsRoom(func() error { return internals.SaveNote(ctx, c.delivery, note, next) }); err != nil {
+	err = c.whenThereIsRoom(func() error { return internals.SaveNote(ctx, c.delivery, note, next) })
+	if err != nil && !sparesStep(ctx, err) {
 		return err
 	}
 

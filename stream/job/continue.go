@@ -28,7 +28,7 @@ import (
 //   - On a full disk Continue waits as Finish does. Under the keeper of an earlier Runnel, the job waits as for Undo.
 func (j *Job[A]) Continue(ctx context.Context, args A) error {
 	a := j.currentAttempt(ctx)
-	if err := a.decision(); err != nil {
+	if err := a.decisionForEnd(ctx, "continue"); err != nil {
 		return err
 	}
 	ctx = context.WithoutCancel(usercode.OrBackground(ctx))
@@ -47,7 +47,7 @@ func (j *Job[A]) beginRound(ctx context.Context, a *attempt, args A) error {
 	}
 	value, err := encodeArguments(j.codec, args)
 	if err != nil {
-		return fmt.Errorf("%w: the arguments: %w", stream.ErrInvalidRecord, err)
+		return fmt.Errorf("%w: the arguments: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
 	}
 	// A round that begins again after a restore has the same token, unless it has other arguments.
 	round := jobtable.Round{Value: value, Token: identity.Digest(a.delivery.Token() + " continued with " + string(value))}

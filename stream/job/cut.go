@@ -25,12 +25,27 @@ func (c *call) withoutCancel(ctx context.Context) (_ context.Context, end func()
 		c.mu.runningToEnd = map[*call]<-chan struct{}{}
 	}
 	c.mu.runningToEnd[c] = ctx.Done()
-	return ctx, func() {
+	return context.WithValue(ctx, toEndKey{}, ctx), func() {
 		cancel()
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.mu.runningToEnd, c)
 	}
+}
+
+// toEndKey marks the context of a step that runs to its end. Its value is that context.
+type toEndKey struct{}
+
+// isRunningToEnd reports whether a context is from such a step, and that may still go on.
+func isRunningToEnd(ctx context.Context) bool {
+	step, ok := ctx.Value(toEndKey{}).(context.Context)
+	return ok && step.Err() == nil
+}
+
+// sparesStep reports whether a call inside a step has to do without its note. The queue refuses all notes of a job that is cancelled or
+// replaced, and that error would end the step.
+func sparesStep(ctx context.Context, err error) bool {
+	return errors.Is(err, stream.ErrLeaseLost) && isRunningToEnd(ctx)
 }
 
 // awaitStepsThatRunToEnd keeps the lease of a handler that has returned or panicked without waiting for its goroutines.

@@ -101,6 +101,25 @@ func TestUndoWaitsForAStepThatRunsToItsEnd(t *testing.T) {
 	}
 }
 
+// The queue refuses the notes of the calls inside the step, and the cancel also cuts a step beside it.
+func TestStepThatRunsToItsEndOutlastsItsOwnCalls(t *testing.T) {
+	withRig(t, bookings, func(r *rig) {
+		book := r.branch("book", job.Retry{RunToEnd: true}, func(ctx ctxType, calls int) error {
+			return cmp.Or(
+				r.branch("submit", once, takes(5*time.Second))(ctx), job.Progress(ctx, "submitted"),
+				r.branch("confirm", once, takes(5*time.Second))(ctx), r.branch("booked", once, failFirst(0))(ctx),
+			)
+		})
+		beside := func(ctx ctxType) error {
+			return errOf(job.Try(ctx, "beside", job.Retry{}, func(ctx ctxType) (int, error) { return 0, takes(time.Hour)(ctx, 0) }))
+		}
+		r.runTrip(func(ctx ctxType) error { return cmp.Or(r.undo(ctx, "release", "release"), inGroup(ctx, book, beside)) })
+		r.cancel(stream.JobFilter{ID: "trip"}, 1)
+		kit.Advance(30 * time.Second)
+		r.wantEvents("book submit confirm booked <release release>")
+	})
+}
+
 func TestUndoAfterACutIsLogged(t *testing.T) {
 	cancel := func(r *rig) { r.cancel(stream.JobFilter{ID: "trip"}, 1) }
 	timeout := job.Retry{Timeout: 5 * time.Second, RunToEnd: true}

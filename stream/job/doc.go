@@ -27,7 +27,7 @@
 //
 // Steps may run on several goroutines, which the handler has to wait for. A wait stops all of them at their next call,
 // so use children for branches that wait independently. It returns its error only when the running steps have ended, so an errgroup
-// cancels none of them because of it.
+// cancels none of them because of it. So no step may wait for a goroutine that is in a wait, nor for a lock that this holds.
 //
 // # What is stored
 //

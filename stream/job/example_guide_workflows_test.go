@@ -306,15 +306,19 @@ var Cart = job.Kind[[]string]{Name: "cart"}
 
 // handleCart records each item that is reserved, and with a "-" each that is released.
 func (r *rig) handleCart(q *job.Queue) {
+	var reserved sync.Map // by token
 	Release.Handle(q, func(_ context.Context, j *textJob) error {
-		r.record("-" + j.Args)
+		item, _ := reserved.LoadAndDelete(j.Args)
+		r.record(fmt.Sprint("-", item))
 		return nil
 	})
 	reserve := func(ctx context.Context, name, item string) error {
-		if err := job.Undo(ctx, name, kit.Must(Release.Record(q, item))(r)); err != nil {
+		token := job.Token(ctx, name)
+		if err := job.Undo(ctx, name, kit.Must(Release.Record(q, token))(r)); err != nil {
 			return err
 		}
-		return errOf(job.Try(ctx, name, job.Retry{}, func(context.Context) (int, error) {
+		return errOf(job.Try(ctx, name, job.Retry{RunToEnd: true}, func(context.Context) (int, error) {
+			reserved.Store(token, item)
 			r.record(item)
 			return 0, nil
 		}))

@@ -38,7 +38,7 @@ func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 // Return its error. If the result or a record is too large, the job is dead with its notes.
 func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) error {
 	a := j.currentAttempt(ctx)
-	if err := a.decision(); err != nil {
+	if err := a.decisionForEnd(ctx, "finish"); err != nil {
 		return err
 	}
 	ctx = context.WithoutCancel(usercode.OrBackground(ctx))

@@ -18,7 +18,7 @@ func Progress[T any](ctx context.Context, value T) error {
 	if err != nil {
 		return err
 	}
-	if err := a.decision(); err != nil {
+	if err := a.decision(); err != nil && !isRunningToEnd(ctx) {
 		a.mu.Lock()
 		stepsGoOn := a.isLettingStepsEnd() // the error could cut them short
 		a.mu.Unlock()
@@ -31,7 +31,7 @@ func Progress[T any](ctx context.Context, value T) error {
 	if err == nil && !a.isReplaying() {
 		err = a.delivery.Save(ctx, callnote.Progress, data)
 	}
-	if err != nil {
+	if err != nil && !sparesStep(ctx, err) {
 		return rejectIfFinal(fmt.Errorf("progress: %w", err))
 	}
 	return nil

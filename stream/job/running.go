@@ -3,12 +3,15 @@ package job
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // A call that has to wait returns an error, and in an errgroup that cancels the steps beside it. No wait is a reason to
@@ -75,7 +78,8 @@ func (c *call) leaveStep() {
 
 // decisionForCall returns the decision that holds for the call, or nil.
 func (c *call) decisionForCall() error {
-	if c.decision() == nil {
+	decided := c.decision()
+	if decided == nil || c.isInStepToEnd && errors.Is(decided, stream.ErrLeaseLost) { // a cancel has cut another step
 		return nil
 	}
 	if c.isInStep = c.isInStep || usercode.CalledBy(stepFunction); c.isInStep {
@@ -84,7 +88,8 @@ func (c *call) decisionForCall() error {
 	return c.decision()
 }
 
-// decisionInStep is decision for the calls inside a step, which is nil if it is not known. They go on unless one of them has to wait.
+// decisionInStep is decision for a call inside a step. Such a call goes on unless the attempt has failed, or an earlier call inside the
+// same step has to wait. A step is nil if its call was not given the step's context, and then counts as any step.
 func (a *attempt) decisionInStep(step *call) error {
 	a.mu.Lock()
 	goesOn := a.mu.failure == nil && !slices.ContainsFunc(a.mu.pausedSteps, func(paused *call) bool {
@@ -126,10 +131,27 @@ func (c *call) holdBack(err error) {
 	}
 	noneRuns := c.mu.noneRuns
 	c.mu.Unlock()
+	warning := time.AfterFunc(longHold, func() {
+		c.queue.logger.Warn("job waits for its running steps to end before it suspends; no step may wait for the goroutine of this call",
+			c.logAttrs("call", c.note)...)
+	})
+	defer warning.Stop()
 	select {
 	case <-noneRuns:
 	case <-c.ctx.Done():
 	}
+}
+
+// longHold is the time after which holdBack may be in a deadlock with a step.
+const longHold = time.Minute
+
+// decisionForEnd is decision for Finish and Continue. Like any call, they return the error of a wait only when the steps have ended.
+func (a *attempt) decisionForEnd(ctx context.Context, verb string) error {
+	err := a.decision()
+	if err != nil {
+		a.newCall(usercode.OrBackground(ctx), verb, "").holdBack(err)
+	}
+	return err
 }
 
 // isSequential reports whether the call is on the handler's own goroutine, with no other step beside it.

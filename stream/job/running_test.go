@@ -196,6 +196,27 @@ func TestWaitCutsNoStepOfAGroup(t *testing.T) {
 	})
 }
 
+// Finish gets the error of a wait on another goroutine, and must not pass it to the group either.
+func TestFinishBesideAWaitCutsNoStep(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		r.run(func(ctx ctxType, j *textJob) error {
+			rest := func(ctx ctxType) error {
+				time.Sleep(time.Second)
+				return job.Sleep(ctx, "rest", time.Hour)
+			}
+			finish := func(ctx ctxType) error {
+				time.Sleep(2 * time.Second)
+				return j.Finish(ctx, nil)
+			}
+			return inGroup(ctx, rest, finish, r.branch("pay", once, takes(2*time.Minute)))
+		})
+		kit.Advance(3 * time.Minute)
+		kit.Eq(r, "timeline", r.timeline("a"), []string{"step pay succeeded", "sleep rest waiting"})
+		r.wantLog(1, "waits for its running steps", "call=sleep:rest")
+	})
+}
+
 // Each branch takes its token before any calls Undo. The last goes by the job's id, and would reverse the work of the later job.
 func TestUndoInAGroupHasOnlyItsOwnToken(t *testing.T) {
 	withRig(t, job.Config{Workers: 4}, func(r *rig) {

@@ -30,7 +30,7 @@ type Retry struct {
 	// RunToEnd lets a call that has begun run to its end or its timeout before a cancel takes effect. Set it for a step that has an Undo,
 	// which could otherwise come before the step's effect. The call's context then does not end when the job is cancelled or reaches
 	// its NotAfter, nor when the handler cancels ctx, as an errgroup does. The undos of a cancelled or replaced job wait for the call,
-	// though Cancel and Wait do not. No further call begins.
+	// though Cancel and Wait do not. Progress and the steps inside it go on meanwhile, unsaved. No other step begins.
 	//
 	// The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is lost.
 	RunToEnd bool
@@ -207,7 +207,7 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 	hasReturned := false
 	defer func() {
 		if hasReturned {
-			t.isCutShort = err != nil && (scope.Err() != nil || isTimeout(err))
+			t.isCutShort = err != nil && (scope.Err() != nil || isTimeout(err) || errors.Is(err, stream.ErrLeaseLost))
 			return
 		}
 		t.isCutShort = true

@@ -101,3 +101,13 @@ func (s *substitute) Is(target error) (matches bool) {
 	panicOf(func() { matches = errors.Is(s.original, target) })
 	return matches
 }
+
+// As matches only the type of the original, unless that is nil. A search for an interface could come to the method that panics.
+func (s *substitute) As(target any) bool {
+	into := reflect.ValueOf(target).Elem()
+	if into.Type() != reflect.TypeOf(s.original) || isNilPointer(s.original) {
+		return false
+	}
+	into.Set(reflect.ValueOf(s.original))
+	return true
+}

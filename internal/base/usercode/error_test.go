@@ -50,3 +50,20 @@ func TestSafeError(t *testing.T) {
 		kit.Eq(t, "has a method Timeout", errors.As(joined, &timeout), false)
 	}
 }
+
+type statusError struct {
+	code  int
+	cause error
+}
+
+func (e *statusError) Error() string { return e.cause.Error() }
+
+func TestSubstituteKeepsTheTypeOfItsError(t *testing.T) {
+	status, ok := errors.AsType[*statusError](SafeError(&statusError{code: 404}))
+	if !ok || status.code != 404 {
+		t.Errorf("got %v, want the status 404", ok)
+	}
+	if _, ok := errors.AsType[*statusError](SafeError((*statusError)(nil))); ok {
+		t.Error("a nil pointer has matched")
+	}
+}
