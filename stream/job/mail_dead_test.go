@@ -149,3 +149,17 @@ func TestReadingTheMailOfADeadJobIsLogged(t *testing.T) {
 		})
 	}
 }
+
+// The totals of a job in work are cached. If they stayed so, its timeline would seem to be there for good.
+func TestFinishedWorkflowLeavesNothingInMemory(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: -1}}, func(r *rig) {
+		r.enqueue("a")
+		open := r.get("a")
+		r.run(func(ctx ctxType, _ *textJob) error { return errOf(r.try(ctx, "step", once, failFirst(0))) })
+		kit.Advance(time.Minute)
+		var last error
+		for _, last = range r.q.Jobs().Timeline(r.Context(), open) {
+		}
+		kit.Is(r, last, stream.ErrUnknownJob)
+	})
+}

@@ -212,6 +212,49 @@ func TestStartThatIsDue(t *testing.T) {
 	}
 }
 
+func TestCancelSaysThatItCannotReachAStart(t *testing.T) {
+	withDiskRig(t, job.Config{}, func(r *rig) {
+		r.timeOut()
+		r.postOrStart("chat", "1", "a")
+		lift := streamtest.FillDisk(r, r.eng)
+		r.run(r.readOne)
+		r.settled("chat:")
+		for _, f := range []stream.JobFilter{{ID: "chat"}, {All: true}} {
+			kit.Says(r, errOf(r.q.Jobs().Cancel(r.Context(), f)), stream.ErrDiskFull, `about to start a job with the id "chat"`)
+		}
+		r.cancel(stream.JobFilter{States: []stream.JobState{stream.JobDead}}, 0)
+		lift()
+	})
+}
+
+// The second job has nothing to do with the approval that the first was to read.
+func TestMessageOfADeadJobStartsNoneLater(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("chat")
+		r.postOrStart("chat", "1", "approval")
+		r.run(func(_ ctxType, j *textJob) error {
+			if r.record(j.Args); r.count("chat") == 1 {
+				return stream.Reject(errBroken)
+			}
+			return nil
+		})
+		r.settled("chat")
+		r.enqueue("chat")
+		r.settled("chat chat")
+		r.wantLog(1, "without reading its messages")
+	})
+}
+
+func TestMailOfAStartIsInItsOwnTopic(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{Topics: []string{"a-bulk", "jobs"}}}, func(r *rig) {
+		r.postOrStart("chat", "1", "a")
+		kit.Check(r, r.client.Admin().DeleteTopic(r.Context(), "a-bulk"))
+		kit.Advance(time.Minute)
+		r.run(r.readOne)
+		r.settled("a:a")
+	})
+}
+
 // Senders race with each other, with jobs that end after one message, and with power cuts. Each repeats its call until that succeeds.
 func TestEachMessageIsReadByOneJob(t *testing.T) {
 	seed := kit.Seed(t)

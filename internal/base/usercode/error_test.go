@@ -59,11 +59,11 @@ type statusError struct {
 func (e *statusError) Error() string { return e.cause.Error() }
 
 func TestSubstituteKeepsTheTypeOfItsError(t *testing.T) {
-	status, ok := errors.AsType[*statusError](SafeError(&statusError{code: 404}))
+	status, ok := errors.AsType[*statusError](usercode.SafeError(&statusError{code: 404}))
 	if !ok || status.code != 404 {
 		t.Errorf("got %v, want the status 404", ok)
 	}
-	if _, ok := errors.AsType[*statusError](SafeError((*statusError)(nil))); ok {
+	if _, ok := errors.AsType[*statusError](usercode.SafeError((*statusError)(nil))); ok {
 		t.Error("a nil pointer has matched")
 	}
 }

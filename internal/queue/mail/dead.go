@@ -51,7 +51,7 @@ func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool)
 	switch {
 	case err != nil:
 		return err
-	case old.State.IsDead():
+	case old.State.IsDead() && len(dead) == 0:
 		m.setDeadUpTo(q, 0)
 	case m.DeadUpTo == 0 && len(dead) > 0:
 		m.setDeadUpTo(q, m.LastMessage)
@@ -112,8 +112,11 @@ func moveFatalMessages(dead ledger.Key, id string) error {
 
 // keptMessages returns the fatal messages that are in the notes of a job, the oldest first. It reads them only if the job has been dead.
 func keptMessages(p *ledger.Partition, job *jobtable.Job) (kept []jobtable.Message, _ error) {
-	totals, err := notes.TotalsOf(p, job)
-	if err != nil || !job.Is(jobtable.HasNotes) || !job.State.IsDead() && totals.RevivedAt == 0 {
+	if !job.Is(jobtable.HasNotes) {
+		return nil, nil
+	}
+	totals, err := p.Table.NoteTotals(job.Offset) // notes.TotalsOf would cache those of a job that has just left work
+	if err != nil || !job.State.IsDead() && totals.RevivedAt == 0 {
 		return nil, err
 	}
 	messages, err := p.Table.FatalMessages(job.Offset)

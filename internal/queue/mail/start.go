@@ -53,8 +53,8 @@ func (m *mailbox) addStart(l *Letter, message int64) {
 	}
 }
 
-// nextStart returns the first start that is not spent, from a message on, or nil. It removes the spent ones on its way.
-func (m *mailbox) nextStart(q *ledger.Queue, from int64) (*jobtable.MessageStart, error) {
+// skipSpentStarts removes the spent starts from a message on, and returns the first that is not spent, or nil.
+func (m *mailbox) skipSpentStarts(q *ledger.Queue, from int64) (*jobtable.MessageStart, error) {
 	for {
 		start, err := m.topic.Jobs.StartFrom(&m.Mailbox, max(from, m.StartsFrom))
 		if start == nil || err != nil {

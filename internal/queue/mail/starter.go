@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -172,7 +173,7 @@ func (s *Starter) start(id string) (*Pin, error) {
 		return nil, s.endDue(id)
 	}
 
-	switch start, err := m.nextStart(s.queue, due.From); {
+	switch start, err := m.skipSpentStarts(s.queue, due.From); {
 	case err != nil:
 		return nil, err
 	case start != nil:
@@ -183,16 +184,26 @@ func (s *Starter) start(id string) (*Pin, error) {
 	return nil, s.endDue(id)
 }
 
+// Begin follows the delivery of a letter with a start, before the lock is released. Otherwise the record could be refused unseen. It
+// returns the pin for Await, which is nil if no record is being enqueued.
+func (s *Starter) Begin(id string) *Pin {
+	pin, _ := s.start(id) // Await tries again
+	return pin
+}
+
 // Await returns once the record of an id's due start, if it has one, is committed or has failed. message is the number of the
-// caller's own, or 0. It takes the lock. The error matches kafka.ErrOutcomeUnknown, unless that message has been removed.
-func (s *Starter) Await(ctx context.Context, id string, message int64) error {
+// caller's own, or 0. pin is that of Begin, or nil. It takes the lock. The error matches kafka.ErrOutcomeUnknown, unless that message has
+// been removed.
+func (s *Starter) Await(ctx context.Context, id string, message int64, pin *Pin) (err error) {
 	q := s.queue
-	for {
-		if err := q.LockWithin(ctx); err != nil {
-			return kafka.OutcomeUnknown(err)
+	for ; ; pin = nil {
+		if pin == nil {
+			if err := q.LockWithin(ctx); err != nil {
+				return kafka.OutcomeUnknown(err)
+			}
+			pin, err = s.start(id)
+			q.UnlockAndSave()
 		}
-		pin, err := s.start(id)
-		q.UnlockAndSave()
 		if pin != nil {
 			err = chans.Await(ctx, pin.done)
 		}
@@ -210,21 +221,23 @@ func (s *Starter) Await(ctx context.Context, id string, message int64) error {
 	}
 }
 
-// AwaitAll is Await for all due starts, or with an id for that one, up to the first failure. It takes the lock.
-func (s *Starter) AwaitAll(ctx context.Context, id string) {
+// AwaitAll is Await for all due starts, or with an id for that one. It ends at the first failure, since in an outage each would wait as
+// long again. It takes the lock.
+func (s *Starter) AwaitAll(ctx context.Context, id string) error {
 	due := []string{id}
 	if id == "" {
-		due = s.listDue(ctx)
+		due = s.ListDue(ctx)
 	}
 	for _, id := range due {
-		if s.Await(ctx, id, 0) != nil {
-			return // in an outage, each would wait as long again
+		if err := s.Await(ctx, id, 0, nil); err != nil {
+			return fmt.Errorf("a message is about to start a job with the id %.100q, which cannot be enqueued yet: %w", id, err)
 		}
 	}
+	return nil
 }
 
-// listDue returns the ids with due starts, as far as they can be read. It takes the lock.
-func (s *Starter) listDue(ctx context.Context) (due []string) {
+// ListDue returns the ids with due starts, as far as they can be read. It takes the lock.
+func (s *Starter) ListDue(ctx context.Context) (due []string) {
 	if s.queue.LockWithin(ctx) != nil {
 		return nil
 	}

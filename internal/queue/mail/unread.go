@@ -99,8 +99,9 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 		return
 	}
 	if e.Kind == rules.Accepted {
-		if start, err := m.nextStart(q, 0); start != nil || err != nil {
-			starter.MakeDue(m.topic, old.ID, 0) // it ends without a record if a next round follows
+		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
+		if start, err := m.skipSpentStarts(q, from); start != nil || err != nil {
+			starter.MakeDue(m.topic, old.ID, from) // it ends without a record if a next round follows
 			return
 		}
 	}

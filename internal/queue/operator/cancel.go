@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // Cancel finishes the selected jobs, and interrupts those that are in work. It waits for a job whose handler is committing
@@ -83,9 +84,13 @@ func (o *Operator) sweep(ctx context.Context, f query.Filter, order rules.Order)
 }
 
 // sweepOnce cancels the jobs that are there now. hasEscaped says that one has finished with a transaction instead, or that
-// the id has mail, of which a job may have left some that starts another.
+// one may have left a message that starts another.
 func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep) (n int64, hasEscaped bool, err error) {
-	o.starter.AwaitAll(ctx, f.ID) // a job that a message is about to start must not come after the call
+	// A job that a message is about to start must not come after the call, unless that returns an error.
+	var startErr error
+	if f.Wants(jobtable.Fresh) {
+		startErr = o.starter.AwaitAll(ctx, f.ID)
+	}
 	if copying, ok := o.queue.Host.(ledger.CopyingHost); ok {
 		err = copying.CatchUp(ctx)
 	}
@@ -97,8 +102,12 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 	if waitErr != nil {
 		return n, false, kafka.OutcomeUnknown(waitErr)
 	}
-	if f.ID != "" && n+more == 0 && !hasEscaped {
+	switch {
+	case hasEscaped:
+	case f.ID == "":
+		hasEscaped = len(o.starter.ListDue(ctx)) > 0
+	case n+more == 0:
 		hasEscaped, _ = o.HasMail(ctx, f.ID)
 	}
-	return n + more, hasEscaped, err
+	return n + more, hasEscaped, cmp.Or(err, startErr)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -32,9 +33,14 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 		return err
 	}
 	number, err := o.deliver(*letter, noJob)
+	mayStart := err == nil && letter.Start != nil
+	var pin *mail.Pin
+	if mayStart {
+		pin = o.starter.Begin(letter.ID)
+	}
 	q.UnlockAndSave()
-	if err == nil && letter.Start != nil {
-		err = o.starter.Await(ctx, letter.ID, number)
+	if mayStart {
+		err = o.starter.Await(ctx, letter.ID, number, pin)
 	}
 	if err != nil {
 		return err
@@ -46,8 +52,8 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 // The job may have ended since, or begun its next round.
 func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ error) {
 	q := o.queue
-	needsOpenJob := letter.Start != nil
-	if needsOpenJob {
+	cameWithStart := letter.Start != nil
+	if cameWithStart {
 		if err := q.CheckTopic(letter.Start.Topic); err != nil {
 			return 0, err
 		}
@@ -67,11 +73,16 @@ func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ err
 		return 0, err
 	case holder.Partition != nil:
 		return o.deliverTo(holder, &letter, dropped)
-	case isDue || o.ids.HasSuccessor(letter.ID):
-		return o.deliverAhead(&letter, dropped, false)
+	case isDue || o.ids.HasSuccessor(letter.ID): // a successor may turn out to be no open job
+		return o.deliverAhead(&letter, dropped, letter.Start != nil && !isDue)
 	case letter.Start != nil:
+		if err := mail.NoteSentToDead(q, letter.ID); err != nil { // no other job can have left the mail that is there
+			return 0, err
+		}
 		return o.deliverAhead(&letter, dropped, true)
-	case needsOpenJob: // the message has had its chance to start a job
+	case cameWithStart:
+		q.Drops.Warn("message is dropped again, since it has had its chance to start a job", "queue", q.Name, "id", letter.ID,
+			"box", letter.Box)
 		return 0, nil
 	case noJob != nil:
 		return 0, noJob
@@ -85,19 +96,25 @@ func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ err
 // deliverAhead stores a letter for a job that has yet to come. With starts, that is the job of the letter's own start.
 func (o *Operator) deliverAhead(letter *mail.Letter, dropped *mail.Earlier, starts bool) (number int64, _ error) {
 	q := o.queue
-	home, err := q.FindTopic(func(*jobtable.Topic) (bool, error) { return true, nil })
+	home, err := homeOf(q, letter)
 	if home == nil {
 		return 0, cmp.Or(err, q.UnknownID(letter.ID))
-	}
-	if starts {
-		if err := mail.NoteSentToDead(q, letter.ID); err != nil { // no other job can have left the mail that is there
-			return 0, err
-		}
 	}
 	if number, err = o.post.Deliver(q, home, letter, dropped); err == nil && starts {
 		o.starter.MakeDue(home, letter.ID, number)
 	}
 	return number, err
+}
+
+// homeOf returns the topic for a new mailbox. That of the letter's start is best, since the mail then goes only with its job's topic.
+func homeOf(q *ledger.Queue, letter *mail.Letter) (*ledger.Topic, error) {
+	return q.FindTopic(func(t *jobtable.Topic) (bool, error) {
+		if letter.Start == nil {
+			return true, nil
+		}
+		own := q.Topics[letter.Start.Topic]
+		return own == nil || len(own.Partitions) == 0 || own.Jobs == t, nil
+	})
 }
 
 func (o *Operator) deliverTo(holder ids.Holder, letter *mail.Letter, dropped *mail.Earlier) (number int64, _ error) {

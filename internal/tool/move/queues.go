@@ -113,10 +113,11 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		out.Held += p.Held
 		out.Dead += p.Dead
 	}
+	out.WithMail += int64(q.Operator.CountDueStarts(ctx))
 	return out, nil
 }
 
-// countWorkflows adds the open jobs of a topic that have notes or a parent, or that replace others.
+// countWorkflows adds the open jobs of a topic that have notes, mail or a parent, or that replace others.
 func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic string) error {
 	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{Topic: topic}, NoRecords: true}) {
 		if err != nil {
@@ -131,6 +132,13 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 				return err
 			}
 		}
+		if status.ID != "" {
+			if hasMail, err := q.Operator.HasMail(ctx, status.ID); err != nil {
+				return err
+			} else if hasMail {
+				out.WithMail++
+			}
+		}
 		if status.Is(jobtable.IsChild) {
 			out.Children += status.Len()
 		}
@@ -143,18 +151,14 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 
 // countNotes adds a job that has the flag for notes. Those may be only its timeline.
 func (out *Queue) countNotes(ctx context.Context, q *queue.Queue, job *query.Job) error {
-	totals, totalsErr := q.Reader.NoteTotals(ctx, job.Place())
-	hasMail, mailErr := q.Operator.HasMail(ctx, job.Status.ID)
+	totals, err := q.Reader.NoteTotals(ctx, job.Place())
 	if totals.Notes+totals.Children+totals.Continued > 0 {
 		out.WithNotes++
 	}
 	if totals.Deadline != 0 {
 		out.WithDeadline++
 	}
-	if hasMail {
-		out.WithMail++
-	}
-	return cmp.Or(totalsErr, mailErr)
+	return err
 }
 
 func openJobs(p *stats.Partition) int64 {
