@@ -225,6 +225,9 @@ func TestUndoInAGroupHasOnlyItsOwnToken(t *testing.T) {
 			if j.Args == "later" {
 				return job.Sleep(ctx, "rest", time.Hour)
 			}
+			if j.Args == "a" { // from now on the queue gives each record a header that looks like a token
+				return j.Continue(ctx, "second round")
+			}
 			var branches []func(ctxType) error
 			for i := range 20 {
 				branches = append(branches, func(ctx ctxType) error {

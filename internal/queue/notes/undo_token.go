@@ -46,6 +46,9 @@ func HasToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error
 
 // showsToken reports whether the record of an undo has a text with the form of a token.
 func showsToken(undo *jobtable.Undo) bool {
-	isInHeader := slices.ContainsFunc(undo.Headers, func(h kafka.Header) bool { return identity.ContainsDigest(h.Value) })
+	isInHeader := slices.ContainsFunc(undo.Headers, func(h kafka.Header) bool {
+		// Runnel itself adds that header to the records of a job that has continued, or that stems from an outbox.
+		return h.Key != kafka.HeaderOutbox && identity.ContainsDigest(h.Value)
+	})
 	return isInHeader || identity.ContainsDigest(undo.Key) || identity.ContainsDigest(undo.Value)
 }
