@@ -120,6 +120,26 @@ func TestStepThatRunsToItsEndOutlastsItsOwnCalls(t *testing.T) {
 	})
 }
 
+// The handler has cancelled the group, and another branch waits. Neither has cut the step short, so its timeout uses an attempt.
+func TestTimeoutOfAStepThatRunsToItsEndCounts(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		r.run(func(ctx ctxType, _ *textJob) error {
+			fail := func(ctx ctxType) error {
+				time.Sleep(time.Second)
+				return errBroken
+			}
+			wait := func(ctx ctxType) error {
+				time.Sleep(2 * time.Second)
+				return job.Sleep(ctx, "rest", time.Hour)
+			}
+			return inGroup(ctx, fail, wait, r.branch("book", job.Retry{Timeout: 5 * time.Second, RunToEnd: true}, takes(time.Minute)))
+		})
+		kit.Advance(10 * time.Second)
+		r.wantJob("a", stream.JobRetrying, 0, `step "book", attempt 1`)
+	})
+}
+
 func TestUndoAfterACutIsLogged(t *testing.T) {
 	cancel := func(r *rig) { r.cancel(stream.JobFilter{ID: "trip"}, 1) }
 	timeout := job.Retry{Timeout: 5 * time.Second, RunToEnd: true}
