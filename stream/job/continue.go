@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/identity"
@@ -48,6 +49,10 @@ func (j *Job[A]) beginRound(ctx context.Context, a *attempt, args A) error {
 	value, err := encodeArguments(j.codec, args)
 	if err != nil {
 		return fmt.Errorf("%w: the arguments: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
+	}
+	if sabotage.On(sabotage.RoundIsNewJob) {
+		headers := []stream.Header{stream.JobID(j.ID), {Key: stream.HeaderKind, Value: []byte(a.kind)}}
+		return j.Finish(ctx, nil, stream.Record{Topic: j.Topic, Key: j.Key, Value: value, Headers: headers})
 	}
 	// A round that begins again after a restore has the same token, unless it has other arguments.
 	round := jobtable.Round{Value: value, Token: identity.Digest(a.delivery.Token() + " continued with " + string(value))}

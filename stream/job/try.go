@@ -198,7 +198,7 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
 		defer cancel()
 	}
-	if t.retry.RunToEnd {
+	if t.retry.RunToEnd && !sabotage.On(sabotage.CancelCutsStep) {
 		var end func()
 		scope, end = t.withoutCancel(scope)
 		defer end()

@@ -1,11 +1,13 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -25,21 +27,28 @@ const (
 type flowAttempt struct {
 	*flowProcess
 	job    *flowJob
+	lap    int
 	number int // among the attempts of all jobs
 }
 
 // report ends the goroutine if its process has been killed.
 func (a *flowAttempt) report(e flowEvent) {
 	e.attempt = a.number
-	if !a.observe(func(o *flowOracle) { o.add(a.job, e) }) {
+	e.lap = a.lap
+	a.observeOrExit(func(o *flowOracle) { o.add(a.job, e) })
+}
+
+func (a *flowAttempt) observeOrExit(f func(o *flowOracle)) {
+	if !a.observe(f) {
 		<-a.isGone
 		runtime.Goexit()
 	}
 }
 
 func (p *flowProcess) handle(ctx context.Context, j *job.Job[string]) error {
-	planned, _ := p.world.jobs.Load(j.Args)
-	a := &flowAttempt{flowProcess: p, job: planned.(*flowJob), number: int(p.world.attempts.Add(1))}
+	name, lap := parseArguments(j.Args)
+	planned, _ := p.world.jobs.Load(name)
+	a := &flowAttempt{flowProcess: p, job: planned.(*flowJob), lap: lap, number: int(p.world.attempts.Add(1))}
 	a.awaitRewind()
 	a.report(flowEvent{what: jobStarts, text: j.Token()})
 	err := a.follow(ctx, j)
@@ -59,37 +68,37 @@ func (a *flowAttempt) awaitRewind() {
 
 // follow makes the calls of the job's program. Its result names the job, and has all outcomes on its way.
 func (a *flowAttempt) follow(ctx context.Context, j *job.Job[string]) error {
-	result := a.job.name
+	result := j.Args
 	var lastFailure error
-	for c := a.job.first; c != nil; {
-		if c.verb == verbGiveUp {
+	for c := a.job.laps[a.lap]; c != nil; {
+		var outcome flowOutcome
+		var err error
+		switch c.verb {
+		case verbGiveUp:
 			if !a.world.isHealed.Load() {
 				return a.die(c, lastFailure)
 			}
 			c = c.then
 			continue
-		}
-
-		if c.verb == verbAbort {
+		case verbAbort:
 			a.report(flowEvent{what: jobAborts})
 			return job.Abort(errors.New(abortReason))
-		}
-
-		a.report(flowEvent{what: callBegins, call: c})
-		outcome, err := a.call(ctx, c)
-		if stream.IsSnooze(err) {
-			a.report(flowEvent{what: callWaits, call: c})
+		case verbContinue:
+			return a.beginLap(ctx, j)
+		case verbGroup:
+			outcome, err = a.runGroup(ctx, c)
+		default:
+			outcome, err = a.callAndReport(ctx, c)
 		}
 		if err != nil {
 			return err
 		}
-		a.report(flowEvent{what: callReturns, call: c, outcome: outcome})
 
 		result += fmt.Sprintf(" %s=%v", c.name, outcome)
 		switch {
 		case outcome.failure == nil:
 			c = c.then
-		case c.isFatal && (c.verb == verbTry || errors.Is(outcome.failure, job.ErrDead)):
+		case c.isFatal && (c.verb != verbAll || errors.Is(outcome.failure, job.ErrDead)):
 			return a.die(c, outcome.failure)
 		default:
 			lastFailure = outcome.failure
@@ -99,9 +108,71 @@ func (a *flowAttempt) follow(ctx context.Context, j *job.Job[string]) error {
 	return a.finish(ctx, j, result)
 }
 
+func (a *flowAttempt) callAndReport(ctx context.Context, c *flowCall) (flowOutcome, error) {
+	a.report(flowEvent{what: callBegins, call: c})
+	outcome, err := a.call(ctx, c)
+	switch {
+	case err == nil:
+		a.report(flowEvent{what: callReturns, call: c, outcome: outcome})
+	case stream.IsSnooze(err) && c.group == nil: // in a group, this may be the wait of another branch
+		a.report(flowEvent{what: callWaits, call: c})
+	}
+	return outcome, err
+}
+
+// runGroup returns the values of all branches, and the first failure of a step.
+func (a *flowAttempt) runGroup(ctx context.Context, group *flowCall) (outcome flowOutcome, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	outcomes := make([]flowOutcome, len(group.branches))
+	errs := make([]error, len(group.branches))
+	var running sync.WaitGroup
+	for i, branch := range group.branches {
+		running.Go(func() {
+			outcomes[i], errs[i] = a.runBranch(ctx, branch)
+			if errs[i] != nil || outcomes[i].failure != nil && group.cancels && !a.world.isHealed.Load() {
+				cancel()
+			}
+		})
+	}
+	running.Wait()
+	a.observeOrExit(func(*flowOracle) {}) // a kill may have ended the goroutine of a branch
+
+	for _, o := range outcomes {
+		outcome.values = append(outcome.values, o.values...)
+		outcome.failure = cmp.Or(outcome.failure, o.failure)
+	}
+	return outcome, cmp.Or(errs...)
+}
+
+func (a *flowAttempt) runBranch(ctx context.Context, branch flowBranch) (all flowOutcome, _ error) {
+	for _, c := range branch.calls {
+		time.Sleep(branch.delay)
+		outcome, err := a.callAndReport(ctx, c)
+		if err != nil {
+			return all, err
+		}
+		all.values = append(all.values, outcome.values...)
+		if c.verb == verbTry && outcome.failure != nil {
+			all.failure = outcome.failure
+			break
+		}
+	}
+	return all, nil
+}
+
+func (a *flowAttempt) beginLap(ctx context.Context, j *job.Job[string]) error {
+	a.report(flowEvent{what: continueBegins})
+	err := j.Continue(ctx, a.job.arguments(a.lap+1))
+	if err == nil {
+		a.report(flowEvent{what: continueReturns})
+	}
+	return err
+}
+
 // die returns a StepError as it is, since that alone has to make the job dead.
 func (a *flowAttempt) die(c *flowCall, failure error) error {
-	a.report(flowEvent{what: jobDies, call: c})
+	a.report(flowEvent{what: jobDies, call: c, outcome: flowOutcome{failure: failure}})
 	if _, isOfStep := errors.AsType[*job.StepError](failure); isOfStep {
 		return failure
 	}
@@ -185,7 +256,9 @@ func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error
 	var err error
 	switch c.verb {
 	case verbTry:
-		retry := job.Retry{MaxAttempts: c.maxAttempts, Timeout: stepTimeout, Backoff: func(int) time.Duration { return stepBackoff }}
+		retry := job.Retry{
+			MaxAttempts: c.maxAttempts, Timeout: stepTimeout, Backoff: func(int) time.Duration { return stepBackoff }, RunToEnd: c.runsToEnd,
+		}
 		value, err = job.Try(ctx, c.name, retry, func(ctx context.Context) (string, error) { return a.step(ctx, c) })
 	case verbSleep:
 		err = job.Sleep(ctx, c.name, c.duration)
@@ -194,8 +267,7 @@ func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error
 	case verbReceive:
 		value, err = job.Receive[string](ctx, c.name, c.box, c.duration)
 	case verbUndo:
-		job.Token(ctx, c.then.name) // a user gives it to the records
-		err = job.Undo(ctx, c.name, a.recordsOf(c.undos)...)
+		err = a.undo(ctx, c)
 	case verbAll:
 		return a.all(ctx, c)
 	}
@@ -203,6 +275,20 @@ func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error
 		return flowOutcome{values: []string{err.Error()}, failure: err}, nil
 	}
 	return flowOutcome{values: []string{value}}, err
+}
+
+func (a *flowAttempt) undo(ctx context.Context, c *flowCall) error {
+	records := a.recordsOf(c.undos)
+	if c.hasToken {
+		token := stream.Header{Key: "token", Value: []byte(job.Token(ctx, c.then.name))}
+		for i := range records {
+			records[i].Headers = append(records[i].Headers, token)
+		}
+	}
+	if c.group != nil {
+		time.Sleep(flowTick / 100) // another branch may take its token meanwhile
+	}
+	return job.Undo(ctx, c.name, records...)
 }
 
 func (a *flowAttempt) all(ctx context.Context, c *flowCall) (outcome flowOutcome, _ error) {
@@ -219,25 +305,35 @@ type stepReply string
 
 const (
 	replyDone    stepReply = "done"
-	replyLost    stepReply = "lost" // it has the effect, and the call times out
+	replyLost    stepReply = "lost" // the call times out, and has its effect before or after that
 	replyFailed  stepReply = "failed"
 	replyRefused stepReply = "refused"
 	replyBusy    stepReply = "busy"
 )
 
-// step calls the service. Each success has a value of its own.
+// step calls the service. Each success has a value of its own. An effect arrives at its time, even if the caller has given up or is gone.
 func (a *flowAttempt) step(ctx context.Context, c *flowCall) (string, error) {
 	reply := replyDone
 	r := random(a.world.seed, uint64(1000+a.world.attempts.Add(1)))
 	if !a.world.isHealed.Load() && (a.world.isOutage.Load() || chance(r, c.failureRate)) {
 		reply = pickFrom(r, replyFailed, replyFailed, replyRefused, replyBusy, replyLost)
 	}
-	a.report(flowEvent{what: stepRuns, call: c, reply: reply, text: job.Token(ctx, c.name)})
+	run := flowEvent{what: stepRuns, call: c, reply: reply, text: job.Token(ctx, c.name)}
+	switch reply {
+	case replyDone:
+		run.effect = time.Now().Add(c.duration)
+	case replyLost:
+		run.effect = time.Now().Add(pickFrom(r, c.duration, stepTimeout+flowTicks(r, 1, 30)))
+	}
+	a.report(run)
 
 	if reply == replyLost {
 		<-ctx.Done()
 	}
 	if c.duration > 0 && !kit.Pause(ctx, c.duration) || reply == replyLost {
+		if ctx.Err() == context.Canceled {
+			a.report(flowEvent{what: stepCut, call: c})
+		}
 		return "", ctx.Err()
 	}
 	err := errors.New(string(reply))

@@ -24,32 +24,37 @@ type flowHistory struct {
 type flowWhat string
 
 const (
-	jobSent       flowWhat = "is sent" // it may exist from now on
-	jobStored     flowWhat = "is stored"
-	jobDuplicate  flowWhat = "is a duplicate"
-	jobStarts     flowWhat = "starts" // text: its token
-	callBegins    flowWhat = "calls"
-	callWaits     flowWhat = "waits in"
-	callReturns   flowWhat = "returns from"
-	stepRuns      flowWhat = "runs"  // text: the step's token
-	callDropped   flowWhat = "loses" // by a rewind
-	jobRewound    flowWhat = "is rewound to"
-	jobAborts     flowWhat = "aborts"
-	jobDies       flowWhat = "dies of"
-	finishBegins  flowWhat = "calls Finish" // text: the result
-	finishReturns flowWhat = "has finished"
-	finishRefused flowWhat = "may not finish"
-	attemptEnds   flowWhat = "ends its attempt"
+	jobSent         flowWhat = "is sent" // it may exist from now on
+	jobStored       flowWhat = "is stored"
+	jobDuplicate    flowWhat = "is a duplicate"
+	jobStarts       flowWhat = "starts" // text: its token
+	callBegins      flowWhat = "calls"
+	callWaits       flowWhat = "waits in"
+	callReturns     flowWhat = "returns from"
+	stepRuns        flowWhat = "runs"            // text: the step's token
+	stepCut         flowWhat = "is cancelled in" // the context of the step has ended, and not by a timeout
+	continueBegins  flowWhat = "calls Continue"
+	continueReturns flowWhat = "has continued"
+	callDropped     flowWhat = "loses" // by a rewind
+	jobRewound      flowWhat = "is rewound to"
+	jobAborts       flowWhat = "aborts"
+	jobDies         flowWhat = "dies of"
+	finishBegins    flowWhat = "calls Finish" // text: the result
+	finishReturns   flowWhat = "has finished"
+	finishRefused   flowWhat = "may not finish"
+	attemptEnds     flowWhat = "ends its attempt"
 )
 
 type flowEvent struct {
 	at      int // 0: there is no such event
 	time    time.Time
 	attempt int
+	lap     int
 	what    flowWhat
 	call    *flowCall
 	text    string
 	reply   stepReply
+	effect  time.Time // when that of a step's call arrives; zero: it has none
 	outcome flowOutcome
 }
 
@@ -72,8 +77,14 @@ func (es flowEvents) after(at int) flowEvents {
 	return es[i:]
 }
 
+func (es flowEvents) before(at int) flowEvents { return es[:len(es)-len(es.after(at-1))] }
+
 func (es flowEvents) ofAttempt(number int) flowEvents {
 	return slices.DeleteFunc(slices.Clone(es), func(e flowEvent) bool { return e.attempt != number })
+}
+
+func (es flowEvents) ofLap(lap int) flowEvents {
+	return slices.DeleteFunc(slices.Clone(es), func(e flowEvent) bool { return e.lap != lap })
 }
 
 func (es flowEvents) first() flowEvent {
@@ -98,6 +109,7 @@ const (
 	orderEnqueue    orderVerb = "Enqueue"
 	orderPause      orderVerb = "Pause or Resume"
 	orderRetry      orderVerb = "RunNow"
+	orderRetryStep  orderVerb = "RetryStep"
 	orderCancel     orderVerb = "Cancel"
 	orderReplace    orderVerb = "Replace"
 	orderSignal     orderVerb = "Signal"
@@ -116,8 +128,9 @@ type flowOrder struct {
 	id, kind    string     // "": any
 	replacement *flowJob   // of Replace
 	dead        []*flowJob // that the operator has listed before RunNow
-	job         *flowJob   // of Rewind
+	job         *flowJob   // of Rewind and RetryStep
 	name, value string     // of Signal and Send; the name is that of the box
+	start       *flowJob   // of a Send that is a SendOrStart
 	key         string     // of Send
 
 	from, to   int
@@ -215,7 +228,8 @@ func (h *flowHistory) isCutShort(j *flowJob, e flowEvent) bool {
 // isRunning reports whether a job is in an attempt whose lease holds for certain.
 func (h *flowHistory) isRunning(j *flowJob) bool {
 	start := h.events[j].of(jobStarts, nil).last()
-	return start.at > 0 && !h.events[j].ofAttempt(start.attempt).has(attemptEnds) && !h.hasFault(start.at, notYet)
+	attempt := h.events[j].ofAttempt(start.attempt)
+	return start.at > 0 && !attempt.has(attemptEnds) && !attempt.has(continueBegins) && !h.hasFault(start.at, notYet)
 }
 
 // line returns the jobs that may exist and have the id of j, in the order in which they were sent.
@@ -228,24 +242,44 @@ func (h *flowHistory) line(j *flowJob) (jobs []*flowJob) {
 	return jobs
 }
 
-// successors returns the part of the line after j.
-func (h *flowHistory) successors(j *flowJob) []*flowJob {
+// successors returns the jobs of the line that may have come after j.
+func (h *flowHistory) successors(j *flowJob) (jobs []*flowJob) {
 	line := h.line(j)
-	return line[slices.Index(line, j)+1:]
+	for i, other := range line {
+		mayBeOvertaken := other.firstRound != j.firstRound && other.firstRound.mayNotCome &&
+			h.events[other].firstAt(jobStored) > h.events[j].firstAt(jobSent)
+		if i > slices.Index(line, j) || mayBeOvertaken {
+			jobs = append(jobs, other)
+		}
+	}
+	return jobs
+}
+
+// idsOfChildren returns those that the children of the jobs with an id may have had.
+func (h *flowHistory) idsOfChildren(id string) (ids []string) {
+	for _, j := range h.jobs {
+		if id != "" && j.isChild() && j.parent.id == id && j.id != "" && j.id != id && !slices.Contains(ids, j.id) {
+			ids = append(ids, j.id)
+		}
+	}
+	return ids
 }
 
 // describe lists the events of a job, its line and its whole family, together with the orders and faults.
 func (h *flowHistory) describe(j *flowJob) string {
 	lines := map[int]string{}
 	jobs := j.root().family()
-	for _, other := range h.line(j) {
+	var related []*flowJob
+	for above := j; above != nil; above = cmp.Or(above.parent, above.undoOf) {
+		related = append(related, h.line(above)...)
+	}
+	for _, other := range related {
 		jobs = append(jobs, other.family()...)
 	}
 	for _, other := range jobs {
 		for _, e := range h.events[other] {
-			call := cmp.Or(e.call, new(flowCall))
-			lines[e.at] = fmt.Sprintf("%s %s attempt %d %s %s %s %s%s%s", e.time.Format("04:05.000"), other.describe(e.what == jobSent),
-				e.attempt, e.what, call.name, call.box, e.reply, e.text, strings.Join(e.outcome.values, ", "))
+			lines[e.at] = fmt.Sprintf("%s %s%s attempt %d %s %s %s%s%s", e.time.Format("04:05.000"), other.describe(e.what == jobSent),
+				strings.Repeat("+", e.lap), e.attempt, e.what, e.call.describe(), e.reply, e.text, strings.Join(e.outcome.values, ", "))
 		}
 	}
 	for _, o := range h.orders {
@@ -282,4 +316,21 @@ func (j *flowJob) describe(isInFull bool) string {
 		text += ", not after " + j.deadline.Format("04:05.000")
 	}
 	return text + ")"
+}
+
+func (c *flowCall) describe() string {
+	if c == nil {
+		return ""
+	}
+	text := strings.TrimSpace(c.name + " " + c.box)
+	if c.runsToEnd {
+		text += " [to its end]"
+	}
+	if c.hasToken {
+		text += " [with a token]"
+	}
+	if c.group != nil {
+		text += " [in a group]"
+	}
+	return text
 }

@@ -23,9 +23,10 @@ type flowOracle struct {
 	isMoved, hasDedupWindow, keepsValues bool
 }
 
-// A flowStep without a call is the job itself.
+// A flowStep without a call is a lap of the job itself.
 type flowStep struct {
 	job   *flowJob
+	lap   int
 	call  *flowCall
 	drops int // how often a rewind has dropped the call
 }
@@ -51,21 +52,28 @@ func (o *flowOracle) add(j *flowJob, e flowEvent) {
 		o.checkStart(j)
 		o.checkTree(j)
 		o.checkUndosAtStart(j)
-		o.checkToken(flowStep{job: j}, e.text)
+		o.checkLap(j, e)
+		o.checkStartByMessage(j)
+		o.checkToken(flowStep{job: j, lap: e.lap}, e.text)
 		o.recordOnce(j, jobStored)
 	case callBegins:
 		sent = slices.Concat(e.call.children, e.call.undos)
 	case callWaits:
-		stored = e.call.children
+		stored = e.call.newChildren()
 	case stepRuns:
 		o.checkRun(j, e.call)
-		o.checkToken(flowStep{j, e.call, len(o.events[j].of(callDropped, e.call))}, e.text)
+		o.checkToken(flowStep{j, e.lap, e.call, len(o.events[j].of(callDropped, e.call))}, e.text)
+	case stepCut:
+		o.checkCut(j, e)
 	case callReturns:
 		o.checkOutcome(j, e.call, e.outcome)
-		stored = e.call.children
+		stored = e.call.newChildren()
+	case continueBegins:
+		next, _ := o.interpret(j, e.lap)
+		o.require(len(next) == 1 && next[0].verb == verbContinue, j, "branch: the job continues before the end of its lap")
 	case finishBegins:
-		next, result := o.interpret(j)
-		o.require(next == nil && result == e.text, j, "branch: the result is %q, and not %q", e.text, result)
+		next, result := o.interpret(j, e.lap)
+		o.require(len(next) == 0 && result == e.text, j, "branch: the result is %q, and not %q", e.text, result)
 		sent = append(sent, j.nextRound)
 	case finishReturns:
 		stored = append(stored, j.nextRound)
@@ -79,25 +87,35 @@ func (o *flowOracle) add(j *flowJob, e flowEvent) {
 	}
 }
 
-// interpret follows a program through the outcomes that its handler has seen. It returns the first call that has none, or has one
-// that is fatal, and the result up to there.
-func (o *flowOracle) interpret(j *flowJob) (next *flowCall, result string) {
-	result = j.name
-	for c := j.first; c != nil; {
+// newChildren returns those that cannot be duplicates.
+func (c *flowCall) newChildren() []*flowJob {
+	return slices.DeleteFunc(slices.Clone(c.children), func(child *flowJob) bool { return child.mayNotCome })
+}
+
+// interpret follows a lap through the outcomes that its handler has seen. It returns the first call that has none, or has one
+// that is fatal, and the result up to there. In a group, each branch may have such a call.
+func (o *flowOracle) interpret(j *flowJob, lap int) (next []*flowCall, result string) {
+	result = j.arguments(lap)
+	for c := j.laps[lap]; c != nil; {
 		seen := o.events[j].of(callReturns, c).last()
+		outcome, isOver := seen.outcome, seen.at > 0
+		next = []*flowCall{c}
+		if c.verb == verbGroup {
+			next, outcome, isOver = o.interpretGroup(j, c)
+		}
 		switch {
 		case c.verb == verbGiveUp:
 			c = c.then
 			continue
-		case seen.at == 0:
-			return c, result
+		case !isOver:
+			return next, result
 		}
-		result += fmt.Sprintf(" %s=%v", c.name, seen.outcome)
+		result += fmt.Sprintf(" %s=%v", c.name, outcome)
 		switch {
-		case seen.outcome.failure == nil:
+		case outcome.failure == nil:
 			c = c.then
-		case c.isFatal && (c.verb == verbTry || slices.Contains(seen.outcome.values, answerDead)):
-			return c, result
+		case c.isFatal && (c.verb != verbAll || slices.Contains(outcome.values, answerDead)):
+			return next, result
 		default:
 			c = c.otherwise
 		}
@@ -105,20 +123,31 @@ func (o *flowOracle) interpret(j *flowJob) (next *flowCall, result string) {
 	return nil, result
 }
 
-// mayBeRevived reports whether a job may have died after a moment, and come back.
-func (o *flowOracle) mayBeRevived(j *flowJob, since int) bool {
-	return len(o.ordersFor(j, o.events[j].after(since).firstAt(jobDies), orderRetry, orderRewind)) > 0
+// nextCalls returns those at which the job stands.
+func (o *flowOracle) nextCalls(j *flowJob) []*flowCall {
+	next, _ := o.interpret(j, o.lapOf(j))
+	return next
 }
 
-// mayBeRenewed reports whether a step that has failed may have got new attempts. It gets none once the handler has gone on.
+// mayBeRevived reports whether a job may have died after a moment, and come back.
+func (o *flowOracle) mayBeRevived(j *flowJob, since int) bool {
+	return len(o.ordersFor(j, o.events[j].after(since).firstAt(jobDies), orderRetry, orderRetryStep, orderRewind)) > 0
+}
+
+// mayBeRenewed reports whether a step that has failed may have got new attempts. Once the handler has gone on, only RetryStep
+// gives it any. In its own group, a later call may be a replay, or may race with the failure.
 func (o *flowOracle) mayBeRenewed(j *flowJob, c *flowCall) bool {
 	returns := o.events[j].of(callReturns, c)
 	seen := returns.last()
 	if seen.outcome.failure == nil {
 		return false
 	}
+	if o.mayBeRetriedAlone(j, c, seen.at) {
+		return true
+	}
 	for _, e := range o.events[j].of(callBegins, nil) {
-		if slices.ContainsFunc(returns, func(r flowEvent) bool { return r.attempt == e.attempt && r.at < e.at }) {
+		isLater := slices.ContainsFunc(returns, func(r flowEvent) bool { return r.attempt == e.attempt && r.at < e.at })
+		if isLater && !e.call.isBeside(c) {
 			return false
 		}
 	}
@@ -150,7 +179,11 @@ func (o *flowOracle) checkStart(j *flowJob) {
 		}
 		o.require(order.verb == orderRetry, j, "succession: the job starts after %s has returned", order.verb)
 		if slices.Contains(order.dead, j) {
-			isLast := !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool { return slices.Contains(order.dead, later) })
+			isLast := !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool {
+				// Across partitions, the times of their deaths order the jobs of an id.
+				hasDiedLater := o.events[later].of(jobDies, nil).last().time.After(events.before(order.from).of(jobDies, nil).last().time)
+				return slices.Contains(order.dead, later) && hasDiedLater && !slices.Contains(o.successors(later), j)
+			})
 			o.require(isLast, j, "succession: the job has come back, and is not the last dead one of its id")
 		}
 	}
@@ -190,17 +223,17 @@ func (o *flowOracle) runsOf(j *flowJob, c *flowCall) flowEvents {
 
 // checkRun judges an effect.
 func (o *flowOracle) checkRun(j *flowJob, c *flowCall) {
-	next, _ := o.interpret(j)
+	next, _ := o.interpret(j, c.lap)
 	if o.events[j].of(callReturns, c).last().at > 0 {
 		o.require(o.mayBeRenewed(j, c), j, "branch: %s runs again, though the handler has acted on its outcome", c.name)
 	} else {
-		o.require(c == next, j, "branch: %s runs, and is not the next call", c.name)
+		o.require(slices.Contains(next, c), j, "branch: %s runs, and is not the next call", c.name)
 	}
 
 	used := 0
 	for _, run := range o.runsOf(j, c) {
-		// A call that a fault has cut short counts only if it was the last one.
-		isCutShort := o.isCutShort(j, run)
+		// A call that has been cut short counts only if it was the last one.
+		isCutShort := o.isRunCutShort(j, run)
 		if !isCutShort || used == c.maxAttempts-1 {
 			used++
 		}
@@ -212,7 +245,7 @@ func (o *flowOracle) checkRun(j *flowJob, c *flowCall) {
 		if run.reply == replyBusy {
 			delay = stepRetryAfter
 		}
-		isHurried := len(o.ordersFor(j, run.at, orderRetry, orderRewind)) > 0
+		isHurried := len(o.ordersFor(j, run.at, orderRetry, orderRetryStep, orderRewind)) > 0
 		o.require(isHurried || time.Since(run.time) >= c.duration+delay, j, "repeat: %s runs before its delay is over", c.name)
 	}
 	o.require(used < c.maxAttempts, j, "repeat: %s has used its %d attempts, and runs again", c.name, c.maxAttempts)
@@ -255,11 +288,10 @@ func (o *flowOracle) checkStep(j *flowJob, c *flowCall, outcome flowOutcome, see
 	hasFault := o.isCutShort(j, began) || o.hasFault(began.at, notYet)
 	isRefused := slices.ContainsFunc(runs, func(run flowEvent) bool { return run.reply == replyRefused })
 	isUsedUp := len(runs) >= c.maxAttempts || hasFault && len(runs) == c.maxAttempts-1
-	o.require(isRefused || isUsedUp, j, "step: %s has failed with attempts left", c.name)
+	o.require(isRefused || isUsedUp || o.events[j].hasSiblingFailed(c), j, "step: %s has failed with attempts left", c.name)
 	for _, run := range o.events[j].of(stepRuns, c) {
-		o.require(run.reply != replyDone || o.isCutShort(j, run), j, "step: %s has succeeded, and returns %v", c.name, outcome)
-		hasEffect := run.reply == replyDone || run.reply == replyLost
-		o.require(!hasEffect || failure.InDoubt, j, "doubt: %s has had its effect, and is not InDoubt", c.name)
+		o.require(run.reply != replyDone || o.isRunCutShort(j, run), j, "step: %s has succeeded, and returns %v", c.name, outcome)
+		o.require(run.effect.IsZero() || failure.InDoubt, j, "doubt: %s has had its effect, and is not InDoubt", c.name)
 	}
 }
 
@@ -277,7 +309,8 @@ func (o *flowOracle) isLate(j *flowJob, c *flowCall, arrival *flowOrder) bool {
 func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
 	events := o.events[j]
 	earliest := o.earliestTimeout(j, c)
-	for _, signal := range o.ordersFor(j, events.firstAt(jobSent), orderSignal) {
+	forgotten, mayBeForgotten := o.signalsForgotten(j, c)
+	for _, signal := range o.ordersFor(j, max(events.firstAt(jobSent), forgotten), orderSignal) {
 		if signal.name != c.name {
 			continue
 		}
@@ -286,7 +319,8 @@ func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
 			return
 		}
 		// While a job is open, no other has its id.
-		isForJob := signal.isDone && events.firstAt(jobStored) < signal.from && signal.to < events.firstAt(jobDies) && !o.mayBeStopped(j)
+		isForJob := signal.isDone && max(events.firstAt(jobStored), mayBeForgotten) < signal.from && signal.to < events.firstAt(jobDies) &&
+			!o.mayBeStopped(j)
 		isInTime := c.duration == 0 || signal.end.Before(earliest)
 		o.require(!isForJob || !isInTime, j, "signal: %s is missed, and Await returns %v", signal.value, outcome)
 	}
@@ -321,7 +355,8 @@ func (o *flowOracle) mayEndWith(j *flowJob, answer string) bool {
 	case answerCancelled, answerUnknown:
 		isFromOutside := func(stop *flowOrder) bool { return stop.verb != orderAbort || stop.job != j }
 		isStopped := answer == answerCancelled && slices.ContainsFunc(o.stopsOf(j), isFromOutside)
-		return !events.has(finishReturns) && (isStopped || o.mayBeDisplaced(j))
+		isDuplicate := answer == answerUnknown && j.mayNotCome && !events.has(jobStarts)
+		return !events.has(finishReturns) && (isStopped || isDuplicate || o.mayBeDisplaced(j))
 	}
 	return slices.ContainsFunc(events.of(finishBegins, nil), func(e flowEvent) bool { return e.text == answer })
 }
@@ -383,8 +418,8 @@ func (o *flowOracle) checkTicket(t flowTicket, answer string, err error) {
 // mayStayDead reports whether a job has died of a child that can no longer succeed. Of a dead child, a parent learns nothing but
 // its success.
 func (o *flowOracle) mayStayDead(j *flowJob) bool {
-	next, _ := o.interpret(j)
-	return next != nil && slices.ContainsFunc(next.children, func(child *flowJob) bool {
+	next := o.nextCalls(j)
+	return len(next) == 1 && slices.ContainsFunc(next[0].children, func(child *flowJob) bool {
 		isDismissed := !o.events[child].has(finishReturns) && (o.mayBeStopped(child) || o.mayBeDisplaced(child))
 		return o.events[child].has(jobDies) && (isDismissed || o.mayStayDead(child))
 	})
@@ -395,6 +430,7 @@ func (o *flowOracle) checkEnd(dead []*flowJob) {
 	for _, j := range dead {
 		o.require(o.mayStayDead(j), j, "stuck: the job is dead again, though nothing fails any more")
 	}
+	o.checkStartsAtEnd()
 	for _, j := range o.jobs {
 		events := o.events[j]
 		isExcused := slices.Contains(dead, j) || o.mayBeStopped(j) || o.mayBeDisplaced(j)

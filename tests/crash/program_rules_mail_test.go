@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// This file has the oracle's rules for Send and Receive. Each message has a value of its own. A history is shorter than the day for
-// which a key is remembered.
+// This file has the oracle's rules for Send, SendOrStart and Receive. Each message has a value of its own. A history is shorter than the
+// day for which a key is remembered.
 
 // messages returns those that may have reached a box of an id, in their order.
 func (o *flowOracle) messages(id, box string) (sends []*flowOrder) {
@@ -64,7 +64,7 @@ func (o *flowOracle) mayDropMail(j *flowJob, since int) bool {
 // mayHaveTaken reports whether a job may have saved a message that its handler has not reported.
 func (o *flowOracle) mayHaveTaken(j *flowJob, message *flowOrder) bool {
 	events := o.events[j]
-	return slices.ContainsFunc(j.calls(), func(c *flowCall) bool {
+	return slices.ContainsFunc(j.calls, func(c *flowCall) bool {
 		if c.box != message.name || len(events.of(callReturns, c)) > 0 {
 			return false
 		}
@@ -144,6 +144,7 @@ func (o *flowOracle) checkSend(message *flowOrder) {
 	if message.refusal == nil {
 		return
 	}
+	o.require(message.start == nil, jobWithID(message.id), "mail: %s is refused, though it can start a job", message.value)
 	for _, j := range line {
 		isRepeat := slices.ContainsFunc(earlier, func(first *flowOrder) bool { return first.isDone })
 		o.require(!isRepeat, j, "mail: %s is refused, though its key is known", message.value)
@@ -154,8 +155,50 @@ func (o *flowOracle) checkSend(message *flowOrder) {
 
 // goesOn reports whether a job that has been stored is open or dead for certain, or else a later round of it.
 func (o *flowOracle) goesOn(j *flowJob) bool {
-	if o.mayBeStopped(j) || o.mayBeDisplaced(j) {
+	if o.mayBeStopped(j) || o.mayBeDisplaced(j) || o.mayBeHidden(j) {
 		return false
 	}
 	return !o.events[j].has(finishBegins) || j.nextRound != nil && o.goesOn(j.nextRound)
+}
+
+// mayBeHidden reports whether a job has died in the millisecond in which another of its id has succeeded. If their partitions differ,
+// a lookup cannot tell which was the last.
+func (o *flowOracle) mayBeHidden(j *flowJob) bool {
+	death := o.events[j].of(jobDies, nil).last()
+	return death.at > 0 && slices.ContainsFunc(o.line(j), func(other *flowJob) bool {
+		return death.time.Sub(o.events[other].of(finishBegins, nil).last().time).Abs() < time.Millisecond
+	})
+}
+
+// checkStartByMessage judges the start of any job. A message that has found an open job starts one only after a success. One that
+// starts two jobs breaks the rules for tokens.
+func (o *flowOracle) checkStartByMessage(j *flowJob) {
+	i := slices.IndexFunc(o.orders, func(order *flowOrder) bool { return order.start == j })
+	if i < 0 {
+		return
+	}
+	message := o.orders[i]
+	hasFoundJob, mayFollowSuccess := false, false
+	for _, other := range o.line(j) {
+		events := o.events[other]
+		mayHaveEnded := min(events.firstAt(finishBegins), events.firstAt(jobDies), o.firstStopAt(other)) < message.to
+		hasFoundJob = hasFoundJob || events.firstAt(jobStored) < message.from && !mayHaveEnded
+		mayFollowSuccess = mayFollowSuccess || events.has(finishBegins) && events.firstAt(finishReturns) > message.from
+	}
+	o.require(!hasFoundJob || mayFollowSuccess, j, "mail: %s has found an open job, and starts another without a success", message.value)
+}
+
+// checkStartsAtEnd looks for a message of SendOrStart that has been left without a job.
+func (o *flowOracle) checkStartsAtEnd() {
+	for _, message := range o.orders {
+		if message.start == nil || !message.isDone || o.receivedAt(message) != notYet || o.events[message.start].has(jobStarts) {
+			continue
+		}
+		isExcused := slices.ContainsFunc(o.line(message.start), func(j *flowJob) bool {
+			// A round may come after its deadline.
+			isLater := func(stop *flowOrder) bool { return max(stop.to, o.events[j].firstAt(jobStored)) > message.from }
+			return slices.ContainsFunc(o.stopsOf(j), isLater) || o.events[j].has(jobDies) || o.mayHaveTaken(j, message)
+		})
+		o.require(isExcused, message.start, "mail: %s is unread, and has started no job", message.value)
+	}
 }

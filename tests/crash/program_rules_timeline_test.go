@@ -24,11 +24,34 @@ var eventKinds = map[flowVerb]string{
 	verbTry: "step", verbSleep: "sleep", verbAwait: "await", verbReceive: "receive", verbAll: "all", verbUndo: "undo",
 }
 
+// lap returns the part of the timeline that belongs to one. The children and the undos of all come after the last.
+func (t *flowTimeline) lap(n int) *flowTimeline {
+	part := &flowTimeline{job: t.job}
+	for _, e := range t.events {
+		if e.Outcome == "continued" {
+			n--
+		} else if n == 0 {
+			part.events = append(part.events, e)
+		}
+	}
+	return part
+}
+
+// lastLap returns the number of the lap that the timeline ends with.
+func (t *flowTimeline) lastLap() int { return t.count("change", "", "continued") }
+
 // index returns where the event of a call is, or -1.
 func (t *flowTimeline) index(c *flowCall) int {
-	return slices.IndexFunc(t.events, func(e stream.JobEvent) bool {
-		return e.Kind == eventKinds[c.verb] && e.Name == c.name && e.Outcome != "dropped"
-	})
+	lap := 0
+	for i, e := range t.events {
+		if e.Outcome == "continued" {
+			lap++
+		}
+		if lap == c.lap && e.Kind == eventKinds[c.verb] && e.Name == c.name && e.Outcome != "dropped" {
+			return i
+		}
+	}
+	return -1
 }
 
 // count returns how many events there are of a sort. The name "" matches all.
@@ -69,20 +92,22 @@ func (o *flowOracle) savedAt(j *flowJob, c *flowCall) int {
 
 func (o *flowOracle) checkTimeline(t *flowTimeline) {
 	j := t.job
-	for _, c := range j.calls() {
+	for _, c := range j.calls {
 		i := t.index(c)
 		o.requireShown(i >= 0 || o.savedAt(j, c) > t.from, t, "%s is missing", c.name)
 		if i < 0 {
 			continue
 		}
 		o.checkShownCall(t, c, &t.events[i])
-		for _, other := range j.calls() {
+		for _, other := range j.calls {
 			isEarlier := o.savedAt(j, other) < o.events[j].of(callBegins, c).first().at
 			o.requireShown(!isEarlier || t.index(other) < i, t, "%s comes before %s", c.name, other.name)
 		}
 	}
 
 	events := o.events[j]
+	o.requireShown(t.lastLap() == 0 || events.ofLap(t.lastLap()-1).has(continueBegins), t, "the job has not continued so often")
+	o.requireShown(events.ofLap(t.lastLap()).firstAt(continueReturns) > t.from, t, "a lap is missing")
 	if j.isChild() || j.undoOf != nil {
 		o.requireShown(t.count("parent", "", "") == 1, t, "the parent is missing")
 	}
@@ -107,8 +132,11 @@ func (o *flowOracle) checkShownCall(t *flowTimeline, c *flowCall, e *stream.JobE
 		}
 		o.requireShown(slices.ContainsFunc(events.of(stepRuns, c), isSource), t, "no call of %s has given that", c.name)
 	}
+	isForgotten := c.lap < t.lastLap() // with its value and its children
 	for i, child := range c.children {
-		o.checkShownChild(t, child, fmt.Sprintf("%s/%05d", c.name, i))
+		if !isForgotten {
+			o.checkShownChild(t, child, fmt.Sprintf("%s/%05d", c.name, i))
+		}
 	}
 	if len(c.undos) > 0 && o.savedAt(t.job, c) < t.from && !o.mayHaveSucceeded(t.job) && !o.mayBeDisplaced(t.job) {
 		isUndo := func(e stream.JobEvent) bool { return e.Kind == "undo-job" && e.Name == c.name }
@@ -126,7 +154,7 @@ func (o *flowOracle) checkShownCall(t *flowTimeline, c *flowCall, e *stream.JobE
 	case seen.outcome.failure != nil:
 		want = []string{"timed-out"}
 	case seen.outcome.values[0] != "":
-		mayLack := !o.keepsValues && (events.has(finishBegins) || o.mayBeStopped(t.job) || o.mayBeDisplaced(t.job))
+		mayLack := isForgotten || !o.keepsValues && (events.has(finishBegins) || o.mayBeStopped(t.job) || o.mayBeDisplaced(t.job))
 		isRight := string(e.Value) == strconv.Quote(seen.outcome.values[0])
 		o.requireShown(isRight || e.Value == nil && mayLack, t, "the value of %s is not %v", c.name, seen.outcome)
 	}
@@ -146,7 +174,7 @@ func (o *flowOracle) checkShownChild(t *flowTimeline, child *flowJob, name strin
 		"dead":      o.events[child].has(jobDies),
 		"cancelled": o.mayBeStopped(child),
 		"replaced":  o.mayBeStopped(child) || o.mayBeDisplaced(child),
-		"dropped":   o.mayBeDisplaced(child),
+		"dropped":   o.mayEndWith(child, answerUnknown),
 	}
 	o.requireShown(isPossible[outcome] && (outcome == "succeeded" || o.successSeenAt(child) > t.from), t, "%s is not %s", child.name, outcome)
 }
@@ -191,23 +219,30 @@ func (o *flowOracle) rewound(order *flowOrder, target *flowCall, t *flowTimeline
 		o.checkRefusal(order, target)
 		return false
 	}
+	// The job may have continued since the operator has chosen the name.
+	calls := slices.DeleteFunc(slices.Clone(j.calls), func(c *flowCall) bool { return c.lap != t.lastLap() })
+	i := slices.IndexFunc(calls, func(c *flowCall) bool { return c.name == target.name })
+	o.require(i >= 0, j, "rewind: %s is a call of an earlier lap", target.name)
+	if i >= 0 {
+		target = calls[i]
+	}
 
 	o.require(!o.isRunning(j), j, "rewind: the handler is running")
 	var dropped []*flowCall
-	for _, c := range j.calls() {
-		isDropped := t.count(eventKinds[c.verb], c.name, "dropped") > len(events.of(callDropped, c))
+	for _, c := range calls {
+		isDropped := t.lap(c.lap).count(eventKinds[c.verb], c.name, "dropped") > len(events.of(callDropped, c))
 		if saved := o.savedAt(j, c); saved != notYet {
 			isLater := saved >= o.savedAt(j, target)
-			o.require(isDropped == isLater, j, "rewind: %s is dropped: %v", c.name, isDropped)
+			o.require(isDropped == isLater || c.isBeside(target), j, "rewind: %s is dropped: %v", c.name, isDropped)
 			o.require(!isDropped || !o.mayBarRewind(j, c), j, "rewind: it drops %s", c.name)
 		}
 		if isDropped {
 			dropped = append(dropped, c)
 		}
 	}
-	o.record(j, flowEvent{what: jobRewound, call: target})
+	o.record(j, flowEvent{what: jobRewound, lap: target.lap, call: target})
 	for _, c := range dropped {
-		o.record(j, flowEvent{what: callDropped, call: c})
+		o.record(j, flowEvent{what: callDropped, lap: c.lap, call: c})
 	}
 	return true
 }
@@ -215,8 +250,9 @@ func (o *flowOracle) rewound(order *flowOrder, target *flowCall, t *flowTimeline
 // mayBarRewind reports whether no rewind may drop a call that has been saved. For a Receive without an outcome, that is not known.
 func (o *flowOracle) mayBarRewind(j *flowJob, c *flowCall) bool {
 	seen := o.events[j].of(callReturns, c).last()
-	isUndone := slices.ContainsFunc(j.calls(), func(undo *flowCall) bool {
-		return undo.verb == verbUndo && undo.then == c && o.savedAt(j, undo) != notYet
+	isUndone := slices.ContainsFunc(j.calls, func(undo *flowCall) bool {
+		isKnownToBeFor := undo.then == c && (undo.hasToken || c.group == nil) // otherwise another step may have come between them
+		return undo.verb == verbUndo && isKnownToBeFor && o.savedAt(j, undo) != notYet
 	})
 	return c.verb == verbAll || c.verb == verbUndo || isUndone || c.verb == verbReceive && seen.at > 0 && seen.outcome.failure == nil
 }
@@ -232,9 +268,12 @@ func (o *flowOracle) checkRefusal(order *flowOrder, target *flowCall) {
 	case strings.Contains(order.refusal.Error(), "running"): // a job is in work before its handler can say so
 	case o.savedAt(j, target) > order.from:
 	case events.has(jobDies) && len(o.line(j)) > 1:
+	case events.ofLap(target.lap).has(continueBegins):
 	default:
-		isBarred := slices.ContainsFunc(j.calls(), func(c *flowCall) bool {
-			mayBeDropped := len(events.of(callBegins, c)) > 0 && o.savedAt(j, c) >= o.savedAt(j, target)
+		isBarred := slices.ContainsFunc(j.calls, func(c *flowCall) bool {
+			// In a group, an Undo may seem to be for a step of any branch.
+			isUndoOfGroup := c.verb == verbUndo && c.group != nil && c.group == target.group
+			mayBeDropped := len(events.of(callBegins, c)) > 0 && (o.savedAt(j, c) >= o.savedAt(j, target) || c.isBeside(target) || isUndoOfGroup)
 			mayHaveMessage := c.verb == verbReceive && len(events.of(callReturns, c)) == 0 && o.hasFault(events.of(callBegins, c).first().at, notYet)
 			return mayBeDropped && (o.mayBarRewind(j, c) || mayHaveMessage)
 		})

@@ -58,9 +58,20 @@ func (u heldUndo) isNewerThan(other heldUndo) bool {
 	return false
 }
 
+// firstEndAt returns the moment before which a job has been neither stopped nor displaced, or notYet.
+func (o *flowOracle) firstEndAt(j *flowJob) int {
+	at := o.firstStopAt(j)
+	if o.mayBeDisplaced(j) {
+		for _, retry := range o.ordersFor(j, o.events[j].firstAt(jobDies), orderRetry) {
+			at = min(at, retry.from)
+		}
+	}
+	return at
+}
+
 func (o *flowOracle) heldBy(j *flowJob) (undos []heldUndo) {
 	events := o.events[j]
-	for _, c := range j.calls() {
+	for _, c := range j.calls {
 		for i, undo := range c.undos {
 			if saved := events.of(callReturns, c).first(); saved.at > 0 {
 				undos = append(undos, heldUndo{undo, []flowSpan{{events.of(callBegins, c).first().at, saved.at}, {-i, -i}}})
@@ -68,7 +79,7 @@ func (o *flowOracle) heldBy(j *flowJob) (undos []heldUndo) {
 		}
 		for _, child := range c.children {
 			handOver := flowSpan{o.events[child].firstAt(finishBegins), o.successSeenAt(child)}
-			isInTime := !events.has(finishBegins) && o.events[child].firstAt(finishReturns) < o.firstStopAt(j)
+			isInTime := !events.has(finishBegins) && o.events[child].firstAt(finishReturns) < o.firstEndAt(j)
 			if handOver.to == notYet && !isInTime {
 				continue
 			}
@@ -85,7 +96,7 @@ func (o *flowOracle) mayBeOver(undo *flowJob) bool {
 	if o.events[undo].has(finishBegins) {
 		return true
 	}
-	return o.mayBeStopped(undo) && !o.isRunning(undo)
+	return (o.mayBeStopped(undo) || o.mayBeDisplaced(undo)) && !o.isRunning(undo)
 }
 
 // requireUndone is for a job that is neither open nor dead. Unless it may have succeeded, or RunNow may have dismissed it, it has been
@@ -134,6 +145,8 @@ func (o *flowOracle) checkUndoStart(undo *flowJob) {
 		return
 	}
 	holder := holders[0]
+	o.require(o.mayBeStopped(holder) || undo.callOfUndo().hasToken || o.mayBeAlone(holder), undo,
+		"undo: it has no token, and starts beside an open job with the id of %s", holder.name)
 	o.require(!o.isRunning(holder), undo, "undo: it starts while the handler of %s runs", holder.name)
 	if o.treeEnd(holder) != nil {
 		for _, j := range o.jobs {
@@ -150,7 +163,7 @@ func (o *flowOracle) checkUndoStart(undo *flowJob) {
 		return
 	}
 	for _, other := range held {
-		if other.job == undo {
+		if mayBeDropped := !other.job.callOfUndo().hasToken && o.mayBeDisplaced(holder); other.job == undo || mayBeDropped {
 			continue
 		}
 		hasStarted := o.events[other.job].has(jobStarts)

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// This file is the operator as support: it reads timelines, and rewinds jobs.
+// This file is the operator as support: it reads timelines, retries steps, and rewinds jobs.
 
 // pickListed returns one of the last jobs in these states that have started.
 func (op *flowOperator) pickListed(states ...stream.JobState) (_ listedJob, ok bool) {
@@ -60,6 +60,28 @@ func (op *flowOperator) readTimeline(listed listedJob) {
 		}
 	})
 }
+
+// retrySteps calls RetryStep for each dead job whose last death fits, and returns how many calls were accepted.
+func (op *flowOperator) retrySteps(fits func(death flowEvent) bool) (accepted int) {
+	for _, listed := range op.listInFull(stream.JobDead) {
+		var death flowEvent
+		op.judge(func(o *flowOracle) { death = o.events[listed.plan].of(jobDies, nil).last() })
+		if death.at == 0 || !fits(death) {
+			continue
+		}
+		order := &flowOrder{verb: orderRetryStep, job: listed.plan}
+		op.order(order, func(ctx context.Context, q *job.Queue) error { return q.Jobs().RetryStep(ctx, listed.Job) })
+		if order.isDone {
+			accepted++
+		}
+	}
+	return accepted
+}
+
+// isBeforeCompensation reports whether the manual allows RetryStep after a death.
+func isBeforeCompensation(death flowEvent) bool { return death.call.verb != verbGiveUp }
+
+func isInGroup(death flowEvent) bool { return death.call.verb == verbGroup }
 
 // A flowRewind is a call of Rewind whose effect the oracle does not know yet. Its job waits for that before it reports a start.
 type flowRewind struct {

@@ -16,7 +16,8 @@ import (
 )
 
 // A user's program sees only what a plain interpreter of it allows: under the calls of an operator, and through stops, kills,
-// power cuts, restores and a move. Once nothing fails any more, one "retry all" finishes every job. (G20 to G29)
+// power cuts, restores and a move. Once nothing fails any more, retries finish every job, and each effect
+// of a workflow that has not succeeded is undone. (G20 to G29)
 //
 // The generator draws programs, the handler follows them, and the world breaks down around it. The handler and the operator, which
 // is in this file, report to the oracle. That judges each report by the history.
@@ -114,11 +115,11 @@ func (op *flowOperator) breakSomething() {
 func (op *flowOperator) act() {
 	r := op.r
 	sharedID := fmt.Sprint("shared", r.IntN(3))
-	switch n := r.IntN(145); {
+	switch n := r.IntN(165); {
 	case n < 20:
 		op.enqueue(pickFrom(r, op.generator.idOrNone(), op.generator.idOrNone(), sharedID), false)
 	case n < 32:
-		op.enqueue(pickFrom(r, sharedID, sharedID, op.pickID(isUnderWay), op.pickID(hasUndo)), true)
+		op.enqueue(pickFrom(r, sharedID, sharedID, op.pickID(isUnderWay), op.pickID(hasUndo), op.pickID(isIn(verbAll))), true)
 	case n < 57:
 		op.signal(pickFrom(r, op.pickID(isUnderWay), op.pickID(isIn(verbAwait))), pickFrom(r, flowSignals[0], pickFrom(r, flowSignals...)))
 	case n < 73:
@@ -126,7 +127,7 @@ func (op *flowOperator) act() {
 			op.retry(pickFrom(r, stream.JobFilter{ID: op.pickID(isUnderWay)}, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))
 		}
 	case n < 77:
-		op.cancel(orderCancel, stream.JobFilter{ID: pickFrom(r, op.pickID(isUnderWay), op.pickID(hasUndo))})
+		op.cancel(orderCancel, stream.JobFilter{ID: pickFrom(r, op.pickID(isUnderWay), op.pickID(hasUndo), op.pickID(isIn(verbAll)))})
 	case n < 78:
 		op.cancel(pickFrom(r, orderCancel, orderCancelTree), stream.JobFilter{Kind: pickFrom(r, flowKinds...)})
 	case n < 83:
@@ -142,6 +143,14 @@ func (op *flowOperator) act() {
 		op.rewind()
 	case n < 137:
 		op.inspect()
+	case n < 140:
+		if chance(r, op.diligence) {
+			op.retrySteps(isBeforeCompensation)
+		}
+	case n < 152:
+		op.useIDAgain()
+	case n < 157:
+		op.sendOrStart(pickFrom(r, sharedID, op.pickID(isUnderWay), op.pickID(hasFinished)))
 	case len(op.tickets) > 0:
 		p := op.process
 		ticket := pickFrom(r, op.tickets...)
@@ -155,6 +164,8 @@ func isUnderWay(events flowEvents) bool { return events.has(jobStarts) && !event
 func hasUndo(events flowEvents) bool {
 	return isUnderWay(events) && slices.ContainsFunc(events.of(callBegins, nil), func(e flowEvent) bool { return e.call.verb == verbUndo })
 }
+
+func hasFinished(events flowEvents) bool { return events.has(finishReturns) }
 
 func isIn(verb flowVerb) func(flowEvents) bool {
 	return func(events flowEvents) bool {
@@ -195,21 +206,48 @@ func (op *flowOperator) order(order *flowOrder, call func(ctx context.Context, q
 		if order.verb == orderSend {
 			o.checkSend(order)
 		}
+		if order.verb == orderRetryStep {
+			o.checkRetryStep(order)
+		}
 	})
 }
 
 func isRefusal(verb orderVerb, err error) bool {
+	isRepair := verb == orderRewind || verb == orderRetryStep
 	if errors.Is(err, stream.ErrUnknownJob) {
-		return verb == orderSignal || verb == orderSend || verb == orderRewind
+		return verb == orderSignal || verb == orderSend || isRepair
 	}
-	return verb == orderRewind && errors.Is(err, stream.ErrInvalidConfig)
+	return isRepair && errors.Is(err, stream.ErrInvalidConfig)
 }
 
-func (op *flowOperator) enqueue(id string, isReplacement bool) {
+// plan draws a job, and lets the handlers know its family.
+func (op *flowOperator) plan(id string) *flowJob {
+	op.generator.usedIDs = nil
+	if chance(op.r, 0.5) { // it names its children as the earlier jobs of its id have
+		op.judge(func(o *flowOracle) { op.generator.usedIDs = o.idsOfChildren(id) })
+	}
 	j := op.generator.job(id, pickFrom(op.r, flowKinds...), op.r.IntN(3))
 	for _, member := range j.family() {
 		op.jobs.Store(member.name, member)
 	}
+	return j
+}
+
+// useIDAgain places an order anew, if possible one that has died with an undo.
+func (op *flowOperator) useIDAgain() {
+	id := op.pickID(hasFinished)
+	dead := op.list(stream.JobDead)
+	op.judge(func(o *flowOracle) {
+		dead = slices.DeleteFunc(dead, func(j *flowJob) bool { return j.id == "" || len(o.heldBy(j)) == 0 })
+	})
+	if i := op.r.IntN(6); len(dead) > 0 { // see pickID
+		id = dead[i%len(dead)].id
+	}
+	op.enqueue(id, false)
+}
+
+func (op *flowOperator) enqueue(id string, isReplacement bool) {
+	j := op.plan(id)
 	headers := j.headers()
 	if chance(op.r, 0.2) {
 		headers = append(headers, stream.NotBefore(time.Now().Add(flowTicks(op.r, 1, 10))))
@@ -247,6 +285,18 @@ func (op *flowOperator) send(id, box, key string) {
 	value := fmt.Sprint("message", op.arrivals)
 	op.order(&flowOrder{verb: orderSend, id: id, name: box, key: key, value: value}, func(ctx context.Context, q *job.Queue) error {
 		return job.Send(ctx, q, id, box, key, value)
+	})
+}
+
+func (op *flowOperator) sendOrStart(id string) {
+	start := op.plan(id)
+	start.mayNotCome = true
+	op.arrivals++
+	order := &flowOrder{verb: orderSend, id: id, name: flowBoxes[0], value: fmt.Sprint("message", op.arrivals), start: start}
+	op.order(order, func(ctx context.Context, q *job.Queue) error {
+		op.process.observe(func(o *flowOracle) { o.recordOnce(start, jobSent) })
+		record := kit.Must(op.kind(start.kind).Record(q, start.name, start.headers()...))(op)
+		return job.SendOrStart(ctx, q, record, order.name, "", order.value)
 	})
 }
 
@@ -314,8 +364,9 @@ func (op *flowOperator) listInFull(states ...stream.JobState) (jobs []listedJob)
 	for listed, err := range p.queue.Jobs().List(p.ctx, stream.JobFilter{States: states}) {
 		p.observe(func(o *flowOracle) {
 			kit.Check(op, err)
-			var name string
-			kit.Check(op, json.Unmarshal(listed.Value, &name))
+			var args string
+			kit.Check(op, json.Unmarshal(listed.Value, &args))
+			name, _ := parseArguments(args)
 			planned, _ := op.jobs.Load(name)
 			j := planned.(*flowJob)
 			o.require(listed.State != stream.JobDead || o.events[j].has(jobDies), j, "death: %s", listed.LastError)
@@ -343,7 +394,8 @@ func (p *flowProcess) redeem(ctx context.Context, stored flowTicket) error {
 // flowPatience is more than any program takes, and less than the hour after which All looks at its children by itself.
 const flowPatience = 5 * time.Minute
 
-// heal ends the faults. Jobs still die of the failures that they have saved, and one "retry all" has to cure that.
+// heal ends the faults. Jobs still die of the failures that they have saved, and one "retry all" has to cure that, except
+// in groups.
 func (op *flowOperator) heal() {
 	op.isHealed.Store(true)
 	time.Sleep(10 * flowTick) // the client finds its server again
@@ -352,11 +404,23 @@ func (op *flowOperator) heal() {
 	op.settle()
 	op.retry(stream.JobFilter{All: true})
 	op.settle()
+	// In a group, another branch may have gone past a failure. Each of up to three branches then needs a RetryStep, and the parents a retry.
+	for i := 0; i < 3 && op.retrySteps(isInGroup) > 0; i++ {
+		op.settle()
+		op.retry(stream.JobFilter{All: true})
+		op.settle()
+	}
 	dead := op.list(stream.JobDead)
 	op.judge(func(o *flowOracle) {
+		o.checkBalance(dead, op.counts)
 		o.checkEnd(dead)
 		for _, j := range o.jobs {
 			op.counts["jobs"] += min(len(o.events[j].of(jobStored, nil)), 1)
+			op.counts["laps"] += o.lapOf(j)
+			op.counts["cut steps"] += len(o.events[j].of(stepCut, nil))
+			if j.mayNotCome && j.parent == nil && o.events[j].has(jobStarts) {
+				op.counts["jobs that a message has started"]++
+			}
 			if j.undoOf != nil && o.events[j].has(jobStarts) {
 				op.counts["undos"]++
 			}
@@ -384,26 +448,30 @@ func (op *flowOperator) settle() {
 		synctest.Wait()
 		open := op.list(openStates...)
 		deadUndos := slices.DeleteFunc(op.list(stream.JobDead), func(j *flowJob) bool { return j.kind != undoKind })
-		if len(open)+len(deadUndos) == 0 {
+		isAnyRunning := false // no list has a cancelled job, but undos wait for its handler
+		op.judge(func(o *flowOracle) { isAnyRunning = slices.ContainsFunc(o.jobs, o.isRunning) })
+		if len(open)+len(deadUndos) == 0 && !isAnyRunning {
 			return
 		}
 		if len(deadUndos) > 0 {
 			op.retry(stream.JobFilter{Kind: undoKind, States: []stream.JobState{stream.JobDead}})
 		}
 		for _, j := range slices.Concat(deadUndos, open) {
-			var next *flowCall
-			needsMessage := false
+			var waits []*flowCall
 			op.judge(func(o *flowOracle) {
 				o.require(time.Since(began) < flowPatience, j, "stuck: the job stays open")
-				next, _ = o.interpret(j)
-				// A further message would make up for one that has not woken the job.
-				needsMessage = next != nil && next.verb == verbReceive && len(o.unread(j, next.box)) == 0
+				waits = slices.DeleteFunc(o.nextCalls(j), func(c *flowCall) bool {
+					// A further message would make up for one that has not woken the job.
+					return c.duration != 0 || c.verb == verbReceive && len(o.unread(j, c.box)) > 0
+				})
 			})
-			if needsMessage && next.duration == 0 {
-				op.send(j.id, next.box, "")
-			}
-			if next != nil && next.verb == verbAwait && next.duration == 0 {
-				op.signal(j.id, next.name)
+			for _, c := range waits {
+				switch c.verb {
+				case verbReceive:
+					op.send(j.id, c.box, "")
+				case verbAwait:
+					op.signal(j.id, c.name)
+				}
 			}
 		}
 		op.check()

@@ -73,6 +73,13 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.SecretKept:        {"TestProgramsAsAModel", "1", "timeline"},
 	sabotage.TokenReused:       {"TestProgramsAsAModel", "1", "token"},
 
+	sabotage.WaitCutsSteps:      {"TestProgramsAsAModel", "1", "cut"},
+	sabotage.CancelCutsStep:     {"TestProgramsAsAModel", "1", "cut"},
+	sabotage.DisplacedNotUndone: {"TestProgramsAsAModel", "1", "balance"},
+	sabotage.OrphanNotUndone:    {"TestProgramsAsAModel", "1", "balance"},
+	sabotage.RoundDropsUndos:    {"TestProgramsAsAModel", "1", "undo"},
+	sabotage.RoundIsNewJob:      {"TestProgramsAsAModel", "1", "undo"},
+
 	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
 	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
 	sabotage.RemoteNoFence:        {"TestRemoteWriterCutOff", "1", "R5"},

@@ -89,6 +89,16 @@ const (
 	TokenReused Switch = "rewind-keeps-token"
 	// WaitCutsSteps lets a suspension return its error while steps run on other goroutines.
 	WaitCutsSteps Switch = "wait-cuts-running-steps"
+	// CancelCutsStep ends the context of a step at a cancel, though it should run to its end.
+	CancelCutsStep Switch = "run-to-end-ignored"
+	// DisplacedNotUndone drops the undos of a dead job that RunNow finishes because a later job has had its id.
+	DisplacedNotUndone Switch = "displaced-job-not-undone"
+	// OrphanNotUndone drops the undos of a child that succeeds after its parent has been cancelled or replaced.
+	OrphanNotUndone Switch = "late-child-not-undone"
+	// RoundDropsUndos lets a job that continues forget its undos.
+	RoundDropsUndos Switch = "continue-drops-undos"
+	// RoundIsNewJob makes Continue a Finish with a next round.
+	RoundIsNewJob Switch = "continue-finishes-the-job"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.
@@ -109,6 +119,7 @@ var All = []Switch{
 	CancelIgnored, VoucherLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
 	FailureForgotten, TicketUnchecked, OldVersionWins, ChildStaysDead,
 	MailNotPassedOn, OrphanSpared, DeadUndoPassed, UndoNotHandedOver, UndoOvertaken, SecretKept, TokenReused,
+	WaitCutsSteps, CancelCutsStep, DisplacedNotUndone, OrphanNotUndone, RoundDropsUndos, RoundIsNewJob,
 	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
 	RemoteOpenUnfinished,
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -34,6 +35,11 @@ func BeginRound(p *ledger.Partition, job *jobtable.Job, round jobtable.Round) er
 		return err
 	}
 	end.apply()
+	for sabotage.On(sabotage.RoundDropsUndos) && end.totals.Undos > 0 {
+		undo, _, _ := p.Table.NewestUndo(job.Offset, "")
+		p.Table.RemoveNote(job.Offset, jobtable.UndoNote, undo.NoteName())
+		end.totals.Undos--
+	}
 
 	end.totals.Continued++
 	end.totals.Reached = 0

@@ -3,6 +3,7 @@ package unwind
 import (
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -33,6 +34,8 @@ var (
 func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, ok bool) {
 	outcome := rules.OutcomeOf(old, job, e)
 	switch {
+	case sabotage.On(sabotage.DisplacedNotUndone) && (e.IsSuperseded || e.IsDuplicate):
+		v = dismissed
 	case e.IsSuperseded && e.IsIDIdle:
 		v = runAll
 	case e.IsSuperseded || e.IsDuplicate:
@@ -105,6 +108,9 @@ func (u *Unwinder) TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTa
 	if report.Outcome != jobtable.Succeeded && err == nil {
 		v = leftOver
 		_, isTaken, err = p.Table.NewestUndo(offset, "")
+	}
+	if sabotage.On(sabotage.OrphanNotUndone) && report.Outcome == jobtable.Succeeded {
+		v = orphaned
 	}
 	if isTaken {
 		v.Outcome = report.Outcome

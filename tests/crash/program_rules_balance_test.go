@@ -1,0 +1,118 @@
+package crash
+
+import "slices"
+
+// This file has the oracle's balance. It goes by the effects that the service has had, and not by the undos that the queue holds. At the end
+// of a history, each effect is undone, or has one of the exceptions below. The rules for a start keep an undo from running twice, or for a
+// workflow that has succeeded. A restore forgets the effects since its backup, as the queue does.
+
+// An effectFate is what has become of an effect.
+type effectFate string
+
+const (
+	effectUndone effectFate = "undone"
+	effectStays  effectFate = "stays"
+
+	// The exceptions.
+	effectSucceeded     effectFate = "its workflow or round has succeeded"
+	effectNoUndo        effectFate = "its step has no Undo"
+	effectDead          effectFate = "its workflow is dead"
+	effectNoToken       effectFate = "a later job has the id, and its undo has no token"
+	effectUndoCancelled effectFate = "an operator has cancelled or replaced its undo"
+	effectLate          effectFate = "it has been cut short and has arrived after its undo, so the service must refuse it"
+)
+
+// callOfUndo returns the call of Undo that has a job.
+func (j *flowJob) callOfUndo() *flowCall {
+	calls := j.undoOf.calls
+	return calls[slices.IndexFunc(calls, func(c *flowCall) bool { return slices.Contains(c.undos, j) })]
+}
+
+// checkBalance follows a "retry all" without faults, after which no job is open. It counts the effects by their fates.
+func (o *flowOracle) checkBalance(dead []*flowJob, counts map[string]int) {
+	for _, j := range o.jobs {
+		for _, run := range o.events[j].of(stepRuns, nil) {
+			if run.effect.IsZero() {
+				continue
+			}
+			fate := o.fateOf(j, run, dead)
+			counts["effect: "+string(fate)]++
+			o.require(fate != effectStays, j, "balance: the effect of %s in attempt %d stays", run.call.name, run.attempt)
+		}
+	}
+}
+
+func (o *flowOracle) fateOf(j *flowJob, run flowEvent, dead []*flowJob) effectFate {
+	calls := j.calls
+	i := slices.IndexFunc(calls, func(c *flowCall) bool { return c.verb == verbUndo && c.then == run.call })
+	if i < 0 {
+		return effectNoUndo
+	}
+	call := calls[i]
+
+	fate := effectUndone
+	for _, undo := range call.undos {
+		events := o.events[undo]
+		switch {
+		case events.has(finishBegins) && !run.effect.After(events.of(jobStarts, nil).first().time):
+		case events.has(finishBegins) && (run.reply == replyLost || o.isRunCutShort(j, run)):
+			fate = effectLate
+		case events.has(finishBegins):
+			return effectStays
+		default:
+			return o.whyNotUndone(undo, dead)
+		}
+	}
+	return fate
+}
+
+// whyNotUndone returns the exception for an undo that has not succeeded, or effectStays. It follows the undo from each child that may have
+// succeeded to its parent.
+func (o *flowOracle) whyNotUndone(undo *flowJob, dead []*flowJob) effectFate {
+	for j := undo.undoOf; ; j = j.parent {
+		switch {
+		case slices.Contains(dead, j):
+			return effectDead
+		case !undo.callOfUndo().hasToken && !o.hasSucceeded(j) && o.mayBeDismissed(j) && !o.isReplacedWhileAlone(j):
+			return effectNoToken
+		case o.mayHaveSucceeded(j) && !j.isChild():
+			return effectSucceeded
+		case o.mayHaveSucceeded(j):
+		case o.mayBeStopped(undo) || o.mayBeDisplaced(undo):
+			return effectUndoCancelled
+		default:
+			return effectStays
+		}
+	}
+}
+
+// retriesOfDead returns the calls of RunNow that may have found a job after its last death.
+func (o *flowOracle) retriesOfDead(j *flowJob) []*flowOrder {
+	return o.ordersFor(j, o.events[j].of(jobDies, nil).last().at, orderRetry)
+}
+
+// isReplacedWhileAlone reports whether RunNow has ended a dead job for certain while all later ones of its id were dead too.
+func (o *flowOracle) isReplacedWhileAlone(j *flowJob) bool {
+	retries := o.retriesOfDead(j)
+	if len(retries) == 0 || !retries[0].isDone || !slices.Contains(retries[0].dead, j) {
+		return false
+	}
+	retry := retries[0]
+	later := slices.DeleteFunc(o.successors(j), func(later *flowJob) bool { return o.events[later].firstAt(jobSent) > retry.to })
+	return len(later) > 0 && !slices.ContainsFunc(o.line(j), func(other *flowJob) bool {
+		events := o.events[other]
+		hasEndedBefore := events.firstAt(finishReturns) < o.events[j].firstAt(jobSent)
+		return !slices.Contains(retry.dead, other) && events.firstAt(jobSent) < retry.to && !hasEndedBefore
+	})
+}
+
+// mayBeAlone reports whether RunNow may have ended a dead job while no later one of its id was open.
+func (o *flowOracle) mayBeAlone(j *flowJob) bool {
+	return slices.ContainsFunc(o.retriesOfDead(j), func(retry *flowOrder) bool {
+		return !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool {
+			events := o.events[later]
+			mayHaveEnded := min(events.firstAt(finishBegins), events.firstAt(jobDies), o.firstStopAt(later)) < retry.to
+			return events.firstAt(jobStored) < retry.from && !mayHaveEnded
+		})
+	})
+}
