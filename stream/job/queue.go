@@ -277,6 +277,13 @@ func (q *Queue) handlerOf(name []byte) (handler, error) {
 	return nil, fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
 }
 
+func (q *Queue) handles(kind string) bool {
+	_, ok := q.handlers.Load(kind)
+	return ok
+}
+
+func kindOf(headers []stream.Header) string { return string(lastHeader(headers, stream.HeaderKind)) }
+
 // lastHeader returns the value that counts for a queue, or nil.
 func lastHeader(headers []stream.Header, key string) []byte {
 	for _, h := range slices.Backward(headers) {

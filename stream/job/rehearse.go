@@ -43,6 +43,8 @@ func (f Finding) String() string {
 		f.Job.Partition, f.Job.Offset, f.Err)
 }
 
+var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying}
+
 // Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle. It
 // changes no job, and works while other instances run them. Let a finding fail a test on a restored backup, but in production only log
 // it: one job with bad data, such as a signal of a wrong type, is a finding for any release.
@@ -53,17 +55,17 @@ func (f Finding) String() string {
 // goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job whose
 // steps have no events in its timeline, because an earlier Runnel has saved them, it takes a step inside another for a missed one.
 //
-// Last, it checks the kind and the arguments of each undo that has yet to run, also in dead and cancelled jobs. If the process that runs
-// the queue is too old for that, the logger is told.
+// Last, it checks the kind and the arguments of each undo that has yet to run. It only tells the logger if the job is dead or has
+// ended, or if the kind of the undo belongs to another program. That is so if a running worker handles that kind and not the job's, or
+// if a replay still notes an undo of that kind, and the release that first noted it is not known to have had a handler for it. The logger
+// is also told if the process that runs the queue is too old to list the undos.
 //
 // It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 	ctx = usercode.OrBackground(ctx)
-	open := stream.JobFilter{
-		States: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying},
-	}
+	open := stream.JobFilter{States: openStates}
 	return func(yield func(Finding, error) bool) {
-		isReported := map[ledger.Place]bool{}
+		undos := undoCheck{queue: q, isReported: map[ledger.Place]bool{}, isForeign: map[string]bool{}}
 		for job, err := range q.jobs.List(ctx, open) {
 			var r *rehearsal
 			if err == nil {
@@ -72,19 +74,20 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 			var finding Finding
 			if err == nil {
 				finding = q.rehearse(r)
+				undos.learnFrom(r)
 			}
 			if finding.Err != nil && q.hasContinued(ctx, &job) { // its arguments and its notes may be of different rounds
 				continue
 			}
 			if finding.Err != nil {
-				isReported[placeOf(&job)] = true
+				undos.isReported[placeOf(&job)] = true
 			}
 			isGone := errors.Is(err, stream.ErrUnknownJob)
 			if (finding.Err != nil || err != nil && !isGone) && !yield(finding, err) || ctx.Err() != nil && err != nil {
 				return
 			}
 		}
-		q.rehearseUndos(ctx, isReported, yield)
+		undos.run(ctx, yield)
 	}
 }
 
@@ -124,6 +127,8 @@ type rehearsalRun struct {
 	isOver    bool
 	hasWaited bool // another goroutine has come to a call that is not over
 	finding   Finding
+
+	foreignKinds []string // see replayUndo
 }
 
 // prepareRehearsal reads what a job remembers. The timeline comes first, so that the notes have all its calls even if the job runs.

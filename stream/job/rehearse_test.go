@@ -154,9 +154,9 @@ func TestRehearsalChecksUndos(t *testing.T) {
 		for _, id := range ids {
 			r.enqueue(id)
 		}
-		r.run(handler)
+		r.handleRefunds()
+		r.run(handler) // this old instance runs beside each rehearsal
 		kit.Advance(time.Second)
-		r.deploy()
 
 		for _, c := range []struct {
 			handleUndo func(q *job.Queue)
@@ -180,8 +180,44 @@ func TestRehearsalChecksUndos(t *testing.T) {
 			}
 			slices.Sort(found)
 			if c.want != nil {
-				kit.Eq(r, "jobs with a finding", found, ids)
+				kit.Eq(r, "jobs with a finding", found, []string{"long", "open", "parent"})
 			}
 		}
+		r.wantLog(2, "cannot run an undo", "id=dead", "dead or has ended")
+		r.wantLog(2, "cannot run an undo", "id=cancelled", "dead or has ended")
+	})
+}
+
+// A program that refuses to start on any finding must start, whether or not the program that runs its undos is up.
+func TestRehearsalOnlyLogsTheUndosOfAnotherProgram(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		handlerWith := func(undo job.Kind[string]) func(ctxType, *textJob) error {
+			return func(ctx ctxType, j *textJob) error {
+				if j.ID == "parent" {
+					return cmp.Or(errOf(job.All[struct{}](ctx, "all", r.child("child"))), job.Sleep(ctx, "rest", day))
+				}
+				if err := job.Undo(ctx, "first", kit.Must(undo.Record(r.q, "a"))(r)); err != nil || j.ID == "child" {
+					return err
+				}
+				return job.Sleep(ctx, "rest", day)
+			}
+		}
+		findings := func(undo job.Kind[string]) int {
+			kit.Advance(time.Second)
+			return len(r.rehearse(func(q *job.Queue) { flow.Handle(q, handlerWith(undo)) }))
+		}
+		r.enqueue("open")
+		r.enqueue("parent")
+		r.run(handlerWith(refund))
+		kit.Eq(r, "findings while the other is down", findings(refund), 0)
+		r.wantLog(2, "cannot run an undo", "leaves that kind to another program")
+		kit.Eq(r, "findings of a release that renames the kind", findings(job.Kind[string]{Name: "release"}), 2)
+
+		kit.Must(r.q.Jobs().Cancel(r.Context(), stream.JobFilter{ID: "open"}))(r) // no replay notes an undo any more
+		r.deploy()
+		r.handleRefunds()
+		r.start()
+		kit.Eq(r, "findings while the other runs", findings(refund), 0)
+		r.wantLog(1, "cannot run an undo", "id=parent", "another program handles that kind")
 	})
 }

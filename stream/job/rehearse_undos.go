@@ -2,8 +2,10 @@ package job
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
@@ -12,15 +14,56 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// rehearseUndos yields each job that has an undo which no handler would run as it is. It leaves out the jobs in isReported, and adds
-// its own.
-func (q *Queue) rehearseUndos(ctx context.Context, isReported map[ledger.Place]bool, yield func(Finding, error) bool) {
+// A program may refuse to start on any finding. So an undo that does not fit is a finding only where this program would have to run it
+// for an open job. Any other is logged.
+
+// undoCheck is the part of one call of Rehearse that checks the undos.
+type undoCheck struct {
+	queue      *Queue
+	isReported map[ledger.Place]bool // the jobs that have had a finding
+	isForeign  map[string]bool       // the kinds that replays have left to another program
+	workers    map[string][]string   // see stream.QueueInfo.Kinds
+	holder     *stream.Job           // of the last undo that did not fit
+}
+
+// replayUndo follows a call of Undo that has its note. If the program had no handler for the records then, and this release still
+// notes them, they are meant for another program, which need not be running now.
+func (r *rehearsal) replayUndo(saved []byte, records []stream.Record) {
+	var note callnote.Undos
+	if json.Unmarshal(saved, &note) != nil || note.IsHandled {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, record := range records {
+		r.mu.foreignKinds = append(r.mu.foreignKinds, kindOf(record.Headers))
+	}
+}
+
+// learnFrom takes over what a replay has found out about the kinds of undos.
+func (c *undoCheck) learnFrom(r *rehearsal) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, kind := range r.mu.foreignKinds {
+		c.isForeign[kind] = true
+	}
+}
+
+// run follows the replays. It yields each further job that has an undo which its handlers would not run as it is.
+func (c *undoCheck) run(ctx context.Context, yield func(Finding, error) bool) {
+	q := c.queue
 	jobs, err := internals.BackendOfJobs(q.jobs)
 	if err != nil { // the list of jobs has failed in the same way
 		return
 	}
 	for page := (query.UndoPage{}); !page.IsLast; {
-		switch page, err = jobs.PageUndos(ctx, q.config.Group, page.Next); {
+		page, err = jobs.PageUndos(ctx, q.config.Group, page.Next)
+		if err == nil && len(page.Undos) > 0 {
+			var info stream.QueueInfo
+			info, err = jobs.PeekQueue(ctx, q.config.Group)
+			c.workers = info.Kinds
+		}
+		switch {
 		case errors.Is(err, stream.ErrUnsupported):
 			q.logger.Warn("the process that runs the queue has an older Runnel, so a rehearsal cannot check the undos", "queue", q.config.Group)
 			return
@@ -29,31 +72,60 @@ func (q *Queue) rehearseUndos(ctx context.Context, isReported map[ledger.Place]b
 			return
 		}
 		for _, undo := range page.Undos {
-			if isReported[undo.Job] {
-				continue
-			}
-			if finding := q.rehearseUndo(ctx, &undo); finding.Err != nil {
-				isReported[undo.Job] = true
-				if !yield(finding, nil) {
-					return
-				}
+			if finding := c.check(ctx, &undo); finding.Err != nil && !yield(finding, nil) {
+				return
 			}
 		}
 	}
 }
 
-// rehearseUndo checks the kind and the arguments of the job that an undo would become.
-func (q *Queue) rehearseUndo(ctx context.Context, undo *query.HeldUndo) Finding {
+// check tries the kind and the arguments of the job that an undo would become. It returns a finding without an Err if they fit, or
+// if it has logged that they do not.
+func (c *undoCheck) check(ctx context.Context, undo *query.HeldUndo) Finding {
+	q := c.queue
+	if c.isReported[undo.Job] {
+		return Finding{}
+	}
 	record := stream.Record{Topic: undo.Topic, Key: undo.Key, Value: undo.Value, Headers: undo.Headers}
 	misfit := q.rehearse(&rehearsal{job: stream.Job{Record: record}}).Err
 	if misfit == nil {
 		return Finding{}
 	}
-	return Finding{
-		Job:  q.jobAt(ctx, undo.Job),
-		Call: callnote.Name(callnote.Undo, undo.Name),
-		Err:  fmt.Errorf("its undo %.100q of kind %.255q: %w", undo.Name, lastHeader(undo.Headers, stream.HeaderKind), misfit),
+	if c.holder == nil || placeOf(c.holder) != undo.Job {
+		c.holder = new(q.jobAt(ctx, undo.Job))
 	}
+
+	kind := kindOf(undo.Headers)
+	misfit = fmt.Errorf("its undo %.100q of kind %.255q: %w", undo.Name, kind, misfit)
+	if cause := c.excuse(kind); cause != "" {
+		q.logger.Warn("this program cannot run an undo of a job, which is no finding of the rehearsal", "queue", q.config.Group,
+			"id", c.holder.ID, "cause", cause, "error", misfit)
+		return Finding{}
+	}
+	c.isReported[undo.Job] = true
+	return Finding{Job: *c.holder, Call: callnote.Name(callnote.Undo, undo.Name), Err: misfit}
+}
+
+// excuse returns why an undo of the holder with this kind need not fit, or "".
+func (c *undoCheck) excuse(kind string) string {
+	holderKind := kindOf(c.holder.Headers)
+	switch {
+	case !slices.Contains(openStates, c.holder.State):
+		return "the job is dead or has ended"
+	case !c.queue.handles(holderKind):
+		return "the job belongs to another program"
+	case c.queue.handles(kind):
+		return ""
+	case c.isForeign[kind]:
+		return "this release leaves that kind to another program"
+	}
+	for _, kinds := range c.workers {
+		// A worker that has the holder's kind too may be an old instance of this program.
+		if slices.Contains(kinds, kind) && !slices.Contains(kinds, holderKind) {
+			return "another program handles that kind"
+		}
+	}
+	return ""
 }
 
 // jobAt returns the job at a place. Of one that no list has, it returns only the place.

@@ -45,16 +45,24 @@ func Undo(ctx context.Context, name string, records ...stream.Record) (err error
 	case c.isInStep:
 		return c.fail(invalid("it has to come before the step, and not inside it"))
 	case c.saved != nil:
+		if r, ok := c.watcher.(*rehearsal); ok {
+			r.replayUndo(c.saved, records)
+		}
 		return nil
 	}
 	if err := c.checkLimits(); err != nil {
 		return err
 	}
-	note := callnote.Undos{Jobs: len(records), Steps: steps, IsInBranch: !c.isInOrder()}
+	note := callnote.Undos{Jobs: len(records), Steps: steps, IsInBranch: !c.isInOrder(), IsHandled: c.queue.handlesAll(records)}
 	if err := c.saveWith(ctx, client.Note{IsUndo: true}, note, records...); err != nil {
 		return c.fail(err)
 	}
 	return nil
+}
+
+// handlesAll reports whether this program has a handler for the kind of each record.
+func (q *Queue) handlesAll(records []stream.Record) bool {
+	return !slices.ContainsFunc(records, func(r stream.Record) bool { return !q.handles(kindOf(r.Headers)) })
 }
 
 // maxTokens bounds what a handler that never calls Undo keeps.
