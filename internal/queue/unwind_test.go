@@ -47,7 +47,7 @@ func TestOrphanOfAnEarlierReleaseIsJudgedByTheHistory(t *testing.T) {
 				verdict, found, err := table.Verdict(0)
 				table.RemoveNote(0, verdict.Note().Kind, "")
 				f.queue.ledger.Unlock()
-				kit.Eq(f, "the child has had a verdict", found && err == nil, true)
+				kit.Eq(f, "the child has had a verdict", found && err == nil, c.skipsUndo)
 
 				child := f.take("0/1")[0]
 				kit.Must(child.Save(note("undo:release", `{"jobs":1}`), undo))(f)

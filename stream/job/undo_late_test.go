@@ -71,18 +71,17 @@ func (r *rig) booking(children map[string][]string) func(ctxType, *textJob) erro
 func TestChildrenThatOutliveTheirParentAreUndone(t *testing.T) {
 	for name, stop := range map[string]func(r *rig){
 		"cancelled": func(r *rig) { r.cancel(stream.JobFilter{ID: "order"}, 1) },
-		"replaced": func(r *rig) {
-			kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID("order"), stream.Replace(0)))(r)
-		},
+		"replaced":  func(r *rig) { r.replace("order") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			// Without a history, nothing but the children remembers how the parent has ended.
+			// Without a history, nothing but the children remembers how the parent has ended. They do so once the queue has had an undo.
 			config := job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{KeepFinished: -1}}
 			withRig(t, config, func(r *rig) {
 				handler := r.booking(map[string][]string{"order": {"a", "group", "weak"}, "group": {"b", "c"}})
-				r.enqueue("order")
+				r.enqueue("first")
+				r.enqueue("order", stream.NotBefore(time.Now().Add(time.Minute)))
 				r.run(handler)
-				kit.Advance(time.Second)
+				kit.Advance(time.Minute + time.Second)
 				stop(r)
 				kit.Advance(time.Second)
 				r.powerCut()
@@ -93,6 +92,81 @@ func TestChildrenThatOutliveTheirParentAreUndone(t *testing.T) {
 				r.retryAll(1)
 				r.wantUndone("a", "b", "c", "weak")
 				r.wantLog(0, "do not run")
+			})
+		})
+	}
+}
+
+// The queue's first undo comes after the parent's end, so the parent has left its child no verdict.
+func TestFirstUndoOfAQueueComesFromAnOrphan(t *testing.T) {
+	for _, parent := range []string{"cancelled", "replaced", "in work"} {
+		t.Run(parent, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				r.handleRefunds()
+				r.enqueue("order")
+				r.run(func(ctx ctxType, j *textJob) error {
+					if parent == "in work" && j.Args == "order" {
+						defer time.Sleep(2 * time.Minute)
+					}
+					return r.booking(map[string][]string{"order": {"a"}})(ctx, j)
+				})
+				kit.Advance(time.Second)
+				if parent == "replaced" {
+					r.replace("order")
+				} else {
+					r.cancel(stream.JobFilter{ID: "order"}, 1)
+				}
+				kit.Advance(2 * time.Minute)
+				r.wantUndone("a")
+			})
+		})
+	}
+}
+
+// replace gives an id a job with the arguments "new".
+func (r *rig) replace(id string) {
+	kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID(id), stream.Replace(0)))(r)
+}
+
+// skipUndos cancels a job as --skip-undos does.
+func (r *rig) skipUndos(change backend.Change, id string) {
+	kit.Must(r.backend().ChangeJobs(r.Context(), "jobs", change, stream.JobFilter{ID: id}, time.Time{}))(r)
+}
+
+// The old handler goes on for a minute, and the next job of its id starts at once, since no undo is left to run.
+func TestNextJobWaitsOnlyForUndos(t *testing.T) {
+	for name, c := range map[string]struct {
+		begin func(r *rig, ctx ctxType) error
+		stop  func(r *rig)
+	}{
+		"a parent in a queue without undos": {
+			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {},
+		},
+		"a tree of one job whose undos are skipped": {
+			func(r *rig, ctx ctxType) error { return r.undo(ctx, "release", "a") },
+			func(r *rig) { r.skipUndos(backend.CancelTreeWithoutUndo, "order") },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				r.enqueue("order")
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.Args == "new" {
+						r.record("new")
+						return nil
+					}
+					if err := c.begin(r, ctx); err != nil {
+						return err
+					}
+					time.Sleep(time.Minute)
+					r.record("old")
+					return nil
+				})
+				kit.Advance(time.Second)
+				c.stop(r)
+				r.replace("order")
+				kit.Advance(time.Minute)
+				r.wantEvents("new old")
 			})
 		})
 	}
@@ -204,9 +278,7 @@ func TestChildThatAnOrphanBlocksIsLogged(t *testing.T) {
 
 func TestDroppedUndosAreInTheLogAndTheTimeline(t *testing.T) {
 	for cause, drop := range map[string]func(r *rig, j stream.Job){
-		"an operator has skipped the undos": func(r *rig, _ stream.Job) {
-			kit.Must(r.backend().ChangeJobs(r.Context(), "jobs", backend.CancelWithoutUndo, stream.JobFilter{ID: "a"}, time.Time{}))(r)
-		},
+		"an operator has skipped the undos":         func(r *rig, _ stream.Job) { r.skipUndos(backend.CancelWithoutUndo, "a") },
 		"the dead job was dismissed after KeepDead": func(*rig, stream.Job) { kit.Advance(2 * time.Minute) },
 		"the record of the job has left the log": func(r *rig, j stream.Job) {
 			kit.Check(r, r.client.Admin().DeleteRecords(r.Context(), map[stream.TopicPartition]int64{{Topic: j.Topic}: j.Offset + 1}))

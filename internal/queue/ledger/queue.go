@@ -246,6 +246,13 @@ func (q *Queue) UsedPartitions(t *Topic) (used []*Partition) {
 	return used
 }
 
+// MayHaveUndos reports whether a job of the queue has ever noted an undo, or whether that cannot be read. A queue without any does none
+// of the work that they need.
+func (q *Queue) MayHaveUndos() bool {
+	t, err := q.FindTopic((*jobtable.Topic).HasHadUndos)
+	return t != nil || err != nil
+}
+
 // FindTopic returns the first topic whose jobs match, or nil. It loads them, and passes over topics that do not exist.
 func (q *Queue) FindTopic(matches func(*jobtable.Topic) (bool, error)) (*Topic, error) {
 	for _, name := range q.Settings.Topics {

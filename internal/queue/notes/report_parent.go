@@ -26,6 +26,8 @@ type Orphan struct {
 	// IsKnown says that the parent still has a note for it, and HandsOver that this note is one for undos; see
 	// jobtable.Note.HandsOverUndos.
 	IsKnown, HandsOver bool
+	// Parent is that job, if IsKnown. It is finished, or can never succeed.
+	Parent jobtable.Job
 }
 
 // tellParent does one step to give a report to the parent, if that wants it; see depart.
@@ -63,11 +65,16 @@ func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked boo
 	return err == nil, true, err
 }
 
-// judgeIfOrphan has the endings decide on the undos of a child that has succeeded, unless an unfinished parent takes those. to is nil if
+// judgeIfOrphan has the endings decide on the undos of a child that has succeeded, unless the parent may still succeed. to is nil if
 // the parent has no note for the job. Without mayGoOn, the report has to be looked at again.
 func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (mayGoOn, worked bool, _ error) {
-	o := Orphan{Key: p.Key(d.report.Entry.Offset), Link: *d.link, IsKnown: to != nil, HandsOver: to != nil && to.note.HandsOverUndos()}
-	if d.report.Outcome != jobtable.Succeeded || !d.mayLeaveUndos() || o.HandsOver && to.job.State != jobtable.Finished {
+	o := Orphan{Key: p.Key(d.report.Entry.Offset), Link: *d.link}
+	if to != nil {
+		o.IsKnown = true
+		o.HandsOver = to.note.HandsOverUndos()
+		o.Parent = to.job
+	}
+	if d.report.Outcome != jobtable.Succeeded || !d.mayLeaveUndos() || o.HandsOver && maySucceed(&o.Parent) {
 		return true, true, nil
 	}
 	isJudged, err := b.endings.JudgeOrphan(o)
@@ -76,6 +83,11 @@ func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (may
 		return false, false, nil
 	}
 	return !isJudged && err == nil, err == nil, err
+}
+
+// maySucceed is also true for a dead job that can come back.
+func maySucceed(job *jobtable.Job) bool {
+	return job.IsOpen() || job.MayStillSucceed() || job.State.IsDead()
 }
 
 // findParent returns the parent if it has a note for the job at a place.

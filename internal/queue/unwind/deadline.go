@@ -63,6 +63,9 @@ const maxCountedJobs = 256
 
 // countUndos counts those of a job and of its first unfinished descendants. It passes over what it cannot read.
 func (u *Unwinder) countUndos(top ledger.Key) (undos int64) {
+	if !u.queue.MayHaveUndos() {
+		return 0
+	}
 	jobs := []ledger.Key{top}
 	for i := 0; i < len(jobs); i++ {
 		u.queue.Spend(ledger.JobCost)

@@ -6,7 +6,8 @@
 //  3. Its undos are enqueued, each after the success of the last, or are dropped with a word in the log and the timeline (undo.go).
 //  4. Its report goes on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
-// A job without descendants and undos has no ending. Deadlines are here too, since they cancel a tree (deadline.go).
+// A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos
+// need one. Deadlines are here too, since they cancel a tree (deadline.go).
 //
 // The package owns the endings, verdicts, deadlines and undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
 // lock, unless it says otherwise.
@@ -80,7 +81,8 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 		return
 	}
 	if v, ok := verdictAfter(old, job, e); ok {
-		if _, hasEnding, _ := p.Table.Ending(job.Offset); !hasEnding && needsEnding(p, job.Offset) {
+		_, hasEnding, _ := p.Table.Ending(job.Offset)
+		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); isNeeded && !hasEnding {
 			u.enforce(p, job.Offset, v, jobtable.End{})
 		}
 		return
@@ -97,15 +99,23 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	default:
 		return
 	}
-	if needsEnding(p, job.Offset) {
+	if order, isNeeded := neededOrder(p, job.Offset, order); isNeeded {
 		u.order(p, job, order, "")
 	}
 }
 
-// needsEnding is true for a job whose totals cannot be read.
-func needsEnding(p *ledger.Partition, offset int64) bool {
+// neededOrder returns as much of an order as needs an ending of the job at an offset. That is all of it if the totals cannot be read.
+func neededOrder(p *ledger.Partition, offset int64, order rules.Order) (_ rules.Order, isNeeded bool) {
 	totals, err := p.Table.NoteTotals(offset)
-	return err != nil || totals.HasUndosOrDescendants()
+	switch {
+	case err != nil:
+		return order, true
+	case totals.Children+totals.Heirs == 0:
+		order.IsTree = order.IsTree && !order.SkipsUndo // an ending that only drops undos must not hold the id
+		return order, totals.Undos > 0
+	}
+	// A descendant may yet note the queue's first undo. The history then shows that its parent was cancelled, but not a skipping.
+	return order, order.IsTree || order.SkipsUndo || totals.Undos > 0 || p.Queue.MayHaveUndos()
 }
 
 // order gives a job an ending, or widens the one that it has. It reports whether that has changed anything.

@@ -122,7 +122,7 @@ func (u *Unwinder) TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTa
 // JudgeOrphan implements notes.Endings.
 func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 	p := o.Partition
-	if _, found, err := p.Table.Verdict(o.Offset); found || err != nil {
+	if _, found, err := p.Table.Verdict(o.Offset); found || err != nil || !u.queue.MayHaveUndos() {
 		return false, err
 	}
 	v, isJudged, err := u.verdictOfParent(&o)
@@ -138,8 +138,8 @@ func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 	return true, nil
 }
 
-// verdictOfParent finds out what an orphan would have been told, had its parent left it a verdict. A parent that has succeeded leaves
-// none, nor does one that 306ef90d has ended. Without ok, the orphan needs none.
+// verdictOfParent finds out what an orphan would have been told, had its parent left it a verdict. A parent leaves none if it has
+// succeeded, if the queue had no undos at its end, or if 306ef90d has ended it. Without ok, the orphan needs none.
 func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
 	above := u.queue.PartitionAt(&o.Link.Parent)
 	if above == nil {
@@ -150,17 +150,28 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 	case err != nil:
 		return v, false, err
 	case o.Link.Name == "" && !o.HandsOver:
+		// The job is an undo or a next round, whose success is final, or else a child whose ancestor has forgotten it.
 		isUndo := isEnding && !o.IsKnown
 		return orphaned, !isUndo && wasChild(o), nil
 	case isEnding && e.Stage < jobtable.RunUndos && o.HandsOver:
+		// The parent has not begun with its undos, so it takes those of the orphan, and runs them in their order.
 		return v, false, nil
 	case isEnding:
+		// It is too late to hand them over, so they get the verdict on the parent's own.
 		if v, err = verdictOn(above, &e); isSpared(v) {
 			v = orphaned
 		}
 		return v, true, err
+	case o.Parent.Is(jobtable.Cancelled) && !o.Parent.Is(jobtable.Removed):
+		// The parent only waits for its handler. If it has undos and yet no ending, 306ef90d has skipped them.
+		totals, err := above.Table.NoteTotals(o.Parent.Offset)
+		if totals.Undos > 0 {
+			return skipped, true, err
+		}
+		return runAll, true, err
 	}
 
+	// Only the history can tell how the parent has ended. If it cannot, a parent that still has its notes drops the undos with its own.
 	if v, isStopped, err := verdictInHistory(above, o.Link.Parent.Offset); isStopped || err != nil {
 		return v, true, err
 	}
