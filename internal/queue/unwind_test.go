@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
@@ -16,42 +18,72 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// 306ef90d leaves no verdict with the children of a job that it cancels. Only the history then says how the parent has ended. (G28)
+var release = jobtable.Undo{Name: "release", Topic: jobs.Topic, Partition: -1}
+
+func (f *fixture) noteUndo(l *lease.Lease) {
+	kit.Must(l.Save(note("undo:release", `{"jobs":1}`), release))(f)
+}
+
+// startChild gives a job a child at the next offset of f.log, and takes that.
+func (f *fixture) startChild(parent *lease.Lease, name string) *lease.Lease {
+	pin := kit.Must(parent.PinSave(note(name, ""), []notes.NewChild{{Name: name, Topic: jobs.Topic}}))(f)
+	offset := f.log.end
+	f.log.addInTxn(1, record{isChild: true})
+	kit.Check(f, pin.Link([]ledger.Place{{TopicPartition: jobs, Offset: offset}}))
+	kit.Check(f, f.queue.Flush(f.Context()))
+	f.log.commit(1)
+	kit.Check(f, pin.Resolve(true))
+	return f.take(fmt.Sprint(offset, "/1"))[0]
+}
+
+// watchUndos returns a flag that is set when the queue tries to enqueue an undo.
+func (f *fixture) watchUndos() *atomic.Bool {
+	var isUndone atomic.Bool
+	f.queue.coordinator.SetUndoProducer(func(pin *unwind.Pin) error {
+		isUndone.Store(true)
+		return pin.Resolve(false)
+	})
+	return &isUndone
+}
+
+// locked calls fn with the queue's lock and the first partition.
+func (f *fixture) locked(fn func(p *ledger.Partition)) {
+	kit.Check(f, f.queue.ledger.Lock())
+	defer f.queue.ledger.Unlock()
+	fn(f.queue.partition(jobs).Partition)
+}
+
+// 306ef90d leaves no verdict with the children of a job that it cancels. Only the history then says how the parent has ended, and only
+// an undo that has not run shows a skipping. (G28)
 func TestOrphanOfAnEarlierReleaseIsJudgedByTheHistory(t *testing.T) {
 	for _, c := range []struct {
-		keepFinished        time.Duration
-		skipsUndo, isUndone bool
-	}{{time.Hour, false, true}, {time.Hour, true, false}, {0, false, false}} {
+		keepFinished time.Duration
+		skippedUndo  string // the job that has noted it
+		isUndone     bool
+	}{{time.Hour, "", true}, {time.Hour, "parent", false}, {time.Hour, "sibling", false}, {0, "", false}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			withQueue(t, meta.Queue{KeepFinished: c.keepFinished}, 0, func(f *fixture) {
-				var isUndone atomic.Bool
-				f.queue.coordinator.SetUndoProducer(func(pin *unwind.Pin) error {
-					isUndone.Store(true)
-					return pin.Resolve(false)
-				})
-				undo := jobtable.Undo{Name: "release", Topic: jobs.Topic, Partition: -1}
+				isUndone := f.watchUndos()
 				f.second.add(record{})
 				parent := f.take("jobs1:0/1")[0]
-				if c.skipsUndo { // only an undo of its own that has not run shows the skipping
-					kit.Must(parent.Save(note("undo:release", `{"jobs":1}`), undo))(f)
+				orphan := f.startChild(parent, "orphan")
+				sibling := f.startChild(parent, "sibling")
+				switch c.skippedUndo {
+				case "parent":
+					f.noteUndo(parent)
+				case "sibling":
+					f.noteUndo(sibling)
 				}
-				pin := f.spawn(parent, record{})
-				f.log.commit(1)
-				kit.Check(f, pin.Resolve(true))
-				kit.Must(f.queue.Operator.CancelBy(f.Context(), query.Filter{Partition: new(int32(1))}, rules.Order{SkipsUndo: c.skipsUndo}))(f)
-				f.answer(lease.Ack{Lease: parent, Type: lease.Accept})
+				f.accept(sibling)
 				time.Sleep(time.Second)
+				order := rules.Order{SkipsUndo: c.skippedUndo != ""}
+				kit.Must(f.queue.Operator.CancelBy(f.Context(), query.Filter{Partition: new(int32(1))}, order))(f)
+				f.accept(parent)
+				time.Sleep(time.Second)
+				f.locked(func(p *ledger.Partition) { p.Table.RemoveNote(0, new(jobtable.Verdict).Note().Kind, "") })
 
-				kit.Check(f, f.queue.ledger.Lock())
-				table := f.queue.partition(jobs).Table
-				verdict, found, err := table.Verdict(0)
-				table.RemoveNote(0, verdict.Note().Kind, "")
-				f.queue.ledger.Unlock()
-				kit.Eq(f, "the child has had a verdict", found && err == nil, c.skipsUndo)
-
-				child := f.take("0/1")[0]
-				kit.Must(child.Save(note("undo:release", `{"jobs":1}`), undo))(f)
-				f.accept(child)
+				f.noteUndo(orphan)
+				f.accept(orphan)
 				synctest.Wait()
 				kit.Eq(f, "the undo is enqueued", isUndone.Load(), c.isUndone)
 			})

@@ -453,3 +453,25 @@ func TestQueueThatForgetsJobsWithUndosSaysSo(t *testing.T) {
 		})
 	}
 }
+
+func TestSkippedUndosStaySkippedWhenAnAncestorIsCancelled(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("order")
+		r.run(func(ctx ctxType, j *textJob) error {
+			if err := r.undo(ctx, "release", j.ID); err != nil {
+				return err
+			}
+			if j.ID == "order" {
+				return errOf(job.All[struct{}](ctx, "all", r.child("a")))
+			}
+			time.Sleep(30 * time.Second)
+			return nil
+		})
+		kit.Advance(time.Second)
+		r.skipUndos(backend.CancelWithoutUndo, "a")
+		r.cancelTree("order", 1)
+		r.wantUndone("order")
+		r.wantLog(1, "its undos do not run", "id=a", "an operator has skipped")
+	})
+}

@@ -44,7 +44,9 @@ func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Ord
 		return nil
 	}
 
-	_, isNeeded, err := p.Table.Ending(job.Offset)
+	// An ending that only drops undos stays so. The descendants of its job get the order once they have passed to the parent.
+	e, hasEnding, err := p.Table.Ending(job.Offset)
+	isNeeded := hasEnding && holdsID(&e)
 	if !isNeeded && err == nil && job.State == jobtable.InWork {
 		// Only a job with notes leaves the report for which its ending waits.
 		var totals jobtable.NoteTotals

@@ -197,12 +197,40 @@ func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, is
 		return v, false, err
 	}
 	events, _, err := p.Table.KeptTimeline(offset)
-	hasNoted := slices.ContainsFunc(events, func(e jobtable.Event) bool { return e.Kind == callnote.Undo && e.Count > 0 })
-	hasEnqueued := slices.ContainsFunc(events, func(e jobtable.Event) bool {
-		return e.Kind == jobtable.EventUndoJob && e.Place != jobtable.Place{}
-	})
-	if hasNoted && !hasEnqueued {
-		return skipped, true, err
+	if err != nil {
+		return v, false, err
 	}
-	return runAll, true, err
+	if hasLeftUndos(p.Queue, events) {
+		return skipped, true, nil
+	}
+	return runAll, true, nil
+}
+
+// maxReadTimelines bounds the reads of hasLeftUndos.
+const maxReadTimelines = 8
+
+// hasLeftUndos reports whether the timeline of a finished job shows that it had undos, and has enqueued none. The undos that were
+// handed over to it show only in the timelines of its descendants. It passes over those that it cannot read.
+func hasLeftUndos(q *ledger.Queue, events []jobtable.Event) bool {
+	isNoted := func(e jobtable.Event) bool { return e.Kind == callnote.Undo && e.Count > 0 }
+	isEnqueued := func(e jobtable.Event) bool { return e.Kind == jobtable.EventUndoJob && e.Place != jobtable.Place{} }
+	timelines := [][]jobtable.Event{events}
+	for i := 0; i < len(timelines); i++ {
+		if slices.ContainsFunc(timelines[i], isEnqueued) {
+			continue
+		}
+		if slices.ContainsFunc(timelines[i], isNoted) {
+			return true
+		}
+		for _, e := range timelines[i] {
+			if e.Kind != jobtable.EventChild || e.Outcome != jobtable.OutcomeSucceeded || len(timelines) == maxReadTimelines {
+				continue
+			}
+			if p := q.PartitionAt(&e.Place); p != nil && p.Load() == nil {
+				child, _, _ := p.Table.KeptTimeline(e.Place.Offset)
+				timelines = append(timelines, child)
+			}
+		}
+	}
+	return false
 }
