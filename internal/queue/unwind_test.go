@@ -90,3 +90,21 @@ func TestOrphanOfAnEarlierReleaseIsJudgedByTheHistory(t *testing.T) {
 		})
 	}
 }
+
+func TestEndingThatDropsUndosWakesAJobThatAnEarlierReleaseHasDetained(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(record{id: "a"})
+		first := f.take("0/1")[0]
+		f.noteUndo(first)
+		kit.Must(f.queue.Operator.CancelBy(f.Context(), query.Filter{ID: "a"}, rules.Order{SkipsUndo: true}))(f)
+		f.log.add(record{id: "a"})
+		f.find(query.Filter{ID: "a"}) // this classifies the record
+		f.locked(func(p *ledger.Partition) {
+			next := kit.Must(p.Table.GetSingle(1))(f)
+			kit.Must(p.Apply(next, next, rules.Event{Kind: rules.Detained, Until: time.Now().Add(time.Hour).UnixMilli()}))(f)
+		})
+		f.accept(first)
+		time.Sleep(time.Second)
+		f.wantDrained("1/1")
+	})
+}
