@@ -20,14 +20,17 @@ import (
 // timeout or a crash can still cut it short, which is logged. So the service must also refuse a later call with a token that it has undone.
 //
 //   - Success, a next round from Finish, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its
-//     parent. If that has been cancelled or replaced meanwhile, they run at once.
+//     parent. If that has been cancelled or replaced meanwhile, they run at once. The next job of the parent's id may be running
+//     or done by then, so the undos of a child need a Token.
 //   - stream.Jobs.RunNow brings back only the last dead job of an id. It replaces the earlier ones, whose undos run first. If a later
 //     job of the id is open or has succeeded, an undo could reverse that one's work. Then only those run for which the handler has
-//     called Token since its last Undo. On a further goroutine, the record has to contain the token.
+//     called Token since its last Undo. On a further goroutine, the record has to contain the token. The same holds for the
+//     children of a replaced dead job that succeed later.
 //   - The log and the timeline name each undo that is dropped, unless its workflow or its round has succeeded.
 //   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
 //     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
-//   - The next job of the id starts, and a parent learns of the end, only after the last undo.
+//   - The next job of the id starts, and a parent learns of the end, only after the job's last undo. Neither waits for the children that
+//     go on.
 //
 // The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only those of the first attempt
 // count. Return the error.

@@ -358,6 +358,48 @@ func TestRetryAllUndoesTheJobThatItReplaces(t *testing.T) {
 	})
 }
 
+// The child of the first order comes back, and succeeds while the second order is open again.
+func TestLateChildOfAJobThatRetryAllReplacesRunsOnlyTheUndosWithAToken(t *testing.T) {
+	for _, hasHadUndos := range []bool{false, true} {
+		t.Run(fmt.Sprint("the queue has had undos: ", hasHadUndos), func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				r.handleRefunds()
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.ID == "first" {
+						return r.undo(ctx, "release", "first")
+					}
+					if r.count("mended") == 0 {
+						if j.Args == "1" {
+							return cmp.Or(errOf(job.All[struct{}](ctx, "all", r.child("part"))), stream.Reject(errBroken))
+						}
+						return stream.Reject(errBroken)
+					}
+					if err := job.Sleep(ctx, "work", time.Second); err != nil || j.ID == "order" {
+						return err
+					}
+					if err := r.undo(ctx, "by id", "id"); err != nil {
+						return err
+					}
+					job.Token(ctx, "book")
+					return r.undo(ctx, "by token", "token")
+				})
+				if hasHadUndos {
+					r.enqueue("first")
+				}
+				for _, args := range []string{"1", "2"} {
+					kit.Advance(time.Second)
+					kit.Must(flow.Enqueue(r.Context(), r.q, args, stream.JobID("order")))(r)
+				}
+				kit.Advance(time.Second)
+				r.record("mended")
+				r.retryAll(2)
+				r.wantUndone("token")
+				r.wantLog(1, "its undos do not run", "id=part", "without a Token")
+			})
+		})
+	}
+}
+
 func TestJobThatGivesWayToALiveOneRunsOnlyTheUndosWithAToken(t *testing.T) {
 	for name, c := range map[string]struct {
 		window, wait time.Duration

@@ -122,7 +122,7 @@ func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Not
 	case isSpared(v):
 		return goesOn, nil
 	}
-	return goesOn, passVerdict(other, job, v)
+	return goesOn, passVerdict(other, job, forDescendants(v))
 }
 
 // findLinked returns the partition of a place, and whether the job there has yet to leave its parent.

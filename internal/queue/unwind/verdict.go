@@ -28,7 +28,18 @@ var (
 		Runs:  jobtable.UndosWithToken,
 		Cause: "a later job has had the id, and an undo without a Token could reverse the work of that one",
 	}
+	// overtaken is for a dead job whose undos all run before a later dead job of its id comes back; see forDescendants.
+	overtaken = jobtable.Verdict{Runs: jobtable.AllUndos, Cause: displaced.Cause}
 )
+
+// forDescendants returns the verdict for the descendants that outlive a job. Only those of an overtaken job get another, since they
+// succeed when the later job of the id is open again.
+func forDescendants(v jobtable.Verdict) jobtable.Verdict {
+	if v.Runs == overtaken.Runs && v.Cause != "" {
+		return displaced
+	}
+	return v
+}
 
 // verdictAfter returns the verdict for a job that an event has finished without an order. ok is false if the job has succeeded.
 func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, ok bool) {
@@ -37,7 +48,7 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 	case sabotage.On(sabotage.DisplacedNotUndone) && (e.IsSuperseded || e.IsDuplicate):
 		v = dismissed
 	case e.IsSuperseded && e.IsIDIdle:
-		v = runAll
+		v = overtaken
 	case e.IsSuperseded || e.IsDuplicate:
 		v = displaced
 	case e.Kind == rules.Dismissed:
@@ -161,7 +172,7 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 		if v, err = verdictOn(above, &e); isSpared(v) {
 			v = orphaned
 		}
-		return v, true, err
+		return forDescendants(v), true, err
 	case o.Parent.Is(jobtable.Cancelled) && !o.Parent.Is(jobtable.Removed):
 		// The parent only waits for its handler. If it has undos and yet no ending, 306ef90d has skipped them.
 		totals, err := above.Table.NoteTotals(o.Parent.Offset)
@@ -202,6 +213,12 @@ func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, is
 	}
 	if hasLeftUndos(p.Queue, events) {
 		return skipped, true, nil
+	}
+	isReplacement := func(e jobtable.Event) bool {
+		return e.Kind == jobtable.EventChange && e.Outcome == jobtable.OutcomeReplaced
+	}
+	if ended.Outcome == jobtable.WasReplaced && !slices.ContainsFunc(events, isReplacement) { // RunNow has finished it
+		return displaced, true, nil
 	}
 	return runAll, true, nil
 }
