@@ -172,6 +172,26 @@ func TestNextJobWaitsOnlyForUndos(t *testing.T) {
 	}
 }
 
+func TestChildOfADeadParentThatIsReplacedIsUndone(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("order")
+		r.run(func(ctx ctxType, j *textJob) error {
+			err := r.booking(map[string][]string{"order": {"weak"}})(ctx, j)
+			if j.Args == "order" {
+				return cmp.Or(err, stream.Reject(errBroken))
+			}
+			return err
+		})
+		kit.Advance(4 * time.Minute)
+		r.wantJob("order", stream.JobDead, 1, "broken")
+		r.replace("order")
+		r.wantUndone()
+		r.runNow(stream.JobFilter{ID: "weak"}, 1)
+		r.wantUndone("weak")
+	})
+}
+
 func TestUndoneChildKeepsItsResult(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.handleRefunds()

@@ -87,7 +87,7 @@ func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (may
 
 // maySucceed is also true for a dead job that can come back.
 func maySucceed(job *jobtable.Job) bool {
-	return job.IsOpen() || job.MayStillSucceed() || job.State.IsDead()
+	return job.IsOpen() || job.MayStillSucceed() || job.State.IsDead() && !job.Is(jobtable.Superseded)
 }
 
 // findParent returns the parent if it has a note for the job at a place.

@@ -173,6 +173,9 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 			v = orphaned
 		}
 		return forDescendants(v), true, err
+	case o.Parent.Is(jobtable.Superseded):
+		// The parent was replaced while it was dead and had no undos. It stays dead, and never comes back.
+		return runAll, true, nil
 	case o.Parent.Is(jobtable.Cancelled) && !o.Parent.Is(jobtable.Removed):
 		// The parent only waits for its handler. If it has undos and yet no ending, 306ef90d has skipped them.
 		totals, err := above.Table.NoteTotals(o.Parent.Offset)
