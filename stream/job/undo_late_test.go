@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -437,6 +438,28 @@ func TestJobThatGivesWayToALiveOneRunsOnlyTheUndosWithAToken(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only the first undo follows a call of Token. The last goes by the id, which has the form of a token, as has a header of each record.
+func TestUndoHasATokenIfItsRecordShowsOne(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		id := strings.Repeat("A", 32)
+		r.handleRefunds()
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "new" {
+				return job.Sleep(ctx, "rest", time.Hour)
+			}
+			a, b := job.Token(ctx, "a"), job.Token(ctx, "b")
+			return cmp.Or(r.undo(ctx, "a", a), r.undo(ctx, "b", b), r.undo(ctx, "b again", b), r.undo(ctx, "id", id), stream.Reject(errBroken))
+		})
+		r.enqueue(id, stream.Header{Key: kafka.HeaderOutbox, Value: []byte(strings.Repeat("B", 26))})
+		first := r.get(id)
+		kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID(id)))(r)
+		kit.Advance(time.Second)
+		r.retryAll(0)
+		kit.Advance(time.Minute)
+		kit.Contains(r, r.undosOf(first), "id dropped", "b again succeeded; b succeeded; a succeeded")
+	})
 }
 
 func TestRetryAllSparesAJobThatHasSucceededBetweenTwoDeadOnes(t *testing.T) {

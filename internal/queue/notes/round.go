@@ -72,7 +72,7 @@ type roundEnd struct {
 
 	notes      []string // of the handler
 	calls      []jobtable.Event
-	tokenUndos []string // the note names of those for which HasToken holds
+	tokenUndos []string // the note names of those for which followsToken holds
 	signals    []jobtable.SignalFacts
 	children   []string
 	// heirs are the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
@@ -94,7 +94,7 @@ func (r *roundEnd) read() (err error) {
 	return err
 }
 
-// readUndos asks HasToken about those of this round while their calls are still there.
+// readUndos asks followsToken about those of this round while their calls are still there.
 func (r *roundEnd) readUndos() error {
 	first := slices.IndexFunc(r.calls, func(e jobtable.Event) bool { return e.Kind == callnote.Undo })
 	t := r.partition.Table
@@ -103,7 +103,7 @@ func (r *roundEnd) readUndos() error {
 		if !ok || undo.Order < r.calls[first].Order {
 			return err
 		}
-		hasToken, err := HasToken(t, r.job.Offset, &undo)
+		hasToken, err := followsToken(t, r.job.Offset, &undo)
 		if err != nil {
 			return err
 		}

@@ -106,7 +106,7 @@ func nextToDrop(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (_ 
 	if !ok || v.Runs == jobtable.NoUndos {
 		return undo, ok, err
 	}
-	hasToken, err := notes.HasToken(p.Table, e.Offset, &undo)
+	hasToken, err := notes.HasToken(p.Table, e.Offset, e.ID, &undo)
 	return undo, !hasToken && err == nil, err
 }
 
