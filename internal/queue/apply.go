@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
@@ -144,6 +145,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 		unwind.WarnOfDoubt(p.Partition, old, e)
 	}
 	q.history.Add(p.Partition, &ended)
+	ids.NoteOutcome(p.Partition, job, outcome)
 	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them
 		q.Waits.Tell(p.Partition, &ended, job.State)
 	}

@@ -108,3 +108,31 @@ func TestEndingThatDropsUndosWakesAJobThatAnEarlierReleaseHasDetained(t *testing
 		f.wantDrained("1/1")
 	})
 }
+
+// dieTwice leaves two dead jobs with one id. The first has an undo without a token.
+func (f *fixture) dieTwice() {
+	f.log.add(record{id: "a"})
+	first := f.take("0/1")[0]
+	f.noteUndo(first)
+	f.answer(lease.Ack{Lease: first, Type: lease.Reject})
+	f.log.add(record{id: "a"})
+	f.answer(lease.Ack{Lease: f.take("1/1")[0], Type: lease.Reject})
+}
+
+// A job that has died under 306ef90d has no note that would show a later success of its id. (G28)
+func TestDeadJobOfAnEarlierReleaseIsUndoneOnlyWithinTheHistory(t *testing.T) {
+	for age, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
+		t.Run(age.String(), func(t *testing.T) {
+			withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
+				isUndone := f.watchUndos()
+				f.dieTwice()
+				const outdoneNote = 23
+				f.locked(func(p *ledger.Partition) { p.Table.RemoveNote(0, outdoneNote, "") })
+				time.Sleep(age)
+				kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
+				synctest.Wait()
+				kit.Eq(f, "the undo is enqueued", isUndone.Load(), want)
+			})
+		})
+	}
+}

@@ -370,13 +370,25 @@ func (r *rig) dieTwice() (first stream.Job) {
 }
 
 func TestRetryAllUndoesTheJobThatItReplaces(t *testing.T) {
-	withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
+	withHistories(t, func(r *rig) {
 		first := r.dieTwice()
+		kit.Advance(2 * time.Minute)
 		r.retryAll(1)
-		kit.Advance(time.Minute)
+		kit.Advance(30 * time.Second)
 		r.wantEvents("ship 1 ship 2 <1/token 1/token> <1/after 1/after> <1/child 1/child> <1/id 1/id> ship 2")
-		kit.Eq(r, "undos", r.undosOf(first), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
+		if r.config.Queue.KeepFinished > 0 {
+			kit.Eq(r, "undos", r.undosOf(first), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
+		}
 	})
+}
+
+// withHistories runs fn with a history that outlasts it, with one that forgets after a minute, and without any.
+func withHistories(t *testing.T, fn func(r *rig)) {
+	for _, keep := range []time.Duration{day, time.Minute, -1} {
+		t.Run(fmt.Sprint("history of ", keep), func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{KeepFinished: keep}}, fn)
+		})
+	}
 }
 
 // The child of the first order comes back, and succeeds while the second order is open again.
@@ -463,7 +475,7 @@ func TestUndoHasATokenIfItsRecordShowsOne(t *testing.T) {
 }
 
 func TestRetryAllSparesAJobThatHasSucceededBetweenTwoDeadOnes(t *testing.T) {
-	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+	withHistories(t, func(r *rig) {
 		r.record("ship 2") // so it does not die
 		r.handleRefunds()
 		r.run(r.order)

@@ -132,25 +132,26 @@ func SupersedeEarlierVersions(
 	return earlier, nil
 }
 
-// IsIdleSince reports whether no job of an id is open, and none is known to have succeeded since a time of the wall clock.
-func (r *Registry) IsIdleSince(p *ledger.Partition, id string, since int64) (bool, error) {
-	if isTaken, err := r.IsDuplicate(p, id, nil, false); isTaken || err != nil || r.queue.IsHistoryPending() {
-		return false, err
-	}
-	for _, other := range r.queue.Partitions() {
-		for before := (*jobtable.Ended)(nil); other.Table != nil; {
-			ended, found, err := other.Table.HistoryOfID(id, before)
-			if err != nil {
-				return false, err
+// DeadJobsOf returns where the dead jobs of an id are, with their tables loaded. It opens no log.
+func DeadJobsOf(q *ledger.Queue, id string) (dead []ledger.Key, _ error) {
+	for _, t := range q.Topics {
+		if t.Jobs == nil {
+			continue
+		}
+		locations, err := t.Jobs.DeadWithID(id)
+		if err != nil {
+			return nil, err
+		}
+		for _, at := range locations {
+			if int(at.Partition) >= len(t.Partitions) {
+				continue
 			}
-			if !found || ended.Time < since {
-				break
+			p := t.Partitions[at.Partition]
+			if err := p.Load(); err != nil {
+				return nil, err
 			}
-			if ended.Outcome == jobtable.Succeeded {
-				return false, nil
-			}
-			before = &ended
+			dead = append(dead, p.Key(at.Offset))
 		}
 	}
-	return true, nil
+	return dead, nil
 }

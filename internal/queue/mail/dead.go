@@ -1,6 +1,7 @@
 package mail
 
 import (
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -47,7 +48,7 @@ func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool)
 	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil
 	}
-	dead, err := deadJobsOf(q, m.id)
+	dead, err := ids.DeadJobsOf(q, m.id)
 	switch {
 	case err != nil:
 		return err
@@ -62,30 +63,6 @@ func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool)
 		}
 	}
 	return nil
-}
-
-// deadJobsOf returns where the dead jobs of an id are, with their tables loaded. It opens no log.
-func deadJobsOf(q *ledger.Queue, id string) (dead []ledger.Key, _ error) {
-	for _, t := range q.Topics {
-		if t.Jobs == nil {
-			continue
-		}
-		locations, err := t.Jobs.DeadWithID(id)
-		if err != nil {
-			return nil, err
-		}
-		for _, at := range locations {
-			if int(at.Partition) >= len(t.Partitions) {
-				continue
-			}
-			p := t.Partitions[at.Partition]
-			if err := p.Load(); err != nil {
-				return nil, err
-			}
-			dead = append(dead, p.Key(at.Offset))
-		}
-	}
-	return dead, nil
 }
 
 // moveFatalMessages takes those of a dead job out of the boxes of its id.

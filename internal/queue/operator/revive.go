@@ -131,8 +131,10 @@ func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job)
 			continue
 		}
 		e := rules.Event{Kind: rules.RanNow}
-		if e.IsIDIdle, err = r.operator.ids.IsIdleSince(at.Partition, version.ID, version.Time); err != nil {
-			return err
+		if p.Queue.MayHaveUndos() {
+			if e.IsIDIdle, err = r.operator.ids.IsIdle(at.Partition, &version); err != nil {
+				return err
+			}
 		}
 		if _, err := r.operator.endWait(at.Partition, version, version, e); err != nil {
 			return err

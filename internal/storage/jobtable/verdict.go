@@ -48,3 +48,18 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	}
 	return v, nil
 }
+
+// SetOutdone says whether another job of its id has succeeded since the job at an offset first died.
+func (t *Table) SetOutdone(offset int64, isOutdone bool) {
+	var value []byte
+	if isOutdone {
+		value = []byte{1}
+	}
+	t.SetNote(offset, Note{Kind: outdoneNote, Value: value})
+}
+
+// IsOutdone returns what SetOutdone has stored. Without isKnown, that has not been called.
+func (t *Table) IsOutdone(offset int64) (isOutdone, isKnown bool, _ error) {
+	value, isKnown, err := t.Note(offset, outdoneNote, "")
+	return len(value) > 0, isKnown, err
+}

@@ -1,0 +1,84 @@
+package ids
+
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// An undo without a token may reverse the work of any job of its id. So those of a dead job may run only if no other job of the id has
+// succeeded since its death. The history forgets that, so the dead job has a note for it; see jobtable.Table.SetOutdone.
+
+// NoteOutcome keeps those notes right when a job has ended. It opens no log. A queue without undos, or without dead jobs, reads
+// nothing for a success.
+func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcome) {
+	q := p.Queue
+	switch {
+	case job.ID == "":
+	case outcome == jobtable.Died && job.Is(jobtable.HasNotes) && q.MayHaveUndos():
+		// A job that has been dead before keeps the note of its first death, or else stays without one.
+		if totals, err := p.Table.NoteTotals(job.Offset); err == nil && totals.HasUndosOrDescendants() && totals.RevivedAt == 0 {
+			p.Table.SetOutdone(job.Offset, false)
+		}
+	case outcome == jobtable.Succeeded && q.MayHaveUndos() && hasDead(q):
+		dead, _ := DeadJobsOf(q, job.ID) // the success cannot fail any more, and IsIdle asks the history too
+		for _, at := range dead {
+			if isOutdone, isKnown, _ := at.Partition.Table.IsOutdone(at.Offset); isKnown && !isOutdone {
+				at.Partition.Table.SetOutdone(at.Offset, true)
+				at.Partition.MarkUnsaved()
+			}
+		}
+	}
+}
+
+func hasDead(q *ledger.Queue) bool {
+	q.LoadAllTables()
+	for _, t := range q.Topics {
+		if slices.ContainsFunc(t.Partitions, (*ledger.Partition).HasDead) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsIdle reports whether the id of a dead job has no open job, and is known to have had no success since that death.
+func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error) {
+	q := r.queue
+	if isTaken, err := r.IsDuplicate(p, dead.ID, nil, false); isTaken || err != nil || q.IsHistoryPending() {
+		return false, err
+	}
+	isOutdone, isKnown, err := p.Table.IsOutdone(dead.Offset)
+	if isOutdone || err != nil {
+		return false, err
+	}
+	if !isKnown { // it has died under 306ef90d, or before the queue's first undo, so the history has to reach back to its first death
+		totals, err := p.Table.NoteTotals(dead.Offset)
+		if err != nil || totals.RevivedAt != 0 || !q.IsKept(dead.Time, q.Settings.KeepFinished) {
+			return false, err
+		}
+	}
+	// A keeper of 306ef90d may have run the queue in between, and changes no such note.
+	hasSucceeded, err := r.hasSucceededSince(dead.ID, dead.Time)
+	return !hasSucceeded && err == nil, err
+}
+
+// hasSucceededSince reports whether the history has a success of an id since a time of the wall clock.
+func (r *Registry) hasSucceededSince(id string, since int64) (bool, error) {
+	for _, other := range r.queue.Partitions() {
+		for before := (*jobtable.Ended)(nil); other.Table != nil; {
+			ended, found, err := other.Table.HistoryOfID(id, before)
+			if err != nil {
+				return false, err
+			}
+			if !found || ended.Time < since {
+				break
+			}
+			if ended.Outcome == jobtable.Succeeded {
+				return true, nil
+			}
+			before = &ended
+		}
+	}
+	return false, nil
+}
