@@ -136,3 +136,18 @@ func TestDeadJobOfAnEarlierReleaseIsUndoneOnlyWithinTheHistory(t *testing.T) {
 		})
 	}
 }
+
+// On Kafka the history arrives after a takeover. (G28)
+func TestRetryAllWaitsForTheHistoryBeforeItJudgesUndos(t *testing.T) {
+	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
+		isUndone := f.watchUndos()
+		f.dieTwice()
+		synctest.Wait()
+		arrived := make(chan struct{})
+		f.locked(func(p *ledger.Partition) { p.Queue.HistoryArrived = arrived })
+		time.AfterFunc(time.Second, func() { close(arrived) })
+		kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
+		time.Sleep(2 * time.Second)
+		kit.Eq(f, "the undo is enqueued", isUndone.Load(), true)
+	})
+}

@@ -21,7 +21,7 @@ func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcom
 		if totals, err := p.Table.NoteTotals(job.Offset); err == nil && totals.HasUndosOrDescendants() && totals.RevivedAt == 0 {
 			p.Table.SetOutdone(job.Offset, false)
 		}
-	case outcome == jobtable.Succeeded && q.MayHaveUndos() && hasDead(q):
+	case outcome == jobtable.Succeeded && q.MayHaveUndos() && HasDead(q):
 		dead, _ := DeadJobsOf(q, job.ID) // the success cannot fail any more, and IsIdle asks the history too
 		for _, at := range dead {
 			if isOutdone, isKnown, _ := at.Partition.Table.IsOutdone(at.Offset); isKnown && !isOutdone {
@@ -32,7 +32,8 @@ func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcom
 	}
 }
 
-func hasDead(q *ledger.Queue) bool {
+// HasDead reports whether a queue has any dead job.
+func HasDead(q *ledger.Queue) bool {
 	q.LoadAllTables()
 	for _, t := range q.Topics {
 		if slices.ContainsFunc(t.Partitions, (*ledger.Partition).HasDead) {

@@ -31,6 +31,9 @@ type deadParent struct {
 // again. It is finished instead if a later job has taken its place, or if another job blocks its id.
 func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	f.NarrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, rules.DeadStates...))
+	if err := o.awaitHistory(ctx, &f); err != nil {
+		return 0, err
+	}
 	o.classifyForRevival(ctx, &f)
 	r := Revival{operator: o, selects: selector(f)}
 	n, err := o.change(ctx, f, r.runOrDefer)
@@ -48,6 +51,9 @@ func (o *Operator) Redrive(ctx context.Context, only func(query.Job) bool) (n in
 		return o.RunNow(ctx, dead)
 	}
 
+	if err := o.awaitHistory(ctx, &dead); err != nil {
+		return 0, err
+	}
 	o.classifyForRevival(ctx, &dead)
 	var chosen []query.Job // all are chosen first, since only the last of an id may come back
 	isChosen := map[ledger.Place]bool{}
@@ -68,6 +74,24 @@ func (o *Operator) Redrive(ctx context.Context, only func(query.Job) bool) (n in
 	}
 	more, err := r.reviveParents(ctx)
 	return n + more, cmp.Or(first, err)
+}
+
+// awaitHistory waits for the history if a filter may select several dead jobs of an id, and those may have undos. Without the history,
+// the undos of the earlier jobs would be dropped in doubt; see ids.Registry.IsIdle.
+func (o *Operator) awaitHistory(ctx context.Context, f *query.Filter) error {
+	q := o.queue
+	if !q.IsHistoryPending() || !f.Wants(jobtable.Dead) || f.Offset != nil {
+		return nil
+	}
+	if err := q.LockWithin(ctx); err != nil {
+		return err
+	}
+	isNeeded := q.MayHaveUndos() && ids.HasDead(q)
+	q.Unlock()
+	if !isNeeded {
+		return nil
+	}
+	return q.AwaitHistory(ctx)
 }
 
 // classifyForRevival precedes the return of dead jobs. A record with the same id that has arrived before, in any
