@@ -320,6 +320,11 @@ func TestDroppedUndosAreInTheLogAndTheTimeline(t *testing.T) {
 				r.wantUndone()
 				r.wantLog(1, "its undos do not run", "id=a", "undos=2", "second first", cause)
 				kit.Eq(r, "undos", r.undosOf(j), "second dropped "+cause+"; first dropped "+cause)
+				other := j
+				other.ID = "other"
+				for _, err := range r.q.Jobs().Timeline(r.Context(), other) {
+					kit.Is(r, err, stream.ErrUnknownJob)
+				}
 
 				kit.Advance(6 * time.Minute)
 				for _, err := range r.q.Jobs().Timeline(r.Context(), j) {

@@ -19,8 +19,8 @@ func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
-// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored. One with
-// a dropped undo stays for KeepFinished while there is room, since its job may never have been in the history.
+// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored. That of a job
+// which has never been in the history stays for KeepFinished while there is room.
 func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	if p.Queue.IsHistoryPending() {
 		return false, nil
@@ -33,7 +33,7 @@ func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 		return false, err
 	}
 	if q := p.Queue; q.IsKept(stored.Time, q.Settings.KeepFinished) && q.Space() == ledger.SpaceAmple {
-		if events, _, err := p.Table.KeptTimeline(stored.Of); jobtable.HasDroppedUndo(events) || err != nil {
+		if _, isUnlisted, err := p.Table.UnlistedID(stored.Of); isUnlisted || err != nil {
 			return false, err
 		}
 	}

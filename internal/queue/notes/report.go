@@ -142,7 +142,7 @@ func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err
 	if !d.hasNotes && d.link == nil || !b.history.KeepsTimelines() {
 		return true, nil
 	}
-	// The history does not list a job that has been removed, but its timeline has to say if that has dropped an undo.
+	// The history does not list a job that has been removed, but its timeline has to say what has become of its undos.
 	isListed := rules.IsKeptInHistory(d.report.Outcome)
 	if !isListed {
 		if undos, err := p.Table.Notes(d.report.Entry.Offset, jobtable.UndoJobNote, "", 1); len(undos) == 0 {
@@ -162,7 +162,11 @@ func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err
 		d.timeline = timeline.Reader{}
 		return false, err
 	}
-	if isListed && len(events) > 0 || jobtable.HasDroppedUndo(events) {
+	if !isListed {
+		verdict, _, _ := p.Table.Verdict(r.Offset) // without the id, any caller gets the timeline
+		events = jobtable.Unlisted(verdict.ID, events)
+	}
+	if len(events) > 0 {
 		b.history.AddTimeline(p, r.Offset, events)
 	}
 	return true, nil

@@ -45,10 +45,12 @@ func (o *Operator) readEvents(p *ledger.Partition, r *timeline.Reader, id string
 	case unknown != nil && !errors.Is(unknown, kafka.ErrUnknownJob):
 		return nil, false, unknown
 	case unknown != nil && !hasNotes: // with notes, it may still be ending
-		if kept, _, err := p.Table.KeptTimeline(r.Offset); jobtable.HasDroppedUndo(kept) || err != nil {
-			return kept, true, err
+		keptID, isUnlisted, err := p.Table.UnlistedID(r.Offset)
+		if !isUnlisted || id != "" && keptID != "" && id != keptID {
+			return nil, false, cmp.Or(err, unknown)
 		}
-		return nil, false, unknown
+		kept, _, err := p.Table.KeptTimeline(r.Offset)
+		return kept, true, err
 	case unknown == nil && id != "" && id != job.Status.ID:
 		return nil, false, q.UnknownPlace(p.Place(r.Offset))
 	}

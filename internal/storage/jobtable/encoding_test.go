@@ -557,3 +557,19 @@ func TestMailOfAnEarlierKeeper(t *testing.T) {
 		kit.Eq(t, "the start is left", kit.Must(topic.StartOf(&mailbox, number))(t) != nil, number == 2)
 	}
 }
+
+// Each pass of maintenance may ask this of the oldest timeline.
+func TestUnlistedIDDecodesOnlyTheFirstEvent(t *testing.T) {
+	_, tables, err := newFakeStore().open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	events := slices.Repeat([]Event{{Kind: EventUndoJob, Name: "release"}}, 500)
+	table.KeepTimeline(Timer{Of: 1}, events)
+	table.KeepTimeline(Timer{Of: 2}, Unlisted("a", events))
+	kit.Eq(t, "a listed job", fmt.Sprintln(table.UnlistedID(1)), " false <nil>\n")
+	kit.Eq(t, "an unlisted job", fmt.Sprintln(table.UnlistedID(2)), "a true <nil>\n")
+	kept, _, err := table.KeptTimeline(2)
+	kit.Check(t, err)
+	kit.Eq(t, "events", kept, events)
+	kit.Eq(t, "few allocations", testing.AllocsPerRun(1, func() { _, _, _ = table.UnlistedID(2) }) < 50, true)
+}

@@ -63,11 +63,6 @@ const (
 	OutcomeMessageRemoved = "message-removed"
 )
 
-// HasDroppedUndo reports whether a timeline has an undo that has been dropped.
-func HasDroppedUndo(events []Event) bool {
-	return slices.ContainsFunc(events, func(e Event) bool { return e.Kind == EventUndoJob && e.Outcome == OutcomeDropped })
-}
-
 // The flags of a stored event.
 const (
 	eventIsInner = 1 << iota
@@ -161,7 +156,31 @@ func (t *Table) KeptTimeline(offset int64) (events []Event, found bool, err erro
 		events, err = decodeTimeline(value)
 		return err
 	})
+	if len(events) > 0 && events[0].Kind == eventUnlisted {
+		events = events[1:]
+	}
 	return events, found && err == nil, err
+}
+
+// eventUnlisted is the kind of the first event of an Unlisted timeline. No caller sees it.
+const eventUnlisted = "unlisted"
+
+// Unlisted returns the events that KeepTimeline needs for a job which the history does not list. They have its id too.
+func Unlisted(id string, events []Event) []Event {
+	return slices.Insert(events, 0, Event{Kind: eventUnlisted, Name: id})
+}
+
+// UnlistedID returns the id in the timeline at an offset, if that is Unlisted. It decodes only the first event.
+func (t *Table) UnlistedID(offset int64) (id string, isUnlisted bool, err error) {
+	_, err = t.buffered.get(timelineKey(offset), func(value []byte) error {
+		r := reader{rest: value}
+		if first := r.event(); first.Kind == eventUnlisted && !r.failed {
+			id = first.Name
+			isUnlisted = true
+		}
+		return nil
+	})
+	return id, isUnlisted, err
 }
 
 func decodeTimeline(v []byte) (events []Event, _ error) {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -53,7 +55,7 @@ func (req OneJob) find(ctx context.Context, b backendClient, queue *stream.Queue
 }
 
 // findEnding returns a job that has been cancelled or replaced, and still waits for its handler or its undos. It may be in no list,
-// but it has a timeline.
+// but it has a timeline. So has one with undos that was dismissed, or dropped as a duplicate, which has no outcome.
 func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, error) {
 	job := stream.Job{Record: stream.Record{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset}, State: stream.JobFinished}
 	events, err := b.JobTimeline(ctx, string(req.Group), placeOf(&job), "")
@@ -70,6 +72,9 @@ func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, 
 			job.Outcome = stream.JobReplaced
 			return job, nil
 		}
+	}
+	if slices.ContainsFunc(events, func(e timeline.Entry) bool { return e.Kind == jobtable.EventUndoJob }) {
+		return job, nil
 	}
 	return stream.Job{}, fmt.Errorf("%w: queue %s has none at offset %d of %s-%d, and none in a history",
 		stream.ErrUnknownJob, kafka.Printable(string(req.Group)), req.Offset, kafka.Printable(req.Topic), req.Partition)

@@ -297,3 +297,13 @@ func TestDeadJobBeyondItsDeadlineOffersTheCancel(t *testing.T) {
 		s.requireCalls("release")
 	})
 }
+
+func TestJobThatWasDroppedAsADuplicateShowsItsUndos(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		first := s.start("order", "undo:refund reject:full")
+		s.start("order", "sleep:nap")
+		kit.Must(s.queue.Jobs().RunNow(s.t.Context(), stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(s.t)
+		settle()
+		s.sees(first, "refund", "a later job has had the id")
+	})
+}
