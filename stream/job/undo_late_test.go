@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // This file has the undos of jobs that end after their parents, or long after their deaths. (G28)
@@ -522,6 +523,27 @@ func TestDeadlineIsLoggedAlsoForADeadJobWithUndos(t *testing.T) {
 		r.cancelTree("seat", 1)
 		r.cancelTree("parent", 2)
 		r.wantUndone("child", "seat")
+	})
+}
+
+func TestLookupOfAClosedQueueLeavesTheWarningOfHeldUndosToTheProgram(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("seat", stream.NotAfter(time.Now().Add(time.Minute)))
+		r.run(func(ctx ctxType, _ *textJob) error {
+			return cmp.Or(r.undo(ctx, "release", "a"), stream.Reject(errBroken))
+		})
+		kit.Advance(time.Second)
+		r.stop()
+		kit.Check(r, r.q.Close(r.Context()))
+		if r.client == r.eng { // the next process has never had the program's logger
+			r.eng = streamtest.PowerCut(r, r.eng)
+			r.client = r.eng
+		}
+		kit.Advance(2 * time.Minute)
+		kit.Must(stream.JobsOf(r.client, "jobs").Get(r.Context(), "seat"))(r)
+		r.open()
+		kit.Advance(3 * time.Minute)
+		r.wantLog(1, "holds undos beyond its deadline")
 	})
 }
 

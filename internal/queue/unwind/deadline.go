@@ -1,6 +1,8 @@
 package unwind
 
 import (
+	"time"
+
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -34,10 +36,10 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 		}
 	}
 	switch {
-	case err != nil || job.Followers > 0 || totals.Deadline != first.Time:
-	case job.IsOpen():
+	case err != nil || job.Followers > 0:
+	case job.IsOpen() && totals.Deadline == first.Time:
 		err = u.Expire(p, job)
-	case job.State.IsDead():
+	case job.State.IsDead() && totals.Deadline != 0 && totals.Deadline <= first.Time: // the warning may have been put off
 		u.warnOfHeldUndos(p, &job)
 	}
 	if err != nil {
@@ -49,14 +51,22 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 	return true, nil
 }
 
-// warnOfHeldUndos logs that a dead job stays beyond its deadline, if a cancel of its tree would run undos.
+// warnOfHeldUndos logs that a dead job stays beyond its deadline, if a cancel of its tree would run undos. A queue that is
+// not open may lack the program's logger, so it puts that off.
 func (u *Unwinder) warnOfHeldUndos(p *ledger.Partition, job *jobtable.Job) {
 	undos := u.countUndos(p.Key(job.Offset))
-	if undos > 0 {
+	switch {
+	case undos == 0:
+	case !u.queue.IsOpen:
+		p.Table.AddDeadline(jobtable.Timer{Time: u.queue.Now.Wall + warningDelay.Milliseconds(), Of: job.Offset})
+	default:
 		u.queue.Drops.Warn("dead job holds undos beyond its deadline; cancel it with its tree to run them", "queue", u.queue.Name,
 			"id", job.ID, "partition", p.TP, "offset", job.Offset, "undos", undos)
 	}
 }
+
+// warningDelay is how long warnOfHeldUndos puts its warning off each time.
+const warningDelay = time.Minute
 
 // maxCountedJobs bounds the reads of countUndos.
 const maxCountedJobs = 256
