@@ -181,6 +181,8 @@ type JobsChanged struct {
 	// Repeats counts the ids of its dead jobs for which a later job has succeeded. MayHaveMoreRepeats says that not all were checked.
 	Repeats            int  `json:"repeats,omitzero"`
 	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
+	// MayRunUndos says that it selects dead workflows with ids, in a queue whose jobs have undos.
+	MayRunUndos bool `json:"may_run_undos,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -234,6 +236,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 
 	var failed failures
 	byState := map[stream.JobState]int{}
+	mayGiveWay := false
 	for job, err := range jobs.List(ctx, f) {
 		if err != nil {
 			failed.add(err)
@@ -244,6 +247,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		} else {
 			byState[job.State]++
 		}
+		mayGiveWay = mayGiveWay || job.State == stream.JobDead && job.ID != "" && job.HasNotes
 		sums.Jobs++
 		o.Progress(Progress{What: "jobs", Done: int64(sums.Jobs)})
 	}
@@ -258,6 +262,10 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	}
 	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
 		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)
+	}
+	sums.MayRunUndos = c.revives && mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
+	if sums.MayRunUndos {
+		o.Notef("a dead job that gives way to a later job of its id is finished instead, and its undos may run")
 	}
 	return sums, failed.err()
 }

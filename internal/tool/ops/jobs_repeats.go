@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -67,10 +68,26 @@ func countRepeats(ctx context.Context, b backendClient, queue Text, f stream.Job
 	}
 	if len(isCounted) > 0 {
 		o.Notef("a later job has succeeded for %s of the dead jobs, such as %s, so that work is done twice; "+
-			"cancel such a job instead of running it", count(len(isCounted), "id"), quoted(first))
+			"cancel such a job instead, with cancel-job --skip-undos unless its undos go by a token", count(len(isCounted), "id"), quoted(first))
 	}
 	if ctx.Err() != nil {
 		o.Notef("not all dead jobs could be checked for a later job of their id that has succeeded")
 	}
 	return len(isCounted), ctx.Err() != nil
+}
+
+// holdsUndos reports whether any job of a queue is known to have an undo, or whether they are too many to tell.
+func holdsUndos(ctx context.Context, b backendClient, queue Text) bool {
+	ctx, cancel := context.WithTimeout(ctx, repeatsTime)
+	defer cancel()
+	for page := (query.UndoPage{}); !page.IsLast; {
+		var err error
+		if page, err = b.PageUndos(ctx, string(queue), page.Next); err != nil {
+			return ctx.Err() != nil
+		}
+		if len(page.Undos) > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -158,6 +158,9 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	if name == "run" && (len(request.States) == 0 || request.States[0] == stream.JobScheduled) {
 		s.Sequel += " Workflows that wait for a sleep, a signal, a message or their children go on waiting, and are not counted."
 	}
+	if sums.MayRunUndos {
+		s.Sequel += " A dead job that gives way to a later job of its id is finished instead, and its undos may run."
+	}
 	s.IsDestructive = name == "cancel"
 	s.Warning = repeatsWarning(sums)
 	return nil
@@ -167,8 +170,8 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 func repeatsWarning(sums ops.JobsChanged) string {
 	switch {
 	case sums.Repeats > 0:
-		return fmt.Sprintf("A later job has succeeded for %s of these dead jobs, so that work is done twice. Cancel such a job instead.",
-			formatCount(sums.Repeats, "id"))
+		return fmt.Sprintf("A later job has succeeded for %s of these dead jobs, so that work is done twice. "+
+			"Cancel such a job instead, and drop its undos unless they go by a token.", formatCount(sums.Repeats, "id"))
 	case sums.MayHaveMoreRepeats:
 		return "Not all dead jobs could be checked. If a later job of the same id has succeeded, that work is done twice."
 	}
@@ -299,6 +302,7 @@ func (v *visit) runOnVisible(
 		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
 			sums.Jobs += changed.Jobs - changed.StillWaiting
 			sums.Repeats += changed.Repeats
+			sums.MayRunUndos = sums.MayRunUndos || changed.MayRunUndos
 			sums.MayHaveMoreRepeats = sums.MayHaveMoreRepeats || changed.MayHaveMoreRepeats
 			return nil
 		})

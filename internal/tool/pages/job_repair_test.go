@@ -257,6 +257,7 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 		s.start("taken", "sleep:nap") // it keeps the dead one from coming back
 		all := s.linkTo("?queue=q&state=dead", "Run all now")
 		kit.Eq(s.t, "a warning", strings.Contains(s.get(all)+s.get(again+"&change=run"), "twice"), false)
+		kit.Eq(s.t, "a word of undos", strings.Contains(s.get(all), "undos"), false)
 
 		first := s.start("order", "undo:refund step:pay step:broken")
 		s.start("order", "step:pay step:ship")
@@ -264,7 +265,7 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 			s.sees(first+"&change="+change, "A later job of its id has succeeded, so the work is done twice.")
 		}
 		s.sees(first+"&change=cancel", "An undo that goes by the id, and not by a token, reverses the work of that job.")
-		s.sees(all, "A later job has succeeded for 1 id of these dead jobs")
+		s.sees(all, "A later job has succeeded for 1 id of these dead jobs", "drop its undos unless they go by a token", "its undos may run")
 
 		var notes noteList
 		target := ops.InProgram(s.client, &notes)
@@ -273,7 +274,8 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 			kit.Eq(s.t, "jobs and repeats", fmt.Sprint(changed.Jobs, changed.Repeats), "1 1")
 			return nil
 		}))
-		kit.Contains(s.t, strings.Join(notes, " "), `a later job has succeeded for 1 id of the dead jobs, such as "order"`)
+		kit.Contains(s.t, strings.Join(notes, " "), `a later job has succeeded for 1 id of the dead jobs, such as "order"`,
+			"--skip-undos unless its undos go by a token", "its undos may run")
 	})
 }
 
