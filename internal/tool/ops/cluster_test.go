@@ -3,11 +3,14 @@ package ops
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -63,5 +66,34 @@ func TestOlderKeeper(t *testing.T) {
 		for _, action := range []Action{ActionRun, ActionCancel} {
 			kit.Eq(t, string(action), kit.Must(runOnBackend(t, b, RepairJob, RepairRequest{OneJob: job, Action: action}))(t)[0].Jobs, 1)
 		}
+	})
+}
+
+// keeperWithoutUndoList refuses the call for undos, which 306ef90d lacks.
+type keeperWithoutUndoList struct{ internals.Backend }
+
+func (keeperWithoutUndoList) PageUndos(context.Context, string, query.UndoCursor) (query.UndoPage, error) {
+	return query.UndoPage{}, stream.ErrUnsupported
+}
+
+func TestCancelSaysWhatBecomesOfTheUndosOfADeadChild(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		ctx := t.Context()
+		streamtest.CreateTopic(t, e, "t", 1)
+		q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+		streamtest.ProduceRecords(t, e, "t", stream.Record{Headers: []stream.Header{stream.JobID("order")}})
+		parent := kit.Must(q.Receive(ctx, 1))(t)[0]
+		kit.Check(t, parent.Save(ctx, "parts", nil, stream.Record{Topic: "t", Headers: []stream.Header{stream.Child("a")}}))
+		kit.Check(t, q.Reject(ctx, nil, kit.Must(q.Receive(ctx, 1))(t)...))
+		kit.Advance(time.Second)
+
+		b := kit.Must(backendOf(e))(t)
+		effects := func() string {
+			req := RepairRequest{OneJob: OneJob{Group: "q", ID: "order"}, Action: ActionCancel}
+			return fmt.Sprint(kit.Must(runOnBackend(t, b, PlanRepairJob, req))(t)[0].Effects)
+		}
+		kit.Contains(t, effects(), "If a child succeeds afterwards, its undos run.")
+		b.Backend = keeperWithoutUndoList{b.Backend}
+		kit.Contains(t, effects(), "If a child succeeds afterwards, its undos do not run")
 	})
 }

@@ -2,10 +2,12 @@ package ops
 
 import (
 	"context"
+	"errors"
 
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -45,8 +47,9 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	if len(undos) > 0 && !r.req.SkipsUndo && r.hasLaterJob(ctx) {
 		r.effectf("A later job has had its id. An undo that goes by the id, and not by a token, reverses the work of that job.")
 	}
-	if leavesChildren && !r.hasNoEvents {
-		r.describeLateUndos()
+	hasDeadChild := r.job.last(jobtable.EventChild, jobtable.OutcomeDead) != nil
+	if (leavesChildren || hasDeadChild && !isTree) && !r.hasNoEvents {
+		r.describeLateUndos(ctx)
 	}
 
 	switch {
@@ -69,8 +72,13 @@ func (r *repair) hasLaterJob(ctx context.Context) bool {
 	return err == nil && placeOf(&holder) != r.job.Ref().place()
 }
 
-// describeLateUndos says what becomes of the undos of the children that go on.
-func (r *repair) describeLateUndos() {
+// describeLateUndos says what becomes of the undos of the children that go on, or are dead and may come back.
+func (r *repair) describeLateUndos(ctx context.Context) {
+	// A keeper that cannot list the undos is of 306ef90d.
+	if _, err := r.PageUndos(ctx, string(r.queue), query.UndoCursor{}); errors.Is(err, stream.ErrUnsupported) && !r.req.SkipsUndo {
+		r.effectf("If a child succeeds afterwards, its undos do not run while the process that runs the queue is of an older release.")
+		return
+	}
 	r.result.HasUndos = true
 	if r.req.SkipsUndo {
 		r.effectf("The undos of a child that succeeds afterwards are dropped too.")
