@@ -150,6 +150,8 @@ type campaign struct {
 	replay      uint64                                        // the seed of all runs; 0: random ones
 	replayFault stepFault                                     // that all runs have
 
+	leftUndos string // see stepProbe.leftUndos
+
 	skipsWaits bool // no call waits for its deadline, since that has stopped the time in a run
 
 	steps, busySteps int        // the most of any run: all, and those up to its last progress
@@ -212,11 +214,25 @@ func (c *campaign) nextSeed(first bool) uint64 {
 // run returns the report of the first run that fails, or "".
 func (c *campaign) run(t *testing.T, runs int) string {
 	t.Helper()
+	failure := c.runUntilFailure(t, runs)
+	if failure == "" {
+		fmt.Fprint(os.Stderr, c.leftUndos) // without -v, the log of a test that passes is hidden
+		return ""
+	}
+	return c.leftUndos + failure
+}
+
+func (c *campaign) runUntilFailure(t *testing.T, runs int) string {
+	t.Helper()
 	leaks := 0
 	skips := 0
 	for i := range runs {
 		r := newTortureRun(c, c.nextSeed(i == 0 || c.replayFault.name != ""), c.replayFault)
-		if !r.passes(t) {
+		hasPassed := r.passes(t)
+		if i == 0 && r.steps != nil {
+			c.leftUndos = r.steps.leftUndos(t.Name())
+		}
+		if !hasPassed {
 			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), r.replayLine(t))
 		}
 		if r.isGivenUp {
@@ -227,7 +243,6 @@ func (c *campaign) run(t *testing.T, runs int) string {
 			return fmt.Sprintf("Torture: the workload has not come to %v, which %s names", c.replayFault.at, faultVariable)
 		}
 		if i == 0 && r.steps != nil && c.replay == 0 && c.replayFault.name == "" && !r.skipped.Load() {
-			r.steps.logLeftUndos(t)
 			if failure := c.runStepFaults(t, r.steps.calls); failure != "" {
 				return failure
 			}

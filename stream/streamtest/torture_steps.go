@@ -30,7 +30,8 @@ import (
 // effect, which finds a branch on the clock. A failure names the step and the fault, and prints how to repeat it.
 //
 // The cancel strikes the first round of a workflow. A cancel in a later one does not run the undos of rounds that have ended with
-// job.Job.Finish. The test's log names those. That is no failure, since it is right where each round is final, as in a subscription.
+// job.Job.Finish. A line on standard error names those, as does the report of any failure. It is no failure itself, since it is right
+// where each round is final, as in a subscription.
 func WithStepFaults() Option { return func(c *config) { c.stepFaults = true } }
 
 const (
@@ -101,15 +102,16 @@ func parseStepFault(text string) (f stepFault, ok bool) {
 	return stepFault{parts[0], kindCall{kind, callnote.Name(parts[2], name)}}, kindErr == nil && nameErr == nil
 }
 
-// logLeftUndos names the undos that a cancel would not have run, in the first run.
-func (s *stepProbe) logLeftUndos(t *testing.T) {
-	t.Helper()
+// leftUndos returns a line for each kind whose undos a cancel would not have run, in the first run.
+func (s *stepProbe) leftUndos(test string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	var lines strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(s.leftUndo)) {
-		t.Logf("Torture: a cancel in a later round of kind %q leaves noted undos behind, such as %q, since the rounds end with Finish. "+
-			"Use Job.Continue if a cancel has to undo all rounds.", kind, s.leftUndo[kind])
+		fmt.Fprintf(&lines, "Torture: in %s, a cancel in a later round of kind %q leaves noted undos behind, such as %q, "+
+			"since the rounds end with Finish. Use Job.Continue if a cancel has to undo all rounds.\n", test, kind, s.leftUndo[kind])
 	}
+	return lines.String()
 }
 
 // runStepFaults follows the first run, which has seen these calls. It returns the report of the first run that fails, or "".

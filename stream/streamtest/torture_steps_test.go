@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -274,9 +275,14 @@ func TestTortureRefusesAStepFaultThatNeverComes(t *testing.T) {
 func TestTortureStepFaultsNameTheUndosOfEarlierRounds(t *testing.T) {
 	const variable = "RUNNEL_TEST_CART"
 	if os.Getenv(variable) == "" {
-		out := tortureChild(t.Name(), variable+"=1")
-		kit.Contains(t, out, "--- PASS", `a cancel in a later round of kind "cart" leaves noted undos behind, such as "release"`)
-		kit.Eq(t, "lines", strings.Count(out, "leaves noted undos"), 1)
+		for _, result := range []string{"PASS", "FAIL"} {
+			cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$") // without -v
+			cmd.Env = append(os.Environ(), variable+"="+result)
+			output, _ := cmd.CombinedOutput()
+			out := string(output)
+			kit.Contains(t, out, result, `a cancel in a later round of kind "cart" leaves noted undos behind, such as "release"`)
+			kit.Eq(t, "lines", strings.Count(out, "leaves noted undos"), 1)
+		}
 		return
 	}
 
@@ -308,5 +314,9 @@ func TestTortureStepFaultsNameTheUndosOfEarlierRounds(t *testing.T) {
 			}
 		}
 		return q.Run(t.Context())
-	}, nil, streamtest.WithStepFaults())
+	}, func(t *orderTrial, _ stream.Client, _ *ledger) {
+		if os.Getenv(variable) == "FAIL" {
+			t.Errorf("planted")
+		}
+	}, streamtest.WithStepFaults())
 }
