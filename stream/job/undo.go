@@ -26,7 +26,9 @@ import (
 //     job of the id is open or may have succeeded, an undo could reverse that one's work. Then only those run that have a token: their
 //     record contains one, or the handler's own goroutine has called Token since its last Undo. So never note an undo that goes by the
 //     id right after a call of Token. The children of such a job that succeed later also run only the undos with a token.
-//   - The log and the timeline name each undo that is dropped, unless its workflow or its round has succeeded.
+//   - A dropped undo is logged, unless its workflow or its round has succeeded. The log has ten such lines a minute, each with ten
+//     names, and counts the rest. The timeline has a job's last 200, for QueueConfig.KeepFinished and while the disk has room. Undos
+//     that go with their topic or queue, or with SetOffsets, get one line for each partition and no timeline.
 //   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
 //     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
 //   - The next job of the id starts, and a parent learns of the end, only after the job's last undo. Neither waits for the children that
