@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -306,4 +307,31 @@ func TestFullQueueAfterRetentionOnTheTarget(t *testing.T) {
 			p.requireSame(t0, 0, 0)
 		})
 	}
+}
+
+// The child has only its verdict to know that its parent was cancelled, since the queue has no history.
+func TestFullQueueKeepsTheVerdictOfAnOrphan(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("gone") // so the offsets change
+		p.deleteBefore(p.src, 1)
+		q := p.queue()
+		p.enqueue(stream.JobID("order"))
+		parent := kit.Must(q.Receive(p.ctx, 1))(p)[0]
+		kit.Check(p, parent.Save(p.ctx, "parts", nil, stream.Record{Topic: "t", Headers: []stream.Header{stream.Child("a")}}))
+		child := kit.Must(q.Receive(p.ctx, 1))(p)[0]
+		note := client.Note{Name: "undo:book", Position: 1, IsUndo: true}
+		kit.Check(p, internals.SaveNote(p.ctx, child, note, []stream.Record{{Topic: "t", Value: []byte("release")}}))
+		kit.Check(p, q.Reject(p.ctx, errInjected, parent, child))
+		kit.Must(p.src.Jobs("q").Cancel(p.ctx, stream.JobFilter{ID: "order"}))(p)
+		kit.Advance(time.Second)
+		kit.Check(p, q.Close(p.ctx))
+		p.finishFull()
+
+		q = kit.Must(p.dst.NewQueue(p.ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(p)
+		kit.Must(p.dst.Jobs("q").RunNow(p.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(p)
+		kit.Check(p, q.Accept(p.ctx, kit.Must(q.Receive(p.ctx, 1))(p)...))
+		kit.Advance(time.Second)
+		kit.Eq(p, "jobs", p.movedJobs(), "release ready")
+		kit.Check(p, q.Close(p.ctx))
+	})
 }
