@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -30,6 +32,26 @@ func TestMarkDoesNotCoverTheSuccessorOfALostRecord(t *testing.T) {
 		f.wantDrained("jobs1:0/1")
 		f.wantNoTraceOfIDs()
 	})
+}
+
+// A keeper of 306ef90d may have copied the records that were held back, and has then left out their producers.
+func TestMarkCoversHeldBackRecordsOnlyIfTheirProducerIsKnown(t *testing.T) {
+	mark := jobtable.Arrival{End: 10, HeldBack: 3, OpenTxns: []jobtable.OpenTxn{{ProducerID: 1, First: 7}}}
+	for name, c := range map[string]struct {
+		stamp  batch.Stamp
+		offset int64
+		want   bool
+	}{
+		"old copy before the transaction": {batch.NoProducer(), 6, true},
+		"old copy that was held back":     {batch.NoProducer(), 7, false},
+		"no transaction":                  {batch.Stamp{ProducerID: -1}, 9, true},
+		"open transaction":                {batch.Stamp{ProducerID: 1, Attributes: batch.AttrTransactional}, 7, false},
+		"committed transaction":           {batch.Stamp{ProducerID: 2, Attributes: batch.AttrTransactional}, 8, true},
+	} {
+		l := fakeLog{end: c.offset}
+		l.appendBatch(c.stamp, []record{withID})
+		kit.Eq(t, name, ledger.MarkCovers(&mark, l.batches[0].bytes, c.offset), c.want)
+	}
 }
 
 func TestMarksKeepTheirOrderWhenTheClockGoesBack(t *testing.T) {

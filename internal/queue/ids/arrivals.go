@@ -141,6 +141,11 @@ func (r *Registry) noteArrival(p *ledger.Partition) {
 	if b.Stable < mark.End {
 		mark.OpenTxns = p.Log.OpenTxns()
 	}
+	if b.Uncopied > 0 {
+		for _, txn := range mark.OpenTxns {
+			mark.HeldBack = max(mark.HeldBack, mark.End-txn.First)
+		}
+	}
 	// A queue that is not open would otherwise store a mark for each append.
 	span := min(q.Settings.DedupWindow/10_000, time.Second).Milliseconds()
 	isRecent := last.To <= mark.To && mark.To-last.From <= span
@@ -184,8 +189,8 @@ func (r *Registry) DropArrivals(p *ledger.Partition) error {
 	}
 	for {
 		// The end of a mark lies beyond that of the log if records have been lost.
-		first, ok, err := p.Table.FirstEntry(jobtable.Arrivals)
-		if !ok || unread < min(first.Offset, p.Bounds.End+p.Bounds.Uncopied) {
+		first, end, ok, err := firstMark(p)
+		if !ok || unread < min(end, p.Bounds.End+p.Bounds.Uncopied) {
 			return err
 		}
 		p.Table.RemoveArrival(first)
@@ -193,6 +198,16 @@ func (r *Registry) DropArrivals(p *ledger.Partition) error {
 		r.noteMarks(p)
 		r.resumeWaitingForArrivals()
 	}
+}
+
+// firstMark returns the entry of the partition's first mark, and its end. Only a copied log needs the mark's value for that.
+func firstMark(p *ledger.Partition) (_ jobtable.Entry, end int64, ok bool, _ error) {
+	first, ok, err := p.Table.FirstEntry(jobtable.Arrivals)
+	if _, isCopy := p.Log.(ledger.CopiedLog); !ok || !isCopy {
+		return first, first.Offset, ok, err
+	}
+	mark, ok, err := p.Table.ArrivalFrom(first)
+	return first, mark.End, ok, err
 }
 
 // resumeWaitingForArrivals follows the removal of marks.
@@ -207,14 +222,12 @@ func (r *Registry) resumeWaitingForArrivals() {
 
 // arrivalOf dates a record that is being classified.
 func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
-	b := rec.Batch
 	for from := jobtable.Start; ; {
 		mark, ok, err := p.Table.ArrivalFrom(from)
 		if !ok {
 			return arrival{ledger.Never, p.Queue.Now.Wall}, err
 		}
-		wasUncommitted := b.Transactional() && ledger.HasOpenTxn(mark.OpenTxns, b.ProducerID(), rec.Offset)
-		if rec.Offset >= mark.End || b.LeaderEpoch() > mark.Epoch || wasUncommitted {
+		if !ledger.MarkCovers(&mark, rec.Batch, rec.Offset) {
 			p.Queue.Spend(ledger.RecordCost)
 			from = mark.Entry().Next()
 			continue

@@ -3,6 +3,8 @@ package ledger
 import (
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -31,6 +33,18 @@ func HasOpenTxn(txns []jobtable.OpenTxn, producerID, offset int64) bool {
 	return slices.ContainsFunc(txns, func(txn jobtable.OpenTxn) bool {
 		return txn.ProducerID == producerID && txn.First <= offset
 	})
+}
+
+// MarkCovers reports whether the record at an offset of a batch is known to have arrived by the time of a mark.
+func MarkCovers(mark *jobtable.Arrival, b batch.Batch, offset int64) bool {
+	switch {
+	case offset >= mark.End || b.LeaderEpoch() > mark.Epoch:
+		return false
+	case b.Transactional():
+		return !HasOpenTxn(mark.OpenTxns, b.ProducerID(), offset)
+	}
+	// A copy without a producer epoch has been made by a keeper of 306ef90d, so the record may have been in one of the transactions.
+	return offset < mark.End-mark.HeldBack || b.ProducerEpoch() != kafka.NoEpoch
 }
 
 // firstIn returns the span with the lowest offset among those in the states, which are ordered by offset.

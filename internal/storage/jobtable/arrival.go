@@ -12,6 +12,9 @@ type Arrival struct {
 	Epoch    int32
 	From, To int64     // wall clock in ms between which the records arrived
 	OpenTxns []OpenTxn // their records are not covered, since they arrive with the commit
+	// HeldBack is the number of offsets before End that an open transaction has kept a keeper from copying. The stored key leaves them
+	// out, so that a keeper of 306ef90d takes them for uncovered. Its copies do not say which records were in a transaction.
+	HeldBack int64
 }
 
 // OpenTxn is a transaction that is open in a partition.
@@ -21,7 +24,7 @@ type OpenTxn struct {
 }
 
 // Entry returns the mark's position in the index Arrivals.
-func (a *Arrival) Entry() Entry { return Entry{a.Event, a.End} }
+func (a *Arrival) Entry() Entry { return Entry{a.Event, a.End - a.HeldBack} }
 
 // AddArrival adds a mark.
 func (t *Table) AddArrival(a Arrival) { t.addEntry(Arrivals, a.Entry(), a.encode()) }

@@ -289,10 +289,16 @@ func decodeDeltaKey(k []byte) (int64, error) {
 	return int64(binary.BigEndian.Uint64(k[1:])), nil
 }
 
+// heldBackTag is stored like the producer id of an open transaction, and is followed by Arrival.HeldBack. No transaction has this id.
+const heldBackTag = -1
+
 func (a *Arrival) encode() []byte {
 	v := appendVarints(make([]byte, 0, 16), int64(a.Epoch), a.From, a.To-a.From)
 	for _, txn := range a.OpenTxns {
 		v = appendVarints(v, txn.ProducerID, txn.First)
+	}
+	if a.HeldBack > 0 {
+		v = appendVarints(v, heldBackTag, a.HeldBack)
 	}
 	return v
 }
@@ -302,8 +308,13 @@ func decodeArrival(e Entry, v []byte) (Arrival, error) {
 	a := Arrival{Event: e.At, End: e.Offset, Epoch: int32(r.upTo(math.MaxInt32)), From: r.number()}
 	a.To = a.From + r.number()
 	for len(r.rest) > 0 && !r.failed {
-		a.OpenTxns = append(a.OpenTxns, OpenTxn{r.number(), r.number()})
+		if producerID := r.number(); producerID == heldBackTag {
+			a.HeldBack = r.upTo(maxOffset)
+		} else {
+			a.OpenTxns = append(a.OpenTxns, OpenTxn{producerID, r.number()})
+		}
 	}
+	a.End += a.HeldBack
 	if r.failed {
 		return Arrival{}, corrupt("arrival of jobs", v)
 	}

@@ -58,6 +58,10 @@ func TestStoredValues(t *testing.T) {
 
 	mark := Arrival{Epoch: 1, From: 2, To: 5, OpenTxns: []OpenTxn{{6, 7}}}
 	wantBytes(t, "arrival", mark.encode(), "02 04 06 0c 0e")
+	mark.End, mark.HeldBack = 10, 3
+	wantBytes(t, "arrival with offsets that are held back", mark.encode(), "02 04 06 0c 0e 01 06")
+	kit.Eq(t, "its end in the key", mark.Entry().Offset, 7)
+	kit.Eq(t, "decoded", kit.Must(decodeArrival(mark.Entry(), mark.encode()))(t), mark)
 	wantBytes(t, "key queue", (&KeyQueue{1, 2, 3}).encode(), "02 04 06")
 }
 

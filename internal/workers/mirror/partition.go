@@ -43,6 +43,28 @@ type Record struct {
 	TxnProducer int64
 }
 
+// unknownProducer is the TxnProducer of a record that a keeper of 306ef90d has copied.
+const unknownProducer = -2
+
+// stampOf returns the stamp of a copy. The producer epoch is 0 if the copy says whether its records were in a transaction.
+func stampOf(txnProducer int64) batch.Stamp {
+	switch txnProducer {
+	case unknownProducer:
+		return batch.NoProducer()
+	case kafka.NoProducer:
+		return batch.Stamp{ProducerID: kafka.NoProducer, BaseSequence: kafka.NoSequence}
+	}
+	return batch.Stamp{ProducerID: txnProducer, Attributes: batch.AttrTransactional}
+}
+
+// txnProducerOf is the inverse of stampOf.
+func txnProducerOf(copied batch.Batch) int64 {
+	if copied.ProducerEpoch() == kafka.NoEpoch {
+		return unknownProducer
+	}
+	return copied.ProducerID()
+}
+
 func emptyAt(offset int64) meta.MirrorPosition {
 	return meta.MirrorPosition{Start: offset, End: offset, Epoch: -1}
 }
@@ -72,7 +94,7 @@ func (p *Partition) truncate(end int64) error {
 				Offset: r.Offset, LeaderEpoch: straddling.LeaderEpoch(), Timestamp: time.UnixMilli(r.Timestamp),
 				Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
 			}
-			kept = append(kept, Record{record, straddling.ProducerID()})
+			kept = append(kept, Record{record, txnProducerOf(straddling)})
 		}
 	}
 	b := p.store.NewBatch()
@@ -160,11 +182,7 @@ func (p *Partition) addCopies(b *meta.Batch, records []Record) {
 			builder.Append(r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
 		}
 		records = records[builder.Count():]
-		stamp := batch.NoProducer()
-		if first.TxnProducer != kafka.NoProducer {
-			stamp = batch.Stamp{ProducerID: first.TxnProducer, Attributes: batch.AttrTransactional}
-		}
-		sealed := builder.Seal(stamp)
+		sealed := builder.Seal(stampOf(first.TxnProducer))
 		sealed.SetOffset(first.Offset, first.LeaderEpoch)
 		b.SetCopy(p.id, sealed)
 		buffer = sealed

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -153,12 +156,39 @@ func TestWindowCountsBehindAnOpenTransaction(t *testing.T) {
 		in := r.open(stream.QueueConfig{DedupWindow: 15 * time.Second})
 		r.produce(job("done"))
 		in.accept("done#1")
-		p := kit.Must(r.kafka.NewProducer(r.ctx, stream.ProducerConfig{TransactionalID: "t"}))(r)
-		tx := kit.Must(p.Begin(r.ctx))(r)
-		kit.Must(tx.ProduceSync(r.ctx, new(job("other"))))(r)
+		tx := r.storeInTxn(job("other"))
 		r.produce(job("done"))
 		time.Sleep(30 * time.Second)
 		r.ok(tx.Commit(r.ctx))
 		in.wantJobs("other ready")
+	})
+}
+
+// storeInTxn produces a record in a new transaction, and leaves that open.
+func (r *rig) storeInTxn(rec stream.Record) stream.Txn {
+	p := kit.Must(r.kafka.NewProducer(r.ctx, stream.ProducerConfig{TransactionalID: "t"}))(r)
+	tx := kit.Must(p.Begin(r.ctx))(r)
+	kit.Must(tx.ProduceSync(r.ctx, &rec))(r)
+	return tx
+}
+
+// A keeper of 306ef90d cannot tell the records of a transaction from others, and would drop them as duplicates. It takes the offset in
+// the key of a mark for its end, so that must not lie behind the start of an open transaction.
+func TestStoredMarksEndAtAnOpenTransaction(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("x"))
+		first := in.receive("x#1")
+		r.storeInTxn(job("x"))
+		r.ok(in.queue.Accept(r.ctx, first...))
+
+		firstOfJobs := stream.TopicPartition{Topic: "jobs"}
+		q := internals.Broker(r.engine.Load()).Queues().Queue("q")
+		r.ok(q.Reader.WithPartition(r.ctx, ledger.Place{TopicPartition: firstOfJobs}, func(p *ledger.Partition) error {
+			marks, err := p.Table.Entries(jobtable.Arrivals, jobtable.Start, 10)
+			kit.Eq(r, "marks", len(marks), 1)
+			kit.Eq(r, "end in the key", marks[0].Offset, 1)
+			return err
+		}))
 	})
 }

@@ -36,8 +36,9 @@ type rig struct {
 	disk    *vfs.Sim
 	kafka   *stream.Engine
 	server  atomic.Pointer[wire.Server]
-	keeper  atomic.Pointer[instance] // of the last term
-	keepers sync.Map                 // the same by queue
+	keeper  atomic.Pointer[instance]      // of the last term
+	keepers sync.Map                      // the same by queue
+	engine  atomic.Pointer[stream.Engine] // of the last term
 	log     kit.Log
 	tuning  elected.Tuning // of the next instance
 }
@@ -148,7 +149,8 @@ func (r *rig) connect() *instance {
 		return watchedConn{nc, in, alive}, nil
 	}
 	tuning := r.tuning
-	tuning.OnTerm = func(queue string, _ *stream.Engine) {
+	tuning.OnTerm = func(queue string, e *stream.Engine) {
+		r.engine.Store(e)
 		r.keeper.Store(in)
 		r.keepers.Store(queue, in)
 	}
