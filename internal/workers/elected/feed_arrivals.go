@@ -2,11 +2,12 @@ package elected
 
 import (
 	"context"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/workers/mirror"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,6 +27,9 @@ type arrivalLook struct {
 	looking  chans.Mutex
 	began    time.Time // the last look
 	failedAt time.Time
+	// txnsFailedAt is when the cluster last failed to name the open transactions; zero if it has named them since. That pauses only
+	// this question, since the last stable offsets are of use without it.
+	txnsFailedAt time.Time
 
 	isHeldBack chan struct{} // signals that new records wait behind an open transaction
 }
@@ -50,50 +54,66 @@ func (f *feed) NoteArrivals(ctx context.Context) {
 	}
 }
 
-// lookAtArrivals tells each partition of the mirror what has arrived.
+// lookAtArrivals tells each partition of the mirror what has arrived. It asks for the last stable offsets after the log ends, so that
+// only an open transaction can keep them lower, and no record that comes in between.
 func (f *feed) lookAtArrivals(ctx context.Context) error {
 	cluster := f.term.Cluster
 	partitions := f.term.mirror.All()
+	logEnds, err := cluster.Ends(ctx, stream.ReadUncommitted, namesOf(partitions)...)
+	hasArrived := func(p *mirror.Partition) bool { return p.HasArrived(logEnds[p.TopicPartition].Offset) }
+	behind := slices.DeleteFunc(slices.Clone(partitions), hasArrived)
+	if len(behind) == 0 || err != nil {
+		return err
+	}
+
+	stableEnds, err := cluster.Ends(ctx, stream.ReadCommitted, namesOf(behind)...)
+	if err != nil {
+		return err
+	}
+	for _, p := range behind {
+		p.NoteArrived(stableEnds[p.TopicPartition].Offset, nil)
+	}
+	if heldBack := slices.DeleteFunc(behind, hasArrived); len(heldBack) > 0 {
+		f.noteHeldBack(ctx, heldBack, logEnds)
+	}
+	return nil
+}
+
+func namesOf(partitions []*mirror.Partition) []stream.TopicPartition {
 	tps := make([]stream.TopicPartition, len(partitions))
 	for i, p := range partitions {
 		tps[i] = p.TopicPartition
 	}
-	var logEnds stream.Offsets
-	var asking sync.WaitGroup
-	asking.Go(func() { logEnds, _ = cluster.Ends(ctx, stream.ReadUncommitted, tps...) }) // the stable ends are still of use
-	stableEnds, err := cluster.Ends(ctx, stream.ReadCommitted, tps...)
-	asking.Wait()
-
-	var heldBack []stream.TopicPartition
-	for _, p := range partitions {
-		p.NoteArrived(stableEnds[p.TopicPartition].Offset, nil)
-		if !p.HasArrived(logEnds[p.TopicPartition].Offset) {
-			heldBack = append(heldBack, p.TopicPartition)
-		}
-	}
-	if len(heldBack) > 0 && err == nil {
-		f.noteHeldBack(ctx, heldBack, logEnds)
-	}
-	return err
+	return tps
 }
 
 // noteHeldBack tells the mirror of the records between the last stable offsets and the log ends. It asks for the open transactions only
-// now, so that each one with a record below those ends is either listed or over.
-func (f *feed) noteHeldBack(ctx context.Context, tps []stream.TopicPartition, logEnds stream.Offsets) {
-	producers, err := f.term.Cluster.Admin().Producers(ctx, tps...)
-	if err != nil {
-		return // any of these records may be uncommitted
+// now, so that each one with a record below those ends is either listed or over. Without an answer, any of them may be uncommitted.
+func (f *feed) noteHeldBack(ctx context.Context, partitions []*mirror.Partition, logEnds stream.Offsets) {
+	t := f.term
+	l := &f.arrivals
+	if time.Since(l.txnsFailedAt) < arrivalPause {
+		return
 	}
+	producers, err := t.Cluster.Admin().Producers(ctx, namesOf(partitions)...)
+	if err != nil {
+		if l.txnsFailedAt.IsZero() && t.ctx.Err() == nil {
+			t.Logger.Warn("cannot look up the open transactions, so a repeated id behind one may run again; will retry",
+				"queue", t.queue, "error", err)
+		}
+		l.txnsFailedAt = time.Now()
+		return
+	}
+	l.txnsFailedAt = time.Time{}
+
 	open := map[stream.TopicPartition][]jobtable.OpenTxn{}
 	for _, p := range producers {
 		if p.TxnStart >= 0 {
 			open[p.TopicPartition] = append(open[p.TopicPartition], jobtable.OpenTxn{ProducerID: p.ProducerID, First: p.TxnStart})
 		}
 	}
-	for _, tp := range tps {
-		if p := f.term.mirror.Partition(tp); p != nil {
-			p.NoteArrived(logEnds[tp].Offset, open[tp])
-		}
+	for _, p := range partitions {
+		p.NoteArrived(logEnds[p.TopicPartition].Offset, open[p.TopicPartition])
 	}
 }
 
