@@ -95,12 +95,12 @@ func (a admin) InVirtualTime() bool  { return a.e.b.Injection.VirtualTime.Load()
 
 func (a admin) StepProbe() client.StepProbe { return a.e.b.Injection.Steps }
 
-func (a admin) ReadAhead(name string) error {
+func (a admin) ReadAhead(ctx context.Context, name string) error {
 	q, err := a.e.b.QueueAdmin.Queue(name)
 	if err != nil {
 		return err
 	}
-	return q.Reader.CatchUp(context.Background())
+	return q.Reader.CatchUp(ctx)
 }
 
 func (a admin) TopicUse(name, topic string) (backend.TopicUse, error) {

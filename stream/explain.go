@@ -65,7 +65,7 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 	}
 	q, d, err := a.e.b.QueueAdmin.QueueOrGroup(name)
 	if q != nil {
-		return a.explainQueue(q, wanted)
+		return a.explainQueue(ctx, q, wanted)
 	}
 	if err != nil && (!errors.Is(err, kafka.ErrUnknownGroup) || len(x.standalone) == 0) {
 		return nil, err

@@ -18,9 +18,14 @@ const maxJobPage = 100_000
 //
 // Scheduled and retrying jobs are ordered by their due time, and dead and finished ones by the time of their end. In a
 // queue with QueueConfig.KeepFinished, the newest finished job comes first. Dead jobs that still lack their dead-letter copy
-// come before the others. If the queue is behind its log, Page first reads as many records as QueueStats.Ready says, where List
-// reads them all. It returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit
-// outside 1 to 100 000, an unknown state, or a from that Page has not returned.
+// come before the others.
+//
+// If the queue is closed or behind, Page first reads a few thousand records, where List reads them all. It goes on if at most 100 000
+// are left and those have ids, for at most 3 s or half of the time until its deadline. While records are unread, it lacks their jobs,
+// and may show jobs that they replace.
+//
+// It returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an
+// unknown state, or a from that Page has not returned.
 func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	if err := cmp.Or(checkJobLimit(limit), j.check()); err != nil {
 		return nil, "", err

@@ -67,9 +67,10 @@ type QueueClient struct {
 // QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction count only after a
 // call, such as one of Jobs, has made the queue read them.
 type QueueStats struct {
-	// Ready jobs wait for a worker. A record counts as ready until the queue has read it. An open queue reads records as
-	// they arrive. If it is behind, Groups and Explain first read a few thousand of its records. If those have ids, they read a
-	// backlog of up to 100 000 records, and of a longer one the partitions in which a record replaces a job.
+	// Ready jobs wait for a worker. An open queue reads records as they arrive. If a queue is closed or behind, Groups and Explain
+	// first read a few thousand records. They go on if at most 100 000 are left and those have ids, for at most 3 s or half of the
+	// time until their deadline. While records are unread, the counts are an estimate: each such record counts as ready, even if it
+	// is a duplicate or scheduled, and a job that it replaces still counts too.
 	Ready  int64
 	InWork int64
 	// Waiting records wait for the end of a delay or for the first try of their dead-letter copy, or are damaged.
@@ -170,7 +171,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 			return nil, err
 		}
 		if q := a.e.b.Queues().Queue(name); q != nil {
-			d, err := q.Stats(stats.FromLogs)
+			d, err := q.StatsAfterBacklog(ctx)
 			if err == nil {
 				out[i] = a.queueInfo(name, d)
 				continue
@@ -198,7 +199,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		d, err := q.Stats(stats.FromLogs)
+		d, err := q.StatsAfterBacklog(ctx)
 		if errors.Is(err, kafka.ErrClosed) {
 			return nil, err
 		}
@@ -250,8 +251,8 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 }
 
 // explainQueue is Explain for a queue.
-func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
-	d, err := q.Stats(stats.FromLogs)
+func (a admin) explainQueue(ctx context.Context, q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
+	d, err := q.StatsAfterBacklog(ctx)
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}

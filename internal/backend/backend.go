@@ -153,7 +153,7 @@ type Local interface {
 	// StepProbe returns that of streamtest.WithStepFaults, or nil.
 	StepProbe() client.StepProbe
 	// ReadAhead has a queue read new records as Page does, so that the metrics do not count scheduled or held jobs as ready.
-	ReadAhead(queue string) error
+	ReadAhead(ctx context.Context, queue string) error
 	// TopicUse also counts the jobs of partitions whose logs cannot be read, which Admin.Groups leaves out.
 	TopicUse(queue, topic string) (TopicUse, error)
 }

@@ -25,10 +25,21 @@ type Stats struct {
 
 // Stats counts the queue's jobs. If the queue has stopped, only its totals are valid. With stats.FromStore, an error may also
 // say that some partitions are missing.
-func (q *Queue) Stats(source stats.Source) (s Stats, err error) {
+func (q *Queue) Stats(source stats.Source) (Stats, error) {
 	if source == stats.FromLogs {
-		_ = q.Reader.CatchUp(context.Background()) // a partition's error is in its figures, and the queue's comes again
+		_, _ = q.Reader.CatchUpBriefly() // a partition's error is in its figures, and the queue's comes again
 	}
+	return q.count(source)
+}
+
+// StatsAfterBacklog is Stats with stats.FromLogs for counts that a user sees. It may take seconds; see query.Reader.CatchUp.
+func (q *Queue) StatsAfterBacklog(ctx context.Context) (Stats, error) {
+	_ = q.Reader.CatchUp(ctx) // what it has not read counts as ready
+	return q.count(stats.FromLogs)
+}
+
+// count is Stats without the catching up.
+func (q *Queue) count(source stats.Source) (s Stats, err error) {
 	s, err = q.statsOfTables(source)
 	for i := range s.Partitions {
 		err = cmp.Or(err, s.Partitions[i].AddFromLog(source))

@@ -25,7 +25,6 @@ type idOwner struct {
 // ownersOf yields the owner of an id in each topic that has one. It ends after an error.
 func (r *Registry) ownersOf(id string) iter.Seq2[idOwner, error] {
 	return func(yield func(idOwner, error) bool) {
-		r.hasMetID = true
 		r.noteFirstArrivals()
 		for _, name := range r.queue.Settings.Topics {
 			t := r.queue.Topics[name]

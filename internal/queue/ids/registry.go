@@ -40,7 +40,6 @@ type Registry struct {
 	arrivals         arrivals
 	lines            succession.Lines
 	hasAllSuccessors bool
-	hasMetID         bool
 }
 
 // Partition is what a registry knows of one partition.
@@ -64,9 +63,6 @@ func New(q *ledger.Queue, core Core, of func(*ledger.Partition) *Partition) *Reg
 	r.arrivals = arrivals{marked: map[*ledger.Partition]struct{}{}, lastAccept: noTime}
 	return r
 }
-
-// HasMetID reports whether the queue has looked for the owner of any id in this process, as it does for each record with one.
-func (r *Registry) HasMetID() bool { return r.hasMetID }
 
 // NoteNewPartition follows the adding of a partition.
 func (r *Registry) NoteNewPartition() {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // CatchUp brings one partition up to the moment at which it began.
@@ -117,22 +119,59 @@ func (c *CatchUp) Finish(ctx context.Context) error {
 
 // FinishIfReplacing is Finish, unless no record that is left can replace a job.
 func (c *CatchUp) FinishIfReplacing(ctx context.Context) {
-	p := c.partition
-	q := p.Queue
+	if c.mayReplace(ctx) {
+		_ = c.Finish(ctx) // the caller asks for the result
+	}
+}
+
+// mayReplace reports whether a record that is left may replace a job. It takes the lock.
+func (c *CatchUp) mayReplace(ctx context.Context) bool {
+	q := c.partition.Queue
 	for !c.isDone {
 		if err := q.LockWithin(ctx); err != nil {
 			c.err = err
-			return
+			return false
 		}
-		isKnown, mayReplace := c.reader.ids.SearchReplacements(p, c.goal.End)
+		isKnown, mayReplace := c.reader.ids.SearchReplacements(c.partition, c.goal.End)
 		q.Unlock()
-		if mayReplace {
-			_ = c.Finish(ctx) // the caller asks for the result
-		}
 		if isKnown {
-			return
+			return mayReplace
 		}
 	}
+	return false
+}
+
+// searchUnread passes the unread batches below the goal to fn, until that returns false. It classifies nothing. It takes the lock for
+// each budget, and fn runs with it.
+func (c *CatchUp) searchUnread(ctx context.Context, fn func(batch.Batch) (more bool)) error {
+	q := c.partition.Queue
+	for next := int64(0); next < c.goal.End; {
+		err := q.LockWithin(ctx)
+		if err == nil {
+			next, err = c.searchStep(next, fn)
+			q.Unlock()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// searchStep is one budget of searchUnread, and returns the offset to go on at.
+func (c *CatchUp) searchStep(from int64, fn func(batch.Batch) (more bool)) (int64, error) {
+	p := c.partition
+	if p.IsDeleted || !p.IsUsable() {
+		return c.goal.End, nil
+	}
+	unread, err := p.FirstUnclassified()
+	for from = max(from, unread); from < c.goal.End && p.Queue.HasBudget() && err == nil; {
+		var b *records.Batch
+		if b, from, err = p.BatchAt(from); err == nil && b != nil && !fn(b.Batch) {
+			return c.goal.End, nil
+		}
+	}
+	return from, err
 }
 
 // result returns the error, except that of a topic that has been deleted meanwhile: it has no jobs.

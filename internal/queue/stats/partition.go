@@ -62,7 +62,7 @@ type Overrun struct {
 type Source int8
 
 const (
-	// FromLogs opens the logs, and lets the queue catch up first, as query.Reader.CatchUp says. Its time also follows that of
+	// FromLogs opens the logs, and lets the queue catch up for some milliseconds first. Its time also follows that of
 	// Log.Count.
 	FromLogs Source = iota
 	// FromStore is for metrics. It opens and reads no log. It has only the partitions that may have records, and estimates

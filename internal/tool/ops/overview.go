@@ -87,7 +87,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 		return err
 	}
 	if req.Queue != "" {
-		if err := b.local.ReadAhead(string(req.Queue)); err != nil {
+		if err := b.local.ReadAhead(ctx, string(req.Queue)); err != nil {
 			return err
 		}
 	}

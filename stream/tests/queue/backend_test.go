@@ -180,7 +180,7 @@ func checkOptionalParts(r *queueRig, local api.Local, host api.Host[stream.Queue
 	kit.Eq(t, "wall clock", local.WallClock().UnixMilli(), time.Now().Add(time.Hour).UnixMilli())
 	kit.Eq(t, "streamtest's virtual time", local.InVirtualTime(), false)
 	kit.Eq(t, "probe", local.StepProbe(), nil)
-	r.ok(local.ReadAhead("q"))
+	r.ok(local.ReadAhead(ctx, "q"))
 	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), api.TopicUse{IsOpen: true, OpenJobs: 2})
 	kit.Eq(t, "accepted", kit.Must(host.Pace(ctx, "q"))(t).Accepted, 1)
 
