@@ -49,11 +49,21 @@ scan:
 	return *dead, nil
 }
 
-func (job *Job) hasEndedAfter(other *Job) bool {
-	if job.Status.Time == other.Status.Time && job.Home == other.Home {
-		return job.Status.Offset > other.Status.Offset
+// hasEndedAfter reports whether a dead job has ended after a finished one with its id. Nothing stores the order of two ends in one
+// millisecond. But an id has one job at a time, so the job that has come later has also ended later.
+func (job *Job) hasEndedAfter(finished *Job) bool {
+	dead := &job.Status
+	switch {
+	case dead.Time != finished.Status.Time:
+		return dead.Time > finished.Status.Time
+	case job.Home == finished.Home:
+		return dead.Offset > finished.Status.Offset
+	case dead.Is(jobtable.Superseded):
+		return false
+	case dead.Since != finished.RecordTime:
+		return dead.Since > finished.RecordTime
 	}
-	return job.Status.Time > other.Status.Time
+	return dead.Is(jobtable.Replaces) // as a next round does
 }
 
 // JobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob,

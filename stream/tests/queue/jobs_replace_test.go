@@ -154,3 +154,43 @@ func TestGetFindsARoundWheneverTheLastOneEnds(t *testing.T) {
 		}
 	})
 }
+
+// Get returns the later of two jobs that have ended in one millisecond, also if they are in different partitions.
+func TestGetOrdersTheEndsOfOneMillisecond(t *testing.T) {
+	finish := func(r *queueRig, d *stream.Delivery, next ...stream.Record) { r.ok(d.Finish(r.ctx, nil, next...)) }
+	second := jobAt(rig.Jobs0, "second", "x")
+	for name, c := range map[string]struct {
+		run  func(r *queueRig, q stream.Queue, first *stream.Delivery)
+		want string
+	}{
+		"next round dies": {func(r *queueRig, q stream.Queue, first *stream.Delivery) {
+			finish(r, first, second)
+			r.ok(q.Reject(r.ctx, nil, r.take(q, "second#1")))
+		}, "second dead after 1"},
+		"new job dies": {func(r *queueRig, q stream.Queue, first *stream.Delivery) {
+			time.Sleep(time.Second)
+			finish(r, first)
+			r.store(second)
+			r.ok(q.Reject(r.ctx, nil, r.take(q, "second#1")))
+		}, "second dead after 1"},
+		"new job succeeds": {func(r *queueRig, q stream.Queue, first *stream.Delivery) {
+			time.Sleep(time.Second)
+			r.ok(q.Reject(r.ctx, nil, first))
+			r.store(second)
+			finish(r, r.take(q, "second#1"))
+		}, "second finished after 1"},
+		"replacement succeeds": {func(r *queueRig, q stream.Queue, first *stream.Delivery) {
+			r.ok(q.Reject(r.ctx, nil, first))
+			r.store(jobAt(rig.Jobs0, "second", "x", stream.Replace(0)))
+			finish(r, r.take(q, "second#1"))
+		}, "second finished after 1"},
+	} {
+		withJobTopics(t, name, 0, func(r *queueRig, config stream.QueueConfig) {
+			config.KeepFinished = time.Hour
+			q := r.queue(config)
+			r.store(jobAt(more0, "first", "x", stream.Replace(0)))
+			c.run(r, q, r.take(q, "first#1"))
+			r.get("x", c.want)
+		})
+	}
+}
