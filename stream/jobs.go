@@ -305,7 +305,8 @@ func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
 
 // List yields the selected jobs by topic, partition and offset. The jobs of the history come last, the newest first.
 // Without a history, the finished jobs of a partition follow its others. List yields an error for what it cannot read, and
-// goes on. Its memory does not grow with the number of jobs.
+// goes on. Its memory does not grow with the number of jobs. If the queue is closed or behind, List shows a replaced job only if
+// more than 500 000 unread records come before its replacement.
 func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 	if err := j.check(); err != nil {
 		return func(yield func(Job, error) bool) { yield(Job{}, err) }

@@ -2,6 +2,7 @@ package ids
 
 import (
 	"bytes"
+	"iter"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -128,7 +129,8 @@ func (r *Registry) NoteUnreadAtOpen(p *ledger.Partition) {
 		return
 	}
 	unread := &r.of(p).unreadAtOpen
-	if p.Table.Next() >= unread.To { // otherwise a lookup has read only some of the same backlog
+	// A lookup may have read a part of the backlog. That part stays in the range until the rest has been read too.
+	if p.Table.Next() >= unread.To {
 		unread.From = p.Table.Next()
 	}
 	unread.To = p.Bounds.End
@@ -170,14 +172,26 @@ func (r *Registry) SearchReplacements(p *ledger.Partition, end int64) (isKnown, 
 }
 
 func hasReplacement(b batch.Batch) bool {
-	if !bytes.Contains(b, []byte(kafka.HeaderReplace)) {
-		return false
-	}
-	var r batch.Record
-	for it := b.Iter(); it.Next(&r); {
-		if _, ok := r.Header(kafka.HeaderReplace); ok {
-			return true
-		}
+	for range Replacements(b) {
+		return true
 	}
 	return false
+}
+
+// Replacements yields the offset and the id of each record of a batch that has kafka.HeaderReplace. The id is a part of the batch.
+func Replacements(b batch.Batch) iter.Seq2[int64, []byte] {
+	return func(yield func(int64, []byte) bool) {
+		if !bytes.Contains(b, []byte(kafka.HeaderReplace)) {
+			return
+		}
+		var r batch.Record
+		for it := b.Iter(); it.Next(&r); {
+			if _, replaces := r.Header(kafka.HeaderReplace); !replaces {
+				continue
+			}
+			if id, _ := r.Header(kafka.HeaderJobID); !yield(r.Offset, id) {
+				return
+			}
+		}
+	}
 }

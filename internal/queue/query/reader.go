@@ -1,7 +1,8 @@
 // Package query reads the jobs of a queue for its callers: by id, by place, or as a scan.
 //
 // A call covers every job whose produce or commit had returned. So it first has the queue do the work that the budget has put off
-// (catchup.go, backlog.go). That changes no result. The package itself changes no job, except that it ends a wait whose time has come.
+// (catchup.go, backlog.go, scan_replacements.go). That changes no result. The package itself changes no job, except that it ends a wait
+// whose time has come.
 //
 // It has no state. The methods of Reader take the queue's lock, and release it after each budget. The functions need the lock.
 package query

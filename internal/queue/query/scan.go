@@ -99,8 +99,8 @@ func (r *Reader) scanByOffset(
 	for i, p := range partitions {
 		catchUps[i] = r.BeginCatchUp(ctx, p, TasksOfScan)
 	}
-	_ = r.ReadReplacements(ctx) // the error comes again below
-	r.copier.CatchUp(ctx)       // a partition that has just been loaded may owe copies
+	r.copier.CatchUp(ctx) // a partition that has just been loaded may owe copies
+	replacements := unreadReplacements{reader: r}
 	for i, p := range partitions {
 		s := cursor{selector: newSelector(p, query), catchUp: catchUps[i], accepted: jobtable.Start}
 		s.isChanging = locked != nil
@@ -110,7 +110,14 @@ func (r *Reader) scanByOffset(
 				yield(nil, err)
 				return
 			}
+			before := s
 			jobs, err := s.step()
+			if jobIDs := idsOf(jobs); replacements.mustReadFor(jobIDs) {
+				r.queue.UnlockAndSave()
+				replacements.readFor(ctx, jobIDs)
+				s = before // the step is taken again
+				continue
+			}
 			if locked != nil {
 				locked(jobs)
 			}

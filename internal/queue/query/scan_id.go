@@ -16,37 +16,52 @@ import (
 // maxIDLooks bounds how often scanID looks for an id that is passing from one job to the next.
 const maxIDLooks = 10
 
+// errBetweenJobs says that an id's job has just ended, and that the record of its next one is unread.
+var errBetweenJobs = errors.New("the id is between two jobs")
+
 // scanID yields the jobs that have an id at one moment.
 func (r *Reader) scanID(
 	ctx context.Context, query *Query, partitions []*ledger.Partition, locked func([]Job), yield func([]Job, error) bool,
 ) {
-	var catchUps []*CatchUp
-	var found []selection
-	for looks := 1; found == nil; looks++ {
-		catchUps = r.catchUpForID(ctx, query.ID, partitions)
-		if query.Topic != "" || query.Partition != nil {
-			_ = r.ReadReplacements(ctx) // of the other partitions; the error comes again below
-		}
-		var err error
-		found, err = r.selectID(ctx, partitions, query, locked, looks >= maxIDLooks)
-		switch copying, isCopy := r.queue.Host.(ledger.CopyingHost); {
-		case errors.Is(err, ledger.ErrHistoryPending):
-			err = r.queue.AwaitHistory(ctx)
-		case found == nil && err == nil && isCopy && copying.CatchUp(ctx) != nil:
-			looks = maxIDLooks // the next job is out of reach
-		}
-		if err != nil {
-			yield(nil, err)
-			return
-		}
+	found, err := r.findID(ctx, query, partitions, locked)
+	if err != nil {
+		yield(nil, err)
+		return
 	}
-
 	for i, p := range partitions {
 		if len(found[i].jobs) > 0 && !yield(found[i].jobs, nil) {
 			return
 		}
-		if err := p.WrapError(cmp.Or(catchUps[i].result(), found[i].err)); err != nil && !yield(nil, err) {
+		if err := p.WrapError(found[i].err); err != nil && !yield(nil, err) {
 			return
+		}
+	}
+}
+
+// findID returns a selection for each partition. It looks again if the id is between two jobs, or the history has yet to arrive.
+func (r *Reader) findID(ctx context.Context, query *Query, partitions []*ledger.Partition, locked func([]Job)) ([]selection, error) {
+	for looks := 1; ; looks++ {
+		catchUps := r.catchUpForID(ctx, query.ID, partitions)
+		if query.Topic != "" || query.Partition != nil { // a record in another partition may replace the job
+			replacements := unreadReplacements{reader: r}
+			replacements.readFor(ctx, []string{query.ID})
+		}
+
+		found, err := r.selectID(ctx, partitions, query, locked, looks >= maxIDLooks)
+		switch {
+		case errors.Is(err, errBetweenJobs):
+			if copying, isCopy := r.queue.Host.(ledger.CopyingHost); isCopy && copying.CatchUp(ctx) != nil {
+				looks = maxIDLooks // the next job is out of reach
+			}
+		case errors.Is(err, ledger.ErrHistoryPending):
+			if err := r.queue.AwaitHistory(ctx); err != nil {
+				return nil, err
+			}
+		default:
+			for i := range found {
+				found[i].err = cmp.Or(catchUps[i].result(), found[i].err)
+			}
+			return found, err
 		}
 	}
 }
@@ -118,7 +133,7 @@ type selection struct {
 }
 
 // selectID returns a selection for each partition. It holds the lock for all of them, since an id can move between partitions.
-// Unless isLast is set, it returns nil if the id's job has just ended, and the record of its next one is unread.
+// Errors: errBetweenJobs, unless isLast is set; ledger.ErrHistoryPending.
 func (r *Reader) selectID(
 	ctx context.Context, partitions []*ledger.Partition, query *Query, locked func([]Job), isLast bool,
 ) ([]selection, error) {
@@ -134,7 +149,7 @@ func (r *Reader) selectID(
 	defer q.UnlockAndSave()
 	if !isLast && r.ids.HasSuccessor(query.ID) {
 		if isOpen, err := hasOpenJob(q, query.ID); !isOpen && err == nil {
-			return nil, nil
+			return nil, errBetweenJobs
 		}
 	}
 
