@@ -36,7 +36,7 @@ func (o *flowOracle) checkBalance(dead []*flowJob, counts map[string]int) {
 				continue
 			}
 			fate := o.fateOf(j, run, dead)
-			counts["effect: "+string(fate)]++
+			counts["effects ("+string(fate)+")"]++
 			o.require(fate != effectStays, j, "balance: the effect of %s in attempt %d stays", run.call.name, run.attempt)
 		}
 	}

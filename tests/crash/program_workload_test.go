@@ -240,7 +240,8 @@ func (op *flowOperator) useIDAgain() {
 	op.judge(func(o *flowOracle) {
 		dead = slices.DeleteFunc(dead, func(j *flowJob) bool { return j.id == "" || len(o.heldBy(j)) == 0 })
 	})
-	if i := op.r.IntN(6); len(dead) > 0 { // see pickID
+	i := op.r.IntN(6) // see pickID
+	if len(dead) > 0 {
 		id = dead[i%len(dead)].id
 	}
 	op.enqueue(id, false)

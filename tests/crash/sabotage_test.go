@@ -77,8 +77,8 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.CancelCutsStep:     {"TestProgramsAsAModel", "1", "cut"},
 	sabotage.DisplacedNotUndone: {"TestProgramsAsAModel", "1", "balance"},
 	sabotage.OrphanNotUndone:    {"TestProgramsAsAModel", "1", "balance"},
-	sabotage.RoundDropsUndos:    {"TestProgramsAsAModel", "1", "undo"},
-	sabotage.RoundIsNewJob:      {"TestProgramsAsAModel", "1", "undo"},
+	sabotage.RoundDropsUndos:    {"TestProgramsAsAModel", "1", "timeline"},
+	sabotage.RoundIsNewJob:      {"TestProgramsAsAModel", "0", "timeline"},
 
 	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
 	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
