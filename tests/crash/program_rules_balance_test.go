@@ -69,15 +69,17 @@ func (o *flowOracle) fateOf(j *flowJob, run flowEvent, dead []*flowJob) effectFa
 // whyNotUndone returns the exception for an undo that has not succeeded, or effectStays. It follows the undo from each child that may have
 // succeeded to its parent.
 func (o *flowOracle) whyNotUndone(undo *flowJob, dead []*flowJob) effectFate {
+	handedAt := 0 // by when the descendants of j that had the undo have succeeded
 	for j := undo.undoOf; ; j = j.parent {
 		switch {
 		case slices.Contains(dead, j):
 			return effectDead
-		case !undo.callOfUndo().hasToken && !o.hasSucceeded(j) && o.mayBeDismissed(j) && !o.isReplacedWhileAlone(j):
+		case !undo.callOfUndo().hasToken && !o.hasSucceeded(j) && o.mayBeDismissed(j) && !o.isReplacedWhileAlone(j, handedAt):
 			return effectNoToken
 		case o.mayHaveSucceeded(j) && !j.isChild():
 			return effectSucceeded
 		case o.mayHaveSucceeded(j):
+			handedAt = max(handedAt, min(o.events[j].firstAt(finishReturns), o.successSeenAt(j)))
 		case o.mayBeStopped(undo) || o.mayBeDisplaced(undo):
 			return effectUndoCancelled
 		default:
@@ -91,10 +93,11 @@ func (o *flowOracle) retriesOfDead(j *flowJob) []*flowOrder {
 	return o.ordersFor(j, o.events[j].of(jobDies, nil).last().at, orderRetry)
 }
 
-// isReplacedWhileAlone reports whether RunNow has ended a dead job for certain while all later ones of its id were dead too.
-func (o *flowOracle) isReplacedWhileAlone(j *flowJob) bool {
+// isReplacedWhileAlone reports whether RunNow has ended a dead job for certain while all later ones of its id were dead too. The call has
+// to begin after handedAt, since a child that succeeds later runs only the undos with a token.
+func (o *flowOracle) isReplacedWhileAlone(j *flowJob, handedAt int) bool {
 	retries := o.retriesOfDead(j)
-	if len(retries) == 0 || !retries[0].isDone || !slices.Contains(retries[0].dead, j) {
+	if len(retries) == 0 || !retries[0].isDone || !slices.Contains(retries[0].dead, j) || retries[0].from < handedAt {
 		return false
 	}
 	retry := retries[0]
