@@ -151,3 +151,20 @@ func TestRetryAllWaitsForTheHistoryBeforeItJudgesUndos(t *testing.T) {
 		kit.Eq(f, "the undo is enqueued", isUndone.Load(), true)
 	})
 }
+
+func TestRetryAllUndoesAJobWhoseFirstDeathCameBeforeItsUndo(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		isUndone := f.watchUndos()
+		f.log.add(record{id: "a"})
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject})
+		kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
+		first := f.take("0/1")[0]
+		f.noteUndo(first)
+		f.answer(lease.Ack{Lease: first, Type: lease.Reject})
+		f.log.add(record{id: "a"})
+		f.answer(lease.Ack{Lease: f.take("1/1")[0], Type: lease.Reject})
+		kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
+		synctest.Wait()
+		kit.Eq(f, "the undo is enqueued", isUndone.Load(), true)
+	})
+}

@@ -17,8 +17,9 @@ func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcom
 	switch {
 	case job.ID == "":
 	case outcome == jobtable.Died && job.Is(jobtable.HasNotes) && q.MayHaveUndos():
-		// A job that has been dead before keeps the note of its first death, or else stays without one.
-		if totals, err := p.Table.NoteTotals(job.Offset); err == nil && totals.HasUndosOrDescendants() && totals.RevivedAt == 0 {
+		totals, _ := p.Table.NoteTotals(job.Offset) // without the note, IsIdle is careful
+		_, hasDiedBefore, err := p.Table.IsOutdone(job.Offset)
+		if totals.HasUndosOrDescendants() && !hasDiedBefore && err == nil {
 			p.Table.SetOutdone(job.Offset, false)
 		}
 	case outcome == jobtable.Succeeded && q.MayHaveUndos() && HasDead(q):
@@ -53,11 +54,9 @@ func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error)
 	if isOutdone || err != nil {
 		return false, err
 	}
-	if !isKnown { // it has died under 306ef90d, or before the queue's first undo, so the history has to reach back to its first death
-		totals, err := p.Table.NoteTotals(dead.Offset)
-		if err != nil || totals.RevivedAt != 0 || !q.IsKept(dead.Time, q.Settings.KeepFinished) {
-			return false, err
-		}
+	// If it has died under 306ef90d, or before the queue's first undo, the history has to reach back to its death.
+	if !isKnown && !q.IsKept(dead.Time, q.Settings.KeepFinished) {
+		return false, nil
 	}
 	// A keeper of 306ef90d may have run the queue in between, and changes no such note.
 	hasSucceeded, err := r.hasSucceededSince(dead.ID, dead.Time)

@@ -49,7 +49,7 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	return v, nil
 }
 
-// SetOutdone says whether another job of its id has succeeded since the job at an offset first died.
+// SetOutdone says whether another job of its id has succeeded since the job at an offset first died with undos or descendants.
 func (t *Table) SetOutdone(offset int64, isOutdone bool) {
 	var value []byte
 	if isOutdone {
