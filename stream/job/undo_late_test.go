@@ -125,6 +125,26 @@ func TestFirstUndoOfAQueueComesFromAnOrphan(t *testing.T) {
 	}
 }
 
+// The children pass to the grandparent, so the history cannot say how their parent has ended.
+func TestFirstUndoOfAQueueComesFromTheOrphanOfAChild(t *testing.T) {
+	for name, stop := range map[string]func(r *rig){
+		"cancelled": func(r *rig) { r.cancel(stream.JobFilter{ID: "group"}, 1) },
+		"replaced":  func(r *rig) { r.replace("group") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				r.handleRefunds()
+				r.enqueue("order")
+				r.run(r.booking(map[string][]string{"order": {"group"}, "group": {"a"}}))
+				kit.Advance(time.Second)
+				stop(r)
+				kit.Advance(time.Minute)
+				r.wantUndone("a")
+			})
+		})
+	}
+}
+
 // replace gives an id a job with the arguments "new".
 func (r *rig) replace(id string) {
 	kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID(id), stream.Replace(0)))(r)
@@ -138,21 +158,32 @@ func (r *rig) skipUndos(change backend.Change, id string) {
 // The old handler goes on for a minute, and the next job of its id starts at once, since no undo is left to run.
 func TestNextJobWaitsOnlyForUndos(t *testing.T) {
 	for name, c := range map[string]struct {
-		begin func(r *rig, ctx ctxType) error
-		stop  func(r *rig)
+		begin   func(r *rig, ctx ctxType) error
+		stop    func(r *rig)
+		isChild bool
 	}{
 		"a parent in a queue without undos": {
-			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {},
+			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {}, false,
+		},
+		"a child with children in a queue without undos": {
+			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {}, true,
 		},
 		"a tree of one job whose undos are skipped": {
 			func(r *rig, ctx ctxType) error { return r.undo(ctx, "release", "a") },
-			func(r *rig) { r.skipUndos(backend.CancelTreeWithoutUndo, "order") },
+			func(r *rig) { r.skipUndos(backend.CancelTreeWithoutUndo, "order") }, false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, job.Config{Workers: 4}, func(r *rig) {
-				r.enqueue("order")
+				if c.isChild {
+					r.enqueue("top")
+				} else {
+					r.enqueue("order")
+				}
 				r.run(func(ctx ctxType, j *textJob) error {
+					if j.ID == "top" {
+						return errOf(job.All[struct{}](ctx, "all", r.child("order")))
+					}
 					if j.Args == "new" {
 						r.record("new")
 						return nil

@@ -35,7 +35,7 @@ func (o *Operator) CountUndoing(ctx context.Context, from ledger.Place) (jobs in
 			from.Offset = ending.Offset + 1
 			totals, err := p.Table.NoteTotals(ending.Offset)
 			verdict, _, verdictErr := p.Table.Verdict(ending.Offset)
-			if totals.Undos > 0 && (!ending.SkipsUndo || verdict.Runs == jobtable.UndosWithToken) {
+			if totals.Undos > 0 && (!ending.SkipsUndo || verdict.Runs != jobtable.NoUndos) {
 				jobs++
 			}
 			return cmp.Or(err, verdictErr)

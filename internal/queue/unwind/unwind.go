@@ -7,7 +7,7 @@
 //  4. Its report goes on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
 // A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos
-// need one. Deadlines are here too, since they cancel a tree (deadline.go).
+// need one; see also hidesItsEnd. Deadlines are here too, since they cancel a tree (deadline.go).
 //
 // The package owns the endings, verdicts, deadlines and undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
 // lock, unless it says otherwise.
@@ -82,7 +82,7 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	}
 	if v, ok := verdictAfter(old, job, e); ok {
 		_, hasEnding, _ := p.Table.Ending(job.Offset)
-		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); isNeeded && !hasEnding {
+		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); !hasEnding && (isNeeded || hidesItsEnd(p, job)) {
 			u.enforce(p, job.Offset, v, jobtable.End{})
 		}
 		return
@@ -101,7 +101,28 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	}
 	if order, isNeeded := neededOrder(p, job.Offset, order); isNeeded {
 		u.order(p, job, order, "")
+	} else if hidesItsEnd(p, job) && !job.MayStillSucceed() {
+		v := runAll
+		v.Outcome = cmp.Or(rules.OutcomeOf(old, job, e), rules.EndInWork(job).Outcome)
+		v.ID = job.ID
+		if _, hasEnding, _ := p.Table.Ending(job.Offset); !hasEnding {
+			u.enforce(p, job.Offset, v, jobtable.End{})
+		}
 	}
+}
+
+// maxEarlyVerdicts bounds what a queue without undos does for one job, in case a descendant notes the first.
+const maxEarlyVerdicts = 1000
+
+// hidesItsEnd reports whether a job has to give its descendants a verdict even in a queue without undos. Those of a child pass to its
+// parent, so they cannot ask the history later how it has ended.
+func hidesItsEnd(p *ledger.Partition, job *jobtable.Job) bool {
+	if !job.Is(jobtable.IsChild) {
+		return false
+	}
+	totals, _ := p.Table.NoteTotals(job.Offset) // neededOrder has read them
+	descendants := totals.Children + totals.Heirs
+	return 0 < descendants && descendants <= maxEarlyVerdicts
 }
 
 // neededOrder returns as much of an order as needs an ending of the job at an offset. That is all of it if the totals cannot be read.

@@ -66,7 +66,8 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 // enforce gives a finished job an ending that carries out a verdict. end is zero while the job's report has yet to come.
 func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
 	// A keeper of 306ef90d knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
-	e := jobtable.Ending{Offset: offset, ID: v.ID, SkipsUndo: v.Runs != jobtable.AllUndos, Stage: jobtable.AwaitChildren, End: end}
+	e := jobtable.Ending{Offset: offset, ID: v.ID, Stage: jobtable.AwaitChildren, End: end}
+	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, it so holds no id
 	if end.Outcome == jobtable.Succeeded {
 		e.Outcome = jobtable.WasCancelled
 	}
