@@ -19,22 +19,26 @@ const (
 )
 
 // makeOldRecoveryDir creates the directory oldRecovery at dir.
-func makeOldRecoveryDir(t *testing.T, dir string) {
+func makeOldRecoveryDir(t *testing.T, dir string) { makeFlowsDir(t, dir, storedflows.Fill) }
+
+func makeFlowsDir(t *testing.T, dir string, fill func(*testing.T, stream.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		live := t.TempDir()
 		eng := openAt(t, live, stream.Options{MinFree: -1})
 		defer func() { kit.Check(t, eng.Close()) }()
-		storedflows.Fill(t, eng)
+		fill(t, eng)
 		kit.Check(t, livedir.Copy(dir, live))
 	})
 }
 
 // openOldRecovery runs the jobs of the directory oldRecovery.
-func openOldRecovery(t *testing.T, dir string) {
+func openOldRecovery(t *testing.T, dir string) { openFlowsDir(t, dir, storedflows.Check) }
+
+func openFlowsDir(t *testing.T, dir string, check func(*testing.T, stream.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Minute)
 		eng := openAt(t, dir, stream.Options{MinFree: -1})
 		defer func() { kit.Check(t, eng.Close()) }()
-		storedflows.Check(t, eng)
+		check(t, eng)
 	})
 }

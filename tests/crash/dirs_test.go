@@ -133,6 +133,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithSubscriptions {
 			t.Run(version+"/"+oldSubscriptions, func(t *testing.T) { openOldSubscriptions(t, filepath.Join(home, oldSubscriptions)) })
 		}
+		if numberOfArchive(t, version) >= firstWithSagas {
+			t.Run(version+"/"+oldSagas, func(t *testing.T) { openOldSagas(t, filepath.Join(home, oldSagas)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -309,6 +312,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldKindsDir(t, filepath.Join(home, oldKinds))
 	makeOldAdditionsDir(t, filepath.Join(home, oldAdditions))
 	makeOldSubscriptionsDir(t, filepath.Join(home, oldSubscriptions))
+	makeOldSagasDir(t, filepath.Join(home, oldSagas))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

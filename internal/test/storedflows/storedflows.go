@@ -52,6 +52,7 @@ func start(t *testing.T, c stream.Client, isFilling bool) (p *program, stop func
 	p.flows = kit.Must(job.Open(t.Context(), c, flows))(t)
 	p.calls = kit.Must(job.Open(t.Context(), c, calls))(t)
 	flow.Handle(p.flows, p.handle)
+	saga.Handle(p.flows, p.handleSaga)
 	call.Handle(p.calls, func(_ context.Context, j *job.Job[string]) error { return p.haveEffect("call of " + j.Args) })
 
 	var running sync.WaitGroup

@@ -28,6 +28,7 @@ var sampleConfig = stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time
 func writeSample(r *rig) {
 	flows := r.connect()
 	storedflows.Fill(r.T, flows.Client)
+	storedflows.FillSagas(r.T, flows.Client)
 	r.ok(flows.Close())
 
 	r.tuning.RewriteBytes = 1
@@ -94,7 +95,7 @@ func TestStoredQueues(t *testing.T) {
 			image := kit.Must(gzip.NewReader(bytes.NewReader(kit.Must(os.ReadFile(sample))(r))))(r)
 			r.restartOn(kit.Must(vfs.LoadSim(image))(r))
 			in := r.open(sampleConfig)
-			hasExtract := filepath.Base(sample) == "v4-extracts.gz"
+			hasExtract := filepath.Base(sample) >= "v4"
 			kit.Eq(r, "it has begun at an extract", r.log.Count("the history of the queue has been read") > 0, hasExtract)
 			r.produce(job("done"))
 			hasSuccession := filepath.Base(sample) != "v1.gz"
@@ -116,6 +117,9 @@ func TestStoredQueues(t *testing.T) {
 				r.ok(in.Close())
 				time.Sleep(time.Minute)
 				storedflows.Check(r.T, r.connect().Client)
+			}
+			if filepath.Base(sample) >= "v5" {
+				storedflows.CheckSagas(r.T, r.connect().Client)
 			}
 		})
 	}
