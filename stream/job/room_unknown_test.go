@@ -1,12 +1,15 @@
 package job
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -30,5 +33,28 @@ func TestStoreWaitsForTheEndOfTheLastTransaction(t *testing.T) {
 			err, results = results[0], results[1:]
 			return err
 		}))
+	})
+}
+
+// fullAtFirst is an attempt whose disk has no room for the first call of Continue.
+type fullAtFirst struct {
+	jobCopy
+	calls int
+}
+
+func (f *fullAtFirst) Continue(context.Context, jobtable.Round) error {
+	if f.calls++; f.calls == 1 {
+		return stream.ErrDiskFull
+	}
+	return nil
+}
+
+func TestContinueWaitsForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &stream.Delivery{}
+		full := &fullAtFirst{}
+		hidden.Of(d).Bind(d, "jobs", full)
+		kit.Check(t, (&Job[int]{Delivery: d}).Continue(t.Context(), 1))
+		kit.Eq(t, "calls", full.calls, 2)
 	})
 }

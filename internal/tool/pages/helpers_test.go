@@ -98,11 +98,11 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 	case "all":
 		_, err = job.All[struct{}](ctx, "parts", inner("sleep:idle"), inner(name))
 	case "need":
-		var outcomes []job.Outcome[struct{}]
-		outcomes, err = job.All[struct{}](ctx, "parts", inner(name), inner(name))
-		if err == nil && cmp.Or(outcomes[0].Err, outcomes[1].Err) != nil {
-			err = stream.Reject(errors.New("a part is missing"))
-		}
+		err = needAll(ctx, inner(name), inner(name))
+	case "named":
+		err = needAll(ctx, kit.Must(script.Record(s.queue, name, stream.JobID("child")))(s.t))
+	case "single":
+		_, err = job.Try(ctx, name, job.Retry{MaxAttempts: 1}, func(ctx context.Context) (string, error) { return "done", s.step(ctx, name) })
 	case "many":
 		children := slices.Repeat([]stream.Record{inner(name)}, 210)
 		if strings.Contains(name, "broken") {
@@ -122,6 +122,15 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 		err = stream.Reject(errors.New(name))
 	case "fail":
 		err = errors.New(name)
+	}
+	return err
+}
+
+// needAll rejects its job unless all children succeed.
+func needAll(ctx context.Context, children ...stream.Record) error {
+	outcomes, err := job.All[struct{}](ctx, "parts", children...)
+	if slices.ContainsFunc(outcomes, func(o job.Outcome[struct{}]) bool { return o.Err != nil }) {
+		return stream.Reject(errors.New("a part is missing"))
 	}
 	return err
 }

@@ -186,11 +186,12 @@ func TestQuestionsWarnOfWhatFollows(t *testing.T) {
 
 func TestRetryOfAStepNamesWhatHasRunSince(t *testing.T) {
 	eachShop(t, stream.QueueConfig{}, func(s *shop) {
-		order := s.start("order", "step:quote finally:broken+step:mail+step:book")
+		order := s.start("order", "single:quote finally:broken+step:mail+step:book")
 		s.sees(order+"&change=run", "Retry the step instead.")
 		s.sees(order+"&change=rewind&name=broken", `"broken", "mail", "book". That is 3 steps.`)
 		question := s.linkTo(order, "Retry the step")
 		s.sees(question, `The step "broken" gets new attempts with its old token`, `gone on with 2 calls: "mail", "book".`)
+		kit.Eq(s.t, "it names a step that has succeeded in its last attempt", strings.Contains(s.get(question), "quote"), false)
 		kit.Contains(s.t, s.confirm(question), "tries the step again", "change broken step retried")
 		s.requireCalls("quote", "broken", "mail", "book", "broken")
 
@@ -242,6 +243,11 @@ func TestRunNowOffersTheDeadDescendants(t *testing.T) {
 		question := s.linkTo(order+"&change=run", "Run its dead descendants too")
 		s.sees(question, "The job and 6 dead descendants begin again")
 		kit.Contains(s.t, s.confirm(question), "7 jobs can run now.", "This job succeeded")
+
+		twin := s.start("twin", "named:step:broken")
+		s.sees(twin+"&change=run", "It has 1 dead descendant")
+		s.start("child", "sleep:nap")
+		kit.Eq(s.t, "offer of a child whose id is taken", s.linkTo(twin+"&change=run", "Run its dead descendants too"), "")
 
 		alone := s.start("alone", "step:broken")
 		kit.Eq(s.t, "offer", s.linkTo(alone+"&change=run", "Run its dead descendants too"), "")
