@@ -423,7 +423,8 @@ func TestRoundBeginsWithoutTheCountsOfTheLast(t *testing.T) {
 			if _, err := job.All[int](ctx, "all", r.squareOf(2)); err != nil {
 				return err
 			}
-			if r.record("cut"); r.count("cut") == 1 {
+			r.record("cut")
+			if r.count("cut") == 1 {
 				<-ctx.Done()
 				return ctx.Err()
 			}

@@ -233,7 +233,8 @@ func TestMessageOfADeadJobStartsNoneLater(t *testing.T) {
 		r.enqueue("chat")
 		r.postOrStart("chat", "1", "approval")
 		r.run(func(_ ctxType, j *textJob) error {
-			if r.record(j.Args); r.count("chat") == 1 {
+			r.record(j.Args)
+			if r.count("chat") == 1 {
 				return stream.Reject(errBroken)
 			}
 			return nil

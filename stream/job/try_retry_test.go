@@ -112,7 +112,8 @@ func TestRetryStepIgnoresTheErrorOfAChild(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.enqueue("parent")
 		r.run(func(ctx ctxType, j *textJob) error {
-			if _, err := r.try(ctx, "pay", once, failFirst(9)); j.ID == "child" {
+			_, err := r.try(ctx, "pay", once, failFirst(9))
+			if j.ID == "child" {
 				return err
 			}
 			outcomes, err := job.All[struct{}](ctx, "all", r.child("child"))
