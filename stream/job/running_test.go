@@ -251,3 +251,34 @@ func TestUndoInAGroupHasOnlyItsOwnToken(t *testing.T) {
 		kit.Eq(r, "starts and ends of undos", len(r.events), 2*20)
 	})
 }
+
+// The step needs what the other branch waits for, so the two hold each other until the attempt's time is over.
+func TestStepThatNeedsAWaitingBranchStillEnds(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{MaxRunTime: 2 * time.Minute}}, func(r *rig) {
+		r.enqueue("a")
+		r.run(func(ctx ctxType, _ *textJob) error {
+			approved := make(chan struct{})
+			await := func(ctx ctxType) error {
+				time.Sleep(time.Second) // the step has begun
+				_, err := job.Await[string](ctx, "approval", 0)
+				if err == nil {
+					close(approved)
+				}
+				return err
+			}
+			pay := func(ctx ctxType, _ int) error {
+				select {
+				case <-approved:
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+			return inGroup(ctx, await, r.branch("pay", job.Retry{MaxAttempts: 2}, pay))
+		})
+		kit.Advance(5 * time.Second)
+		kit.Check(r, job.Signal(r.Context(), r.q, "a", "approval", "ann"))
+		kit.Advance(3 * time.Minute)
+		r.wantJob("a", stream.JobFinished, 1, "")
+	})
+}
