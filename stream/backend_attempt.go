@@ -118,6 +118,7 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 }
 
 func (a *engineAttempt) Continue(ctx context.Context, round jobtable.Round) error {
+	a.observeContinue()
 	commit, err := a.lease.Continue(ctx, round)
 	if err != nil {
 		return err

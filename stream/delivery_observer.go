@@ -7,6 +7,8 @@ type jobCallObserver interface {
 	// before their transaction's commit begins, if it comes to that, and even after the call has returned. returned gets the
 	// call's error.
 	ObserveJobCall(queue string, d *Delivery, isFinish bool, records []Record) (committing func([]Result), returned func(error))
+	// ObserveContinue is called before Job.Continue of package job has any effect.
+	ObserveContinue(queue string, d *Delivery)
 }
 
 // observedCall is what the observers want to hear of one call. It is empty in an ordinary engine.
@@ -22,6 +24,12 @@ func (a *engineAttempt) observe(isFinish bool, records []Record) (o observedCall
 		o.onReturned = append(o.onReturned, returned)
 	}
 	return o
+}
+
+func (a *engineAttempt) observeContinue() {
+	for _, observer := range a.queue.engine.b.Injection.JobObservers() {
+		observer.(jobCallObserver).ObserveContinue(a.queue.config.Group, &a.delivery)
+	}
 }
 
 func (o observedCall) committing(results []Result) {

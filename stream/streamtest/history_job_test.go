@@ -116,6 +116,45 @@ func TestTortureOfAWorkflow(t *testing.T) {
 	streamtest.Torture(t, kit.Rounds(5, 300), workload, check, streamtest.WithFaults())
 }
 
+// A round has another value than its record, and may start, like the next job of its key, while the last handler still runs.
+func TestTortureOfRounds(t *testing.T) {
+	const rounds = 3
+	counter := job.Kind[int]{Name: "counter", Key: func(int) string { return "ann" }}
+	ids := []string{"a", "b"}
+	workload := func(t *streamtest.Trial[int], c stream.Client) error {
+		ctx := t.Context()
+		if _, err := c.Admin().EnsureTopic(ctx, "ended", stream.TopicConfig{}); err != nil {
+			return err
+		}
+		q, err := job.Open(ctx, c, job.Config{
+			Name: "loops", Workers: 3, KeepRecords: true, Queue: stream.QueueConfig{PerKey: 1, DedupWindow: time.Hour},
+		})
+		if err != nil {
+			return err
+		}
+		counter.Handle(q, func(ctx context.Context, j *job.Job[int]) error {
+			defer time.Sleep(time.Second)
+			if j.Args < rounds {
+				return j.Continue(ctx, j.Args+1)
+			}
+			return j.Finish(ctx, nil, stream.Record{Topic: "ended", Value: []byte(j.ID)})
+		})
+		for _, id := range ids {
+			if _, err := counter.Enqueue(ctx, q, 1, stream.JobID(id)); err != nil {
+				return err
+			}
+		}
+		return q.Run(ctx)
+	}
+	check := func(t *streamtest.Trial[int], c stream.Client, _ *int) {
+		t.Resume()
+		t.Expect(streamtest.AtLeastOnce("loops"), streamtest.NoDuplicates("ended"))
+		kit.Eq(t, "ended", len(streamtest.ReadAll(t, c, "ended")), len(ids))
+	}
+	streamtest.Torture(t, kit.Rounds(5, 300), workload, check)
+	streamtest.Torture(t, kit.Rounds(5, 300), workload, check, streamtest.WithFaults())
+}
+
 // jobRig is a recorded queue "q" with a PerKey of 1 on the topic "t".
 type jobRig struct {
 	*testing.T

@@ -21,7 +21,7 @@ func (c *checker) checkable(d *delivery) bool {
 // inLog reports whether the log still has the record that d delivered.
 func (c *checker) inLog(d *delivery) bool {
 	r := c.log.at(d.position)
-	return c.checkable(d) && r != nil && r.content == d.content && r.epoch == d.epoch
+	return c.checkable(d) && r != nil && d.content.comesFrom(r.content) && r.epoch == d.epoch
 }
 
 // checkDeliveries checks that readers got the records of the log, in order and without a gap.

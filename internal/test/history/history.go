@@ -22,6 +22,7 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -130,6 +131,7 @@ type content struct {
 	noKey, tombstone    bool
 	id                  string
 	replaces            bool
+	isRound             bool  // the job has continued, so its value and headers are not those in the log
 	notBefore           int64 // ms; 0: none
 }
 
@@ -144,6 +146,8 @@ func contentOf(r *stream.Record) content {
 			continue
 		case stream.HeaderJobID:
 			c.id = string(h.Value)
+		case records.HeaderRound:
+			c.isRound = true
 		case stream.HeaderReplace:
 			c.replaces = true
 		case stream.HeaderDue:
@@ -153,6 +157,11 @@ func contentOf(r *stream.Record) content {
 	}
 	c.headers = string(headers)
 	return c
+}
+
+// comesFrom reports whether a reader may get c for a record of the log.
+func (c content) comesFrom(record content) bool {
+	return c == record || c.isRound && c.key == record.key && c.id == record.id
 }
 
 func (c content) String() string {

@@ -14,8 +14,8 @@ type finish struct {
 	returned tick // never if the process has died first
 }
 
-// jobObserver hears from an engine of the calls of Delivery.Finish and Delivery.Save, which no wrapper sees. Each call is
-// recorded as a transaction of its own, although the engine commits several together.
+// jobObserver hears from an engine of the calls of Delivery.Finish, Delivery.Save and Job.Continue, which no wrapper sees. Each of the
+// first two is recorded as a transaction of its own, although the engine commits several together.
 type jobObserver struct {
 	session *Session // for a delivery that cannot be traced to a recorded queue
 }
@@ -60,6 +60,18 @@ func (o jobObserver) ObserveJobCall(
 		})
 	}
 	return committing, returned
+}
+
+// ObserveContinue implements the observer of package stream. The next round, and the next job of the key, may start before the handler
+// returns.
+func (o jobObserver) ObserveContinue(queue string, d *stream.Delivery) {
+	h := o.session.history
+	h.note(func(tick) {
+		if g := h.groups[queue]; g != nil {
+			g.endLease(d)
+			entry(&g.jobs, positionOf(&d.Record)).hasSuspended = true
+		}
+	})
 }
 
 // sessionOf returns the session whose worker has got a delivery, and its lease if that is known.
