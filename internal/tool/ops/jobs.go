@@ -178,7 +178,7 @@ type JobsChanged struct {
 	Executed bool `json:"executed"`
 	// StillWaiting counts those among the jobs of RunJobsNow that go on waiting; see Job.IgnoresRunNow.
 	StillWaiting int `json:"still_waiting,omitzero"`
-	// Repeats counts the ids of its dead jobs for which a later job has succeeded. MayHaveMoreRepeats says that not all were checked.
+	// Repeats counts the ids of its dead jobs for which another job has succeeded since. MayHaveMoreRepeats says that not all were checked.
 	Repeats            int  `json:"repeats,omitzero"`
 	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
 	// MayRunUndos says that it selects dead workflows with ids, in a queue whose jobs have undos.
@@ -237,6 +237,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	var failed failures
 	byState := map[stream.JobState]int{}
 	mayGiveWay := false
+	passedSteps := 0
 	for job, err := range jobs.List(ctx, f) {
 		if err != nil {
 			failed.add(err)
@@ -246,6 +247,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 			sums.StillWaiting++
 		} else {
 			byState[job.State]++
+		}
+		if c.revives && new(jobOf(&job)).needsStepRetry() {
+			passedSteps++
 		}
 		mayGiveWay = mayGiveWay || job.State == stream.JobDead && job.ID != "" && job.HasNotes
 		sums.Jobs++
@@ -259,6 +263,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	}
 	if len(counts) > 0 && ctx.Err() == nil {
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
+	}
+	if passedSteps > 0 {
+		o.Notef("%s had gone on after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
 	}
 	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
 		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)

@@ -134,7 +134,10 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 	}
 	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
 	if req.Action.revives() && isRepeat(ctx, r.jobs(r.queue), &job.Job, r.info.DedupWindow, r.now()) {
-		r.effectf("A later job of its id has succeeded, so the work is done twice.")
+		r.effectf("Another job of its id has succeeded since, so the work is done twice.")
+	}
+	if req.Action.revives() && r.hasDeadTwin(ctx) {
+		r.effectf("Another job of its id is dead too. Bring back only one of them, and cancel the other.")
 	}
 	apply, err := prepare(r, ctx)
 	return r.result, apply, err
@@ -227,6 +230,8 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		r.effectf("The job begins again with its first attempt. Steps that have succeeded do not run again.")
 		if job.needsStepRetry() {
 			r.effectf("Nor does the step that it has died of, so it is likely to die again. Retry the step instead.")
+		} else if call := job.lastCall(); job.HasDiedOfStep() && call != nil && call.Outcome != jobtable.OutcomeFailed {
+			r.effectf("If the handler had gone on after the step that it has died of, that does not run again either. Then retry the step instead.")
 		}
 		r.offerDescendants(ctx)
 	default:

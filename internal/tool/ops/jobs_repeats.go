@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A dead job frees its id. If a later job of that id has succeeded, bringing the dead one back does the work a second time.
+// A dead job frees its id. If another job of that id has succeeded since, bringing the dead one back does the work a second time.
 
-// isRepeat reports whether RunNow would bring a dead job back although a later job of its id has succeeded. It is false if that cannot
-// be read.
+// isRepeat reports whether RunNow would bring a dead job back although another job of its id has succeeded since it died. That may be
+// an older one that was brought back. It is false if the history cannot be read.
 func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow time.Duration, now time.Time) bool {
 	if dead.State != stream.JobDead || dead.ID == "" || dead.Ended == nil {
 		return false
@@ -24,7 +24,7 @@ func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow tim
 			break
 		}
 		isEarlier := later.Topic == dead.Topic && later.Partition == dead.Record.Partition && later.Offset < dead.Record.Offset
-		if later.Outcome != stream.JobAccepted || isEarlier {
+		if later.Outcome != stream.JobAccepted || isEarlier && later.Ended.UnixMilli() == *dead.Ended {
 			continue
 		}
 		if now.Sub(later.Ended) < dedupWindow { // it still blocks the id
@@ -39,6 +39,19 @@ func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow tim
 	}
 	holder, err := jobs.Get(ctx, string(dead.ID))
 	return err == nil && holder.Outcome != 0 // an open job would block the id
+}
+
+// hasDeadTwin reports whether the job is one of several dead ones of its id.
+func (r *repair) hasDeadTwin(ctx context.Context) bool {
+	if r.job.State != stream.JobDead || r.job.ID == "" {
+		return false
+	}
+	for other, err := range r.jobs(r.queue).List(ctx, stream.JobFilter{ID: string(r.job.ID), States: onlyDead}) {
+		if err == nil && placeOf(&other) != r.job.Ref().place() {
+			return true
+		}
+	}
+	return false
 }
 
 // repeatsTime bounds the lookups of countRepeats, which makes one for each dead job with an id.
@@ -67,11 +80,11 @@ func countRepeats(ctx context.Context, b backendClient, queue Text, f stream.Job
 		}
 	}
 	if len(isCounted) > 0 {
-		o.Notef("a later job has succeeded for %s of the dead jobs, such as %s, so that work is done twice; "+
+		o.Notef("another job has succeeded since for %s of the dead jobs, such as %s, so that work is done twice; "+
 			"cancel such a job instead, with cancel-job --skip-undos unless its undos go by a token", count(len(isCounted), "id"), quoted(first))
 	}
 	if ctx.Err() != nil {
-		o.Notef("not all dead jobs could be checked for a later job of their id that has succeeded")
+		o.Notef("not all dead jobs could be checked for another job of their id that has succeeded")
 	}
 	return len(isCounted), ctx.Err() != nil
 }

@@ -250,8 +250,12 @@ func (s summarizer) withoutCall(ctx context.Context, job *tracedJob) Sentence {
 	if earlier := s.earlierJobBeingUndone(ctx, job); earlier != nil {
 		return say("waits for the undos of the earlier job ").then(s.which(ctx, earlier))
 	}
+	if job.ID != "" && job.Kind() != nil && job.Started == nil && job.last(jobtable.EventAttempt) == nil { // so it cannot have suspended itself
+		return say("waits until an earlier job of its id has been undone. The history does not have that job, " +
+			"so look for its undo among the dead and the retrying jobs")
+	}
 	sentence := say("is suspended until a signal wakes it")
-	if job.ID != "" && s.info.KeepFinished == 0 { // only the history could tell
+	if job.ID != "" { // that job may have left the history
 		sentence = sentence.words(", or until an earlier job of its id has been undone")
 	}
 	if job.Due == nil {

@@ -84,4 +84,9 @@ func (c recordCounter) shift(at, n int64) (int64, error) {
 }
 
 // count returns a number with its noun, such as "1,200 records".
-func count[N int | int64](n N, noun string) string { return english.Plural(int(n), noun, "") }
+func count[N int | int64](n N, noun string) string {
+	if noun == "undo" {
+		return english.Plural(int(n), noun, "undos") // and not "undoes"
+	}
+	return english.Plural(int(n), noun, "")
+}

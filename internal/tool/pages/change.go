@@ -170,10 +170,10 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 func repeatsWarning(sums ops.JobsChanged) string {
 	switch {
 	case sums.Repeats > 0:
-		return fmt.Sprintf("A later job has succeeded for %s of these dead jobs, so that work is done twice. "+
+		return fmt.Sprintf("Another job has succeeded since for %s of these dead jobs, so that work is done twice. "+
 			"Cancel such a job instead, and drop its undos unless they go by a token.", formatCount(sums.Repeats, "id"))
 	case sums.MayHaveMoreRepeats:
-		return "Not all dead jobs could be checked. If a later job of the same id has succeeded, that work is done twice."
+		return "Not all dead jobs could be checked. If another job of the same id has succeeded since, that work is done twice."
 	}
 	return ""
 }

@@ -118,6 +118,8 @@ func (s *shop) call(ctx context.Context, verb, name string) (err error) {
 			verb, name, _ := strings.Cut(call, ":")
 			err = cmp.Or(err, s.call(ctx, verb, name))
 		}
+	case "blame":
+		err = stream.Reject(s.call(ctx, "finally", name))
 	case "reject":
 		err = stream.Reject(errors.New(name))
 	case "fail":

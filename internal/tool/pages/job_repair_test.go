@@ -268,10 +268,10 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 		first := s.start("order", "undo:refund step:pay step:broken")
 		s.start("order", "step:pay step:ship")
 		for _, change := range []string{"run", "retry-step", "rewind&name=broken"} {
-			s.sees(first+"&change="+change, "A later job of its id has succeeded, so the work is done twice.")
+			s.sees(first+"&change="+change, "Another job of its id has succeeded since, so the work is done twice.")
 		}
 		s.sees(first+"&change=cancel", "An undo that goes by the id, and not by a token, reverses the work of that job.")
-		s.sees(all, "A later job has succeeded for 1 id of these dead jobs", "drop its undos unless they go by a token", "its undos may run")
+		s.sees(all, "Another job has succeeded since for 1 id of these dead jobs", "drop its undos unless they go by a token", "its undos may run")
 
 		var notes noteList
 		target := ops.InProgram(s.client, &notes)
@@ -280,8 +280,32 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 			kit.Eq(s.t, "jobs and repeats", fmt.Sprint(changed.Jobs, changed.Repeats), "1 1")
 			return nil
 		}))
-		kit.Contains(s.t, strings.Join(notes, " "), `a later job has succeeded for 1 id of the dead jobs, such as "order"`,
+		kit.Contains(s.t, strings.Join(notes, " "), `another job has succeeded since for 1 id of the dead jobs, such as "order"`,
 			"--skip-undos unless its undos go by a token", "its undos may run")
+	})
+}
+
+// The page groups dead jobs by their errors, so two of one id may be brought back one after the other.
+func TestRunNowWarnsOfAnOlderJobThatHasComeBack(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		older := s.start("order", "step:once") + "&change=run"
+		newer := s.start("order", "step:broken") + "&change=run"
+		s.sees(older, "Another job of its id is dead too.")
+		s.start("other", "step:pay step:ship") // the step "once" succeeds from the fifth call on
+		s.confirm(older)
+		s.sees(newer, "Another job of its id has succeeded since, so the work is done twice.")
+		kit.Eq(s.t, "a word of a dead job", strings.Contains(s.get(newer), "dead too"), false)
+	})
+}
+
+func TestRunNowSaysThatItDoesNotRetryAPassedStep(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.sees(s.start("rejected", "blame:broken+step:pay")+"&change=run", "Then retry the step instead.")
+		s.start("payroll", "finally:broken+step:pay")
+		var notes noteList
+		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), ops.InProgram(s.client, &notes), ops.JobRequest{Group: "q", ID: "payroll"},
+			func(ops.JobsChanged) error { return nil }))
+		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job had gone on after the step", "retry-step")
 	})
 }
 

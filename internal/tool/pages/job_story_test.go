@@ -47,8 +47,9 @@ func TestSentenceNamesTheRate(t *testing.T) {
 // A dead undo holds back the others, and the next job of the id. Without a history, the cancelled job has a screen all the same.
 func TestSentenceFollowsUndos(t *testing.T) {
 	for keep, ofNext := range map[time.Duration]string{
-		0:  "This job waits for the undos of the earlier job order, which was cancelled ",
-		-1: "or until an earlier job of its id has been undone",
+		0:           "This job waits for the undos of the earlier job order, which was cancelled ",
+		-1:          "This job waits until an earlier job of its id has been undone. The history does not have that job",
+		time.Minute: "This job waits until an earlier job of its id has been undone. The history does not have that job",
 	} {
 		eachShop(t, stream.QueueConfig{KeepFinished: keep}, func(s *shop) {
 			first := s.start("order", "undo:restock step:reserve undo:broken step:pay sleep:nap")
@@ -56,6 +57,7 @@ func TestSentenceFollowsUndos(t *testing.T) {
 			kit.Must(s.queue.Jobs().Cancel(s.t.Context(), stream.JobFilter{ID: "order"}))(s.t)
 			settle()
 			s.sees(first, "and has 1 undo held back by the undo broken, which died ", "after 1 attempt: declined", "sleep nap abandoned")
+			time.Sleep(time.Hour)
 			s.sees(s.start("order", "step:pay"), ofNext)
 			s.sees(s.linkTo("?queue=q&state=dead", "Cancel"), "It is an undo", `held back run: "restock"`)
 		})
