@@ -22,7 +22,7 @@ import (
 //   - Success, a next round from Finish, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its
 //     parent. If that has been cancelled or replaced meanwhile, they run at once. The next job of the parent's id may be running
 //     or done by then, so the undos of a child need a Token.
-//   - stream.Jobs.RunNow brings back only the last dead job of an id. It replaces the earlier ones, whose undos run first. If a later
+//   - Of the dead jobs of an id that it selects, stream.Jobs.RunNow brings back the last. It replaces the others, whose undos run first. If a later
 //     job of the id is open or may have succeeded, an undo could reverse that one's work. Then only those run that have a token: their
 //     record contains one, or the handler's own goroutine has called Token since its last Undo. So never note an undo that goes by the
 //     id right after a call of Token. The children of such a job that succeed later also run only the undos with a token.
