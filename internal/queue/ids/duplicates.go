@@ -83,7 +83,14 @@ func (r *Registry) IsDuplicate(p *ledger.Partition, id string, rec *records.Reco
 			return false, err
 		}
 	}
-	return false, nil
+	if rec == nil { // the caller has had the queue read its partitions
+		return false, nil
+	}
+	holder, isHeld := r.unreadHolder(p, id)
+	if isHeld {
+		r.core.NoteDuplicate(id, p.Key(rec.Offset), holder)
+	}
+	return isHeld, nil
 }
 
 // forget frees an id for its next job. It need not block earlier records any more, since that job does so.

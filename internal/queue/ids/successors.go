@@ -2,6 +2,7 @@ package ids
 
 import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
@@ -12,6 +13,40 @@ import (
 func (r *Registry) IsAnnounced(id string) bool {
 	r.LoadSuccessors()
 	return r.lines.IsAnnounced(id)
+}
+
+// unreadHolder returns the place of a successor that has an id already, though the queue has not read it. It leaves out those in the
+// partition p, whose log has the order.
+func (r *Registry) unreadHolder(p *ledger.Partition, id string) (_ ledger.Key, found bool) {
+	r.LoadSuccessors()
+	for store, s := range r.lines.Of(id) {
+		if other := store.(successorStore).p; other != p && willReplace(other, &s) {
+			return other.Key(s.Offset), true
+		}
+	}
+	return ledger.Key{}, false
+}
+
+// willReplace reports whether the record of a successor is certain to replace the jobs of its id. It may be that of a start, or of a
+// transaction that is open or aborted. A next round is as durable as the end of the last one, but a power cut may take another record.
+func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
+	if p.IsDeleted || !p.Look() || s.Offset < p.Bounds.Start || s.Offset >= p.Bounds.End {
+		return false
+	}
+	if !s.IsNextRound && s.Offset >= p.Bounds.Durable {
+		return false
+	}
+	openTxns := p.Log.OpenTxns() // before the read, which leaves out a transaction that has been aborted by then
+	b, _, _ := p.BatchAt(s.Offset)
+	if b == nil || b.Transactional() && ledger.HasOpenTxn(openTxns, b.ProducerID(), s.Offset) {
+		return false
+	}
+	rec := records.Record{TopicPartition: p.TP, Batch: b.Batch}
+	if !b.Find(s.Offset, &rec.Record) || rec.Offset != s.Offset {
+		return false
+	}
+	job, err := p.Queue.JobOf(&rec)
+	return err == nil && job.ID == s.ID && job.Is(jobtable.Replaces)
 }
 
 // LoadSuccessors brings those of all partitions into memory, with the next rounds that only a voucher knows of. A partition that

@@ -11,6 +11,7 @@ package succession
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -115,6 +116,17 @@ func (l *Lines) IsAnnounced(id string) bool {
 // Has reports whether a record that has not been read will take the id.
 func (l *Lines) Has(id string) bool {
 	return slices.ContainsFunc(l.byID[id], func(s *successor) bool { return !s.IsSuperseded })
+}
+
+// Of yields the records that Has looks for, each with the store of its partition. The lines must not change meanwhile.
+func (l *Lines) Of(id string) iter.Seq2[Store, jobtable.Successor] {
+	return func(yield func(Store, jobtable.Successor) bool) {
+		for _, s := range l.byID[id] {
+			if !s.IsSuperseded && !yield(s.partition.store, s.Successor) {
+				return
+			}
+		}
+	}
 }
 
 // SupersedeNextRounds follows the reading of a replacement.

@@ -61,6 +61,44 @@ func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
 	})
 }
 
+// A next round has its id before the queue has read it. The open transaction keeps the queue from that, as a backlog would.
+func TestUnreadNextRoundBlocksItsID(t *testing.T) {
+	withJobTopics(t, "behind a transaction", 0, func(r *queueRig, config stream.QueueConfig) {
+		if r.differs(seesPastTxns) {
+			return
+		}
+		q := r.queue(config)
+		r.store(jobAt(more0, "first", "x"))
+		first := r.take(q, "first#1")
+		tx := kit.Must(rig.NewProducer(r.t, r.direct(), stream.ProducerConfig{TransactionalID: "other"}).Begin(r.ctx))(r.t)
+		kit.Must(tx.ProduceSync(r.ctx, new(jobRecord("other", in(time.Hour)))))(r.t)
+		r.ok(first.Finish(r.ctx, nil, jobAt(rig.Jobs0, "second", "x")))
+
+		ticket := kit.Must(r.jobsOf("q").Enqueue(r.ctx, r.producer(), new(jobAt(more0, "repeat", "x"))))(r.t)
+		kit.Eq(r.t, "duplicate", ticket.Duplicate, true)
+		kit.Eq(r.t, "topic of the ticket's job", ticket.Topic, "jobs")
+		r.ok(tx.Commit(r.ctx))
+		r.take(q, "second#1")
+	})
+}
+
+// A replacement has its id once Enqueue has returned, even if the queue has not read it.
+func TestUnreadReplacementBlocksItsID(t *testing.T) {
+	withJobTopics(t, "behind a backlog", 0, func(r *queueRig, config stream.QueueConfig) {
+		r.ok(r.queue(config).Close(r.ctx))
+		var backlog []stream.Record
+		for i := range 5000 {
+			backlog = append(backlog, jobAt(rig.Jobs0, "other", strconv.Itoa(i)))
+		}
+		r.store(backlog...)
+		r.ticket("new", stream.JobID("x"), stream.Replace(0))
+
+		ticket := kit.Must(r.jobsOf("q").Enqueue(r.ctx, r.producer(), new(jobAt(more0, "repeat", "x"))))(r.t)
+		kit.Eq(r.t, "duplicate", ticket.Duplicate, true)
+		kit.Eq(r.t, "topic of the ticket's job", ticket.Topic, "jobs")
+	})
+}
+
 // Whichever lookup comes first, a closed queue shows each id as one job.
 func TestFirstLookupShowsEachIDOnce(t *testing.T) {
 	const ids = 5000 // more than counts and pages read of any backlog
