@@ -99,18 +99,19 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 // steps get new tokens, so their effects are repeated. What outbox.Once has noted stays, and so do the job's signals: an Await gets
 // its old one at once.
 //
-// Errors: ErrUnknownJob; ErrInvalidConfig if the job is running or lacks the call, if a later job has had its id, or if the rewind
-// would drop children, a received message, an Undo or a step that an Undo precedes.
+// Errors: ErrUnknownJob; ErrInvalidConfig if the job is running or lacks the call, if RunNow would finish it as replaced or as a
+// duplicate, or if the rewind would drop children, a received message, an Undo or a step that an Undo precedes.
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 	return j.repair(ctx, &job, operator.Rewind, step)
 }
 
 // RetryStep is RunNow for a dead workflow whose handler has returned a *job.StepError. It gives that step new attempts with its old token,
 // even if other calls have followed its failure, as they do on the goroutines of an errgroup. No step that has succeeded runs again. So
-// do not use it if the handler has made up for the failure, such as by paying in another way.
+// do not use it if the handler has made up for the failure, such as by paying in another way. Like Rewind, it selects one job, so it
+// also brings that back if a later job of its id is dead too.
 //
-// Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if a later job has had its id;
-// ErrUnsupported under the keeper of an earlier Runnel.
+// Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if RunNow would finish it as replaced or
+// as a duplicate; ErrUnsupported under the keeper of an earlier Runnel.
 func (j *Jobs) RetryStep(ctx context.Context, job Job) error {
 	return j.repair(ctx, &job, operator.RetryStep, "")
 }
