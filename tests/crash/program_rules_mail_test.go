@@ -155,19 +155,10 @@ func (o *flowOracle) checkSend(message *flowOrder) {
 
 // goesOn reports whether a job that has been stored is open or dead for certain, or else a later round of it.
 func (o *flowOracle) goesOn(j *flowJob) bool {
-	if o.mayBeStopped(j) || o.mayBeDisplaced(j) || o.mayBeHidden(j) {
+	if o.mayBeStopped(j) || o.mayBeDisplaced(j) {
 		return false
 	}
 	return !o.events[j].has(finishBegins) || j.nextRound != nil && o.goesOn(j.nextRound)
-}
-
-// mayBeHidden reports whether a job has died in the millisecond in which another of its id has succeeded. If their partitions differ,
-// a lookup cannot tell which was the last.
-func (o *flowOracle) mayBeHidden(j *flowJob) bool {
-	death := o.events[j].of(jobDies, nil).last()
-	return death.at > 0 && slices.ContainsFunc(o.line(j), func(other *flowJob) bool {
-		return death.time.Sub(o.events[other].of(finishBegins, nil).last().time).Abs() < time.Millisecond
-	})
 }
 
 // checkStartByMessage judges the start of any job. A message that has found an open job starts one only after a success. One that
