@@ -248,11 +248,19 @@ func (h *flowHistory) successors(j *flowJob) (jobs []*flowJob) {
 	for i, other := range line {
 		mayBeOvertaken := other.firstRound != j.firstRound && other.firstRound.mayNotCome &&
 			h.events[other].firstAt(jobStored) > h.events[j].firstAt(jobSent)
-		if i > slices.Index(line, j) || mayBeOvertaken {
+		if i > slices.Index(line, j) || mayBeOvertaken || h.mayHaveTakenIDBack(other, j) {
 			jobs = append(jobs, other)
 		}
 	}
 	return jobs
+}
+
+// mayHaveTakenIDBack reports whether a job may have come back while another of its id was dead. Rewind and RetryStep select one job, so a
+// later one that is dead does not stop them.
+func (h *flowHistory) mayHaveTakenIDBack(j, dead *flowJob) bool {
+	since := max(h.events[j].firstAt(jobDies), h.events[dead].firstAt(jobDies))
+	mayBeAccepted := func(repair *flowOrder) bool { return repair.refusal == nil }
+	return j != dead && slices.ContainsFunc(h.ordersFor(j, since, orderRewind, orderRetryStep), mayBeAccepted)
 }
 
 // idsOfChildren returns those that the children of the jobs with an id may have had.
