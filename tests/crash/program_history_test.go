@@ -255,12 +255,13 @@ func (h *flowHistory) successors(j *flowJob) (jobs []*flowJob) {
 	return jobs
 }
 
-// mayHaveTakenIDBack reports whether a job may have come back while another of its id was dead. Rewind and RetryStep select one job, so a
-// later one that is dead does not stop them.
+// mayHaveTakenIDBack reports whether a job may have come back while another of its id was dead. That does not stop a call which
+// leaves it out: Rewind, RetryStep, or RunNow for another kind.
 func (h *flowHistory) mayHaveTakenIDBack(j, dead *flowJob) bool {
 	since := max(h.events[j].firstAt(jobDies), h.events[dead].firstAt(jobDies))
-	mayBeAccepted := func(repair *flowOrder) bool { return repair.refusal == nil }
-	return j != dead && slices.ContainsFunc(h.ordersFor(j, since, orderRewind, orderRetryStep), mayBeAccepted)
+	return slices.ContainsFunc(h.ordersFor(j, since, orderRetry, orderRetryStep, orderRewind), func(order *flowOrder) bool {
+		return order.refusal == nil && !order.selects(dead)
+	})
 }
 
 // idsOfChildren returns those that the children of the jobs with an id may have had.
