@@ -129,7 +129,7 @@ func BenchmarkRounds(b *testing.B) {
 				if err != nil || j.Args == rounds {
 					return err
 				}
-				return cmp.Or(j.Continue(ctx, j.Args+1), errBroken) // measure takes nil for the end of the job
+				return cmp.Or(j.Continue(ctx, j.Args+1), stream.Snooze(0)) // measure takes nil for the end of the job
 			})
 		})
 	}
