@@ -126,6 +126,9 @@ func (v stepView) checkHandover(p stream.TopicPartition, part *stepPart) {
 			part.orphaned = time.Time{} // it may have had an owner since the last check, and be on its way to m
 		}
 	}
+	if slices.ContainsFunc(v.members, func(m *stepMember) bool { return m.fenced && m.moved }) {
+		part.orphaned = time.Time{} // that owner may also have been an instance which another has replaced
+	}
 	part.committed, part.owner = at, owner
 }
 
