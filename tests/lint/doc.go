@@ -16,7 +16,7 @@
 //
 // The rules, test files apart:
 //
-//	layers 0 to 3   pebble is imported by internal/storage/meta and internal/storage/vfs only
+//	layers 0 to 3   pebble is imported by meta, guard and vfs of internal/storage only
 //	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
 //	                files are used by internal/storage/vfs only; internal/base/callctx may use unsafe
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called

@@ -133,7 +133,10 @@ var sameLayer = map[string][]string{
 
 	"internal/storage/datadir": {"internal/storage/vfs"},
 	"internal/storage/journal": {"internal/storage/vfs", "internal/storage/datadir"},
-	"internal/storage/meta":    {"internal/storage/vfs", "internal/storage/batch", "internal/storage/jobtable", "internal/storage/journal"},
+	"internal/storage/guard":   {"internal/storage/vfs"},
+	"internal/storage/meta": {
+		"internal/storage/vfs", "internal/storage/batch", "internal/storage/jobtable", "internal/storage/journal", "internal/storage/guard",
+	},
 
 	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/backend"},
 	"internal/internals":      {"stream", "internal/broker", "internal/backend"},
@@ -165,6 +168,9 @@ var helpers = []string{
 
 // kitUsers are the packages that only tests link, and that import internal/test/kit outside their test files.
 var kitUsers = []string{"internal/test/backendtest", "internal/test/rig", "internal/test/storedflows", "tests/crash", "tests/repo"}
+
+// pebbleUsers are the packages of the library that may import pebble.
+var pebbleUsers = []string{"internal/storage/meta", "internal/storage/guard", "internal/storage/vfs"}
 
 // fileFuncs are the functions that touch files.
 var fileFuncs = map[string][]string{
@@ -302,8 +308,8 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {
-		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/storage/meta" && f.pkg != "internal/storage/vfs" {
-			f.report(spec.Pos(), "pebble is for internal/storage/meta and internal/storage/vfs")
+		if within(imp, "github.com/cockroachdb/pebble") && !slices.Contains(pebbleUsers, f.pkg) {
+			f.report(spec.Pos(), "pebble is for %s", strings.Join(pebbleUsers, ", "))
 		}
 		for _, system := range []string{"github.com/edsrzf/mmap-go", "golang.org/x/sys", "syscall", "unsafe", "io/ioutil"} {
 			isWeakChannel := imp == "unsafe" && f.pkg == "internal/base/callctx"

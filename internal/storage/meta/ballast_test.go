@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/storage/guard"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -15,13 +16,13 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 	sim.SetFree(1 << 20)
 	b := ballast{fs: sim, name: "/BALLAST"}
 	kit.Check(t, b.fill())
-	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.free() }, onFailure: func() {}}
+	g := &guard.FS{FS: sim.Pebble(), OnFull: func() { b.free() }, OnFailure: func() {}}
 	var met, done sync.WaitGroup
 	met.Add(2)
 	for range 2 {
 		done.Go(func() {
 			tries := 0
-			_ = g.mutate(func() error {
+			_ = g.Mutate(func() error {
 				if tries++; tries > 1 {
 					return nil
 				}
@@ -32,7 +33,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 		})
 	}
 	done.Wait()
-	kit.Check(t, g.err())
+	kit.Check(t, g.Err())
 }
 
 // The ballast of the previous process lets the store open on a full disk (F2).

@@ -141,7 +141,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 	for seed := range uint64(12) {
 		r, sim := rand.New(rand.NewPCG(seed, 0)), vfs.NewSim(seed)
 		s := open(t, sim)
-		s.current.compactions.pause()
+		s.current.compactions.Pause()
 		key := func(n int) []byte { return id(1, 0).key(kindOffset, fmt.Sprintf("%03d", n)) }
 		var want [400]string
 		for round := range 4 {
@@ -166,7 +166,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 			}
 			if round == 1 { // the second damage meets what the first has left
 				kit.Must(s.Verify(t.Context()))(t)
-				s.current.compactions.pause()
+				s.current.compactions.Pause()
 			}
 		}
 		for n := range want {

@@ -179,8 +179,8 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		kit.Check(t, err)
 		held := make(chan struct{})
 		g := s.guard.Load()
-		tell := g.onFailure
-		g.onFailure = func() {
+		tell := g.OnFailure
+		g.OnFailure = func() {
 			<-held
 			tell()
 		}

@@ -30,17 +30,17 @@ const (
 func (s *Store) isolate(db database) error {
 	s.writes.Lock()
 	defer s.writes.Unlock()
-	s.current.compactions.pause()
+	s.current.compactions.Pause()
 	s.metDamage.Store(false)
 	if err := s.rewrite(db); errors.Is(err, kafka.ErrCorrupt) {
 		return err
 	} else if err != nil {
-		s.guard.Load().freeze(err)
+		s.guard.Load().Freeze(err)
 	}
 	if err := s.Err(); err != nil {
 		return err
 	}
-	s.current.compactions.resume()
+	s.current.compactions.Resume()
 	return nil
 }
 
@@ -86,7 +86,7 @@ func (s *Store) rewrite(db database) error {
 	g, name := s.guard.Load(), path.Join(s.o.Dir, fileSalvage)
 	for _, d := range c.found {
 		// Past the guard: the store works without the copy.
-		_ = pebblevfs.LinkOrCopy(g.FS, path.Join(s.o.Dir, d.File), path.Join(s.o.Dir, prefixDamaged+d.File))
+		_ = pebblevfs.LinkOrCopy(g.Unwrap(), path.Join(s.o.Dir, d.File), path.Join(s.o.Dir, prefixDamaged+d.File))
 	}
 	if err := errors.Join(writeTable(g, name, db.TableFormat(), c.values), s.Err()); err != nil {
 		return err

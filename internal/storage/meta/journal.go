@@ -85,7 +85,7 @@ func (j *journalling) forget(f *journalledLog) {
 // wrap returns the file that pebble has opened for writing. If that is a write-ahead log, it uses the journal.
 func (j *journalling) wrap(g *guardFS, name string, file pebblevfs.File) pebblevfs.File {
 	number, isLog := fileNumber(g.PathBase(name), ".log")
-	if j == nil || j.journal == nil || !isLog {
+	if j.journal == nil || !isLog {
 		return file
 	}
 	f := &journalledLog{File: file, g: g, journalling: j, target: journal.Target{Number: number}}
@@ -158,12 +158,11 @@ func (f *journalledLog) writeHeld() {
 // await waits for conditions. If one fails, nothing more reaches the disk.
 func (f *journalledLog) await(list []Condition) {
 	for _, holds := range list {
-		if f.g.err() != nil {
+		if f.g.Err() != nil {
 			return
 		}
 		if err := holds(); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
-			f.g.errorHidden.Store(true)
-			f.g.freeze(failureOfCondition(err))
+			f.g.Hide(failureOfCondition(err))
 		}
 	}
 }
@@ -179,7 +178,7 @@ func failureOfCondition(err error) error {
 
 func (f *journalledLog) SyncData() error {
 	list := f.g.conditions.take()
-	mayShare := len(f.buffered) > 0 && f.durable == f.written && f.journalling.ownSyncs.Load() == 0 && f.g.err() == nil
+	mayShare := len(f.buffered) > 0 && f.durable == f.written && f.journalling.ownSyncs.Load() == 0 && f.g.Err() == nil
 	if mayShare && len(list) == 0 && f.writer.BeginOwnSync() {
 		defer f.writer.EndOwnSync()
 		mayShare = false
@@ -211,7 +210,7 @@ func (f *journalledLog) syncThroughJournal() bool {
 func (f *journalledLog) syncOwnFile() error {
 	f.writeHeld()
 	err := f.File.SyncData()
-	if err == nil && f.g.err() == nil {
+	if err == nil && f.g.Err() == nil {
 		f.durable = f.written
 		f.writer.Synced(f.written)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"strings"
 	"sync"
 	"time"
@@ -74,7 +75,7 @@ func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan st
 	done := make(chan error, 1)
 	go func() { done <- db.Compact(ctx, keys.From, keys.To, false) }()
 
-	for s.Err() == nil && compactions.running.Load() {
+	for s.Err() == nil && compactions.IsRunning() {
 		select {
 		case err := <-done:
 			return readError(err)
@@ -82,15 +83,29 @@ func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan st
 		case <-time.After(grantInterval):
 			// One level may find its room still taken by the tables of the last, and nothing would ask for it again.
 			usage := db.Usage()
-			compactions.ignoresRoom.Store(usage.compactions == 0 && usage.obsoleteTables == 0)
-			compactions.grantWaiting()
-			compactions.ignoresRoom.Store(false)
+			compactions.IgnoresRoom.Store(usage.compactions == 0 && usage.obsoleteTables == 0)
+			compactions.GrantWaiting()
+			compactions.IgnoresRoom.Store(false)
 		}
 	}
 	if s.Err() != nil {
-		compactions.pause()
+		compactions.Pause()
 	}
 	cancel()
 	<-done
 	return cmp.Or(s.Err(), errCompactionsPaused)
+}
+
+// MaxCompactionBytes is about the most that one compaction writes before it deletes its inputs.
+const MaxCompactionBytes = 96 << 20
+
+// hasRoomToCompact reports whether a compaction would fit on the disk. One that does not would fail the store, again after
+// each Open, when commits and the deletions that free space could still go on. The next flush asks again.
+func (s *Store) hasRoomToCompact() bool {
+	free, _, err := s.o.FS.Free(path.Dir(s.o.Dir))
+	if err != nil || free >= MaxCompactionBytes {
+		return true
+	}
+	tables, err := s.tableFileBytes()
+	return err != nil || free >= tables
 }

@@ -25,7 +25,7 @@ func TestCompactEnds(t *testing.T) {
 			kit.Eq(t, "it has begun without room", kit.Must(s.Compact(wholeStore))(t), false)
 
 			sim.ReportFree(-1)
-			s.current.compactions.hasRoom = func() bool { return false }
+			s.current.compactions.HasRoom = func() bool { return false }
 			if fails {
 				time.AfterFunc(grantInterval/2, func() {
 					cause := errors.New("broken")

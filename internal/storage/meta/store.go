@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/guard"
 	"github.com/runnelmq/runnel/internal/storage/journal"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
@@ -60,7 +61,7 @@ type Store struct {
 	current struct {
 		sync.RWMutex
 		db          database // nil: closed, to be opened again
-		compactions *scheduler
+		compactions *guard.Scheduler
 	}
 	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
 	writes    sync.RWMutex
@@ -122,10 +123,8 @@ func (s *Store) open(mode openMode) (err error) {
 	if mode != openReadOnly {
 		s.settleNewestLog()
 	}
-	g := &guardFS{FS: s.o.FS.Pebble(), onFull: s.freeBallast, onFailure: s.requestRecovery}
-	g.journalling = &s.journalling
+	g := s.newGuard()
 	leftLogs := s.journalling.unsynced()
-	l := &logger{g}
 	defer func() {
 		// pebble.Open may panic on a failing disk or a damaged file. No other goroutine needs the locks that it leaves
 		// held.
@@ -137,13 +136,13 @@ func (s *Store) open(mode openMode) (err error) {
 	defer files.Unref()
 	blocks := newBlockCache()
 	defer blocks.Unref()
-	compactions := newScheduler(s.hasRoomToCompact)
+	compactions := guard.NewScheduler(s.hasRoomToCompact)
 	o := &pebble.Options{
 		FS:                    g,
 		FormatMajorVersion:    PebbleFormat,
 		ErrorIfNotExists:      mode != openOrCreate,
 		ReadOnly:              mode == openReadOnly,
-		Logger:                l,
+		Logger:                guard.Logger{FS: &g.FS},
 		EventListener:         newListener(s, g, compactions),
 		MemTableSize:          s.memTableSize(),
 		Cache:                 blocks,
@@ -167,7 +166,7 @@ func (s *Store) open(mode openMode) (err error) {
 			// ignores them.
 			err = db.Flush()
 		}
-		if err = cmp.Or(g.err(), err); err != nil {
+		if err = cmp.Or(g.Err(), err); err != nil {
 			_ = db.Close()
 		}
 	}
@@ -177,7 +176,7 @@ func (s *Store) open(mode openMode) (err error) {
 	for _, f := range leftLogs {
 		s.journalling.forget(f)
 	}
-	compactions.resume()
+	compactions.Resume()
 	s.current.db, s.current.compactions = pebbleDatabase{db}, compactions
 	s.guard.Store(g)
 	return nil
@@ -195,14 +194,14 @@ func newBlockCache() *pebble.Cache {
 }
 
 // newListener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
-func newListener(s *Store, g *guardFS, compactions *scheduler) *pebble.EventListener {
+func newListener(s *Store, g *guardFS, compactions *guard.Scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		// The default is Fatalf. The read or compaction gets the error too, and it is handled there.
 		DataCorruption: func(pebble.DataCorruptionInfo) {},
 		BackgroundError: func(err error) {
-			compactions.pause()
+			compactions.Pause()
 			if !pebble.IsCorruptionError(err) {
-				g.freeze(err)
+				g.Freeze(err)
 				return
 			}
 			s.metDamage.Store(true)
@@ -222,7 +221,7 @@ func (g *guardFS) classifyOpenError(err error) error {
 		return kafka.ErrUnsupported
 	case pebble.IsCorruptionError(err):
 		return kafka.ErrCorrupt
-	case g.err() != nil:
+	case g.Err() != nil:
 		return kafka.ErrMetaFailed
 	case errors.Is(err, fs.ErrNotExist), !errors.As(err, &failed):
 		return kafka.ErrCorrupt
@@ -263,14 +262,6 @@ func (s *Store) memTableSize() uint64 {
 	return min(max(uint64(total)/256, 1<<20), maxMemTable)
 }
 
-// logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on
-// one of pebble's goroutines.
-type logger struct{ g *guardFS }
-
-func (l *logger) Infof(string, ...any)              {}
-func (l *logger) Errorf(string, ...any)             {}
-func (l *logger) Fatalf(format string, args ...any) { l.g.freeze(fmt.Errorf(format, args...)) }
-
 func (s *Store) requestRecovery() {
 	if s.o.NeedsRecovery != nil {
 		s.o.NeedsRecovery()
@@ -286,14 +277,14 @@ func (s *Store) freeBallast() {
 
 // Err is why the store cannot be used, matching kafka.ErrMetaFailed, or nil.
 func (s *Store) Err() error {
-	if err := s.guard.Load().err(); err != nil {
+	if err := s.guard.Load().Err(); err != nil {
 		return fmt.Errorf("%w: %w", kafka.ErrMetaFailed, err)
 	}
 	return nil
 }
 
 // Fail ends the database as a storage error does. It takes no lock of the store.
-func (s *Store) Fail(cause error) { s.guard.Load().freeze(cause) }
+func (s *Store) Fail(cause error) { s.guard.Load().Freeze(cause) }
 
 // Recover reopens a failed database, isolates damage that a compaction has found, and restores the ballast. failed is
 // what the caller got from Err. If it is nil, a newer failure is left to the next call, which NeedsRecovery requests.
@@ -397,7 +388,7 @@ func (s *Store) read(fn func(db database) error) error {
 	}
 	defer s.unpinDB()
 	err := fn(s.current.db)
-	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().errorHidden.Load() {
+	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().HasHidden() {
 		return s.Err() // what is missing was never written
 	}
 	return err
@@ -416,7 +407,7 @@ func (s *Store) write(fn func(db database) error) error {
 // writeError converts the result of a write, and fails the store on an error. s.current is held.
 func (s *Store) writeError(err error) error {
 	if err != nil {
-		s.guard.Load().freeze(err)
+		s.guard.Load().Freeze(err)
 	}
 	if err = s.Err(); err != nil {
 		return kafka.OutcomeUnknown(err)
