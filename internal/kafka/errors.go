@@ -88,6 +88,9 @@ var (
 	ErrUnsupported          = &Error{35, 0, "not supported"}
 )
 
+// ErrAccessDenied is cluster.ErrAccessDenied. It is no kind, because only a cluster returns it.
+var ErrAccessDenied = errors.New("access denied")
+
 // has reports whether any kind in err's tree is of the class.
 func has(err error, c class) bool {
 	switch e := err.(type) {

@@ -23,6 +23,9 @@ const SignalPrefix = "signal:"
 // HeaderOutbox holds the token by which stream/outbox knows a job.
 const HeaderOutbox = "runnel.outbox"
 
+// ErrorHeaders begins the names of the headers that Kafka adds to a dead letter (KIP-1191).
+const ErrorHeaders = "__dlq.errors."
+
 // RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker.
 const RunnelClient = "runnel"
 

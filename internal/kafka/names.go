@@ -36,6 +36,12 @@ func IsControl(r rune) bool {
 // ClusterMetadata is the topic of Kafka's controllers.
 const ClusterMetadata = "__cluster_metadata"
 
+// StateTopicPrefix and the name of a processor of package state are the name of its state topic.
+const StateTopicPrefix = "_runnel_state."
+
+// ProcessorAssignor is the name of the assignor by which the instances of a processor elect their owner.
+const ProcessorAssignor = "runnel-state"
+
 // IsRunnelTopic reports whether Runnel keeps state of its own under this name, such as that of cron or of the outbox.
 func IsRunnelTopic(name string) bool { return strings.HasPrefix(name, "_runnel") }
 

@@ -33,7 +33,7 @@ func encodeCompactly(value any) ([]byte, error) {
 	err := encoder.Encode(value)
 	data := bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
 	if err == nil {
-		err = checkExported(value, data)
+		err = usercode.CheckExported(value, data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
@@ -52,29 +52,13 @@ func addressOf(value any) any {
 	return pointer.Interface()
 }
 
-// marshal is json.Marshal with checkExported.
+// marshal is json.Marshal with usercode.CheckExported.
 func marshal(value any) ([]byte, error) {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
-	return data, checkExported(value, data)
-}
-
-// checkExported refuses a struct whose fields have all been lost because none is exported.
-func checkExported(value any, data []byte) error {
-	if _, decidesItself := value.(json.Marshaler); decidesItself || string(data) != "{}" {
-		return nil
-	}
-	v := reflect.ValueOf(value)
-	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
-		v = v.Elem()
-	}
-	if v.Kind() != reflect.Struct || v.IsZero() ||
-		slices.ContainsFunc(reflect.VisibleFields(v.Type()), reflect.StructField.IsExported) {
-		return nil
-	}
-	return fmt.Errorf("%v has no exported field", v.Type())
+	return data, usercode.CheckExported(value, data)
 }
 
 // writer says which code has written a stored value.

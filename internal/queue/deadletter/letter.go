@@ -20,9 +20,6 @@ type Copy struct {
 	Errors     []kafka.Header // added by the queue
 }
 
-// errorHeaders begins the names of the headers that Kafka adds to a dead letter (KIP-1191).
-const errorHeaders = "__dlq.errors."
-
 // deadJob is a job that needs a copy.
 type deadJob struct {
 	partition *ledger.Partition
@@ -34,14 +31,14 @@ type deadJob struct {
 func (job *deadJob) deadLetter(queue string) Copy {
 	d := &job.record
 	header := func(name, value string) kafka.Header {
-		return kafka.Header{Key: errorHeaders + name, Value: []byte(value)}
+		return kafka.Header{Key: kafka.ErrorHeaders + name, Value: []byte(value)}
 	}
 	value, headers := d.Contents()
 	_, headers = identity.CutOrigin(headers, d.Offset)
 	return Copy{
 		Partition: d.Partition, Key: d.Key, Value: value,
 		Headers: slices.DeleteFunc(headers, func(h kafka.Header) bool {
-			return strings.HasPrefix(h.Key, errorHeaders) // of an earlier death
+			return strings.HasPrefix(h.Key, kafka.ErrorHeaders) // of an earlier death
 		}),
 		Errors: []kafka.Header{
 			header("topic", d.Topic),

@@ -40,7 +40,7 @@ var ErrAway = errors.New("the process that runs the queue cannot be reached")
 var ErrLost = errors.New("the queue cannot go on")
 
 // ErrAccessDenied is cluster.ErrAccessDenied. A keeper on Kafka passes it on.
-var ErrAccessDenied = errors.New("access denied")
+var ErrAccessDenied = kafka.ErrAccessDenied
 
 // In Kafka's protocol, calls travel in a private request, on a connection of their own. Its responses come in any order.
 const (
