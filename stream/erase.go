@@ -70,12 +70,15 @@ func EraseKeys(ctx context.Context, c Client, topic string, keys ...[]byte) (inf
 // A cluster compacts when its settings say so. There the call returns ErrNotErased until that has happened, so call it again later. On
 // an engine, the causes of that error are min.compaction.lag.ms and a producer that still writes the key. The report is complete then.
 //
-// Other errors: ErrUnknownTopic; ErrInvalidConfig for a topic that is not compacted; ErrInvalidRecord for a nil key; those of
-// producing, polling and Engine.Compact. After any error, another call does the rest.
+// Other errors: ErrUnknownTopic; ErrInvalidConfig for a topic that is not compacted; ErrInvalidRecord for a nil key;
+// ErrInvalidTopic for the state topic of a processor; those of producing, polling and Engine.Compact. After any error, another call does the rest.
 func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOptions) (report EraseReport, err error) {
 	ctx = usercode.OrBackground(ctx)
 	if slices.ContainsFunc(keys, func(key []byte) bool { return key == nil }) {
 		return report, fmt.Errorf("%w: a key to erase is nil", kafka.ErrInvalidRecord)
+	}
+	if strings.HasPrefix(topic, kafka.StateTopicPrefix) {
+		return report, fmt.Errorf("%w: only its processor may write to %s; call state.Processor.Erase", kafka.ErrInvalidTopic, topic)
 	}
 	var producer Producer
 	if !o.DryRun { // before the long read, since it may be refused

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -51,6 +52,8 @@ type Metrics struct {
 	Standby *StandbyMetrics
 	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
 	Outboxes map[string]OutboxMetrics
+	// Processors has the processors of package state that run with this client, by their Config.Name.
+	Processors map[string]ProcessorMetrics
 	// SkippedRecords counts the offsets that this client's consumers have jumped over, by group; see Events.RecordsSkipped. It
 	// includes those that a group has skipped without an offset, if it is unknown whether the partition was created for its subscription.
 	SkippedRecords map[string]int64
@@ -157,6 +160,7 @@ func (e *Engine) Metrics() Metrics {
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
 		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(), SkippedRecords: e.notices.Skipped(),
+		Processors: e.processors.Metrics(context.Background()),
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()

@@ -116,8 +116,9 @@ type clusterClient struct {
 	keeperLink atomic.Pointer[keeperLink]
 	elected    *elected.Queues // keeper's transport otherwise
 
-	outboxes client.Reports[stream.OutboxMetrics]
-	notices  client.Notices
+	outboxes   client.Reports[stream.OutboxMetrics]
+	processors client.Processors[stream.ProcessorMetrics]
+	notices    client.Notices
 
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic

@@ -31,8 +31,11 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		requests.Go(func() { errs[i] = c.refreshQueueStats(ctx, name) })
 	}
 
+	processors := c.processors.Metrics(ctx)
+
 	requests.Wait()
 	m := c.counters()
+	m.Processors = processors
 	m.Outboxes = c.outboxes.All()
 	m.SkippedRecords = c.notices.Skipped()
 	for name, p := range m.Producers {
@@ -60,6 +63,9 @@ func (c *clusterClient) Metrics() stream.Metrics {
 
 // OutboxReports is for package internals.
 func (a admin) OutboxReports() *client.Reports[stream.OutboxMetrics] { return &a.client.outboxes }
+
+// Processors is for package internals.
+func (a admin) Processors() *client.Processors[stream.ProcessorMetrics] { return &a.client.processors }
 
 // knownOfQueue returns the metrics of a queue that another process runs. isMeasured says that it has just been described.
 func (c *clusterClient) knownOfQueue(isMeasured bool) []string {

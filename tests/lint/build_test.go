@@ -24,6 +24,7 @@ import (
 var maxGenericMethods = map[string]int{
 	"stream":            280,
 	"stream/job":        230,
+	"stream/state":      230,
 	"stream/cron":       230,
 	"stream/outbox":     240,
 	"stream/streamtest": 290,
@@ -156,7 +157,7 @@ func TestReachIsCounted(t *testing.T) {
 }
 
 // maxTestBinaries limits the packages with tests in the engine's module. Each is linked anew in every run of go test ./....
-const maxTestBinaries = 68
+const maxTestBinaries = 70
 
 // testBuilds returns the binaries that go test ./... links in dir, and the packages that it compiles once more because they import
 // a package with inner tests, whose other tests import them.

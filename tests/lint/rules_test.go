@@ -51,6 +51,8 @@ var layers = map[string]int{
 	"internal/internals": 3,
 
 	"internal/workers/…":        4,
+	"internal/processor/…":      4,
+	"stream/state":              4,
 	"internal/tool":             4,
 	"internal/tool/move":        4,
 	"internal/tool/offline":     4,
@@ -146,6 +148,8 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest":        {"stream/wire", "internal/test/history"},
 	"stream/outbox":            {"stream/job"},
+	"stream/state":             {"internal/processor", "internal/processor/cache", "internal/processor/form"},
+	"internal/processor":       {"internal/processor/cache", "internal/processor/form"},
 	"stream/inspect":           {"internal/tool/ops"},
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
@@ -163,7 +167,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/workers/elected", "stream/inspect", "internal/test/storedflows",
+	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state",
 }
 
 // kitUsers are the packages that only tests link, and that import internal/test/kit outside their test files.

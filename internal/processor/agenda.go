@@ -1,0 +1,208 @@
+package processor
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// listAhead is how many listings a list reads at a time. It keeps at most twice as many.
+const listAhead = 256
+
+// list yields the listings of one name of windows or timers, or of all tables, in the order of their times.
+type list struct {
+	prefix  string
+	handler *dueHandler // nil for the tables, and for a name without one
+
+	// ahead is sorted, and has each listing that precedes rest. It may also have some that are gone.
+	ahead []string
+	rest  cache.Span
+
+	isReported bool // as being due without a handler
+}
+
+func newList(prefix string, handler *dueHandler) *list {
+	return &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
+}
+
+// first returns the earliest listing. Its time is form.Never if there is none.
+func (l *list) first(w *workspace) (listing, error) {
+	for len(l.ahead) > 0 || !l.rest.IsEmpty() {
+		if len(l.ahead) == 0 {
+			if err := l.readAhead(w); err != nil {
+				return listing{}, err
+			}
+			continue
+		}
+		key := l.ahead[0]
+		if value, err := w.peek(key); value != nil || err != nil {
+			return listing{l, key, form.TimeOfListing(l.prefix, key)}, err
+		}
+		l.ahead = l.ahead[1:]
+	}
+	return listing{at: form.Never}, nil
+}
+
+func (l *list) readAhead(w *workspace) error {
+	pairs, rest, err := w.Scan(l.rest, listAhead)
+	if err != nil {
+		return err
+	}
+	for _, p := range pairs {
+		if _, _, _, ok := form.SplitListingKey(p.Key); !ok {
+			return errNoListing(p.Key)
+		}
+		w.assume(p.Key, p.Value)
+		l.ahead = append(l.ahead, p.Key)
+	}
+	l.rest = rest
+	return nil
+}
+
+func errNoListing(key string) error {
+	return fmt.Errorf("%w: the state has the key %.100q, which is no listing", stream.ErrCorrupt, key)
+}
+
+func (l *list) add(key string) {
+	if l.rest.Contains(key) {
+		return
+	}
+	at, isKnown := slices.BinarySearch(l.ahead, key)
+	if isKnown {
+		return
+	}
+	l.ahead = slices.Insert(l.ahead, at, key)
+	if len(l.ahead) > 2*listAhead {
+		l.rest = cache.Span{From: l.ahead[listAhead], To: cache.Prefixed(l.prefix).To}
+		l.ahead = l.ahead[:listAhead]
+	}
+}
+
+// listing says that an entry may be due at a time.
+type listing struct {
+	list *list
+	key  string
+	at   int64
+}
+
+// agenda knows what falls due next. term.mu guards it.
+type agenda struct {
+	work      *workspace
+	byPrefix  map[string]*list
+	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
+	expiries  *list   // they come last, so that those handlers still find the keys
+	unhandled []*list
+	// earliestAdded is the earliest time of the listings that have been added since the loop last reset it.
+	earliestAdded int64
+}
+
+func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, "")) }
+
+func newAgenda(w *workspace, handlers []dueHandler) (*agenda, error) {
+	a := &agenda{work: w, expiries: newList(listOf(form.KindTable, ""), nil)}
+	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries}
+	for i := range handlers {
+		l := newList(listOf(handlers[i].kind, handlers[i].name), &handlers[i])
+		a.byPrefix[l.prefix] = l
+		a.handled = append(a.handled, l)
+	}
+	slices.SortStableFunc(a.handled, func(l, other *list) int { return cmp.Compare(l.handler.length(), other.handler.length()) })
+
+	// One key of each stored list shows which have no handler.
+	for span := cache.Prefixed(form.KindListing.Prefix()); ; {
+		key, err := cache.First(w.cache, span)
+		if key == "" {
+			return a, err
+		}
+		prefix, _, _, ok := form.SplitListingKey(key)
+		if !ok {
+			return nil, errNoListing(key)
+		}
+		a.list(prefix)
+		span.From = cache.Prefixed(prefix).To
+	}
+}
+
+func (h *dueHandler) length() time.Duration {
+	if h.kind == form.KindTimer {
+		return math.MaxInt64
+	}
+	return cmp.Or(h.window.Size, h.window.Gap)
+}
+
+func (a *agenda) list(prefix string) *list {
+	l := a.byPrefix[prefix]
+	if l == nil {
+		l = newList(prefix, nil)
+		a.byPrefix[prefix] = l
+		a.unhandled = append(a.unhandled, l)
+	}
+	return l
+}
+
+// relist moves an entry's listing from one time to another. Either may be form.Never.
+func (a *agenda) relist(entryKey string, from, to int64) {
+	if from == to {
+		return
+	}
+	if from != form.Never {
+		a.work.change(a.work.assume(form.ListingKey(entryKey, from), form.ListingValue), nil)
+	}
+	if to != form.Never {
+		key := form.ListingKey(entryKey, to)
+		a.work.change(a.work.assume(key, nil), form.ListingValue)
+		a.list(form.ListOf(entryKey)).add(key)
+		a.earliestAdded = min(a.earliestAdded, to)
+	}
+}
+
+// next returns the earliest listing that has a handler, and the earliest with those of the tables. Windows count only if asked for.
+func (a *agenda) next(withWindows bool) (call, first listing, _ error) {
+	call.at = form.Never
+	for _, l := range a.handled {
+		if l.handler.kind == form.KindWindow && !withWindows {
+			continue
+		}
+		own, err := l.first(a.work)
+		if err != nil {
+			return call, first, err
+		}
+		if own.at < call.at {
+			call = own
+		}
+	}
+	first, err := a.expiries.first(a.work)
+	if call.at <= first.at {
+		first = call
+	}
+	return call, first, err
+}
+
+// findUnhandled returns the names without a handler that have something due by now, and when the next will have.
+func (a *agenda) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
+	next = form.Never
+	for _, l := range a.unhandled {
+		first, err := l.first(a.work)
+		if err != nil {
+			return nil, 0, err
+		}
+		if first.at > now {
+			next = min(next, first.at)
+			continue
+		}
+		collection := l.prefix[len(form.KindListing.Prefix()):]
+		name, _, _ := form.SplitKey(collection)
+		names = append(names, name)
+		if !l.isReported {
+			l.isReported = true
+			report(describe(form.KindOf(collection), name))
+		}
+	}
+	return names, next, nil
+}

@@ -1,0 +1,233 @@
+// Package cache keeps a copy of a processor's state in pebble, on a disk or in memory.
+//
+// The cache has no write-ahead log. After a crash it is as it was after some earlier call of Apply, and the state topic has the rest.
+// The first error of any kind ends a cache, and its owner then opens it again or removes it. No error ends the process.
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+
+	"github.com/runnelmq/runnel/internal/storage/guard"
+	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+)
+
+var (
+	// ErrEnded is matched by every error of a cache that has been opened.
+	ErrEnded = errors.New("the cache of the state is not usable")
+	// ErrDamaged means that the cache's files cannot be read, so they should be removed.
+	ErrDamaged = fmt.Errorf("%w: it is damaged", ErrEnded)
+
+	errClosed = fmt.Errorf("%w: it is closed", ErrEnded)
+)
+
+// Reader reads keys. The results are the caller's own.
+type Reader interface {
+	// Get returns nil if the key has no value. An empty value is not nil.
+	Get(key string) ([]byte, error)
+	// Scan returns the first pairs of a span, up to limit, and the rest of the span. The caller goes on until that is empty.
+	Scan(s Span, limit int) (pairs []Pair, rest Span, err error)
+}
+
+// Snapshot reads one instant. It holds up neither Apply nor the cache's Close. It is for one goroutine at a time.
+type Snapshot interface {
+	Reader
+	Close()
+}
+
+// Cache is safe for concurrent use, but only one goroutine at a time may call Apply.
+//
+// It is an interface to keep pebble's generic types from the packages above, each of which would compile them again.
+type Cache interface {
+	Reader
+	// Apply makes all changes at once, in their order. It is fastest if they are sorted.
+	Apply(changes []Pair) error
+	Snapshot() (Snapshot, error)
+	// Purge returns when no file has a value that was replaced or deleted before the call. It waits for older snapshots.
+	Purge() error
+	// Context ends when the cache has failed or is closed. Its cause matches ErrEnded.
+	Context() context.Context
+	// Close writes what is only in memory, as far as it can.
+	Close()
+}
+
+const (
+	// memTableBytes bounds what a crash loses, and so how much the next start reads from the log.
+	memTableBytes = 8 << 20
+	maxMemTables  = 3
+	// blockCacheBytes includes the memtables.
+	blockCacheBytes = 64 << 20
+	maxOpenFiles    = 256
+	// flushInterval keeps the files of a quiet cache from falling behind the compaction of the state topic.
+	flushInterval = time.Minute
+)
+
+type pebbleCache struct {
+	db          *pebble.DB
+	dir         string
+	guard       *guard.FS
+	compactions *guard.Scheduler
+	ctx         context.Context
+	end         context.CancelCauseFunc
+	flushed     time.Time // only Apply uses it
+
+	// inUse is held for reading during each use of db, since pebble panics once it is closed.
+	inUse sync.RWMutex
+	mu    struct {
+		sync.Mutex
+		snapshots map[*snapshot]struct{}
+	}
+}
+
+// Open opens the cache in a directory, or creates it. Errors: ErrDamaged; those of the file system.
+func Open(fsys vfs.FS, dir string) (_ Cache, err error) {
+	c := &pebbleCache{dir: dir, compactions: guard.NewScheduler(func() bool { return true }), flushed: time.Now()}
+	c.ctx, c.end = context.WithCancelCause(context.Background())
+	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(c.guard.Err()) }}
+	c.mu.snapshots = map[*snapshot]struct{}{}
+	defer func() {
+		if v := recover(); v != nil { // pebble.Open may panic on a damaged file
+			err = fmt.Errorf("%w: %v", ErrDamaged, v)
+		}
+	}()
+
+	files := pebble.NewFileCache(1, maxOpenFiles) // with pebble's own cache, a failed Open leaks a goroutine
+	defer files.Unref()
+	blocks := pebble.NewCache(blockCacheBytes)
+	defer blocks.Unref()
+	c.db, err = pebble.Open(dir, c.options(files, blocks))
+	if failure := c.guard.Err(); failure != nil {
+		if err == nil {
+			_ = c.db.Close()
+		}
+		return nil, failure
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
+	}
+	c.compactions.Resume()
+	return c, nil
+}
+
+func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pebble.Options {
+	o := &pebble.Options{
+		FS:                          c.guard,
+		FormatMajorVersion:          meta.PebbleFormat,
+		Logger:                      guard.Logger{FS: c.guard},
+		Cache:                       blocks,
+		FileCache:                   files,
+		DisableWAL:                  true,
+		MemTableSize:                memTableBytes,
+		MemTableStopWritesThreshold: maxMemTables,
+		L0StopWritesThreshold:       1000, // a stall would never end once a failure has paused the compactions
+		L0CompactionThreshold:       8,
+		LBaseMaxBytes:               32 << 20,
+		EventListener: &pebble.EventListener{
+			DataCorruption:  func(info pebble.DataCorruptionInfo) { c.failReading(info.Details) },
+			BackgroundError: func(err error) { c.failReading(err) },
+		},
+	}
+	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
+	o.Experimental.CompactionScheduler = c.compactions
+	return o
+}
+
+// fail ends the cache. The causes are only text, because their kinds would be mistaken for those of the log.
+func (c *pebbleCache) fail(cause error) {
+	c.compactions.Pause()
+	c.end(fmt.Errorf("%w: %v", ErrEnded, cause))
+}
+
+// failReading ends the cache after an error that the guard has not caught, and returns the cause of the end.
+func (c *pebbleCache) failReading(cause error) error {
+	if pebble.IsCorruptionError(cause) || errors.Is(cause, fs.ErrNotExist) {
+		c.compactions.Pause()
+		c.end(fmt.Errorf("%w: %v", ErrDamaged, cause))
+	} else {
+		c.fail(cause)
+	}
+	return context.Cause(c.ctx)
+}
+
+// use calls fn unless the cache has ended.
+func (c *pebbleCache) use(fn func() error) error {
+	c.inUse.RLock()
+	defer c.inUse.RUnlock()
+	if c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
+	}
+	if err := fn(); err != nil {
+		return c.failReading(err)
+	}
+	return nil
+}
+
+func (c *pebbleCache) Context() context.Context { return c.ctx }
+
+func (c *pebbleCache) Apply(changes []Pair) error {
+	return c.use(func() error {
+		batch := c.db.NewBatch()
+		defer batch.Close()
+		for _, change := range changes {
+			var op *pebble.DeferredBatchOp
+			if change.Value == nil {
+				op = batch.DeleteDeferred(len(change.Key))
+			} else {
+				op = batch.SetDeferred(len(change.Key), len(change.Value))
+				copy(op.Value, change.Value)
+			}
+			copy(op.Key, change.Key)
+			if err := op.Finish(); err != nil {
+				return err
+			}
+		}
+		if err := batch.Commit(pebble.NoSync); err != nil {
+			return err
+		}
+		if time.Since(c.flushed) < flushInterval {
+			return nil
+		}
+		c.flushed = time.Now()
+		_, err := c.db.AsyncFlush()
+		return err
+	})
+}
+
+// flush writes the memtables, unless the cache ends first.
+func (c *pebbleCache) flush() error {
+	flushed, err := c.db.AsyncFlush()
+	if err != nil {
+		return err
+	}
+	select {
+	case <-flushed:
+	case <-c.ctx.Done():
+	}
+	return context.Cause(c.ctx)
+}
+
+func (c *pebbleCache) Close() {
+	_ = c.use(c.flush) // the log has what is lost
+	c.compactions.Pause()
+	c.end(errClosed)
+
+	c.inUse.Lock()
+	defer c.inUse.Unlock()
+	if c.db == nil {
+		return
+	}
+	for s := range c.mu.snapshots { // inUse keeps all others from the map
+		_ = s.iterator.Close()
+	}
+	clear(c.mu.snapshots)
+	_ = c.db.Close()
+	c.db = nil
+}

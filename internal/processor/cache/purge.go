@@ -1,0 +1,73 @@
+package cache
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+)
+
+// purgeInterval is how often Purge looks at its progress, of which pebble gives no notice.
+const purgeInterval = 10 * time.Millisecond
+
+func (c *pebbleCache) Purge() error {
+	var tables []string
+	err := c.use(func() (err error) {
+		if err := c.compactAll(); err != nil {
+			return err
+		}
+		tables, err = c.guard.List(c.dir)
+		return err
+	})
+
+	// Snapshots keep the files that the compaction has replaced, and pebble deletes them in the background.
+	for pause := purgeInterval; err == nil; pause = min(2*pause, time.Second) {
+		err = c.use(func() (err error) {
+			tables, err = c.withoutLiveTables(tables)
+			return err
+		})
+		if err == nil && len(tables) == 0 {
+			break
+		}
+		chans.Sleep(c.ctx, pause)
+	}
+	return err
+}
+
+// compactAll merges all tables. It gives up only when the cache ends, since pebble panics if it later grants a cancelled compaction.
+func (c *pebbleCache) compactAll() error {
+	if err := c.flush(); err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	go func() { done <- c.db.Compact(c.ctx, []byte{0}, []byte{0xff}, false) }()
+	for {
+		select {
+		case err := <-done:
+			if c.ctx.Err() != nil {
+				return context.Cause(c.ctx)
+			}
+			return err
+		case <-time.After(purgeInterval):
+			c.compactions.GrantWaiting()
+		}
+	}
+}
+
+// withoutLiveTables returns those of the names that are table files, still exist, and are not part of the database.
+func (c *pebbleCache) withoutLiveTables(names []string) ([]string, error) {
+	levels, err := c.db.SSTables()
+	if err != nil {
+		return nil, err
+	}
+	isLive := map[string]bool{}
+	for _, table := range slices.Concat(levels...) {
+		isLive[table.BackingSSTNum.String()+".sst"] = true
+	}
+	present, err := c.guard.List(c.dir)
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !strings.HasSuffix(name, ".sst") || isLive[name] || !slices.Contains(present, name)
+	}), err
+}

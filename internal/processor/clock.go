@@ -1,0 +1,68 @@
+package processor
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+// farthest bounds the application's times, in ms. It is a million years, and keeps sums and differences from overflowing.
+const farthest = 1 << 55
+
+// millisOf rounds down, and millisUpOf rounds up.
+func millisOf(t time.Time) int64   { return min(max(kafka.Millis(t), -farthest), farthest) }
+func millisUpOf(t time.Time) int64 { return min(max(kafka.MillisUp(t), -farthest), farthest) }
+
+func timeOf(millis int64) time.Time { return time.UnixMilli(millis).UTC() }
+
+// clock is the stored clock, with the rules by which it goes on without records. term.mu guards it.
+type clock struct {
+	form.Clock
+	hasInputs bool
+	idle      int64 // in ms; negative: it does not go on
+	// watching is the wall time since which this owner has been able to see records. An outage is no idle time, because the producers may
+	// have been down as well, and need a moment to send what they have kept.
+	watching int64
+}
+
+// followsWall reports whether the wall clock stands in for the clock.
+func (c *clock) followsWall() bool { return !c.hasInputs || c.LastRecord == form.None }
+
+// awaitsFirstRecord reports whether the clock has not begun. The wall clock then stands in for it without moving it, so that old
+// records can still be the first.
+func (c *clock) awaitsFirstRecord() bool { return c.hasInputs && c.LastRecord == form.None }
+
+// byWall returns how far the clock has gone on by itself, if no record has come up to a wall time. It may be form.None.
+func (c *clock) byWall(wall int64) int64 {
+	switch {
+	case c.followsWall():
+		return wall
+	case c.idle < 0 || wall < max(c.LastRecord, c.watching)+c.idle:
+		return form.None
+	}
+	return min(c.NowAtLastRecord+(wall-c.LastRecord), wall)
+}
+
+// wallWhen returns the first wall time for which byWall reaches a time. It may be form.Never.
+func (c *clock) wallWhen(at int64) int64 {
+	switch {
+	case c.followsWall() || at == form.Never:
+		return at
+	case c.idle < 0:
+		return form.Never
+	}
+	return max(max(c.LastRecord, c.watching)+c.idle, c.LastRecord+(at-c.NowAtLastRecord), at)
+}
+
+// closeThrough notes that nothing is due any more up to a time.
+func (c *clock) closeThrough(at int64) {
+	c.Closed = max(c.Closed, at)
+	c.Now = max(c.Now, at)
+}
+
+// noteRecord stops the clock from going on by itself.
+func (c *clock) noteRecord(wall int64) {
+	c.LastRecord = wall
+	c.NowAtLastRecord = c.Now
+}

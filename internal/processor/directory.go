@@ -1,0 +1,94 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+)
+
+// The names in Config.Dir are the processor's name with these suffixes. So processors can share a directory, and nothing else in it is
+// ever removed.
+const (
+	lockSuffix    = ".lock"
+	stateSuffix   = ".state"
+	lookupsSuffix = ".lookups"
+)
+
+// A new process waits for lockTimeout while the last one stops.
+const (
+	lockTimeout  = 3 * stopTimeout
+	lockInterval = 10 * time.Millisecond
+)
+
+// directory is where an instance keeps its caches: Config.Dir, or memory.
+type directory struct {
+	fs   vfs.FS
+	base string // the paths, without their suffixes
+	lock io.Closer
+}
+
+func openDirectory(ctx context.Context, config *Config) (*directory, error) {
+	if config.Dir == "" {
+		return &directory{fs: vfs.NewMemory(), base: "/" + config.Name}, nil
+	}
+	dir := vfs.NameOf(config.Dir)
+	d := &directory{fs: vfs.NewDisk(), base: path.Join(dir, config.Name)}
+	err := datadir.MkdirAll(d.fs, dir)
+	if err == nil {
+		err = d.awaitLock(ctx)
+	}
+	if err == nil {
+		return d, nil
+	}
+	d.close()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return nil, fmt.Errorf("cannot keep the cache of processor %s in %s (Config.Dir): %w", config.Name, config.Dir, kafka.Storage(err))
+}
+
+func (d *directory) awaitLock(ctx context.Context) (err error) {
+	for began := time.Now(); ; {
+		d.lock, err = d.fs.Lock(d.base + lockSuffix)
+		if _, isHeld := errors.AsType[*vfs.LockedError](err); !isHeld {
+			return err
+		}
+		if time.Since(began) >= lockTimeout || !chans.Sleep(ctx, lockInterval) {
+			return fmt.Errorf("%w: each instance needs a directory of its own: %v", kafka.ErrLocked, err)
+		}
+	}
+}
+
+// open opens the cache with a suffix. Its errors have no kind, since none of them is permanent.
+func (d *directory) open(suffix string) (cache.Cache, error) {
+	name := d.base + suffix
+	if err := datadir.MkdirAll(d.fs, name); err != nil {
+		return nil, fmt.Errorf("%w: %v", cache.ErrEnded, err)
+	}
+	_ = vfs.Restrict(d.fs, name, vfs.OwnerOnly) // some file systems have no permissions
+	return cache.Open(d.fs, name)
+}
+
+// remove removes a cache that is not open.
+func (d *directory) remove(suffix string) error {
+	if err := vfs.RemoveTree(d.fs, d.base+suffix); err != nil {
+		return fmt.Errorf("%w: %v", cache.ErrEnded, err)
+	}
+	return nil
+}
+
+func (d *directory) close() {
+	if d.lock != nil {
+		_ = d.lock.Close()
+	}
+	_ = d.fs.Close()
+}

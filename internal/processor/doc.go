@@ -1,0 +1,27 @@
+// Package processor runs the processors of package state. It knows keys and values only as bytes, and reaches the log only through
+// a stream.Client.
+//
+//	inputs ----> loop ----> workspace ----> batch ----> one transaction: output, state, offsets, checkpoint
+//	Update ---------------^     |                                |
+//	View ---------------------> cache <--------------------------+  (or the follower, while another instance is the owner)
+//
+// Run joins an election (election.go). Until it wins, a follower reads the state topic into the cache (follow.go, store.go). The winner
+// fences the last owner, reads the topic to its end, and begins a term (term.go). A term finds out where the inputs go on (positions.go).
+// Its loop (loop.go) then takes the earliest record (inputs.go) or whatever is due before that (agenda.go, clock.go), and calls the
+// handler (attempt.go). Calls change the workspace, one at a time (call.go, window.go, workspace.go). The committer seals their changes
+// as a batch, and commits that while the next one fills (commit.go).
+//
+// There is one way to recover. Any failed commit ends the term and drops all that is not committed, and the next term begins at the log.
+//
+// # Invariants
+//
+//   - A cache that has a mark holds exactly the state at the mark's checkpoint. Views read only such a cache, and only once the log
+//     is known to have that checkpoint or a successor.
+//   - The cache gets a batch after its commit, and the batch's callers return after that.
+//   - At most one batch is sealed and not applied. The workspace keeps the changes of that one and of the open one.
+//   - An entry with a due time has exactly one listing, at that time or earlier.
+//   - The clock's Closed passes a time only when each partition has a later record waiting, or has been read up to an end that
+//     was fetched after that time had come.
+//
+// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, those of a cache.
+package processor

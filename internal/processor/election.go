@@ -1,0 +1,157 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// sessionTimeout is how long a cluster waits for an owner that has died.
+const sessionTimeout = 10 * time.Second
+
+// errDeposed means that another instance may be the owner now.
+var errDeposed = errors.New("this instance is no longer the owner")
+
+// election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
+// offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
+type election struct {
+	run      *run
+	consumer stream.Consumer
+
+	ctx  context.Context // ends with the membership
+	end  context.CancelCauseFunc
+	won  context.Context // ends when the instance gets partitions
+	win  context.CancelFunc
+	done chan struct{}
+	// assigned is signalled each time that the instance gets partitions.
+	assigned chan struct{}
+}
+
+// joinElection returns at once. The membership outlasts ctx, for the owner's last commit.
+func (r *run) joinElection(ctx context.Context) (*election, error) {
+	topics := slices.Sorted(maps.Keys(r.handlers.inputs))
+	if len(topics) == 0 {
+		topics = []string{r.config.lateTopic()} // which stays empty then, so the group has no lag
+	}
+	e := &election{run: r, done: make(chan struct{}), assigned: make(chan struct{}, 1)}
+	var err error
+	e.consumer, err = r.client.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: r.config.Name, Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
+		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{oneOwner{}}, Listener: e,
+	})
+	if err != nil {
+		return nil, e.explain(err)
+	}
+	e.ctx, e.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	e.won, e.win = context.WithCancel(context.Background())
+	go func() {
+		defer close(e.done)
+		e.end(e.explain(e.poll()))
+	}()
+	return e, nil
+}
+
+func (e *election) explain(err error) error {
+	if errors.Is(err, stream.ErrInconsistentProtocol) {
+		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", e.run.config.Name, err)
+	}
+	return err
+}
+
+func (e *election) poll() error {
+	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
+	for wait := firstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, longestCheck) {
+		if _, err := pollFor(e.ctx, e.consumer, 1, wait); err != nil && !e.outwait(err) {
+			return err
+		}
+	}
+	e.run.publish(func(s *status) { s.isStandby = !s.isOwner })
+
+	for _, err := range e.consumer.Records(e.ctx) {
+		if err != nil && !e.outwait(err) {
+			return err
+		}
+	}
+	return errDeposed
+}
+
+// outwait pauses after an error that passes by itself, and reports whether it is one.
+func (e *election) outwait(err error) bool {
+	return stream.IsRetriable(err) && chans.Sleep(e.ctx, retryBackoff.First)
+}
+
+func (e *election) hasOtherOwner() bool {
+	own := e.consumer.Group()
+	if own.Generation < 0 {
+		return false
+	}
+	groups, err := e.run.admin.Groups(e.ctx, own.Group)
+	return err == nil && slices.ContainsFunc(groups[0].Members, func(m stream.MemberInfo) bool {
+		return m.MemberID != own.MemberID && len(m.Assignment) > 0
+	})
+}
+
+func (e *election) Assigned(tps []stream.TopicPartition) {
+	e.consumer.Pause(tps...)
+	e.run.publish(func(s *status) {
+		s.isOwner = true
+		s.isStandby = false
+	})
+	chans.Signal(e.assigned)
+	e.win()
+}
+
+func (e *election) Revoked([]stream.TopicPartition) { e.end(errDeposed) }
+func (e *election) Lost([]stream.TopicPartition)    { e.end(errDeposed) }
+
+func (e *election) leave() {
+	e.end(errDeposed)
+	<-e.done
+	closeClient(e.consumer)
+	e.win()
+	e.run.publish(func(s *status) {
+		s.isOwner = false
+		s.isStandby = false
+	})
+}
+
+// oneOwner is the assignor. It keeps the present owner, or else takes the first member by id.
+type oneOwner struct{}
+
+func (oneOwner) Name() string      { return kafka.ProcessorAssignor }
+func (oneOwner) Cooperative() bool { return true }
+
+func (oneOwner) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+	if len(members) == 0 {
+		return nil
+	}
+	owner := members[0]
+	for _, m := range members[1:] {
+		if isBetterOwner(m, owner) {
+			owner = m
+		}
+	}
+	var all []stream.TopicPartition
+	for _, topic := range owner.Topics {
+		all = append(all, partitionsOf(topic, int(partitions[topic]))...)
+	}
+	return map[string][]stream.TopicPartition{owner.ID: all}
+}
+
+func isBetterOwner(m, other stream.GroupMember) bool {
+	owns, otherOwns := len(m.Owned) > 0, len(other.Owned) > 0
+	switch {
+	case owns != otherOwns:
+		return owns
+	case owns && m.Generation != other.Generation: // the other has been away, and does not know that it was replaced
+		return m.Generation > other.Generation
+	}
+	return m.ID < other.ID
+}

@@ -1,0 +1,343 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// errStale means that the cache does not lead to the state in the log.
+var errStale = errors.New("the cache is out of date")
+
+func stale(reason string) error { return fmt.Errorf("%w: %s", errStale, reason) }
+
+// maxBuilds is how often a cache is built from nothing before a wrong result counts as damage. The first build may have lost a
+// race with the removal of tombstones.
+const maxBuilds = 2
+
+// load brings the cache up to the end of the state topic.
+func (r *run) load(ctx context.Context) error {
+	return r.withFollower(ctx, func(f *follower) error { return f.catchUp(ctx) })
+}
+
+// standBy keeps the cache up to date, until ctx ends or something fails.
+func (r *run) standBy(outer context.Context) error {
+	return r.withFollower(outer, func(f *follower) error {
+		ctx, stop := endingWith(outer, r.store.cache.Context()) // a view may be the first to meet damage
+		defer stop()
+		err := f.keepUp(ctx)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		return err
+	})
+}
+
+// withFollower calls read, and again after each rebuild that it has found necessary. A follower outlives ctx, so that an instance
+// that is elected in the middle of a load goes on with it.
+func (r *run) withFollower(ctx context.Context, read func(*follower) error) error {
+	for {
+		if r.follower == nil || r.store.cache.Context().Err() != nil {
+			if err := r.openFollower(ctx); err != nil {
+				return err
+			}
+		}
+		f := r.follower
+		err := read(f)
+		_, isPaused := errors.AsType[*stream.PartitionError](err)
+		switch {
+		case err == nil, ctx.Err() != nil && !isPaused && !errors.Is(err, errStale) && !isPermanent(err):
+			return err
+		case !errors.Is(err, errStale):
+			if isPaused || !errors.Is(err, stream.ErrTimeout) {
+				r.closeFollower()
+			}
+			return about("the state topic "+r.config.StateTopic(), err)
+		}
+
+		r.closeFollower()
+		if f.isBuilding {
+			r.failedBuilds++
+		}
+		if r.failedBuilds >= maxBuilds {
+			return fmt.Errorf("%w: the records of %s do not add up to its last checkpoint, so some are lost, or another program has "+
+				"written there; restore a backup, or give the processor a new Name to compute all anew", stream.ErrCorrupt, r.config.StateTopic())
+		}
+		if err := r.store.rebuild(r.store.mark.TopicID, err); err != nil {
+			return err
+		}
+	}
+}
+
+// follower reads the state topic into the cache.
+//
+// While each checkpoint names the one before, and counts the records that have come since, the cache steps from one exact state to
+// the next. After a gap, as from compaction or in another history, the follower reads on to the end, and compares the digests there.
+type follower struct {
+	store    *store
+	consumer stream.Consumer
+	next     int64 // the offset after the last record
+
+	last       form.Checkpoint
+	lastOffset int64 // -1: there is none
+	records    int   // since last
+
+	pending      []cache.Pair // not in the cache yet
+	pendingBytes int
+	whole        int // how many of pending precede last
+
+	isBuilding bool // the cache was empty, and has not caught up since
+	isProved   bool // the log has last; at first that is only the cache's claim
+	isExact    bool // the cache and the whole part of pending are the state at last
+	hasSpilled bool // the cache has records that follow last
+	sawGap     bool
+}
+
+func (r *run) openFollower(ctx context.Context) error {
+	r.closeFollower()
+	info, err := r.describeStateTopic(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.store.open(form.TopicID(info.ID)); err != nil {
+		return err
+	}
+	consumer, err := r.client.NewConsumer(ctx, readerConfig())
+	if err != nil {
+		return err
+	}
+
+	m := r.store.mark
+	isEmpty := m.Offset < 0
+	err = consumer.Assign(r.statePartition())
+	if err == nil && isEmpty {
+		err = consumer.SeekToStart()
+	} else if err == nil {
+		err = consumer.Seek(r.statePartition(), m.Offset) // to see the cache's own checkpoint
+	}
+	if err != nil {
+		closeClient(consumer)
+		return err
+	}
+	r.follower = &follower{
+		store: r.store, consumer: consumer, last: m.Checkpoint, lastOffset: m.Offset, isBuilding: isEmpty, isProved: isEmpty, isExact: true,
+	}
+	return nil
+}
+
+func (r *run) closeFollower() {
+	if r.follower != nil {
+		closeClient(r.follower.consumer)
+		r.follower = nil
+	}
+}
+
+// keepUp shows the cache whenever it has caught up. An empty state is not shown, since only the owner can tell that none is lost.
+func (f *follower) keepUp(ctx context.Context) error {
+	for {
+		if err := f.catchUp(ctx); err != nil {
+			return err
+		}
+		f.store.run.publish(func(s *status) { s.failure = nil })
+		for isShown := false; f.isExact; {
+			if !isShown && f.lastOffset >= 0 {
+				f.store.show()
+				isShown = true
+			}
+			if _, err := f.poll(ctx, longestWait); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// catchUp reads up to the present end. After success the cache has its mark.
+func (f *follower) catchUp(ctx context.Context) error {
+	progress := newProgress(f.store.run.logger, "state")
+	// Compaction removes a record for the sake of a later one, which may lie beyond the end that was known.
+	for isFirst := true; isFirst || f.sawGap; isFirst = false {
+		f.sawGap = false
+		if err := f.readToEnd(ctx, progress); err != nil {
+			return err
+		}
+	}
+	if !f.isProved {
+		return stale("the log does not have its checkpoint")
+	}
+	if !f.isExact {
+		if err := f.compareDigests(ctx); err != nil {
+			return err
+		}
+	}
+	f.isBuilding = false
+	f.store.run.failedBuilds = 0
+	progress.finish()
+	return nil
+}
+
+// readToEnd returns when the cache has all transactions that have begun before the call, and no part of another.
+func (f *follower) readToEnd(ctx context.Context, progress *progress) error {
+	r := f.store.run
+	end, err := r.stateEnd(ctx)
+	if err != nil {
+		return err
+	}
+	if f.lastOffset >= end {
+		return stale("it is ahead of the log")
+	}
+
+	for wait := firstWait; end > 0; {
+		position, err := f.consumer.Position(r.statePartition())
+		switch {
+		case err != nil:
+			return err
+		case f.isProved && f.lastOffset+1 >= end && !f.hasSpilled, position >= end && f.records == 0:
+			return nil
+		case position >= end: // in the middle of a transaction, whose checkpoint must exist by now
+			if end, err = r.stateEnd(ctx); err != nil {
+				return err
+			}
+			if position >= end {
+				return stale("the log ends in records without a checkpoint")
+			}
+		}
+		progress.note(end - position)
+		r.publish(func(s *status) { s.stateLeft = end - position })
+
+		count, err := f.poll(ctx, wait)
+		if err != nil {
+			return err
+		}
+		wait = nextWait(wait, count)
+	}
+	return nil
+}
+
+func (f *follower) compareDigests(ctx context.Context) error {
+	digest, err := f.store.digest(ctx)
+	if err != nil {
+		return err
+	}
+	if digest != f.last.Digest {
+		return stale("it is from another history, or older than tombstones that compaction has removed")
+	}
+	f.isExact = true
+	return f.store.advance(nil, f.lastOffset, f.last)
+}
+
+// poll reads some records, and returns their number.
+func (f *follower) poll(ctx context.Context, wait time.Duration) (int, error) {
+	records, err := pollFor(ctx, f.consumer, maxPoll, wait)
+	if errors.Is(err, stream.ErrOffsetOutOfRange) {
+		return 0, stale("the log does not have its offset")
+	}
+	if err != nil {
+		return 0, err
+	}
+	for i := range records {
+		if err := f.take(&records[i]); err != nil {
+			return 0, err
+		}
+	}
+	return len(records), f.apply()
+}
+
+func (f *follower) take(r *stream.Record) error {
+	if r.Offset < f.next {
+		return stale("the log has lost its end")
+	}
+	f.next = r.Offset + 1
+
+	key := string(r.Key)
+	switch {
+	case form.KindOf(key) == 0:
+		f.store.run.logger.Warn("processor ignores a record that another program has sent to its state topic", "offset", r.Offset)
+	case key == form.CheckpointKey:
+		c, err := form.ParseCheckpoint(r.Value)
+		if err != nil {
+			return err
+		}
+		f.takeCheckpoint(c, r.Offset)
+	default:
+		f.pending = append(f.pending, cache.Pair{Key: key, Value: r.Value})
+		f.pendingBytes += sizeOf(key, r.Value)
+		f.records++
+	}
+	return nil
+}
+
+func (f *follower) takeCheckpoint(c form.Checkpoint, offset int64) {
+	isOwn := !f.isProved && c.ID == f.last.ID
+	isNext := c.Previous == f.last.ID && c.Records == f.records
+	if !isOwn && !isNext {
+		f.isExact = false
+		f.sawGap = true
+	}
+	f.last = c
+	f.lastOffset = offset
+	f.records = 0
+	f.whole = len(f.pending)
+	f.isProved = true
+	f.hasSpilled = false
+}
+
+// maxPending is above the size of any transaction. More records than that without a checkpoint are a compacted part of the log.
+const maxPending = maxBatchBytes + MaxWrites + 2*pollBytes
+
+// apply gives the cache the whole transactions of pending, and the rest too if that is no transaction.
+func (f *follower) apply() (err error) {
+	count := f.whole
+	if f.hasSpilled || f.pendingBytes > maxPending && f.records > 0 {
+		count = len(f.pending)
+		f.hasSpilled = true
+		f.isExact = false
+	}
+	changes := slices.Clip(f.pending[:count])
+	switch {
+	case !f.isExact:
+		err = f.store.spill(changes)
+	case f.lastOffset != f.store.mark.Offset || count > 0:
+		err = f.store.advance(changes, f.lastOffset, f.last)
+	}
+
+	for _, p := range changes {
+		f.pendingBytes -= sizeOf(p.Key, p.Value)
+	}
+	f.pending = slices.Delete(f.pending, 0, count)
+	f.whole = 0
+	return err
+}
+
+// progressInterval is the time between two lines about a load.
+const progressInterval = 10 * time.Second
+
+// progress logs how a long load goes on.
+type progress struct {
+	logger        *slog.Logger
+	began, logged time.Time
+}
+
+func newProgress(logger *slog.Logger, what string) *progress {
+	now := time.Now()
+	return &progress{logger.With("loading", what), now, now}
+}
+
+func (p *progress) note(left int64) {
+	if time.Since(p.logged) >= progressInterval {
+		p.logged = time.Now()
+		p.logger.Info("processor is loading", "offsets_left", left, "elapsed", time.Since(p.began).Round(time.Second))
+	}
+}
+
+func (p *progress) finish() {
+	if p.logged != p.began {
+		p.logger.Info("processor has loaded", "elapsed", time.Since(p.began).Round(time.Second))
+	}
+}

@@ -1,0 +1,126 @@
+package form
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Format is the version of the stored form. Raise it for a change that an earlier release would misread.
+const Format = 1
+
+// Checkpoint is the last record of each transaction, in JSON.
+type Checkpoint struct {
+	Format int `json:"format"`
+	// Number counts the transactions, from 1.
+	Number int64 `json:"number"`
+	// ID is random, and Previous is the ID of the checkpoint before. So a history that has branched, as after a restore, has other ids.
+	ID       uint64 `json:"id"`
+	Previous uint64 `json:"previous"`
+	// Records counts the other records of the transaction in this topic. A reader that gets fewer knows that compaction was faster.
+	Records int `json:"records"`
+
+	Digest Digest `json:"digest"`
+	Clock  Clock  `json:"clock"`
+	// Owner is the address of the instance that wrote the checkpoint, if it has one.
+	Owner string `json:"owner,omitzero"`
+	// Late, Dead and Erasures count late records, dead letters and calls of Erase, since the processor began.
+	Late     int64 `json:"late,omitzero"`
+	Dead     int64 `json:"dead,omitzero"`
+	Erasures int64 `json:"erasures,omitzero"`
+}
+
+// Empty returns what stands for the checkpoint of a processor that has written none.
+func Empty() Checkpoint {
+	return Checkpoint{Format: Format, Clock: Clock{Now: None, Closed: None, LastRecord: None, NowAtLastRecord: None}}
+}
+
+// Clock is a processor's time. A field that has no value yet is None.
+type Clock struct {
+	// Now is the clock that the application sees.
+	Now int64 `json:"now"`
+	// Closed is the time up to which all that was due has fired. It stays behind Now while a partition holds it.
+	Closed int64 `json:"closed"`
+	// LastRecord is the wall time at which the last record was handled, and NowAtLastRecord what Now was then.
+	LastRecord      int64 `json:"last_record"`
+	NowAtLastRecord int64 `json:"now_at_last_record"`
+}
+
+// Digest sums up all keys and values apart from the checkpoint, whatever their order. A cache with the same digest has the same state.
+type Digest struct {
+	Keys int64  `json:"keys"`
+	Sum  uint64 `json:"sum"`
+}
+
+// Add counts a key with its value.
+func (d *Digest) Add(key string, value []byte) {
+	d.Keys++
+	d.Sum += hash(key, value)
+}
+
+// Remove undoes Add.
+func (d *Digest) Remove(key string, value []byte) {
+	d.Keys--
+	d.Sum -= hash(key, value)
+}
+
+// hash multiplies odd numbers, so that the sum changes if two keys swap their values.
+func hash(key string, value []byte) uint64 {
+	return (xxhash.Sum64String(key) | 1) * (xxhash.Sum64(value) | 1)
+}
+
+// Encode returns the checkpoint's record.
+func (c Checkpoint) Encode() []byte {
+	encoded, _ := json.Marshal(c) // it has only numbers and strings
+	return encoded
+}
+
+// ParseCheckpoint undoes Encode. Errors: kafka.ErrCorrupt; kafka.ErrUnsupported for a later format.
+func ParseCheckpoint(encoded []byte) (c Checkpoint, _ error) {
+	err := json.Unmarshal(encoded, &c)
+	switch {
+	case c.Format > Format:
+		return c, fmt.Errorf("%w: the state has format %d, and this release of Runnel reads up to %d", kafka.ErrUnsupported, c.Format, Format)
+	case err != nil || c.Format < 1:
+		return c, fmt.Errorf("%w: %.100q is no checkpoint", kafka.ErrCorrupt, encoded)
+	}
+	return c, nil
+}
+
+// Position says how far a partition has been read. It is stored in JSON.
+type Position struct {
+	// Offset is that of the next record.
+	Offset int64 `json:"offset"`
+	// TopicID says which topic the offset is about. A move changes both.
+	TopicID string `json:"topic_id"`
+}
+
+// TopicID returns the text of a topic's id.
+func TopicID(id [16]byte) string { return hex.EncodeToString(id[:]) }
+
+// Encode returns the position's record.
+func (p Position) Encode() []byte {
+	encoded, _ := json.Marshal(p) // it has only a number and a string
+	return encoded
+}
+
+// ParsePosition undoes Encode. Errors: kafka.ErrCorrupt.
+func ParsePosition(encoded []byte) (p Position, _ error) {
+	if err := json.Unmarshal(encoded, &p); err != nil {
+		return p, fmt.Errorf("%w: %.100q is no position", kafka.ErrCorrupt, encoded)
+	}
+	return p, nil
+}
+
+// MetadataPrefix begins the metadata of each offset that a processor commits.
+const MetadataPrefix = "runnel.state "
+
+// Metadata returns the text that the group's offset gets. A move keeps that text and translates the offset, and an operator changes only
+// the offset or drops the text. So the next owner can tell what has happened.
+func (p Position) Metadata() string {
+	return fmt.Sprintf("%s%s %d", MetadataPrefix, p.TopicID, p.Offset)
+}

@@ -1,0 +1,90 @@
+package form
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+)
+
+// Two times that no clock shows.
+const (
+	None  int64 = math.MinInt64 // earlier than any
+	Never int64 = math.MaxInt64 // later than any
+)
+
+// Entry is the stored value of a table's key, a window or a timer.
+type Entry struct {
+	// Due is when the key expires, the window closes or the timer fires, or Never.
+	Due int64
+	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is put off keeps its
+	// listing until that time has come, which spares a busy key two records for each write.
+	Listed int64
+	// End is the end of a window.
+	End int64
+	// Value is the result of the application's codec.
+	Value []byte
+}
+
+// The first byte of an encoded entry.
+const (
+	plainEntry = 0 // the value follows
+	timedEntry = 1 // three varints come first
+)
+
+// Encode returns the entry in memory of its own.
+func (e Entry) Encode() []byte {
+	var room [1 + 3*binary.MaxVarintLen64]byte
+	header := append(room[:0], plainEntry)
+	if e.Due != Never {
+		header[0] = timedEntry
+		header = binary.AppendVarint(header, e.Due)
+		header = binary.AppendVarint(header, e.Due-e.Listed)
+		header = binary.AppendVarint(header, e.End)
+	}
+	encoded := make([]byte, 0, len(header)+len(e.Value))
+	return append(append(encoded, header...), e.Value...)
+}
+
+var errNoEntry = errors.New("the record is no entry of a table, a window or a timer")
+
+// ParseEntry undoes Encode. The result's Value aliases encoded.
+func ParseEntry(encoded []byte) (Entry, error) {
+	if len(encoded) == 0 || encoded[0] > timedEntry {
+		return Entry{}, errNoEntry
+	}
+	rest := encoded[1:]
+	if encoded[0] == plainEntry {
+		return Entry{Due: Never, Listed: Never, Value: rest}, nil
+	}
+
+	var numbers [3]int64
+	for i := range numbers {
+		number, size := binary.Varint(rest)
+		if size <= 0 {
+			return Entry{}, errNoEntry
+		}
+		numbers[i] = number
+		rest = rest[size:]
+	}
+	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], End: numbers[2], Value: rest}, nil
+}
+
+// Shape is what the windows of one name have in common.
+type Shape struct {
+	// Closed is the latest end of a window that has closed, or None. No window with such an end is opened again, whatever its grace.
+	Closed int64
+	// Text describes the size, step, gap and location. Windows of two shapes cannot be open together.
+	Text string
+}
+
+// Encode returns the shape in memory of its own.
+func (s Shape) Encode() []byte { return []byte(sortable(s.Closed) + s.Text) }
+
+// ParseShape undoes Encode.
+func ParseShape(encoded []byte) (Shape, error) {
+	if len(encoded) < timeBytes {
+		return Shape{}, errors.New("the record is no shape of windows")
+	}
+	text := string(encoded)
+	return Shape{Closed: parseSortable(text), Text: text[timeBytes:]}, nil
+}

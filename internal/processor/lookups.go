@@ -1,0 +1,231 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var (
+	errNoLookup = errors.New("a processor does not create the topic of a lookup")
+	errRewound  = errors.New("the topic of a lookup has lost records, so all lookups are loaded again")
+)
+
+// lookups keeps the topics of the lookups in a cache of their own. Those topics have no checkpoints by which an old copy could be
+// checked, so each call of follow begins with an empty cache.
+type lookups struct {
+	run   *run
+	waker interrupter
+	asked atomic.Int64 // calls of ask
+}
+
+// lookupKey returns the key in that cache.
+func lookupKey(topic, key string) string { return form.Key(form.KindTable, topic, key) }
+
+// ask returns a number. When the status's lookupsServed has reached it, the cache has all that was committed before the call.
+func (l *lookups) ask() int64 {
+	defer l.waker.interrupt()
+	return l.asked.Add(1)
+}
+
+// await returns when the cache has all that was committed before the call.
+func (l *lookups) await(ctx context.Context) error {
+	number := l.ask()
+	return l.run.await(ctx, func(s *status) bool { return s.lookupsServed >= number })
+}
+
+// follow loads the lookups and keeps them up to date, until ctx ends or they must be loaded again.
+func (l *lookups) follow(outer context.Context) error {
+	r := l.run
+	if err := r.dir.remove(lookupsSuffix); err != nil {
+		return err
+	}
+	c, err := r.dir.open(lookupsSuffix)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		r.publish(func(s *status) { s.lookups = nil })
+		c.Close()
+		_ = r.dir.remove(lookupsSuffix) // the next call tries again
+	}()
+	ctx, stop := endingWith(outer, c.Context())
+	defer stop()
+
+	config := readerConfig()
+	config.Topics = slices.Sorted(maps.Keys(r.handlers.lookups))
+	config.Reset = stream.ResetEarliest
+	consumer, err := r.client.NewConsumer(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer closeClient(consumer)
+
+	reader := &lookupReader{lookups: l, topics: config.Topics, cache: c, consumer: consumer, next: map[stream.TopicPartition]int64{}}
+	for {
+		err := reader.step(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, stream.ErrUnknownTopic):
+			return fmt.Errorf("%w: %w", errNoLookup, err)
+		case stream.IsRetriable(err): // what is loaded stays right meanwhile
+			r.logger.Warn("processor cannot read a lookup for now", "error", err)
+			r.publish(func(s *status) { s.lookupsFailure = err })
+			chans.Sleep(ctx, longestCheck)
+			consumer.Resume(consumer.Paused()...)
+			reader.isCurrent = false
+		case err != nil:
+			return err
+		}
+	}
+}
+
+// lookupReader is one load of the lookups.
+type lookupReader struct {
+	*lookups
+	topics    []string
+	cache     cache.Cache
+	consumer  stream.Consumer
+	next      map[stream.TopicPartition]int64 // has all partitions that are known
+	served    int64
+	isCurrent bool // it has caught up, and nothing has failed since
+}
+
+// step catches up if that is asked for, and otherwise waits for records.
+func (l *lookupReader) step(ctx context.Context) error {
+	asked := l.asked.Load()
+	if l.isCurrent && asked == l.served {
+		return l.waker.during(ctx, func(ctx context.Context) error {
+			_, err := l.poll(ctx, longestWait)
+			return err
+		})
+	}
+
+	if err := l.catchUp(ctx); err != nil {
+		return err
+	}
+	l.isCurrent = true
+	l.served = asked
+	l.run.publish(func(s *status) {
+		s.lookups = l.cache
+		s.lookupsServed = asked
+		s.lookupsFailure = nil
+		s.heldLookups = nil
+	})
+	return nil
+}
+
+func (l *lookupReader) catchUp(ctx context.Context) error {
+	if err := l.findPartitions(ctx); err != nil {
+		return err
+	}
+	ends, err := l.run.admin.EndOffsets(ctx, slices.Collect(maps.Keys(l.next))...)
+	if err != nil {
+		return err
+	}
+	for tp, end := range ends {
+		if end.Offset < l.next[tp] {
+			return errRewound
+		}
+	}
+
+	progress := newProgress(l.run.logger, "lookups")
+	lastRecord := time.Now()
+	for wait := firstWait; ; {
+		left := l.dropReached(ends)
+		if len(ends) == 0 {
+			progress.finish()
+			return nil
+		}
+		progress.note(left)
+		if !l.isCurrent {
+			l.run.publish(func(s *status) { s.lookupsLeft = left })
+		}
+		if time.Since(lastRecord) >= patience {
+			l.noteHeld(slices.SortedFunc(maps.Keys(ends), stream.TopicPartition.Compare), time.Since(lastRecord))
+		}
+
+		count, err := l.poll(ctx, wait)
+		if err != nil {
+			return err
+		}
+		if count > 0 {
+			lastRecord = time.Now()
+		}
+		wait = nextWait(wait, count)
+	}
+}
+
+func (l *lookupReader) noteHeld(tps []stream.TopicPartition, held time.Duration) {
+	l.isCurrent = false
+	l.run.publish(func(s *status) { s.heldLookups = tps })
+	if held >= holdWarning {
+		l.run.logger.Warn("processor waits for a lookup that is offline or behind an open transaction", "partitions", tps)
+	}
+}
+
+// findPartitions adds new partitions to next. On a cluster it asks only at first, and then relies on the consumer.
+func (l *lookupReader) findPartitions(ctx context.Context) error {
+	tps := l.consumer.Assignment()
+	if !l.isCurrent || !l.run.isRemote {
+		infos, err := l.run.admin.Topics(ctx, l.topics...)
+		if err != nil {
+			return err
+		}
+		for _, info := range infos {
+			tps = append(tps, partitionsOf(info.Name, info.Partitions)...)
+		}
+	}
+	for _, tp := range tps {
+		l.next[tp] = max(l.next[tp], 0)
+	}
+	return nil
+}
+
+// dropReached deletes the ends that have been reached, and returns the number of offsets before the others.
+func (l *lookupReader) dropReached(ends stream.Offsets) (left int64) {
+	for tp, end := range ends {
+		reached := l.next[tp]
+		if reached < end.Offset {
+			position, _ := l.consumer.Position(tp) // a partition that is not assigned yet has none
+			reached = max(reached, position)
+		}
+		if reached >= end.Offset {
+			delete(ends, tp)
+		} else {
+			left += end.Offset - reached
+		}
+	}
+	return left
+}
+
+// poll applies some records, and returns their number.
+func (l *lookupReader) poll(ctx context.Context, wait time.Duration) (int, error) {
+	records, err := pollFor(ctx, l.consumer, maxPoll, wait)
+	if len(records) == 0 {
+		return 0, err
+	}
+	changes := make([]cache.Pair, 0, len(records))
+	for i := range records {
+		r := &records[i]
+		tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
+		if r.Offset < l.next[tp] {
+			return 0, errRewound
+		}
+		l.next[tp] = r.Offset + 1
+		if r.Key != nil {
+			changes = append(changes, cache.Pair{Key: lookupKey(r.Topic, string(r.Key)), Value: r.Value})
+		}
+	}
+	return len(records), l.cache.Apply(changes)
+}

@@ -1,0 +1,214 @@
+package processor
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+// The loop gives Update and the committer a turn after so many steps, or so many ms.
+const (
+	turnSteps  = 256
+	turnMillis = 2
+)
+
+// loopState is what only the loop uses.
+type loopState struct {
+	// hasFeedback says that a handler has produced to one of the inputs, and that no end has been fetched since that was committed.
+	// floor is the first round after the last such commit.
+	hasFeedback bool
+	floor       int64
+	lastFired   listing
+	// trial is the batch in which a subject runs again after one of its records was refused.
+	trial     *batch
+	unhandled []string
+}
+
+// runLoop handles records and what is due, until the term ends or cannot go on.
+func (t *term) runLoop() error {
+	ctx := t.ctx
+	if !chans.Sleep(ctx, time.Until(t.resumeAt)) {
+		return nil
+	}
+	f, err := t.newFetcher(ctx)
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	defer t.publish(func(s *status) { s.unhandled = nil })
+
+	t.mu.Lock()
+	if t.owesCheckpoint || len(t.inputs.moved) > 0 {
+		t.noteWork()
+	}
+	t.mu.Unlock()
+
+	calling := t.markAsCall(ctx)
+	for ctx.Err() == nil {
+		if t.stuck != nil && time.Now().Before(t.stuck.retryAt) {
+			t.urgeCommit()
+			chans.Sleep(ctx, time.Until(t.stuck.retryAt))
+			continue
+		}
+		need, err := t.takeTurn(calling)
+		if err == nil {
+			err = t.awaitTrial(ctx)
+		}
+		if err == nil && need != nil {
+			err = t.satisfy(ctx, f, *need)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// satisfy fetches for a demand. Ends count only if they cover what the handlers have sent to their own inputs.
+func (t *term) satisfy(ctx context.Context, f *fetcher, need demand) error {
+	if need.needsEnds && t.loop.hasFeedback {
+		t.mu.Lock()
+		b := t.newestBatch()
+		t.mu.Unlock()
+		if err := t.awaitBatch(ctx, b); err != nil {
+			return err
+		}
+		t.inputs.round++
+		t.loop.floor = t.inputs.round
+		t.loop.hasFeedback = false
+		if t.inputs.whole.round >= t.loop.floor { // each partition has a record waiting
+			return nil
+		}
+	}
+	need.ends.round = max(need.ends.round, t.loop.floor)
+	return f.fetch(ctx, need)
+}
+
+// takeTurn makes some steps. It returns what the next one needs, or nil.
+func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
+	if err := t.acquire(ctx, t.stuck != nil && t.stuck.isAlone); err != nil {
+		return nil, err
+	}
+	defer t.release()
+	t.watch.start(t.Processor)
+	defer t.watch.stop()
+	if err := t.forgetVanished(); err != nil {
+		return nil, err
+	}
+
+	began := t.wall()
+	t.clock.LastRecord = min(t.clock.LastRecord, began) // the wall clock may have been set back
+	t.clock.watching = min(t.clock.watching, began)
+	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
+		if need, err = t.step(ctx, wall); need != nil || err != nil || t.stuck != nil || t.isBatchFull() {
+			break
+		}
+		wall = t.wall()
+	}
+	if err == nil {
+		err = t.planWake(need)
+	}
+	return need, err
+}
+
+// step handles the next record, or one thing that is due before it. If it can do neither, it returns what it needs.
+func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
+	head := t.inputs.earliest()
+	if head != nil && head.fault != nil {
+		return nil, t.handleRecord(ctx, head)
+	}
+	round := t.inputs.lastRound
+	if head != nil {
+		round = head.round
+	}
+	if head != nil && t.inputs.ordered < round { // another partition may have an earlier record
+		return t.demandEnds(round), nil
+	}
+
+	isWhole := t.inputs.whole.round >= max(round, t.loop.floor) && !t.loop.hasFeedback
+	reach := t.clock.Closed
+	if isWhole {
+		reach = max(reach, t.reach(head, wall))
+	}
+	beforeFirstRecord := head == nil && t.clock.awaitsFirstRecord()
+	nextCall, first, err := t.agenda.next(!beforeFirstRecord)
+	if err != nil {
+		return nil, err
+	}
+	// Once a time has come for a name, it has come for all its keys, whatever their handlers send to the inputs.
+	hasBegun := first.list != nil && first.list == t.loop.lastFired.list && first.at == t.loop.lastFired.at
+	if first.at <= reach || hasBegun {
+		return nil, t.fire(ctx, first, wall, beforeFirstRecord)
+	}
+	if !beforeFirstRecord {
+		t.clock.closeThrough(reach)
+	}
+
+	switch {
+	case head != nil && nextCall.at <= head.countsAt: // the clock is held, and that must come first
+		return t.demandEnds(round), nil
+	case head != nil:
+		return nil, t.handleRecord(ctx, head)
+	}
+	need := &demand{ends: stamp{round, form.None}, needsEnds: t.clock.Closed < t.clock.Now, wakeAt: t.clock.wallWhen(first.at)}
+	if need.wakeAt <= wall {
+		need.ends.wall = need.wakeAt
+		need.needsEnds = true
+	}
+	t.awaited = first.at
+	return need, nil
+}
+
+func (t *term) demandEnds(round int64) *demand {
+	t.awaited = form.None
+	return &demand{ends: stamp{round, form.None}, needsEnds: true, wakeAt: form.Never}
+}
+
+// reach returns how far the clock may go, given that no partition has a record before head, which may be nil.
+func (t *term) reach(head *record, wall int64) int64 {
+	switch {
+	case head == nil:
+		return max(t.clock.Now, t.clock.byWall(min(t.inputs.whole.wall, wall)))
+	case t.clock.followsWall() || t.clock.byWall(wall) == form.None:
+		return head.countsAt
+	}
+	return max(head.countsAt, t.clock.byWall(min(t.inputs.earliestArrival(), wall))) // it has gone on until a record came
+}
+
+// planWake reports what is due without a handler, and has the loop wake when more is.
+func (t *term) planWake(need *demand) error {
+	now := t.clock.Now
+	if t.inputs.earliest() == nil {
+		now = max(now, t.clock.byWall(t.wall()))
+	}
+	names, next, err := t.agenda.findUnhandled(now, func(name string) {
+		t.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
+	})
+	if !slices.Equal(names, t.loop.unhandled) {
+		t.loop.unhandled = names
+		t.publish(func(s *status) { s.unhandled = names })
+	}
+	if need != nil {
+		need.wakeAt = min(need.wakeAt, t.clock.wallWhen(next))
+		t.awaited = min(t.awaited, next)
+	}
+	t.agenda.earliestAdded = form.Never
+	return err
+}
+
+func (t *term) handleRecord(ctx context.Context, r *record) error {
+	t.clock.Now = max(t.clock.Now, r.countsAt)
+	isDone, err := t.attempt(ctx, r, t.clock.Now)
+	if !isDone {
+		return err
+	}
+	wall := t.wall()
+	if r.fault == nil { // bad input does not keep the last windows open
+		t.clock.noteRecord(wall)
+	}
+	t.inputs.take(wall)
+	return nil
+}

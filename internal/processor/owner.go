@@ -1,0 +1,125 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// commitBackoff delays the input after a commit has failed through no fault of a call. Update goes on meanwhile.
+var commitBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 5 * time.Second}
+
+// owner is an instance that has won an election. It holds what lasts from one term to the next. Only the goroutine of Run changes it.
+type owner struct {
+	*run
+	election *election
+	producer stream.Producer
+
+	watching int64  // see clock
+	stuck    *stuck // nil: no handler has failed
+	// batchLimit is the number of calls in the next term's first batch. After a refused record it is low, to find the call that made it.
+	batchLimit int
+
+	// owesCheckpoint asks for a commit without any work. That announces a new owner, and shows when a failure has passed.
+	owesCheckpoint bool
+	failedCommits  int // in a row
+	resumeAt       time.Time
+}
+
+// own runs terms until the instance should leave the election.
+func (r *run) own(ctx context.Context, e *election) error {
+	producer, err := r.client.NewProducer(ctx, r.transactionalConfig())
+	if err != nil {
+		return err
+	}
+	defer closeClient(producer)
+	r.logger.Info("this instance is the processor's owner")
+
+	o := &owner{run: r, election: e, producer: producer, batchLimit: maxBatchCalls, owesCheckpoint: true}
+	defer o.clearStuck()
+	for ctx.Err() == nil {
+		t, err := o.beginTerm(ctx)
+		if err != nil {
+			return err
+		}
+		if err := o.conclude(t, t.serve()); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func (r *run) transactionalConfig() stream.ProducerConfig {
+	config := r.config.Producer
+	config.TransactionalID = r.config.StateTopic()
+	config.Acks = stream.AcksDefault // the commit makes all records durable
+	config.Interceptors = slices.Clone(config.Interceptors)
+	for i, interceptor := range config.Interceptors {
+		config.Interceptors[i] = outputInterceptor{interceptor, r.config.StateTopic()}
+	}
+	return config
+}
+
+// outputInterceptor keeps the records of the state topic from an interceptor, which could change them.
+type outputInterceptor struct {
+	stream.ProducerInterceptor
+	stateTopic string
+}
+
+func (i outputInterceptor) OnSend(r *stream.Record) {
+	if r.Topic != i.stateTopic {
+		i.ProducerInterceptor.OnSend(r)
+	}
+}
+
+func (i outputInterceptor) OnAcknowledgement(r stream.Receipt, err error) {
+	if r.Topic != i.stateTopic {
+		i.ProducerInterceptor.OnAcknowledgement(r, err)
+	}
+}
+
+// conclude prepares the next term after one has ended for a cause. It returns an error if there should be none.
+func (o *owner) conclude(t *term, cause error) error {
+	o.watching = t.clock.watching
+	o.owesCheckpoint = o.owesCheckpoint && !t.hasCommitted
+	o.batchLimit = maxBatchCalls
+
+	b := t.failed
+	switch {
+	case isPermanent(cause) && b == nil:
+		return cause
+	case b == nil && errors.Is(cause, errNewPartitions):
+	case b == nil:
+		return cause
+	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
+		return fmt.Errorf("%w: %w", errDeposed, b.err)
+	case b.hasLostProducer:
+		return b.err
+	case b.isRefused && b.calls > 1:
+		o.batchLimit = max(b.calls/4, 1)
+	case b.isRefused && b.subject != nil:
+		o.noteRefusal(b)
+	case b.isRefused && b.hasUpdates: // its caller has got the error
+	case isPermanent(b.err):
+		return b.err
+	default:
+		o.noteFailedCommit(b.err)
+	}
+	return nil
+}
+
+func (o *owner) noteFailedCommit(err error) {
+	if time.Since(o.resumeAt) > failureMemory {
+		o.failedCommits = 0
+	}
+	o.failedCommits++
+	o.resumeAt = time.Now().Add(commitBackoff.After(o.failedCommits))
+	o.owesCheckpoint = true
+	o.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
+	o.publish(func(s *status) { s.failure = err })
+}

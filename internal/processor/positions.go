@@ -1,0 +1,174 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ErrPosition is state.ErrPosition.
+var ErrPosition = errors.New("the processor cannot tell where its input goes on")
+
+// storedPosition returns the position that the state has for a partition, or nil.
+func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Position, error) {
+	stored, err := state.Get(form.PositionKey(tp.Topic, tp.Partition))
+	if stored == nil {
+		return nil, err
+	}
+	position, err := form.ParsePosition(stored)
+	return &position, err
+}
+
+// findPositions returns the partitions of all inputs, with the offsets at which they go on.
+func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ error) {
+	topics, err := o.describeInputs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(topics)) {
+		found, err := o.findPositionsIn(ctx, topics[name])
+		if err != nil {
+			return nil, err
+		}
+		partitions = append(partitions, found...)
+	}
+	return partitions, nil
+}
+
+func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
+	tps := partitionsOf(topic.Name, topic.Partitions)
+	committed, err := o.election.consumer.Committed(ctx, tps...)
+	if err != nil {
+		return nil, err
+	}
+	if len(committed) > 0 && o.store.mark.Offset < 0 {
+		return nil, fmt.Errorf("%w: group %s has offsets in %s, but %s has no state; restore that topic, or delete the group to "+
+			"compute all anew, or choose another Name", ErrPosition, o.config.Name, topic.Name, o.config.StateTopic())
+	}
+
+	topicID := form.TopicID(topic.ID)
+	wasRead := false // this very topic, before a partition was added
+	for _, tp := range tps {
+		s := start{owner: o, tp: tp, topicID: topicID, isAdded: wasRead}
+		if s.stored, err = storedPosition(o.store.cache, tp); err != nil {
+			return nil, err
+		}
+		if offset, ok := committed[tp]; ok {
+			s.committed = &offset
+		}
+		offset, err := s.choose(ctx)
+		if err != nil {
+			return nil, err
+		}
+
+		wasRead = wasRead || s.stored != nil && s.stored.TopicID == topicID
+		position := form.Position{Offset: offset, TopicID: topicID}
+		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
+			s.committed.Offset == offset
+		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, decode: o.handlers.inputs[tp.Topic]})
+	}
+	return partitions, nil
+}
+
+// start compares the two records of how far a partition has been read. They are written together, and the state's is the truth. The
+// group's offset counts where an operator or a move has changed it.
+type start struct {
+	*owner
+	tp        stream.TopicPartition
+	topicID   string
+	isAdded   bool                   // if it has no position, it is new in a topic that the processor has read
+	stored    *form.Position         // nil: the state has none
+	committed *stream.OffsetMetadata // nil: the group has none
+}
+
+func (s *start) choose(ctx context.Context) (int64, error) {
+	isSameTopic := s.stored != nil && s.stored.TopicID == s.topicID
+	switch {
+	case s.committed == nil && isSameTopic: // the offsets have expired
+		return s.stored.Offset, nil
+	case s.committed == nil && s.stored != nil:
+		return 0, s.refuse("has been moved or created again, and the group has no offset in it; " + s.resetAdvice("where it should go on"))
+	case s.committed == nil && s.isAdded:
+		return 0, nil
+	case s.committed == nil:
+		starts, err := s.admin.StartOffsets(ctx, s.tp)
+		return starts[s.tp].Offset, err
+	case isSameTopic:
+		return s.compare(ctx)
+	case s.stored != nil && s.committed.Metadata == s.stored.Metadata(): // a move has translated the offset
+		return s.committed.Offset, nil
+	case strings.HasPrefix(s.committed.Metadata, form.MetadataPrefix):
+		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or " +
+			s.resetAdvice("where it should go on"))
+	}
+	return s.obey(), nil
+}
+
+// compare chooses between two offsets in one topic.
+func (s *start) compare(ctx context.Context) (int64, error) {
+	stored, committed := s.stored.Offset, s.committed.Offset
+	isUntouched := s.committed.Metadata == form.Position{Offset: committed, TopicID: s.topicID}.Metadata()
+	switch {
+	case committed == stored, committed < stored && isUntouched: // a cluster may show the last commit later
+		return stored, nil
+	case isUntouched:
+		return 0, s.refuse(fmt.Sprintf("was read up to offset %d, but the state has lost all after offset %d; to read those records "+
+			"again, %s", committed, stored, s.resetAdvice(fmt.Sprint(stored))))
+	case committed > stored:
+		return s.obey(), nil
+	}
+
+	ends, err := s.admin.EndOffsets(ctx, s.tp)
+	if err != nil {
+		return 0, err
+	}
+	if ends[s.tp].Offset < stored { // the partition has lost its end, so this is the way out of errOutOfRange
+		return s.obey(), nil
+	}
+	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; %s, or choose another Name to "+
+		"compute all anew", stored, committed, s.resetAdvice(fmt.Sprint(stored))))
+}
+
+func (s *start) obey() int64 {
+	from := "none"
+	if s.stored != nil {
+		from = fmt.Sprint(s.stored.Offset)
+	}
+	s.logger.Warn("processor goes on where its group's offset was set", "partition", s.tp, "from", from, "to", s.committed.Offset)
+	return s.committed.Offset
+}
+
+func (s *start) refuse(text string) error { return fmt.Errorf("%w: %s %s", ErrPosition, s.tp, text) }
+
+func (p *Processor) resetAdvice(to string) string {
+	return fmt.Sprintf("stop all instances and set the offset of group %s to %s (runnel groups reset, or Admin.ResetOffsets)",
+		p.config.Name, to)
+}
+
+// errOutOfRange explains why a partition does not have the offset at which it should go on.
+func (p *Processor) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offset int64) error {
+	starts, err := p.admin.StartOffsets(ctx, tp)
+	if err != nil {
+		return err
+	}
+	if first := starts[tp].Offset; offset < first {
+		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to go on without them, %s",
+			ErrPosition, offset, first-1, tp, p.resetAdvice("the earliest"))
+	}
+	ends, err := p.admin.EndOffsets(ctx, tp)
+	if err != nil {
+		return err
+	}
+	if end := ends[tp].Offset; offset > end {
+		return fmt.Errorf("%w: %s was read up to offset %d, and now ends at %d; to go on without the lost records, %s",
+			ErrPosition, tp, offset, end, p.resetAdvice("the latest"))
+	}
+	return fmt.Errorf("%s has lost records that were not committed yet: %w", tp, stream.ErrOffsetOutOfRange)
+}

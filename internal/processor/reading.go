@@ -1,0 +1,160 @@
+package processor
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+// ErrUndecodable is state.ErrUndecodable.
+var ErrUndecodable = errors.New("a stored value does not decode")
+
+// Reading is the means of a view or a call to read. Its methods return no errors. It keeps the first, which fails the view or the call,
+// and from then on finds nothing and changes nothing. The values that it returns must not be changed.
+type Reading struct {
+	run     *run
+	state   cache.Reader
+	lookups cache.Reader
+	work    *workspace // nil in a view
+	err     error
+	isEnded bool
+}
+
+// Err returns the first error.
+func (r *Reading) Err() error { return r.err }
+
+// Fail notes an error, which may be nil.
+func (r *Reading) Fail(err error) {
+	if r.err == nil {
+		r.err = err
+	}
+}
+
+// FailDecoding notes the error of a codec. noun and name say where the value is from.
+func (r *Reading) FailDecoding(noun, name, key string, err error) {
+	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w", ErrUndecodable, noun, kafka.Printable(name), key, err))
+}
+
+// FailIfDecodingPanics must be deferred. It is FailDecoding for a codec that panics.
+func (r *Reading) FailIfDecodingPanics(noun, name, key string) {
+	if v := recover(); v != nil {
+		r.FailDecoding(noun, name, key, fmt.Errorf("panic: %v", v))
+	}
+}
+
+func (r *Reading) isUsable() bool {
+	if r.isEnded {
+		r.run.logger.Error("a Tx or a View was used after its function had returned, which has no effect")
+		return false
+	}
+	return r.err == nil
+}
+
+// canUse reports whether a collection can be read or written.
+func (r *Reading) canUse(kind form.Kind, name string) bool {
+	if !r.isUsable() {
+		return false
+	}
+	r.Fail(checkName(kind, name))
+	return r.err == nil
+}
+
+// outcome returns the error of a view or a call whose function has returned err. The function may have gone on with what it did not find,
+// so its own error counts only if it wraps the first one.
+func (r *Reading) outcome(err error) error {
+	if r.err != nil && !errors.Is(err, r.err) {
+		return r.err
+	}
+	return err
+}
+
+// Get returns the entry of a table's key or of a timer.
+func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
+	if !r.canUse(kind, name) || len(key) > MaxKey {
+		return form.Entry{}, false
+	}
+	return r.entry(form.Key(kind, name, key))
+}
+
+func (r *Reading) entry(key string) (form.Entry, bool) {
+	stored, err := r.state.Get(key)
+	r.Fail(err)
+	return r.parse(key, stored)
+}
+
+// parse returns an entry without times if stored is nil.
+func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
+	if stored != nil {
+		entry, err := form.ParseEntry(stored)
+		if err == nil {
+			return entry, true
+		}
+		r.FailDecoding("topic", r.run.config.StateTopic(), key, err)
+	}
+	return form.Entry{Due: form.Never, Listed: form.Never}, false
+}
+
+// Under returns the span of a key, and of the keys that have further parts.
+func Under(key string) cache.Span { return cache.Span{From: key, To: key + "\x01"} }
+
+// spanOf returns the span of the keys that continue a prefix with a key of keys, whose empty To is no bound.
+func spanOf(prefix string, keys cache.Span) cache.Span {
+	span := cache.Span{From: prefix + keys.From, To: prefix + keys.To, IsBackward: keys.IsBackward}
+	if keys.To == "" {
+		span.To = cache.Prefixed(prefix).To
+	}
+	return span
+}
+
+// Each visits the entries of a table or of timers, until visit returns false. An empty To is no bound.
+func (r *Reading) Each(kind form.Kind, name string, keys cache.Span, visit func(key string, e form.Entry) bool) {
+	if !r.canUse(kind, name) {
+		return
+	}
+	prefix := form.Key(kind, name, "")
+	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(key[len(prefix):], e) })
+}
+
+func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry) bool) {
+	r.Fail(cache.Each(r.state, span, func(p cache.Pair) bool {
+		if r.work != nil {
+			p.Value = r.work.latest(p)
+		}
+		entry, ok := r.parse(p.Key, p.Value)
+		return (!ok || visit(p.Key, entry)) && r.isUsable()
+	}))
+}
+
+func (r *Reading) canLookUp(topic string) bool {
+	if !r.isUsable() {
+		return false
+	}
+	if !r.run.handlers.lookups[topic] {
+		r.Fail(Invalid("the processor does not follow the lookup of topic %.255q; call Follow before Run", topic))
+	}
+	return r.err == nil
+}
+
+// LookUp returns the last value of a key in a lookup's topic, or nil.
+func (r *Reading) LookUp(topic, key string) []byte {
+	if !r.canLookUp(topic) {
+		return nil
+	}
+	value, err := r.lookups.Get(lookupKey(topic, key))
+	r.Fail(err)
+	return value
+}
+
+// EachLookedUp is Each for a lookup.
+func (r *Reading) EachLookedUp(topic string, keys cache.Span, visit func(key string, value []byte) bool) {
+	if !r.canLookUp(topic) {
+		return
+	}
+	prefix := lookupKey(topic, "")
+	r.Fail(cache.Each(r.lookups, spanOf(prefix, keys), func(p cache.Pair) bool {
+		return visit(p.Key[len(prefix):], p.Value) && r.isUsable()
+	}))
+}

@@ -1,0 +1,105 @@
+package processor
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// maxAhead is how far a record's time may be after its Timestamp, and after the wall clock.
+const maxAhead = time.Hour
+
+// record is a record of an input that waits for its handler.
+type record struct {
+	*stream.Record
+	partition *partition
+	next      *record // in the partition
+	round     int64   // see inputs
+
+	// decode sets these when the record becomes the first of its partition.
+	decoded  Decoded // nil after an attempt, which may have changed the value
+	countsAt int64   // form.None for bad input, which is set aside at once
+	fault    error   // why it is bad input
+}
+
+func (r *record) size() int {
+	const overhead = 256
+	size := len(r.Key) + len(r.Value) + overhead
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value)
+	}
+	return size
+}
+
+func (r *record) decode(wall int64) {
+	r.countsAt = form.None
+	at, err := r.callDecoder()
+	if err != nil {
+		r.fault = fmt.Errorf("it does not decode: %w", usercode.SafeError(err))
+		return
+	}
+
+	arrival := millisOf(r.Timestamp)
+	own := arrival
+	if !at.IsZero() {
+		own = millisOf(at)
+	}
+	switch {
+	case own > wall+maxAhead.Milliseconds():
+		r.fault = fmt.Errorf("its time, %s, is over an hour after the wall clock, %s", formatTime(own), formatTime(wall))
+	case own > arrival+maxAhead.Milliseconds():
+		r.fault = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", formatTime(own), formatTime(arrival))
+	default:
+		r.countsAt = min(own, arrival)
+	}
+}
+
+// callDecoder takes a panic for bad input, because the same bytes would cause it again.
+func (r *record) callDecoder() (at time.Time, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("panic: %v", v)
+		}
+	}()
+	r.decoded, at, err = r.partition.decode(r.Record)
+	return at, err
+}
+
+func formatTime(millis int64) string { return timeOf(millis).Format(time.RFC3339Nano) }
+
+func (r *record) String() string { return fmt.Sprintf("%s offset %d", r.partition.tp, r.Offset) }
+
+func (r *record) remove(*Call) {}
+
+func (r *record) handle(ctx context.Context, c *Call) error {
+	if r.fault != nil {
+		return stream.Reject(r.fault)
+	}
+	if r.decoded == nil {
+		if _, err := r.callDecoder(); err != nil {
+			return err
+		}
+	}
+	decoded := r.decoded
+	r.decoded = nil
+	c.isInput = true
+	return decoded.Handle(ctx, c)
+}
+
+func (r *record) content() stream.Record {
+	return stream.Record{Key: r.Key, Value: r.Value, Headers: r.Headers}
+}
+
+func (r *record) place() []stream.Header {
+	return []stream.Header{
+		errorHeader("topic", r.Topic),
+		errorHeader("partition", strconv.Itoa(int(r.Partition))),
+		errorHeader("offset", strconv.FormatInt(r.Offset, 10)),
+		errorHeader("timestamp", formatTime(millisOf(r.Timestamp))),
+	}
+}

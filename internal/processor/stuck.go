@@ -1,0 +1,182 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+var handlerBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
+
+// stuck is a subject whose handler has failed. No other subject is handled until it is done.
+type stuck struct {
+	name     string
+	listing  string // of a window or a timer
+	since    time.Time
+	attempts int
+	cause    error
+	retryAt  time.Time
+
+	isGivenUp    bool // it has had its MaxAttempts
+	isAlone      bool // a record of it was refused, so it gets transactions of its own
+	omitsContent bool // that record may have been its copy
+}
+
+// stuckReport is what the metrics show.
+type stuckReport struct {
+	name  string
+	since time.Time
+	cause error
+}
+
+// stuckOn returns the failures of a subject, or nil.
+func (o *owner) stuckOn(s subject) *stuck {
+	if o.stuck == nil || o.stuck.name != s.String() {
+		return nil
+	}
+	return o.stuck
+}
+
+func (o *owner) getStuckOn(s subject) *stuck {
+	if o.stuckOn(s) == nil {
+		o.stuck = &stuck{name: s.String(), since: time.Now()}
+		if due, ok := s.(*dueEntry); ok {
+			o.stuck.listing = due.listing
+		}
+	}
+	return o.stuck
+}
+
+// noteFailure counts a failed attempt, and plans the next.
+func (o *owner) noteFailure(s subject, cause error) {
+	st := o.getStuckOn(s)
+	wasGivenUp := st.isGivenUp // so it is the dead letter that has failed
+	st.attempts++
+	st.cause = cause
+	st.omitsContent = false
+	st.isGivenUp = o.config.MaxAttempts > 0 && st.attempts >= o.config.MaxAttempts && !isFaultOfState(cause)
+	if st.isGivenUp && !wasGivenUp {
+		return
+	}
+
+	pause := handlerBackoff.After(st.attempts)
+	st.retryAt = time.Now().Add(pause)
+	o.logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
+	o.publishStuck()
+}
+
+// noteRefusal blames the one call of a batch for the record that was refused.
+func (o *owner) noteRefusal(b *batch) {
+	st := o.getStuckOn(b.subject)
+	st.isAlone = true
+	if b.hasCopy {
+		st.omitsContent = true
+		return
+	}
+	o.noteFailure(b.subject, b.err)
+}
+
+// noteHandled ends the failures of a subject, or does so after its commit if that is what has failed.
+func (t *term) noteHandled(s subject) {
+	if _, isDue := s.(*dueEntry); isDue {
+		t.open.fired++
+	}
+	switch {
+	case t.stuck == nil:
+	case t.stuck.isAlone:
+		t.loop.trial = t.open
+	default:
+		t.clearStuck()
+	}
+}
+
+func (t *term) awaitTrial(ctx context.Context) error {
+	b := t.loop.trial
+	if b == nil {
+		return nil
+	}
+	t.loop.trial = nil
+	err := t.awaitBatch(ctx, b)
+	if err == nil {
+		t.clearStuck()
+	}
+	return err
+}
+
+// forgetVanished forgets a stuck window or timer that an Update has removed. It needs mu.
+func (t *term) forgetVanished() error {
+	if t.stuck == nil || t.stuck.listing == "" {
+		return nil
+	}
+	listed, err := t.work.peek(t.stuck.listing)
+	if listed == nil && err == nil {
+		t.clearStuck()
+	}
+	return err
+}
+
+func (o *owner) clearStuck() {
+	o.stuck = nil
+	o.publishStuck()
+}
+
+func (o *owner) publishStuck() {
+	var report stuckReport
+	if st := o.stuck; st != nil && st.cause != nil {
+		report = stuckReport{st.name, st.since, st.cause}
+	}
+	o.publish(func(s *status) { s.stuck = report })
+}
+
+// slowCall is how long a handler runs before it counts as stuck.
+const slowCall = time.Minute
+
+var errSlowCall = errors.New("its handler has not returned for a minute")
+
+// watchdog reports a handler that does not return. It times whole turns of the loop, which end after a slow call.
+type watchdog struct {
+	timer *time.Timer
+	mu    sync.Mutex
+	// subject is that of the running handler, or nil.
+	subject    subject
+	isReported bool
+}
+
+func (w *watchdog) start(p *Processor) {
+	if w.timer != nil {
+		w.timer.Reset(slowCall)
+		return
+	}
+	w.timer = time.AfterFunc(slowCall, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.subject == nil {
+			return
+		}
+		report := stuckReport{w.subject.String(), time.Now().Add(-slowCall), errSlowCall}
+		w.isReported = true
+		p.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
+		p.publish(func(s *status) { s.stuck = report })
+	})
+}
+
+func (w *watchdog) stop() { w.timer.Stop() }
+
+func (w *watchdog) enter(s subject) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.subject = s
+}
+
+func (w *watchdog) leave(o *owner) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.subject = nil
+	if w.isReported {
+		w.isReported = false
+		o.publishStuck()
+	}
+}

@@ -1,0 +1,135 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// stateTopicConfig keeps the topic within a few times the live state. Compaction leaves out the newest segment, and keeps each tombstone
+// for DeleteRetention. A cache that has missed a tombstone is noticed by its digest, so that time can be short.
+var stateTopicConfig = stream.TopicConfig{
+	Cleanup: stream.CleanupCompact, SegmentBytes: 16 << 20, DeleteRetention: 15 * time.Minute,
+	Config: map[string]string{"segment.ms": "900000"},
+}
+
+// prepareTopics creates the topics that are missing, and the producer of Send.
+func (r *run) prepareTopics(ctx context.Context) error {
+	if err := r.createStateTopic(ctx); err != nil {
+		return about("topic "+r.config.StateTopic(), err)
+	}
+	for _, topic := range []string{r.config.deadTopic(), r.config.lateTopic()} {
+		if err := r.createIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
+			return about("topic "+topic, err)
+		}
+	}
+	for topic := range r.handlers.inputs {
+		if _, err := r.admin.EnsureTopic(ctx, topic, r.config.Topic); err != nil {
+			return about("topic "+topic, err)
+		}
+	}
+	if _, err := r.describeInputs(ctx); err != nil {
+		return err
+	}
+	return r.openSender(ctx)
+}
+
+func (r *run) createStateTopic(ctx context.Context) error {
+	topic := r.config.StateTopic()
+	refusal := r.createIfMissing(ctx, topic, stateTopicConfig)
+	if !errors.Is(refusal, stream.ErrInvalidConfig) {
+		return refusal
+	}
+	if err := r.createIfMissing(ctx, topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}); err != nil {
+		return err
+	}
+	r.logger.Warn("the cluster refuses small segments, so the state topic is compacted later", "topic", topic, "error", refusal)
+	return nil
+}
+
+// createIfMissing leaves a topic that exists as it is, since an operator may have tuned it.
+func (p *Processor) createIfMissing(ctx context.Context, topic string, config stream.TopicConfig) error {
+	_, err := p.admin.Topics(ctx, topic)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		_, err = p.admin.EnsureTopic(ctx, topic, config)
+	}
+	return err
+}
+
+// describeStateTopic refuses a topic that could lose state.
+func (r *run) describeStateTopic(ctx context.Context) (stream.TopicInfo, error) {
+	infos, err := r.admin.Topics(ctx, r.config.StateTopic())
+	if err != nil {
+		return stream.TopicInfo{}, err
+	}
+	info := infos[0]
+	switch {
+	case info.Partitions != 1:
+		return info, Invalid("the state topic %s has %d partitions, and must have one", info.Name, info.Partitions)
+	case strings.TrimSpace(info.Config["cleanup.policy"]) != "compact", info.Config["runnel.delete.finished"] == "true":
+		return info, Invalid("the state topic %s could lose state to retention; set its cleanup.policy to compact alone, "+
+			"without DeleteFinished", info.Name)
+	}
+	return info, nil
+}
+
+func (p *Processor) statePartition() stream.TopicPartition {
+	return stream.TopicPartition{Topic: p.config.StateTopic()}
+}
+
+// stateEnd returns the end offset of the state topic.
+func (p *Processor) stateEnd(ctx context.Context) (int64, error) {
+	ends, err := p.admin.EndOffsets(ctx, p.statePartition())
+	return ends[p.statePartition()].Offset, err
+}
+
+// describeInputs returns the inputs by name, and shows them in the status.
+func (r *run) describeInputs(ctx context.Context) (map[string]stream.TopicInfo, error) {
+	byName := map[string]stream.TopicInfo{}
+	for topic := range r.handlers.inputs {
+		infos, err := r.admin.Topics(ctx, topic)
+		if err != nil {
+			return nil, err
+		}
+		byName[topic] = infos[0]
+	}
+	r.publish(func(s *status) { s.inputs = byName })
+	return byName, nil
+}
+
+func partitionsOf(topic string, count int) []stream.TopicPartition {
+	tps := make([]stream.TopicPartition, count)
+	for i := range tps {
+		tps[i] = stream.TopicPartition{Topic: topic, Partition: int32(i)}
+	}
+	return tps
+}
+
+func (r *run) openSender(ctx context.Context) error {
+	if r.sender() != nil {
+		return nil
+	}
+	config := r.config.Producer
+	config.TransactionTimeout = 0
+	sender, err := r.client.NewProducer(ctx, config)
+	if err == nil {
+		r.publish(func(s *status) { s.sender = sender })
+	}
+	return err
+}
+
+func (r *run) sender() stream.Producer {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.sender
+}
+
+func (r *run) closeSender() {
+	if sender := r.sender(); sender != nil {
+		r.publish(func(s *status) { s.sender = nil })
+		closeClient(sender)
+	}
+}

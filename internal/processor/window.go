@@ -1,0 +1,204 @@
+package processor
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+// ErrLate is state.ErrLate.
+var ErrLate = errors.New("the window has closed")
+
+// windowKind is a valid Window, with what each Add needs of it.
+type windowKind struct {
+	Window
+	shapeKey, shape string
+}
+
+// windowKind returns nil if the window is not valid, which fails the call.
+func (c *Call) windowKind(w Window) *windowKind {
+	if known := c.term.windows[w.Name]; known != nil && known.Window == w {
+		return known
+	}
+	if err := w.Validate(); err != nil {
+		c.Reading.Fail(err)
+		return nil
+	}
+	k := &windowKind{w, form.ShapeKey(w.Name), w.shape()}
+	c.term.windows[w.Name] = k
+	return k
+}
+
+// checkShapes refuses a program whose handlers would get windows of another shape than they expect.
+func (t *term) checkShapes() error {
+	c := t.beginCall(form.None, form.None)
+	defer c.end()
+	for _, h := range t.handlers.due {
+		if h.kind == form.KindWindow {
+			c.latestClosed(c.windowKind(h.window))
+		}
+	}
+	return c.Reading.err
+}
+
+// latestClosed returns form.Shape.Closed. It stores the window's shape, unless windows of another are open, which fails the call.
+func (c *Call) latestClosed(k *windowKind) int64 {
+	stored, err := c.term.work.Get(k.shapeKey)
+	c.Reading.Fail(err)
+	shape := form.Shape{Closed: form.None}
+	if stored != nil {
+		if shape, err = form.ParseShape(stored); err != nil {
+			c.Reading.FailDecoding("topic", c.term.config.StateTopic(), k.shapeKey, err)
+		}
+	}
+	if shape.Text == k.shape || c.Reading.err != nil {
+		return shape.Closed
+	}
+
+	open, err := cache.First(c.term.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
+	c.Reading.Fail(err)
+	if open != "" {
+		c.Reading.Fail(Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it",
+			describe(form.KindWindow, k.Name), k.shape, shape.Text))
+	}
+	c.storeShape(k, shape.Closed)
+	return shape.Closed
+}
+
+func (c *Call) storeShape(k *windowKind, latestClosed int64) {
+	c.Reading.Fail(c.term.work.set(k.shapeKey, form.Shape{Closed: latestClosed, Text: k.shape}.Encode()))
+}
+
+// noteClosed keeps the windows up to an end from being opened again.
+func (c *Call) noteClosed(w Window, end int64) {
+	k := c.windowKind(w)
+	if end > c.latestClosed(k) {
+		c.storeShape(k, end)
+	}
+}
+
+// Updater returns a window's new value, or false if it has failed the call. old has no value for a new window, and several, by their
+// times, for sessions that merge.
+type Updater func(old [][]byte) ([]byte, bool)
+
+// Add updates the open windows of a key that contain a time, from the oldest on. It reports whether one of them has closed.
+func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate bool) {
+	if !c.canWrite(form.KindWindow, w.Name, key) {
+		return false
+	}
+	k := c.windowKind(w)
+	if k == nil {
+		return false
+	}
+	// A window is open if its end is after this.
+	latestClosed := c.latestClosed(k)
+	if c.closed != form.None {
+		latestClosed = max(latestClosed, c.closed-w.Grace.Milliseconds())
+	}
+
+	if w.Gap > 0 {
+		isLate = c.addToSession(w, key, millisOf(at), latestClosed, update)
+	} else {
+		isLate = c.addToWindows(w, key, millisOf(at), latestClosed, update)
+	}
+	switch {
+	case isLate && !c.isInput: // there is no record that could be kept
+		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; a window that gets the results of others needs at least their Grace",
+			ErrLate, describe(form.KindWindow, w.Name), key, formatTime(millisOf(at))))
+	case isLate && c.lateFor == "":
+		c.lateFor = describe(form.KindWindow, w.Name)
+	}
+	return isLate
+}
+
+func (c *Call) addToWindows(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
+	var old [1][]byte
+	for start, end := range w.containing(at) {
+		if end <= latestClosed {
+			isLate = true
+			continue
+		}
+		stateKey := form.WindowKey(w.Name, key, start)
+		values := old[:0]
+		if entry, ok := c.Reading.entry(stateKey); ok {
+			values = append(values, entry.Value)
+		}
+		if !c.putWindow(w, stateKey, end, values, update) {
+			break
+		}
+	}
+	return isLate
+}
+
+// addToSession merges a time with the sessions that are less than Gap away from it.
+func (c *Call) addToSession(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
+	start, end := at, at+w.Gap.Milliseconds()
+	var keys []string
+	var values [][]byte
+	nearby := cache.Span{From: form.WindowKey(w.Name, key, form.None), To: form.WindowKey(w.Name, key, end), IsBackward: true}
+	c.Reading.eachEntry(nearby, func(stateKey string, session form.Entry) bool {
+		if session.End <= at {
+			return false
+		}
+		start = min(start, startOf(stateKey))
+		end = max(end, session.End)
+		keys = append(keys, stateKey)
+		values = append(values, session.Value)
+		return true
+	})
+	if end <= latestClosed {
+		return true
+	}
+
+	slices.Reverse(values)
+	merged := form.WindowKey(w.Name, key, start)
+	for _, stateKey := range keys {
+		if stateKey != merged {
+			c.delete(stateKey)
+		}
+	}
+	c.putWindow(w, merged, end, values, update)
+	return false
+}
+
+func startOf(stateKey string) int64 {
+	_, rest, _ := form.SplitKey(stateKey)
+	_, start, _ := form.SplitWindowKey(rest)
+	return start
+}
+
+// putWindow reports whether the call goes on.
+func (c *Call) putWindow(w Window, stateKey string, end int64, old [][]byte, update Updater) bool {
+	if c.Reading.err != nil {
+		return false
+	}
+	value, ok := update(old)
+	if ok {
+		c.put(stateKey, form.Entry{Due: end + w.Grace.Milliseconds(), End: end, Value: value})
+	}
+	return c.Reading.err == nil
+}
+
+// EachWindow visits the open windows of some keys, by key and start, until visit returns false. An empty To is no bound.
+func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
+	if !r.canUse(form.KindWindow, w.Name) {
+		return
+	}
+	keys.From, keys.To = form.Escape(keys.From), form.Escape(keys.To)
+	prefix := form.Key(form.KindWindow, w.Name, "")
+	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(w.describeEntry(key[len(prefix):], e)) })
+}
+
+// describeEntry returns a stored window. rest is that of form.SplitKey.
+func (w Window) describeEntry(rest string, e form.Entry) Due {
+	key, start, _ := form.SplitWindowKey(rest)
+	due := Due{Key: key, Start: timeOf(start), End: timeOf(e.End), Value: e.Value}
+	if w.Location != nil {
+		due.Start, due.End = due.Start.In(w.Location), due.End.In(w.Location)
+	}
+	return due
+}

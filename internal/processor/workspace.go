@@ -1,0 +1,299 @@
+package processor
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/google/btree"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+const (
+	// slotBytes bounds the slots, apart from those with changes that the cache does not have yet.
+	slotBytes = 32 << 20
+	// pairOverhead is about the memory that a key with its value takes besides their bytes.
+	pairOverhead = 96
+)
+
+func sizeOf(key string, value []byte) int { return len(key) + len(value) + pairOverhead }
+
+// slot is the present value of a key.
+type slot struct {
+	key       string
+	value     []byte // nil: the key has none; it is replaced, and never changed
+	batch     int64  // the last one that changed it, or 0
+	wasAbsent bool   // before that batch
+	isHot     bool   // it has been read again since the last eviction
+}
+
+// workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, which
+// spares busy keys the cache's slower reads. term.mu guards it.
+type workspace struct {
+	cache  cache.Cache
+	digest form.Digest
+
+	slots   map[string]*slot
+	bytes   int
+	evictAt int
+
+	batch        int64   // the number of the open one
+	changed      []*slot // by the open batch
+	changedBytes int
+	sealed       []*slot // changed by the batch before
+	// orders sort the keys of changed and sealed. One is made only when a kind is scanned, which many programs never do.
+	orders [form.Kinds]*order
+
+	undo    []slotUndo // of the running call
+	atBegin struct {
+		digest                form.Digest
+		changed, changedBytes int
+	}
+}
+
+type slotUndo struct {
+	slot   *slot
+	before slot
+}
+
+// order has the changed keys of one kind. A key may be in it without having changed.
+type order struct {
+	keys  sortedKeys
+	taken int // from workspace.changed
+}
+
+// sortedKeys is a B-tree. The interface keeps its generic methods from being compiled again in the packages of users.
+type sortedKeys interface {
+	ReplaceOrInsert(key string) (string, bool)
+	Has(key string) bool
+	AscendGreaterOrEqual(from string, visit btree.ItemIteratorG[string])
+	DescendLessOrEqual(from string, visit btree.ItemIteratorG[string])
+}
+
+func newWorkspace(c cache.Cache, digest form.Digest) *workspace {
+	const firstBatch = 2 // so that batch 0 is never the sealed one
+	return &workspace{cache: c, digest: digest, slots: map[string]*slot{}, evictAt: slotBytes, batch: firstBatch}
+}
+
+// Get returns the value of a key, or nil. The caller must not change it.
+func (w *workspace) Get(key string) ([]byte, error) {
+	if s := w.slots[key]; s != nil {
+		s.isHot = true
+		return s.value, nil
+	}
+	return w.peek(key)
+}
+
+// peek is Get for a read that says nothing about how busy the key is.
+func (w *workspace) peek(key string) ([]byte, error) {
+	s, err := w.find(key)
+	if err != nil {
+		return nil, err
+	}
+	return s.value, nil
+}
+
+func (w *workspace) find(key string) (*slot, error) {
+	if s := w.slots[key]; s != nil {
+		return s, nil
+	}
+	value, err := w.cache.Get(key)
+	if err != nil {
+		return nil, err
+	}
+	return w.newSlot(key, value), nil
+}
+
+// assume returns the slot of a key whose value the caller knows, which saves a read of the cache.
+func (w *workspace) assume(key string, value []byte) *slot {
+	if s := w.slots[key]; s != nil {
+		return s
+	}
+	return w.newSlot(key, value)
+}
+
+func (w *workspace) newSlot(key string, value []byte) *slot {
+	if w.bytes >= w.evictAt {
+		w.evict()
+	}
+	s := &slot{key: key, value: value}
+	w.slots[key] = s
+	w.bytes += sizeOf(key, value)
+	return s
+}
+
+// evict drops the slots that have not been read again since its last call, and others too if those are not enough.
+func (w *workspace) evict() {
+	const goal = slotBytes * 3 / 4
+	for pass := 0; pass < 2 && w.bytes > goal; pass++ {
+		for key, s := range w.slots {
+			isApplied := s.batch < w.batch-1
+			if isApplied && !s.isHot && (pass == 0 || w.bytes > goal) {
+				delete(w.slots, key)
+				w.bytes -= sizeOf(key, s.value)
+			}
+			s.isHot = false
+		}
+	}
+	w.evictAt = max(slotBytes, w.bytes+slotBytes/4)
+}
+
+// set gives a key a value, which it keeps, or none.
+func (w *workspace) set(key string, value []byte) error {
+	s, err := w.find(key)
+	if err == nil {
+		w.change(s, value)
+	}
+	return err
+}
+
+func (w *workspace) change(s *slot, value []byte) {
+	if (value == nil) == (s.value == nil) && bytes.Equal(value, s.value) {
+		return
+	}
+	w.undo = append(w.undo, slotUndo{s, *s})
+	if s.batch == w.batch {
+		w.changedBytes += len(value) - len(s.value)
+	} else {
+		s.batch = w.batch
+		s.wasAbsent = s.value == nil
+		w.changed = append(w.changed, s)
+		w.changedBytes += sizeOf(s.key, value)
+	}
+
+	if s.value != nil {
+		w.digest.Remove(s.key, s.value)
+	}
+	if value != nil {
+		w.digest.Add(s.key, value)
+	}
+	w.bytes += len(value) - len(s.value)
+	s.value = value
+}
+
+// begin notes the point to which rollBack returns.
+func (w *workspace) begin() {
+	clear(w.undo)
+	w.undo = w.undo[:0]
+	w.atBegin.digest = w.digest
+	w.atBegin.changed = len(w.changed)
+	w.atBegin.changedBytes = w.changedBytes
+}
+
+// hasChanged reports whether rollBack would undo anything.
+func (w *workspace) hasChanged() bool { return len(w.undo) > 0 }
+
+// growth is by how many bytes the open batch has grown since begin.
+func (w *workspace) growth() int { return w.changedBytes - w.atBegin.changedBytes }
+
+func (w *workspace) rollBack() {
+	if !w.hasChanged() {
+		return
+	}
+	for _, u := range slices.Backward(w.undo) {
+		w.bytes += len(u.before.value) - len(u.slot.value)
+		*u.slot = u.before
+	}
+	w.digest = w.atBegin.digest
+	w.changed = w.changed[:w.atBegin.changed]
+	w.changedBytes = w.atBegin.changedBytes
+	for kind, o := range w.orders {
+		if o != nil && len(w.changed) == 0 {
+			w.orders[kind] = nil // or calls that all fail would let it grow
+		} else if o != nil {
+			o.taken = min(o.taken, len(w.changed))
+		}
+	}
+	w.begin()
+}
+
+// seal returns the changes of the open batch, and opens the next. The cache must have those of the batch before.
+func (w *workspace) seal() []cache.Pair {
+	changes := make([]cache.Pair, 0, len(w.changed)+1) // with room for the mark
+	for _, s := range w.changed {
+		if s.value != nil || !s.wasAbsent {
+			changes = append(changes, cache.Pair{Key: s.key, Value: s.value})
+		}
+	}
+	clear(w.sealed)
+	w.sealed, w.changed = w.changed, w.sealed[:0]
+	w.changedBytes = 0
+	w.batch++
+	clear(w.orders[:])
+	w.begin()
+	return changes
+}
+
+func (w *workspace) sorted(kind form.Kind) sortedKeys {
+	o := w.orders[kind]
+	add := func(slots []*slot) {
+		for _, s := range slots {
+			if form.KindOf(s.key) == kind {
+				o.keys.ReplaceOrInsert(s.key)
+			}
+		}
+	}
+	if o == nil {
+		const degree = 16
+		o = &order{keys: btree.NewOrderedG[string](degree)}
+		w.orders[kind] = o
+		add(w.sealed)
+	}
+	add(w.changed[o.taken:])
+	o.taken = len(w.changed)
+	return o.keys
+}
+
+// Scan is that of cache.Reader, for a span within one kind. The caller must not change the values.
+func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest cache.Span, _ error) {
+	stored, rest, err := w.cache.Scan(span, limit)
+	if err != nil {
+		return nil, rest, err
+	}
+
+	keys := w.sorted(form.KindOf(span.From))
+	covered := span.Before(rest)
+	visit := func(key string) bool {
+		if !covered.Contains(key) {
+			return key == covered.To && span.IsBackward
+		}
+		if s := w.slots[key]; s != nil && s.value != nil {
+			pairs = append(pairs, cache.Pair{Key: key, Value: s.value})
+		}
+		if len(pairs) == limit {
+			rest = span.After(key)
+		}
+		return len(pairs) < limit
+	}
+	if span.IsBackward {
+		keys.DescendLessOrEqual(covered.To, visit)
+	} else {
+		keys.AscendGreaterOrEqual(covered.From, visit)
+	}
+
+	for _, p := range stored {
+		isReplaced := w.slots[p.Key] != nil && keys.Has(p.Key)
+		if !isReplaced && !rest.Contains(p.Key) {
+			pairs = append(pairs, p)
+		}
+	}
+	sortPairs(pairs)
+	if span.IsBackward {
+		slices.Reverse(pairs)
+	}
+	return pairs, rest, nil
+}
+
+// latest returns the value that a scanned key has now, since the loop over it may have changed it.
+func (w *workspace) latest(p cache.Pair) []byte {
+	if s := w.slots[p.Key]; s != nil {
+		return s.value
+	}
+	return p.Value
+}
+
+func sortPairs(pairs []cache.Pair) {
+	slices.SortFunc(pairs, func(a, b cache.Pair) int { return strings.Compare(a.Key, b.Key) })
+}

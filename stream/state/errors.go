@@ -1,0 +1,47 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/processor"
+)
+
+var (
+	// ErrNotOwner means that Update or Erase was called on a standby. The error is a *NotOwnerError.
+	ErrNotOwner = errors.New("another instance is the processor's owner")
+	// ErrPosition means that Run cannot go on without counting a record twice or not at all: input was removed before it was read, the
+	// group's offsets were moved back, or the offsets and the state do not belong together. The message names the way out.
+	ErrPosition error = processor.ErrPosition
+	// ErrUndecodable means that a stored value, or one of a Lookup, does not fit the program's type. It fails the call that has read it,
+	// and never makes a dead letter. Deploy a type that fits, or delete the key.
+	ErrUndecodable error = processor.ErrUndecodable
+	// ErrLate means that Window.Add has found its window closed outside the handler of an Input, where there is no record to keep.
+	ErrLate error = processor.ErrLate
+)
+
+var errNilFunction = processor.Invalid("the function is nil")
+
+// NotOwnerError says where to send an Update instead. It matches ErrNotOwner.
+type NotOwnerError struct {
+	// Address is the Config.Address of the instance that has committed last. It is "" if that has none. While a new owner takes over, it
+	// may be that of the old one.
+	Address string
+}
+
+func (e *NotOwnerError) Error() string {
+	if e.Address == "" {
+		return ErrNotOwner.Error()
+	}
+	return fmt.Sprintf("%v; its address is %q", ErrNotOwner, e.Address)
+}
+
+// Unwrap returns ErrNotOwner.
+func (e *NotOwnerError) Unwrap() error { return ErrNotOwner }
+
+func publicError(err error) error {
+	if address, ok := err.(processor.NotOwner); ok {
+		return &NotOwnerError{string(address)}
+	}
+	return err
+}

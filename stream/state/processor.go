@@ -1,0 +1,145 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	defaultIdle = time.Minute
+	maxAddress  = 1024
+)
+
+// Config configures New. Only Name is required.
+type Config struct {
+	// Name is that of the processor's consumer group, and part of the names of its topics (application.id). It has letters, digits,
+	// '.', '_' and '-'. A new Name computes all anew from the oldest records, and repeats the output.
+	Name string
+	// Dir is the directory of the cache, with which a start reads only what is new, and the state may be larger than the memory;
+	// "": the state is in memory (state.dir). The cache may be deleted while the processor is stopped. Processors with different names
+	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory.
+	Dir string
+	// Idle is how long no record must have come before the clock goes on by itself; 0: 1 minute; negative: it never does. The clock
+	// then moves by the wall time since the last record, but not past the wall clock. After a start or an outage, Idle must pass again.
+	Idle time.Duration
+	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
+	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
+	MaxAttempts int
+	// Address tells other instances where to reach this one while it is the owner; see NotOwnerError (application.server). It is any
+	// text of up to 1024 bytes.
+	Address string
+	// Topic is passed to Admin.EnsureTopic for each Input.
+	Topic stream.TopicConfig
+	// Producer configures the producers of the output and of Input.Send. It must have no Name, no TransactionalID, and not AcksNone.
+	// Its interceptors do not see the records of the state.
+	Producer stream.ProducerConfig
+	// Logger gets failures, dead letters and the progress of a long load, each at most ten times a minute; nil: slog.Default.
+	Logger *slog.Logger
+}
+
+// Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
+func (c *Config) Validate() error {
+	producer := c.Producer
+	producer.TransactionalID = cmp.Or(producer.TransactionalID, "set by the processor")
+	errs := []error{c.Topic.Validate(), producer.Validate()}
+	if err := cmp.Or(kafka.CheckTopicName(c.Name), kafka.CheckTopicName(kafka.StateTopicPrefix+c.Name)); err != nil {
+		errs = append(errs, processor.Invalid("Name must be valid in the name of a topic: %v", err))
+	}
+	if c.MaxAttempts < 0 {
+		errs = append(errs, processor.Invalid("MaxAttempts is %d", c.MaxAttempts))
+	}
+	if len(c.Address) > maxAddress {
+		errs = append(errs, processor.Invalid("Address has %d bytes, and at most %d are allowed", len(c.Address), maxAddress))
+	}
+	if p := &c.Producer; p.Name != "" || p.TransactionalID != "" || p.Acks == stream.AcksNone {
+		errs = append(errs, processor.Invalid("Producer has a Name, a TransactionalID or AcksNone"))
+	}
+	return errors.Join(errs...)
+}
+
+// Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
+//
+// View, Update, Wait, Erase and Input.Send wait for Run, and all but the last also while the state loads. Once Run has returned, they
+// return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil context
+// counts as context.Background.
+type Processor struct{ inner *processor.Processor }
+
+// New returns a processor. Give it its handlers, and then call Run. Errors: stream.ErrInvalidConfig.
+func New(c stream.Client, config Config) (*Processor, error) {
+	if c == nil {
+		return nil, processor.Invalid("the client is nil")
+	}
+	if err := config.Validate(); err != nil {
+		return nil, err
+	}
+	config.Idle = cmp.Or(config.Idle, defaultIdle)
+	config.Logger = cmp.Or(config.Logger, slog.Default())
+	return &Processor{processor.New(c, processor.Config(config))}, nil
+}
+
+// Run creates the topics that are missing, loads the state, and calls the handlers until ctx ends. It then commits what is done, and
+// returns ctx's error. It waits out full disks and outages; the logger and stream.Metrics.Processors tell of them. After it has
+// returned, it may be called again.
+//
+// Other errors:
+//   - stream.ErrInvalidConfig for a wrong call of Handle or Follow, for a state topic with a retention, and for a Window whose Size,
+//     Step, Gap or Location has changed while windows of its name are open;
+//   - ErrPosition;
+//   - stream.ErrUnknownTopic if the topic of a Lookup is missing;
+//   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if that cannot be created;
+//   - stream.ErrCorrupt if the state topic has lost records, and stream.ErrUnsupported if a later release has changed its form;
+//   - stream.ErrClosed when the client is closed, and cluster.ErrAccessDenied.
+func (p *Processor) Run(ctx context.Context) error { return p.inner.Run(usercode.OrBackground(ctx)) }
+
+// View calls fn with the state at one committed instant, and returns fn's error or the first one of its reads. It sees the effect of each
+// Update and Wait that has returned nil on this instance. Views run side by side, and a slow one holds up nothing. If the cache fails
+// meanwhile, fn runs again.
+func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
+	if fn == nil {
+		return errNilFunction
+	}
+	return p.inner.View(usercode.OrBackground(ctx), func(r *processor.Reading) error { return fn(&View{r}) })
+}
+
+// Update calls fn between two handlers, on the caller's goroutine, and commits what it has written and produced unless it returns an
+// error. It returns that error or nil only once all that fn has read is committed. Concurrent calls share a transaction. If that is
+// aborted, fn runs again. No handler runs meanwhile, so fn should not wait for anything.
+//
+// After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit,
+// or the instance loses the log then. Other errors: ErrNotOwner; the first one of the Tx; stream.ErrDiskFull; that of a record which its
+// topic refuses, or of the fifth commit that has failed.
+func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx *Tx) error) error {
+	if fn == nil {
+		return errNilFunction
+	}
+	return publicError(p.inner.Update(usercode.OrBackground(ctx), func(ctx context.Context, c *processor.Call) error {
+		return usercode.SafeError(fn(ctx, &Tx{c}))
+	}))
+}
+
+// Wait returns when a View of this instance sees the effect of a record. The record is one of an Input, and then may also have become a
+// dead letter, or one of a Lookup. Errors: stream.ErrInvalidConfig for a record of another topic, and for a receipt without an offset.
+func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
+	return p.inner.Wait(usercode.OrBackground(ctx), receipt)
+}
+
+// Erase deletes some keys from all tables, windows and timers, together with the keys that have them as their first parts: see Key. It
+// then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there. Standbys
+// do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's keys for one call.
+//
+// The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
+// docs/operating/erase.md.
+//
+// A cluster compacts when its settings say so, and until then the call returns stream.ErrNotErased. After that or any other error,
+// another call does the rest. Other errors: those of Update and of stream.Engine.Compact.
+func (p *Processor) Erase(ctx context.Context, keys ...string) error {
+	return publicError(p.inner.Erase(usercode.OrBackground(ctx), keys))
+}

@@ -1,0 +1,66 @@
+package state
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Timer has at most one timer for each key, which fires once when the processor's clock reaches its time. Use struct{} if it needs no value.
+type Timer[V any] struct {
+	// Name has 1 to 255 bytes.
+	Name string
+	// Codec encodes the values; nil: JSON.
+	Codec stream.Codec[V]
+}
+
+// Due is the timer of a key.
+type Due[V any] struct {
+	Key   string
+	At    time.Time // in UTC, rounded up to a millisecond
+	Value V
+}
+
+func (t Timer[V]) store() store[V] { return store[V]{"timer", t.Name, t.Codec} }
+
+// Set starts the timer of a key, in place of an earlier one. If the clock has passed that time, it fires before the next record.
+func (t Timer[V]) Set(tx *Tx, key string, at time.Time, value V) {
+	if encoded, ok := t.store().encode(tx.call, value); ok {
+		tx.call.Set(t.Name, key, at, encoded)
+	}
+}
+
+// Stop removes the timer of a key, which may have none.
+func (t Timer[V]) Stop(tx *Tx, key string) { tx.call.Delete(form.KindTimer, t.Name, key) }
+
+// Get returns the timer of a key, and whether it has one.
+func (t Timer[V]) Get(r Reader, key string) (due Due[V], ok bool) {
+	entry, ok := r.reading().Get(form.KindTimer, t.Name, key)
+	if !ok {
+		return due, false
+	}
+	value, ok := t.store().decode(r.reading(), key, entry.Value)
+	if !ok {
+		return due, false
+	}
+	return Due[V]{key, time.UnixMilli(entry.Due).UTC(), value}, true
+}
+
+// Handle says what to do when a timer fires. The timer is gone by then, so fn may set the next. Call Handle before Run, once for a name.
+// Timers of a name without a handler are kept until it has one.
+func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due Due[V]) error) {
+	if fn == nil {
+		p.inner.Refuse(processor.Invalid("the handler of timer %q is nil", t.Name))
+		return
+	}
+	p.inner.HandleTimer(t.Name, func(ctx context.Context, c *processor.Call, due processor.Due) error {
+		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)
+		if !ok {
+			return nil // the call has failed
+		}
+		return fn(ctx, &Tx{c}, Due[V]{due.Key, due.End, value})
+	})
+}

@@ -1,0 +1,146 @@
+package state
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Input is a topic whose committed records a processor handles, from the oldest on. Run creates it if it is missing.
+type Input[V any] struct {
+	Topic string
+	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp. So it is too if
+	// the result is zero. A record whose time is over an hour after its Timestamp, or after the wall clock, is a dead letter.
+	Time func(value V) time.Time
+	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter.
+	Codec stream.Codec[V]
+}
+
+// Record is a record of an Input. Its Value is the handler's own, and its Headers must not be changed.
+type Record[V any] struct {
+	Key   string // "" if the record has none
+	Value V
+	// IsTombstone says that the record has no value, so Value is zero.
+	IsTombstone bool
+	// Time is the result of Input.Time, or else Timestamp. Pass it to Window.Add.
+	Time time.Time
+
+	Topic     string
+	Partition int32
+	Offset    int64
+	Timestamp time.Time
+	Headers   []stream.Header
+}
+
+// Handle says what to do with each record. Call it before Run, once for a topic. The context of fn ends when the instance stops, or is no
+// longer the owner.
+func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r Record[V]) error) {
+	if fn == nil {
+		p.inner.Refuse(processor.Invalid("the handler of input %q is nil", in.Topic))
+		return
+	}
+	p.inner.HandleInput(in.Topic, func(raw *stream.Record) (processor.Decoded, time.Time, error) {
+		record, err := in.decode(raw)
+		return &decoded[V]{record, fn}, record.Time, err
+	})
+}
+
+func (in Input[V]) decode(raw *stream.Record) (r Record[V], err error) {
+	r = Record[V]{
+		Key: string(raw.Key), IsTombstone: raw.Value == nil,
+		Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Timestamp: raw.Timestamp, Headers: raw.Headers,
+	}
+	if !r.IsTombstone {
+		if r.Value, err = unmarshal(in.Codec, raw.Value); err == nil && in.Time != nil {
+			r.Time = in.Time(r.Value)
+		}
+	}
+	if r.Time.IsZero() {
+		r.Time = r.Timestamp
+	}
+	return r, err
+}
+
+// decoded is a record that waits for its handler.
+type decoded[V any] struct {
+	record Record[V]
+	handle func(context.Context, *Tx, Record[V]) error
+}
+
+func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
+	return d.handle(ctx, &Tx{c}, d.record)
+}
+
+// Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Processor.Wait takes the receipt. It works
+// on any instance; an empty key is none. A program that runs no processor uses a stream.Producer, and a handler an Output.
+//
+// Errors: stream.ErrInvalidRecord if the value does not encode; those of stream.Producer.ProduceSync.
+func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
+	encoded, err := marshal(in.Codec, nil, value)
+	if err != nil {
+		return stream.Receipt{}, fmt.Errorf("%w: a value of input %q does not encode: %w", stream.ErrInvalidRecord, in.Topic, err)
+	}
+	return p.inner.Send(usercode.OrBackground(ctx), &stream.Record{Topic: in.Topic, Key: keyOf(key), Value: encoded})
+}
+
+func keyOf(key string) []byte {
+	if key == "" {
+		return nil
+	}
+	return []byte(key)
+}
+
+// Output is a topic that a processor produces to. It is created with the first record if it is missing. Read it with stream.ReadCommitted.
+type Output[V any] struct {
+	Topic string
+	// Codec encodes the values; nil: JSON.
+	Codec stream.Codec[V]
+}
+
+// Produce adds a record to the call's output, as Tx.Produce does. An empty key is none.
+func (o Output[V]) Produce(tx *Tx, key string, value V, headers ...stream.Header) {
+	if encoded, ok := (store[V]{"output", o.Topic, o.Codec}).encode(tx.call, value); ok {
+		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Headers: headers}, true)
+	}
+}
+
+// Lookup is a compacted topic that others write, as a table of the last value of each key (Kafka's GlobalKTable). A tombstone deletes its
+// key. Each instance reads the whole topic at each start, into Config.Dir or into memory.
+//
+// A handler sees every change that was committed before its record was produced, and may see later ones. For the value as of the record's
+// time, make the topic an Input whose handler writes to a Table.
+type Lookup[V any] struct {
+	// Topic must exist when Run is called.
+	Topic string
+	// Codec decodes the values; nil: JSON.
+	Codec stream.Codec[V]
+}
+
+func (l Lookup[V]) store() store[V] { return store[V]{"lookup", l.Topic, l.Codec} }
+
+// Follow has a processor load the topic before its first input, and keep it up to date. Call it before Run.
+func (l Lookup[V]) Follow(p *Processor) { p.inner.Follow(l.Topic) }
+
+// Get returns the value of a key, and whether it has one. The value is the caller's own.
+func (l Lookup[V]) Get(r Reader, key string) (value V, ok bool) {
+	encoded := r.reading().LookUp(l.Topic, key)
+	if encoded == nil {
+		return value, false
+	}
+	return l.store().decode(r.reading(), key, encoded)
+}
+
+// Scan yields the keys of a range with their values.
+func (l Lookup[V]) Scan(r Reader, keys Range) iter.Seq2[string, V] {
+	return func(yield func(string, V) bool) {
+		r.reading().EachLookedUp(l.Topic, keys.span(), func(key string, encoded []byte) bool {
+			value, ok := l.store().decode(r.reading(), key, encoded)
+			return ok && yield(key, value)
+		})
+	}
+}

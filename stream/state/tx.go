@@ -1,0 +1,48 @@
+package state
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The limits of a call, in bytes. Exceeding one fails the call with stream.ErrRecordTooLarge.
+const (
+	// MaxKey is the longest key. A handler that writes a longer one has rejected its record. Reading such a key finds nothing.
+	MaxKey = 16 << 10
+	// MaxValue is the largest value, once it is encoded.
+	MaxValue = 1_000_000
+	// MaxWrites limits all that one call writes and produces. Each key and each record counts about 100 bytes more than it has.
+	MaxWrites = 16 << 20
+)
+
+// Reader is a *Tx or a *View.
+type Reader interface {
+	reading() *processor.Reading
+}
+
+// View reads the state at one committed instant. It is valid until its function returns, and is not for concurrent use.
+type View struct{ inner *processor.Reading }
+
+func (v *View) reading() *processor.Reading { return v.inner }
+
+// Tx is one call of a handler or of Update. It sees its own changes and those of all earlier calls. It is valid until its function
+// returns, and is not for concurrent use.
+type Tx struct{ call *processor.Call }
+
+func (tx *Tx) reading() *processor.Reading { return &tx.call.Reading }
+
+// Now returns the processor's clock, in UTC (Kafka's stream time). In Update it is the wall clock. So it is in a processor without inputs,
+// and before the first record.
+func (tx *Tx) Now() time.Time { return tx.call.Now() }
+
+// Produce adds a record to the call's output, such as that of job.Kind.Record. It neither keeps nor changes r. Its Acks and Sequence do
+// not count. Read the topic with stream.ReadCommitted.
+//
+// The topic must exist. If it refuses the record, the call has failed, as if it had returned that error.
+func (tx *Tx) Produce(r stream.Record) { tx.call.Produce(r, false) }
+
+// Err returns the first error of the call, or nil. After that error, reads find nothing and writes do nothing. The call fails with it,
+// unless its function returns an error that wraps it. So stream.Reject(tx.Err()) makes a dead letter of a record whose value is too large.
+func (tx *Tx) Err() error { return tx.call.Reading.Err() }

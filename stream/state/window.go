@@ -1,0 +1,141 @@
+package state
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Window holds a value for each key and span of time. A window closes once, when the processor's clock reaches its end plus Grace. Its
+// handler then gets the final value, and it is deleted. Set Size, or Gap with Merge. All durations are whole milliseconds.
+//
+// Size, Step, Gap and Location cannot change while windows of the name are open. Grace can.
+type Window[V any] struct {
+	// Name has 1 to 255 bytes.
+	Name string
+	// Size is the length of each window (Kafka's TimeWindows). They begin at multiples of Step since 1970, in UTC.
+	Size time.Duration
+	// Step is the time between the starts of two windows, which overlap if it is below Size (advanceBy); 0: Size. It is at least a
+	// ten-thousandth of Size.
+	Step time.Duration
+	// Location makes Size and Step count calendar days there, each given as 24 hours; nil: they count time. Weeks then begin on Mondays.
+	Location *time.Location
+
+	// Gap makes the windows sessions (Kafka's SessionWindows). A session begins at its first record, and ends Gap after its last.
+	Gap time.Duration
+	// Merge joins the values of two sessions when a record falls between them.
+	Merge func(earlier, later V) V
+
+	// Grace is how long after its end a window still takes records.
+	Grace time.Duration
+	// Codec encodes the values; nil: JSON, which stores only exported fields.
+	Codec stream.Codec[V]
+}
+
+// Windowed is one window of a key (Kafka's Windowed, with its value). It contains Start, and not End. Both are in UTC, or in the
+// Window's Location.
+type Windowed[V any] struct {
+	Key        string
+	Start, End time.Time
+	Value      V
+}
+
+func (w Window[V]) store() store[V] { return store[V]{"window", w.Name, w.Codec} }
+
+func (w Window[V]) inner() processor.Window {
+	return processor.Window{
+		Name: w.Name, Size: w.Size, Step: w.Step, Gap: w.Gap, Grace: w.Grace, Location: w.Location, CanMerge: w.Merge != nil,
+	}
+}
+
+// Add calls update with the value of each open window of a key that contains a time, and stores the result. A new window has the zero
+// value. Add returns the result for the oldest of them.
+//
+// isLate says that a window that contains the time has closed. The record is then counted as late, and copied to the topic <Name>.late.
+// Outside the handler of an Input, the call fails with ErrLate instead. A time is late for sessions if it is less than Gap from no open one,
+// and a session of its own would have closed.
+func (w Window[V]) Add(tx *Tx, key string, at time.Time, update func(value *V)) (result V, isLate bool) {
+	if update == nil {
+		tx.reading().Fail(errNilFunction)
+		return result, false
+	}
+	isFirst := true
+	isLate = tx.call.Add(w.inner(), key, at, func(old [][]byte) ([]byte, bool) {
+		value, ok := w.merge(tx.reading(), key, old)
+		if !ok {
+			return nil, false
+		}
+		update(&value)
+		if isFirst {
+			result, isFirst = value, false
+		}
+		return w.store().encode(tx.call, value)
+	})
+	return result, isLate
+}
+
+func (w Window[V]) merge(r *processor.Reading, key string, all [][]byte) (merged V, ok bool) {
+	for i, encoded := range all {
+		value, ok := w.store().decode(r, key, encoded)
+		switch {
+		case !ok:
+			return merged, false
+		case i == 0:
+			merged = value
+		default:
+			merged = w.Merge(merged, value)
+		}
+	}
+	return merged, true
+}
+
+// Get returns the oldest open window of a key that contains a time, and whether there is one.
+func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], ok bool) {
+	only := Range{From: key, To: key + "\x00"}
+	r.reading().EachWindow(w.inner(), only.span(), func(open processor.Due) bool {
+		if open.End.After(at) && !open.Start.After(at) {
+			window, ok = w.decode(r.reading(), open)
+		}
+		return !open.End.After(at)
+	})
+	return window, ok
+}
+
+// Scan yields the open windows of a range of keys, by key and start. Under(key) is the range for one key.
+func (w Window[V]) Scan(r Reader, keys Range) iter.Seq[Windowed[V]] {
+	return func(yield func(Windowed[V]) bool) {
+		r.reading().EachWindow(w.inner(), keys.span(), func(open processor.Due) bool {
+			window, ok := w.decode(r.reading(), open)
+			return ok && yield(window)
+		})
+	}
+}
+
+func (w Window[V]) decode(r *processor.Reading, due processor.Due) (Windowed[V], bool) {
+	value, ok := w.store().decode(r, due.Key, due.Value)
+	if !ok {
+		return Windowed[V]{}, false
+	}
+	return Windowed[V]{due.Key, due.Start, due.End, value}, true
+}
+
+// Handle says what to do when a window closes. With a nil fn it is only deleted. Call Handle before Run, once for a name. Windows of a
+// name without a call of Handle are kept until it has one.
+//
+// Of the windows that close at one time, shorter ones come first, so fn can add hours to days. Those of one Size come in the order of their
+// calls of Handle.
+func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
+	p.inner.HandleWindow(w.inner(), func(ctx context.Context, c *processor.Call, due processor.Due) error {
+		if fn == nil {
+			return nil
+		}
+		closed, ok := w.decode(&c.Reading, due)
+		if !ok {
+			return nil // the call has failed
+		}
+		return fn(ctx, &Tx{c}, closed)
+	})
+}
