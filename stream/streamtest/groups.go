@@ -63,6 +63,9 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 // for a scheduled job, first sleep until its NotBefore. A suspended job counts as not due until its time has come, it has
 // got a signal, or its last child has ended.
 //
+// For a processor of package state, pass its Name and the client that it runs on. WaitCaughtUp then also waits until its windows, timers
+// and keys that are due have fired, and until a View sees all that. It waits for a handler that fails.
+//
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
 //
@@ -72,7 +75,8 @@ func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string)
 	t.Helper()
 	c = history.Unwrap(c)
 	w := groupWatch{c: c, b: history.EngineOf(c), group: group, topics: topics}
-	err := retryUntilNil(t, w.check)
+	w.awaitProcessor()
+	err := retryUntilNil(t, w.checkWithProcessors)
 	if err == nil {
 		return
 	}

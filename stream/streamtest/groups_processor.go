@@ -1,0 +1,59 @@
+package streamtest
+
+import (
+	"context"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// awaitProcessor lets a processor of package state start that has run before. Its group may have caught up, while its timers are due.
+func (w groupWatch) awaitProcessor() {
+	if len(internals.ProcessorsOf(w.c).Named(w.group)) > 0 {
+		return
+	}
+	ctx, cancel := limitedContext()
+	defer cancel()
+	if _, err := w.c.Admin().Topics(ctx, kafka.StateTopicPrefix+w.group); err == nil {
+		awaitRest()
+	}
+}
+
+// checkWithProcessors is check for a group that may be that of processors on the same client.
+func (w groupWatch) checkWithProcessors(ctx context.Context) error {
+	before, err := w.settleProcessors(ctx)
+	if err != nil {
+		return err
+	}
+	if err := w.check(ctx); err != nil {
+		return err
+	}
+	after, err := w.settleProcessors(ctx)
+	if err == nil && after != before {
+		return errors.New("a window or a timer has fired, and may have produced to an input")
+	}
+	return err
+}
+
+// settleProcessors returns nil once nothing is due, and the views of all instances see the same. It returns how much has fired.
+func (w groupWatch) settleProcessors(ctx context.Context) (fired int64, _ error) {
+	instances := internals.ProcessorsOf(w.c).Named(w.group)
+	newest := int64(0)
+	for pass := range 2 {
+		for _, p := range instances {
+			s, err := p.Settle(ctx)
+			switch {
+			case err != nil:
+				return 0, err
+			case pass == 0:
+				newest = max(newest, s.Checkpoint)
+			case s.Checkpoint < newest:
+				return 0, errors.New("a standby has not read the last commit")
+			default:
+				fired += s.Fired
+			}
+		}
+	}
+	return fired, nil
+}
