@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/state"
+)
+
+// service is the meter with its queue of notices and its HTTP routes.
+type service struct {
+	meter   *state.Processor
+	notices *job.Queue
+}
+
+// openService takes the function that warns a customer.
+func openService(ctx context.Context, c stream.Client, config state.Config, warn func(customer string) error) (*service, error) {
+	for topic, config := range map[string]stream.TopicConfig{Events.Topic: {}, Plans.Topic: {Cleanup: stream.CleanupCompact}} {
+		if _, err := c.Admin().EnsureTopic(ctx, topic, config); err != nil {
+			return nil, err
+		}
+	}
+	meter, err := newMeter(c, config)
+	if err != nil {
+		return nil, err
+	}
+	notices, err := job.Open(ctx, c, job.Config{Name: WarnOfQuota.Topic, Queue: stream.QueueConfig{DedupWindow: 24 * time.Hour}})
+	if err != nil {
+		return nil, err
+	}
+	WarnOfQuota.Handle(notices, func(ctx context.Context, j *job.Job[string]) error { return warn(j.Args) })
+	return &service{meter, notices}, nil
+}
+
+// run works until ctx ends, or the meter or the queue fails.
+func (s *service) run(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		stop(s.notices.Run(ctx))
+	}()
+	stop(s.meter.Run(ctx))
+	<-done
+	return context.Cause(ctx)
+}
+
+func (s *service) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("POST /events", route(s.postEvent))
+	mux.Handle("PUT /plans/{customer}", route(s.putPlan))
+	mux.Handle("GET /usage/{customer}", route(s.getUsage))
+	return http.MaxBytesHandler(mux, 64<<10)
+}
+
+// postEvent stores the body as it is. If that is no event, the meter moves it to the topic meter.dead.
+func (s *service) postEvent(w http.ResponseWriter, r *http.Request) error {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return errors.Join(errBadRequest, err)
+	}
+	_, err = s.notices.Producer().ProduceSync(r.Context(), &stream.Record{Topic: Events.Topic, Value: body})
+	return err
+}
+
+func (s *service) putPlan(w http.ResponseWriter, r *http.Request) error {
+	body, err := io.ReadAll(r.Body)
+	if err == nil {
+		err = json.Unmarshal(body, new(Plan))
+	}
+	if err != nil {
+		return errors.Join(errBadRequest, err)
+	}
+	plan := stream.Record{Topic: Plans.Topic, Key: []byte(r.PathValue("customer")), Value: body}
+	_, err = s.notices.Producer().ProduceSync(r.Context(), &plan)
+	return err
+}
+
+func (s *service) getUsage(w http.ResponseWriter, r *http.Request) error {
+	usage, err := usageOf(r.Context(), s.meter, r.PathValue("customer"))
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(usage)
+}
+
+var errBadRequest = errors.New("bad request")
+
+// route answers an error with a status.
+type route func(http.ResponseWriter, *http.Request) error
+
+func (handle route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if err := handle(w, r); errors.Is(err, errBadRequest) {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	} else if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
