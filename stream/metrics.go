@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -160,7 +161,7 @@ func (e *Engine) Metrics() Metrics {
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
 		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(), SkippedRecords: e.notices.Skipped(),
-		Processors: e.processors.Metrics(context.Background()),
+		Processors: client.ProcessorMetrics[ProcessorMetrics](context.Background(), &e.processors),
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()

@@ -40,4 +40,4 @@ type ProcessorMetrics struct {
 }
 
 // Processors is for package internals.
-func (a admin) Processors() *client.Processors[ProcessorMetrics] { return &a.e.processors }
+func (a admin) Processors() *client.Processors { return &a.e.processors }

@@ -6,11 +6,8 @@ import (
 	"sync"
 )
 
-// Processor is an instance of a processor of package state, as its client sees it. M is stream.ProcessorMetrics, which this package
-// cannot import.
-type Processor[M any] interface {
-	// Metrics may send a request, which ctx limits.
-	Metrics(ctx context.Context) M
+// Processor is an instance of a processor of package state, as its client sees it. See also ProcessorMetrics.
+type Processor interface {
 	// Settle waits until the instance has committed what it has done so far. It returns an error if the instance is loading, or if
 	// something is due.
 	Settle(ctx context.Context) (Settlement, error)
@@ -27,45 +24,46 @@ type Settlement struct {
 
 // Processors holds the processors that run with a client, and those that have ended with an error. The zero value is empty. It is safe
 // for concurrent use.
-type Processors[M any] struct {
+type Processors struct {
 	mu     sync.Mutex
-	byName map[string][]Processor[M]
+	byName map[string][]Processor
 }
 
 // Add notes an instance, in place of those of its name that have ended.
-func (ps *Processors[M]) Add(name string, p Processor[M]) {
+func (ps *Processors) Add(name string, p Processor) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.byName == nil {
-		ps.byName = map[string][]Processor[M]{}
+		ps.byName = map[string][]Processor{}
 	}
-	others := slices.DeleteFunc(ps.byName[name], func(other Processor[M]) bool { return other == p || other.HasEnded() })
+	others := slices.DeleteFunc(ps.byName[name], func(other Processor) bool { return other == p || other.HasEnded() })
 	ps.byName[name] = append(others, p)
 }
 
 // Remove undoes Add.
-func (ps *Processors[M]) Remove(name string, p Processor[M]) {
+func (ps *Processors) Remove(name string, p Processor) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ps.byName[name] = slices.DeleteFunc(ps.byName[name], func(other Processor[M]) bool { return other == p })
+	ps.byName[name] = slices.DeleteFunc(ps.byName[name], func(other Processor) bool { return other == p })
 	if len(ps.byName[name]) == 0 {
 		delete(ps.byName, name)
 	}
 }
 
 // Named returns the instances of a name.
-func (ps *Processors[M]) Named(name string) []Processor[M] {
+func (ps *Processors) Named(name string) []Processor {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return slices.Clone(ps.byName[name])
 }
 
-// Metrics returns the figures by name, or nil if there are none. Of several instances with one name, the owner's count.
-func (ps *Processors[M]) Metrics(ctx context.Context) map[string]M {
-	chosen := map[string]Processor[M]{}
+// ProcessorMetrics returns the figures by name, or nil if there are none. Of several instances with one name, the owner's count. M is
+// stream.ProcessorMetrics, which this package cannot import. ctx limits the requests for the lag.
+func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
+	chosen := map[string]Processor{}
 	ps.mu.Lock()
 	for name, instances := range ps.byName {
-		chosen[name] = instances[max(slices.IndexFunc(instances, Processor[M].IsOwner), 0)]
+		chosen[name] = instances[max(slices.IndexFunc(instances, Processor.IsOwner), 0)]
 	}
 	ps.mu.Unlock()
 
@@ -74,7 +72,7 @@ func (ps *Processors[M]) Metrics(ctx context.Context) map[string]M {
 	}
 	all := make(map[string]M, len(chosen))
 	for name, p := range chosen {
-		all[name] = p.Metrics(ctx)
+		all[name] = p.(interface{ Metrics(context.Context) M }).Metrics(ctx)
 	}
 	return all
 }

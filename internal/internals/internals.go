@@ -36,19 +36,16 @@ func OutboxReportsOf(c stream.Client) *OutboxReports {
 	return new(OutboxReports)
 }
 
-// Processors holds a client's stream.Metrics.Processors.
-type Processors = client.Processors[stream.ProcessorMetrics]
-
-// ProcessorsOf returns those of a client, even of one that is wrapped. For a fake it returns some that nothing reads.
-func ProcessorsOf(c stream.Client) *Processors {
-	type holder interface{ Processors() *Processors }
+// ProcessorsOf returns the processors of a client, even of one that is wrapped. For a fake it returns some that nothing reads.
+func ProcessorsOf(c stream.Client) *client.Processors {
+	type holder interface{ Processors() *client.Processors }
 	if found, ok := c.Admin().(holder); ok {
 		return found.Processors()
 	}
 	if found, ok := BackendOf(c).(holder); ok {
 		return found.Processors()
 	}
-	return new(Processors)
+	return new(client.Processors)
 }
 
 // SetFS makes an engine that is opened with o keep its files in fsys.

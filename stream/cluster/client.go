@@ -117,7 +117,7 @@ type clusterClient struct {
 	elected    *elected.Queues // keeper's transport otherwise
 
 	outboxes   client.Reports[stream.OutboxMetrics]
-	processors client.Processors[stream.ProcessorMetrics]
+	processors client.Processors
 	notices    client.Notices
 
 	decompressor kgo.Decompressor

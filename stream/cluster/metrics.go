@@ -31,7 +31,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		requests.Go(func() { errs[i] = c.refreshQueueStats(ctx, name) })
 	}
 
-	processors := c.processors.Metrics(ctx)
+	processors := client.ProcessorMetrics[stream.ProcessorMetrics](ctx, &c.processors)
 
 	requests.Wait()
 	m := c.counters()
@@ -65,7 +65,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 func (a admin) OutboxReports() *client.Reports[stream.OutboxMetrics] { return &a.client.outboxes }
 
 // Processors is for package internals.
-func (a admin) Processors() *client.Processors[stream.ProcessorMetrics] { return &a.client.processors }
+func (a admin) Processors() *client.Processors { return &a.client.processors }
 
 // knownOfQueue returns the metrics of a queue that another process runs. isMeasured says that it has just been described.
 func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
