@@ -87,7 +87,7 @@ func (m Metrics) Families() []MetricFamily {
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
 		groups.families, lags.families, skips.families, producers.families, queues.families, kinds.families, remote.families,
-		standby.families, outboxFamilies(m.Outboxes))
+		standby.families, outboxFamilies(m.Outboxes), processorFamilies(m.Processors, m.At))
 }
 
 // addKnown fills the tables of which a cluster's client knows only a part.

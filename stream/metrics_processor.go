@@ -1,6 +1,8 @@
 package stream
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -30,6 +32,9 @@ type ProcessorMetrics struct {
 	Stuck      string
 	StuckSince time.Time
 	StuckErr   error
+	// StuckIn and StuckOffset are the place of that record. They are zero for a window or a timer.
+	StuckIn     TopicPartition
+	StuckOffset int64
 	// Holding has the partitions that hold the clock or the input, because they are offline or behind an open transaction.
 	Holding []TopicPartition
 	// Unhandled has the names of the windows and timers that are due, and have no handler.
@@ -41,3 +46,64 @@ type ProcessorMetrics struct {
 
 // Processors is for package internals.
 func (a admin) Processors() *client.Processors { return &a.e.processors }
+
+// processorFamilies leaves out the figures that an instance does not know. now is the time of the snapshot.
+func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []MetricFamily {
+	const prefix, label = "runnel_processor_", "processor"
+	instances := newMetricTable(prefix, func(m ProcessorMetrics) []metricRow { return m.instanceRows(now) }, label)
+	instances.addEach(processors)
+
+	lags := newMetricTable(prefix, ProcessorMetrics.lagRows, label)
+	states := newMetricTable(prefix, ProcessorMetrics.stateRows, label)
+	clocks := newMetricTable(prefix, ProcessorMetrics.clockRows, label)
+	for _, name := range slices.Sorted(maps.Keys(processors)) {
+		m := processors[name]
+		if m.Lag >= 0 {
+			lags.add(m, labelValue(name))
+		}
+		if m.knowsState() {
+			states.add(m, labelValue(name))
+		}
+		if m.knowsState() && !m.Clock.IsZero() {
+			clocks.add(m, labelValue(name))
+		}
+	}
+	return slices.Concat(instances.families, lags.families, states.families, clocks.families)
+}
+
+// knowsState is false while an instance loads, and if it has failed before that. Its counters would then drop to 0 at each start, and
+// their return would look like new dead letters.
+func (m ProcessorMetrics) knowsState() bool { return !m.IsLoading && (m.Err == nil || m.Keys > 0) }
+
+func (m ProcessorMetrics) instanceRows(now time.Time) []metricRow {
+	var stuckFor time.Duration
+	if m.Stuck != "" {
+		stuckFor = max(now.Sub(m.StuckSince), 0)
+	}
+	return []metricRow{
+		gauge("owner", "1 while this instance runs the handlers, else 0.", oneIf(m.IsOwner)),
+		gauge("loading", "1 while the state or a lookup is loading, else 0.", oneIf(m.IsLoading)),
+		gauge("load_left_offsets", "Offsets that the load has still to read.", float64(m.LoadLeft)),
+		gauge("stuck", "1 while a handler fails or does not return, else 0.", oneIf(m.Stuck != "")),
+		gauge("stuck_seconds", "Time for which the processor has been stuck on one record, window or timer.", stuckFor.Seconds()),
+		gauge("holding_partitions", "Partitions that hold the clock or the input.", float64(len(m.Holding))),
+		gauge("unhandled_names", "Names of windows and timers that are due and have no handler.", float64(len(m.Unhandled))),
+		gauge("failing", "1 while the instance cannot work, and after it has ended with an error, else 0.", oneIf(m.Err != nil)),
+	}
+}
+
+func (m ProcessorMetrics) lagRows() []metricRow {
+	return []metricRow{gauge("lag_offsets", "Offsets between the committed positions and the ends of the inputs.", float64(m.Lag))}
+}
+
+func (m ProcessorMetrics) stateRows() []metricRow {
+	return []metricRow{
+		gauge("keys", "Live records of the state topic.", float64(m.Keys)),
+		counter("late_records_total", "Late records since the processor's first start.", float64(m.Late)),
+		counter("dead_letters_total", "Dead letters since the processor's first start.", float64(m.Dead)),
+	}
+}
+
+func (m ProcessorMetrics) clockRows() []metricRow {
+	return []metricRow{gauge("clock_seconds", "The processor's clock at its last commit, as Unix time.", float64(m.Clock.UnixMilli())/1000)}
+}

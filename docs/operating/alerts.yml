@@ -88,6 +88,32 @@ groups:
         annotations:
           summary: 'The relay of outbox {{ $labels.outbox }} keeps failing'
 
+      # The count is part of the state, so it survives a restart, and a new instance begins with it. The second line takes a
+      # processor that is new as a whole, and has made dead letters before its first scrape.
+      - alert: RunnelProcessorDeadLetters
+        expr: |
+          increase(runnel_processor_dead_letters_total[1h]) > 0
+          or (last_over_time(runnel_processor_dead_letters_total[3m]) > 0
+            unless on (job, processor) last_over_time(runnel_processor_dead_letters_total[1d] offset 55m))
+        labels: {severity: warning}
+        annotations:
+          summary: 'Processor {{ $labels.processor }} has new dead letters in the topic {{ $labels.processor }}.dead'
+
+      # A restarted processor is not stuck until it has loaded its state, so this takes the highest value of the last minutes.
+      - alert: RunnelProcessorStuck
+        expr: max_over_time(runnel_processor_stuck[3m]) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Processor {{ $labels.processor }} is stuck on a record, a window or a timer; the page and its log name it'
+
+      - alert: RunnelProcessorFailing
+        expr: max_over_time(runnel_processor_failing[3m]) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Processor {{ $labels.processor }} keeps failing, or has ended with an error'
+
       # The second part is for a producer that writes seldom, and in the last hour has failed twice and never succeeded.
       - alert: RunnelProduceFailing
         expr: |

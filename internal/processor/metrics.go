@@ -37,6 +37,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		IsOwner: s.isOwner, Owner: s.checkpoint.Owner, IsLoading: isLoading, Lag: p.lag(ctx, &s),
 		Keys: s.checkpoint.Digest.Keys, Late: s.checkpoint.Late, Dead: s.checkpoint.Dead,
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
+		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
 		Holding: slices.Concat(s.heldInputs, s.heldLookups), Unhandled: slices.Clone(s.unhandled),
 		Err: cmp.Or(ended, s.failure, s.lookupsFailure),
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
 )
 
 var handlerBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
@@ -14,6 +15,7 @@ var handlerBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * 
 // stuck is a subject whose handler has failed. No other subject is handled until it is done.
 type stuck struct {
 	name     string
+	record   recordPlace
 	listing  string // of a window or a timer
 	since    time.Time
 	attempts int
@@ -27,9 +29,23 @@ type stuck struct {
 
 // stuckReport is what the metrics show.
 type stuckReport struct {
-	name  string
-	since time.Time
-	cause error
+	name   string
+	record recordPlace
+	since  time.Time
+	cause  error
+}
+
+// recordPlace is zero for a window or a timer.
+type recordPlace struct {
+	tp     stream.TopicPartition
+	offset int64
+}
+
+func recordPlaceOf(s subject) recordPlace {
+	if r, ok := s.(*record); ok {
+		return recordPlace{r.partition.tp, r.Offset}
+	}
+	return recordPlace{}
 }
 
 // stuckOn returns the failures of a subject, or nil.
@@ -42,7 +58,7 @@ func (o *owner) stuckOn(s subject) *stuck {
 
 func (o *owner) getStuckOn(s subject) *stuck {
 	if o.stuckOn(s) == nil {
-		o.stuck = &stuck{name: s.String(), since: time.Now()}
+		o.stuck = &stuck{name: s.String(), record: recordPlaceOf(s), since: time.Now()}
 		if due, ok := s.(*dueEntry); ok {
 			o.stuck.listing = due.listing
 		}
@@ -126,7 +142,7 @@ func (o *owner) clearStuck() {
 func (o *owner) publishStuck() {
 	var report stuckReport
 	if st := o.stuck; st != nil && st.cause != nil {
-		report = stuckReport{st.name, st.since, st.cause}
+		report = stuckReport{st.name, st.record, st.since, st.cause}
 	}
 	o.publish(func(s *status) { s.stuck = report })
 }
@@ -156,7 +172,7 @@ func (w *watchdog) start(p *Processor) {
 		if w.subject == nil {
 			return
 		}
-		report := stuckReport{w.subject.String(), time.Now().Add(-slowCall), errSlowCall}
+		report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
 		w.isReported = true
 		p.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
 		p.publish(func(s *status) { s.stuck = report })

@@ -25,7 +25,7 @@ type Source interface {
 // labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the
 // same names and differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that
 // the metrics use themselves: group, le, producer, queue, state or topic. If labels has the name kind, the kinds of jobs get
-// the label job_kind. If it has the name outbox, outboxes get the label job_outbox.
+// the label job_kind. If it has the name outbox, outboxes get the label job_outbox, and likewise processors job_processor.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
 	if source == nil {
@@ -35,7 +35,10 @@ func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector 
 		c.invalid = errors.New(`runnel: the label "le" is for the buckets of histograms`)
 	}
 	for _, f := range (stream.Metrics{}).Families() {
-		names := avoid("outbox", avoid("kind", f.Labels, labels), labels)
+		names := f.Labels
+		for _, label := range []string{"kind", "outbox", "processor"} {
+			names = avoid(label, names, labels)
+		}
 		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, names, labels)
 	}
 	return c

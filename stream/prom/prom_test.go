@@ -106,6 +106,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		m := busy(t, eng)
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
+		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At}}
 		m.Standby = new(stream.StandbyMetrics)
 		m.SkippedRecords = map[string]int64{"billing": 3}
 		for _, f := range m.Families() {
@@ -194,6 +195,39 @@ func TestOutboxes(t *testing.T) {
 	var text strings.Builder
 	kit.Check(t, stream.Metrics(m).WritePrometheus(&text))
 	kit.Eq(t, "an unknown figure has a series", strings.Contains(text.String(), `_rows{outbox="down"}`), false)
+}
+
+// Each figure of a processor has a series. An instance that has not loaded its state has none for it, since a counter that is 0 at each
+// start would raise an alert.
+func TestProcessors(t *testing.T) {
+	now := time.Unix(1000, 0)
+	m := snapshot{At: now, Processors: map[string]stream.ProcessorMetrics{
+		"meter": {
+			IsOwner: true, Lag: 2, Clock: time.UnixMilli(3500), Keys: 4, Late: 5, Dead: 6,
+			Stuck: "events-0 offset 1", StuckSince: now.Add(-7 * time.Second),
+			Holding: make([]stream.TopicPartition, 8), Unhandled: make([]string, 9),
+		},
+		"cold": {IsLoading: true, LoadLeft: 10, Lag: -1},
+		"down": {Lag: -1, Err: stream.ErrCorrupt},
+	}}
+	var want []string
+	for name, value := range map[string]string{
+		"owner": "1", "lag_offsets": "2", "clock_seconds": "3.5", "keys": "4", "late_records_total": "5", "dead_letters_total": "6",
+		"stuck": "1", "stuck_seconds": "7", "holding_partitions": "8", "unhandled_names": "9", "loading": "0", "failing": "0",
+	} {
+		want = append(want, "runnel_processor_"+name+`{processor="meter"} `+value)
+	}
+	want = append(want, `runnel_processor_loading{processor="cold"} 1`, `runnel_processor_load_left_offsets{processor="cold"} 10`,
+		`runnel_processor_stuck_seconds{processor="cold"} 0`, `runnel_processor_failing{processor="down"} 1`)
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))), want...)
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, prometheus.Labels{"processor": "arm"}))),
+		`runnel_processor_failing{job_processor="down", processor="arm"} 1`)
+
+	var text strings.Builder
+	kit.Check(t, stream.Metrics(m).WritePrometheus(&text))
+	for _, name := range []string{"lag_offsets", "clock_seconds", "keys", "late_records_total", "dead_letters_total"} {
+		kit.Eq(t, "series of "+name, strings.Count(text.String(), "runnel_processor_"+name+"{"), 1)
+	}
 }
 
 // Each figure of the remote copy has a series, and an engine without a copy has none.
