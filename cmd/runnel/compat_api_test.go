@@ -23,7 +23,7 @@ const apiList = "testdata/api.list"
 
 var publicPackages = []string{
 	"stream", "stream/cluster", "stream/cron", "stream/inspect", "stream/streamtest", "stream/watermill", "stream/wire",
-	"stream/job", "stream/otel", "stream/outbox", "stream/prom", "stream/remote", "stream/remote/bucket", "stream/web",
+	"stream/job", "stream/otel", "stream/outbox", "stream/prom", "stream/remote", "stream/remote/bucket", "stream/state", "stream/web",
 }
 
 // No public name, command or flag goes or changes, and no interface gains a method. -update adds new ones to the list,
