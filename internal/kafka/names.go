@@ -39,6 +39,12 @@ const ClusterMetadata = "__cluster_metadata"
 // StateTopicPrefix and the name of a processor of package state are the name of its state topic.
 const StateTopicPrefix = "_runnel_state."
 
+// The name of a processor and these suffixes are the names of its topics of dead letters and of late records.
+const (
+	DeadTopicSuffix = ".dead"
+	LateTopicSuffix = ".late"
+)
+
 // ProcessorAssignor is the name of the assignor by which the instances of a processor elect their owner.
 const ProcessorAssignor = "runnel-state"
 

@@ -28,8 +28,8 @@ type Config struct {
 // StateTopic is also the transactional id.
 func (c *Config) StateTopic() string { return kafka.StateTopicPrefix + c.Name }
 
-func (c *Config) deadTopic() string { return c.Name + ".dead" }
-func (c *Config) lateTopic() string { return c.Name + ".late" }
+func (c *Config) deadTopic() string { return c.Name + kafka.DeadTopicSuffix }
+func (c *Config) lateTopic() string { return c.Name + kafka.LateTopicSuffix }
 
 // Decoder decodes a record of an input. It returns the record's time, which is zero if that is its Timestamp.
 type Decoder func(r *stream.Record) (Decoded, time.Time, error)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -205,6 +206,9 @@ func showOverviewOfCluster(ctx context.Context, b backendClient, req OverviewReq
 		return err
 	}
 	o := Overview{Now: b.now().UnixMilli(), Running: true, IsPartial: req.Only != "", Outboxes: outboxesOf(b.client)}
+	if req.Only == "" {
+		o.Processors = summarizeProcessors(client.ProcessorMetrics[stream.ProcessorMetrics](ctx, internals.ProcessorsOf(b.client)))
+	}
 	for _, s := range surveys {
 		summary := QueueSummary{Queue: Queue{Group: Text(s.Name)}, LacksAccepted: s.Pace == nil}
 		if s.Err != nil {

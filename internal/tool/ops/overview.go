@@ -40,7 +40,8 @@ type Overview struct {
 
 	Remote *RemoteStatus `json:"remote,omitzero"` // nil unless a running program keeps a remote copy
 
-	Outboxes []OutboxSummary `json:"outboxes,omitzero"` // whose relays run in the program
+	Outboxes   []OutboxSummary    `json:"outboxes,omitzero"`   // whose relays run in the program
+	Processors []ProcessorSummary `json:"processors,omitzero"` // that run in the program
 
 	Topics []TopicSummary `json:"topics"`
 	Groups []GroupSummary `json:"groups"`
@@ -99,6 +100,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 		Now: b.now().UnixMilli(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
 		Appended: m.AppendedRecords, Remote: remoteStatusOf(e, m.Remote), Outboxes: outboxesOf(e),
+		Processors: summarizeProcessors(m.Processors),
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
 		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})

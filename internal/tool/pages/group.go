@@ -13,7 +13,8 @@ type groupScreen struct {
 	Summary     ops.GroupSummary
 	Status      status
 	State       string
-	Chart       *chart // nil if no program runs
+	Processor   *processorCard // nil unless the group is that of a processor in the program
+	Chart       *chart         // nil if no program runs
 	Members     []ops.Member
 	MemberPager *pager
 	Rows        []groupPartitionRow
@@ -56,7 +57,11 @@ func (v *visit) showGroup() error {
 	if s.Pager == nil && g.Lag != nil { // the rows are exact, and the total should be theirs
 		s.Summary.Lag, s.Summary.LagMillis = *g.Lag, g.LagMillis
 	}
-	s.Status = groupStatus(s.Summary, o.Running)
+	s.Summary.Group = name
+	s.Status = groupStatus(s.Summary, o)
+	if p := processorOf(o, name); p != nil {
+		s.Processor = new(v.cardOf(*p))
+	}
 	if o.Running {
 		s.Chart = new(newChart("Lag over time", "records", v.site.trends.backlogOf(name)))
 	}

@@ -33,9 +33,11 @@ type queueRow struct {
 // status is a word in a coloured badge. Tone is a class of the stylesheet.
 type status struct{ Word, Tone string }
 
-func groupStatus(g ops.GroupSummary, isRunning bool) status {
-	switch {
-	case !isRunning:
+func groupStatus(g ops.GroupSummary, o *ops.Overview) status {
+	switch p := processorOf(o, g.Group); {
+	case p != nil && p.Trouble() != "":
+		return processorStatus(*p)
+	case !o.Running:
 		return status{"stopped", "plain"}
 	case g.Members == 0 && g.Lag > 0:
 		return status{"no members", "warning"}
@@ -63,7 +65,7 @@ func (v *visit) tablesOf(groups []ops.GroupSummary, queues []ops.QueueSummary, t
 	t := tables{Topics: topics}
 	trend := func(name ops.Text) chart { return newChart("", "", v.site.trends.backlogOf(name)) }
 	for _, g := range groups {
-		t.Groups = append(t.Groups, groupRow{g, groupStatus(g, v.overview.Running), trend(g.Group)})
+		t.Groups = append(t.Groups, groupRow{g, groupStatus(g, v.overview), trend(g.Group)})
 	}
 	for _, q := range queues {
 		row := queueRow{q, queueStatus(q.Queue, v.overview.Running), trend(q.Group)}
@@ -94,10 +96,11 @@ func greatest[T any](list []T, weight func(T) int64) (chosen []T) {
 type overviewScreen struct {
 	frame
 	tables
-	Charts    []chart
-	UsedBytes int64 // of the file system
-	Dead      int64
-	Oldest    oldestReader
+	Processors []processorCard
+	Charts     []chart
+	UsedBytes  int64 // of the file system
+	Dead       int64
+	Oldest     oldestReader
 }
 
 // oldestReader is the group or queue whose oldest record is the oldest.
@@ -117,6 +120,9 @@ func (v *visit) showOverview() error {
 		greatest(o.Groups, func(g ops.GroupSummary) int64 { return g.Lag }),
 		greatest(o.Queues, func(q ops.QueueSummary) int64 { return q.Backlog() + q.Dead }),
 		greatest(o.Topics, func(t ops.TopicSummary) int64 { return t.Bytes }))
+	for _, p := range o.Processors {
+		s.Processors = append(s.Processors, v.cardOf(p))
+	}
 	for _, g := range o.Groups {
 		if g.LagMillis > s.Oldest.Millis {
 			s.Oldest = oldestReader{"group", g.Group, g.LagMillis}

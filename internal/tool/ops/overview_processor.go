@@ -1,0 +1,107 @@
+package ops
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ProcessorSummary is stream.ProcessorMetrics.
+type ProcessorSummary struct {
+	Name      string `json:"name"`
+	IsOwner   bool   `json:"is_owner"`
+	Owner     Text   `json:"owner,omitzero"`
+	IsLoading bool   `json:"loading"`
+	LoadLeft  int64  `json:"load_left"`
+	Error     string `json:"error,omitzero"`
+
+	Lag   *int64 `json:"lag"`   // nil: unknown
+	Clock *int64 `json:"clock"` // in ms since 1970; nil: there has been no record
+	Keys  int64  `json:"keys"`
+	Late  int64  `json:"late"`
+	Dead  int64  `json:"dead"`
+
+	Stuck     *StuckCall      `json:"stuck,omitzero"`
+	Holding   []HeldPartition `json:"holding,omitzero"`
+	Unhandled []Text          `json:"unhandled,omitzero"`
+}
+
+// StuckCall is the record, window or timer whose handler fails or does not return.
+type StuckCall struct {
+	Name   string `json:"name"`
+	Millis int64  `json:"for_ms"`
+	Error  string `json:"error"`
+
+	Topic     string `json:"topic,omitzero"` // "": it is no record
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+}
+
+// HeldPartition is a partition that a processor waits for.
+type HeldPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+}
+
+func (p ProcessorSummary) DeadTopic() string { return p.Name + kafka.DeadTopicSuffix }
+func (p ProcessorSummary) LateTopic() string { return p.Name + kafka.LateTopicSuffix }
+
+// KnowsState reports whether the clock and the counts have been read.
+func (p ProcessorSummary) KnowsState() bool { return p.Keys > 0 || !p.IsLoading && p.Error == "" }
+
+// Trouble returns the word for what needs an operator, or "".
+func (p ProcessorSummary) Trouble() string {
+	switch {
+	case p.Error != "":
+		return "failing"
+	case p.Stuck != nil:
+		return "stuck"
+	}
+	return ""
+}
+
+// ProcessorTrouble returns the Trouble of the first processor that has any, or "".
+func (o Overview) ProcessorTrouble() string {
+	for _, p := range o.Processors {
+		if trouble := p.Trouble(); trouble != "" {
+			return trouble
+		}
+	}
+	return ""
+}
+
+func summarizeProcessors(byName map[string]stream.ProcessorMetrics) (processors []ProcessorSummary) {
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		processors = append(processors, summarizeProcessor(name, byName[name]))
+	}
+	return processors
+}
+
+func summarizeProcessor(name string, m stream.ProcessorMetrics) ProcessorSummary {
+	p := ProcessorSummary{
+		Name: name, IsOwner: m.IsOwner, Owner: Text(m.Owner), IsLoading: m.IsLoading, LoadLeft: m.LoadLeft,
+		Keys: m.Keys, Late: m.Late, Dead: m.Dead, Unhandled: asTexts(m.Unhandled),
+	}
+	if m.Err != nil {
+		p.Error = m.Err.Error()
+	}
+	if m.Lag >= 0 {
+		p.Lag = &m.Lag
+	}
+	if !m.Clock.IsZero() {
+		p.Clock = new(m.Clock.UnixMilli())
+	}
+	if m.StuckErr != nil {
+		p.Stuck = &StuckCall{
+			Name: m.Stuck, Millis: time.Since(m.StuckSince).Milliseconds(), Error: m.StuckErr.Error(),
+			Topic: m.StuckIn.Topic, Partition: m.StuckIn.Partition, Offset: m.StuckOffset,
+		}
+	}
+	for _, tp := range m.Holding {
+		p.Holding = append(p.Holding, HeldPartition{tp.Topic, tp.Partition})
+	}
+	return p
+}
