@@ -1,0 +1,205 @@
+package state_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// This file has the programs of docs/guides/state.md, and runs them.
+
+type Posting struct{ Cents int64 }
+
+type Account struct{ Version, Balance int64 }
+
+var (
+	Accounts = state.Table[Account]{Name: "accounts"}
+	Postings = state.Table[Posting]{Name: "postings"} // by account and version
+	Posted   = state.Output[Posting]{Topic: "posted"} // for other services
+
+	ErrConflict = errors.New("the account has another version")
+)
+
+func post(ctx context.Context, p *state.Processor, id string, expectedVersion int64, posting Posting) error {
+	return p.Update(ctx, func(ctx context.Context, tx *state.Tx) error {
+		account, _ := Accounts.Get(tx, id)
+		if account.Version != expectedVersion {
+			return ErrConflict
+		}
+		account = Account{account.Version + 1, account.Balance + posting.Cents}
+		Accounts.Put(tx, id, account)
+		Postings.Put(tx, state.Key(id, state.Number(account.Version)), posting)
+		Posted.Produce(tx, id, posting)
+		return nil
+	})
+}
+
+func statement(ctx context.Context, p *state.Processor, id string) (account Account, postings []Posting, err error) {
+	err = p.View(ctx, func(v *state.View) error {
+		account, _ = Accounts.Get(v, id)
+		postings = nil
+		for _, posting := range Postings.Scan(v, state.Under(id)) { // add .Reversed() for the newest first
+			postings = append(postings, posting)
+		}
+		return nil
+	})
+	return account, postings, err
+}
+
+// Of several appends at one version, one wins. Its caller reads it at once, in order, and apart from accounts with similar ids.
+func TestGuideLedger(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		ctx, p := r.Context(), r.start(func(*state.Processor) {}).Processor
+		kit.Check(r, post(ctx, p, "anna", 0, Posting{1000}))
+		for version := range int64(12) {
+			var wins atomic.Int64
+			together(3, func(int) {
+				if err := post(ctx, p, "ann", version, Posting{version}); err == nil {
+					wins.Add(1)
+				} else if err != ErrConflict {
+					r.Error(err)
+				}
+			})
+			kit.Eq(r, "appends that have won", wins.Load(), 1)
+		}
+		account, postings, err := statement(ctx, p, "ann")
+		kit.Check(r, err)
+		kit.Eq(r, "statement", fmt.Sprint(account, postings), "{12 66} [{0} {1} {2} {3} {4} {5} {6} {7} {8} {9} {10} {11}]")
+		kit.Eq(r, "records for others", len(r.read("posted")), 13)
+	})
+}
+
+type (
+	Order   struct{ Cents int64 }
+	Payment struct{ Cents int64 }
+)
+
+var (
+	Orders   = state.Input[Order]{Topic: "orders"} // both by the order's id
+	Payments = state.Input[Payment]{Topic: "payments"}
+	Paid     = state.Table[bool]{Name: "paid", Keep: 24 * time.Hour}
+	Deadline = state.Timer[Order]{Name: "deadline"}
+	Unpaid   = state.Output[Order]{Topic: "unpaid"}
+)
+
+func watchOrders(p *state.Processor) {
+	Orders.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[Order]) error {
+		if _, isPaid := Paid.Get(tx, r.Key); !isPaid { // the payment may have come first
+			Deadline.Set(tx, r.Key, r.Time.Add(15*time.Minute), r.Value)
+		}
+		return nil
+	})
+	Payments.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[Payment]) error {
+		Paid.Put(tx, r.Key, true)
+		Deadline.Stop(tx, r.Key)
+		return nil
+	})
+	Deadline.Handle(p, func(ctx context.Context, tx *state.Tx, due state.Due[Order]) error {
+		Unpaid.Produce(tx, due.Key, due.Value)
+		return nil
+	})
+}
+
+// The same orders are unpaid whether the processor runs meanwhile, or reads both topics a day later.
+func TestGuideUnpaidOrders(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		send := func(topic string, ids ...int) {
+			for _, id := range ids {
+				streamtest.ProduceRecords(r, r.eng, topic, stream.Record{Key: []byte(strconv.Itoa(id)), Value: fmt.Appendf(nil, `{"Cents":%d}`, id)})
+			}
+		}
+		p := r.start(watchOrders)
+		send("payments", 1)
+		time.Sleep(time.Second)
+		send("orders", 1, 2, 3, 4)
+		time.Sleep(14 * time.Minute)
+		send("payments", 2)
+		time.Sleep(2 * time.Minute)
+		send("payments", 3)
+		r.settle()
+		streamtest.RequireValues(r, r.read("unpaid"), `{"Cents":3}`, `{"Cents":4}`)
+
+		p.stop()
+		r.config.Name = "replay"
+		r.start(watchOrders)
+		r.settle()
+		streamtest.RequireValues(r, r.read("unpaid")[2:], `{"Cents":3}`, `{"Cents":4}`)
+	})
+}
+
+type Click struct {
+	Page string
+	At   time.Time
+}
+
+type Visit struct {
+	Start, LastClick time.Time
+	Clicks           int
+}
+
+var (
+	Clicks   = state.Input[Click]{Topic: "clicks", Time: func(c Click) time.Time { return c.At }} // by visitor
+	Visits   = state.Output[Visit]{Topic: "visits"}
+	Sessions = state.Window[int]{
+		Name: "sessions", Gap: 30 * time.Minute, Grace: time.Minute,
+		Merge: func(earlier, later int) int { return earlier + later },
+	}
+)
+
+func findVisits(p *state.Processor) {
+	Clicks.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[Click]) error {
+		Sessions.Add(tx, r.Key, r.Time, func(clicks *int) { *clicks++ })
+		return nil
+	})
+	Sessions.Handle(p, func(ctx context.Context, tx *state.Tx, s state.Windowed[int]) error {
+		Visits.Produce(tx, s.Key, Visit{s.Start, s.End.Add(-Sessions.Gap), s.Value})
+		return nil
+	})
+}
+
+// A visit ends after half an hour without a click, also the last one.
+func TestGuideSessions(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(findVisits)
+		for _, pause := range []time.Duration{29 * time.Minute, 40 * time.Minute, 40 * time.Minute} {
+			kit.Must(Clicks.Send(r.Context(), p.Processor, "ann", Click{"/", time.Now()}))(r)
+			time.Sleep(pause)
+		}
+		streamtest.RequireValues(r, r.read("visits"),
+			`{"Start":"2000-01-01T00:00:00Z","LastClick":"2000-01-01T00:29:00Z","Clicks":2}`,
+			`{"Start":"2000-01-01T01:09:00Z","LastClick":"2000-01-01T01:09:00Z","Clicks":1}`)
+	})
+}
+
+// Work that is split by key into topics has an owner for each part, and each key's state is in one of them.
+func TestGuideSplitsTheWork(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const parts = 2
+		ctx := r.Context()
+		inputOf := func(part int) state.Input[event] { return state.Input[event]{Topic: fmt.Sprint("events-", part)} }
+		var processors [parts]*instance
+		for part := range parts {
+			r.config.Name = fmt.Sprint("sums-", part)
+			processors[part] = r.start(func(p *state.Processor) { inputOf(part).Handle(p, addToSum) })
+		}
+		for _, key := range []string{"a", "d", "a"} {
+			part := partOf(key, parts)
+			p := processors[part].Processor
+			kit.Check(r, p.Wait(ctx, kit.Must(inputOf(part).Send(ctx, p, key, event{N: 1}))(r)))
+		}
+		processors[0].wantSums("d:1")
+		processors[1].wantSums("a:2")
+	})
+}
+
+func partOf(key string, parts uint32) int { return int(crc32.ChecksumIEEE([]byte(key)) % parts) }
