@@ -94,7 +94,8 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.committed == nil && isSameTopic: // the offsets have expired
 		return s.stored.Offset, nil
 	case s.committed == nil && s.stored != nil:
-		return 0, s.refuse("has been moved or created again, and the group has no offset in it; " + s.resetAdvice("where it should go on"))
+		return 0, s.refuse("has been moved or created again, and the group has no offset in it; to go on at offset N, " +
+			s.resetAdvice(s.tp, "--to-offset N"))
 	case s.committed == nil && s.isAdded:
 		return 0, nil
 	case s.committed == nil:
@@ -105,8 +106,8 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.stored != nil && s.committed.Metadata == s.stored.Metadata(): // a move has translated the offset
 		return s.committed.Offset, nil
 	case strings.HasPrefix(s.committed.Metadata, form.MetadataPrefix):
-		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or " +
-			s.resetAdvice("where it should go on"))
+		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or to go " +
+			"on at offset N, " + s.resetAdvice(s.tp, "--to-offset N"))
 	}
 	return s.obey(), nil
 }
@@ -120,7 +121,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return stored, nil
 	case isUntouched:
 		return 0, s.refuse(fmt.Sprintf("was read up to offset %d, but the state has lost all after offset %d; to read those records "+
-			"again, %s", committed, stored, s.resetAdvice(fmt.Sprint(stored))))
+			"again, %s", committed, stored, s.resetAdvice(s.tp, fmt.Sprint("--to-offset ", stored))))
 	case committed > stored:
 		return s.obey(), nil
 	}
@@ -132,8 +133,8 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 	if ends[s.tp].Offset < stored { // the partition has lost its end, so this is the way out of errOutOfRange
 		return s.obey(), nil
 	}
-	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; %s, or choose another Name to "+
-		"compute all anew", stored, committed, s.resetAdvice(fmt.Sprint(stored))))
+	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to go on where the state is, "+
+		"stop all instances and delete the group %s, or choose another Name to compute all anew", stored, committed, s.config.Name))
 }
 
 func (s *start) obey() int64 {
@@ -147,9 +148,14 @@ func (s *start) obey() int64 {
 
 func (s *start) refuse(text string) error { return fmt.Errorf("%w: %s %s", ErrPosition, s.tp, text) }
 
-func (p *Processor) resetAdvice(to string) string {
-	return fmt.Sprintf("stop all instances and set the offset of group %s to %s (runnel groups reset, or Admin.ResetOffsets)",
-		p.config.Name, to)
+// resetAdvice says how to move the offset of one partition, since a reset of the others would skip or repeat their records. to is a flag.
+func (p *Processor) resetAdvice(tp stream.TopicPartition, to string) string {
+	tool := "runnel groups reset DIR"
+	if p.isRemote {
+		tool = "kafka-consumer-groups.sh --bootstrap-server BROKER --reset-offsets"
+	}
+	return fmt.Sprintf("stop all instances and run '%s --group %s --topic %s:%d %s --execute', or do the same with Admin.ResetOffsets",
+		tool, p.config.Name, tp.Topic, tp.Partition, to)
 }
 
 // errOutOfRange explains why a partition does not have the offset at which it should go on.
@@ -160,7 +166,7 @@ func (p *Processor) errOutOfRange(ctx context.Context, tp stream.TopicPartition,
 	}
 	if first := starts[tp].Offset; offset < first {
 		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to go on without them, %s",
-			ErrPosition, offset, first-1, tp, p.resetAdvice("the earliest"))
+			ErrPosition, offset, first-1, tp, p.resetAdvice(tp, "--to-earliest"))
 	}
 	ends, err := p.admin.EndOffsets(ctx, tp)
 	if err != nil {
@@ -168,7 +174,7 @@ func (p *Processor) errOutOfRange(ctx context.Context, tp stream.TopicPartition,
 	}
 	if end := ends[tp].Offset; offset > end {
 		return fmt.Errorf("%w: %s was read up to offset %d, and now ends at %d; to go on without the lost records, %s",
-			ErrPosition, tp, offset, end, p.resetAdvice("the latest"))
+			ErrPosition, tp, offset, end, p.resetAdvice(tp, "--to-latest"))
 	}
 	return fmt.Errorf("%s has lost records that were not committed yet: %w", tp, stream.ErrOffsetOutOfRange)
 }
