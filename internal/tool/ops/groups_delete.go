@@ -70,7 +70,11 @@ func noteForgotten(ctx context.Context, b backendClient, name string, out Out[Gr
 		if lag := totalLag(ctx, b.engine, name, out); lag != nil {
 			text += ", with " + count(*lag, "unread record") + " behind them"
 		}
-		out.Notef("%s; a new group of this name starts where its reset policy says", text)
+		next := "a new group of this name starts where its reset policy says"
+		if isProcessor(ctx, b.client, name) {
+			next = "its processor keeps its state in " + kafka.StateTopicPrefix + name + ", and goes on where that is"
+		}
+		out.Notef("%s; %s", text, next)
 	}
 	return nil
 }

@@ -90,7 +90,9 @@ func (r offsetResetter) run(ctx context.Context, b backendClient, req ResetReque
 	if err == nil {
 		err = r.apply(ctx, e, name, moves, out)
 	}
-	if err == nil {
+	if err == nil && isProcessor(ctx, e, name) {
+		noteProcessorMoves(out, name, moves)
+	} else if err == nil {
 		noteMoves(out, name, moves)
 	}
 	return err

@@ -1,0 +1,52 @@
+package ops
+
+import (
+	"context"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file says what a change of a topic or a group means for a processor of package state.
+
+// isProcessor reports whether a processor is known to have a group's name.
+func isProcessor(ctx context.Context, c stream.Client, group string) bool {
+	_, err := c.Admin().Topics(ctx, kafka.StateTopicPrefix+group)
+	return err == nil
+}
+
+// noteStateDeleted does nothing unless the topic has a processor's state.
+func noteStateDeleted(o Observer, topic string) {
+	if name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix); isState {
+		o.Notef("processor %s loses all its tables, windows and timers; it refuses to run while its group has offsets, and without them "+
+			"computes all anew from the records that its inputs still have, and repeats its output", name)
+	}
+}
+
+// noteStateAltered warns of the settings and partitions that a processor refuses for its state topic.
+func noteStateAltered(o Observer, topic string, after broker.Config, partitions int) {
+	name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix)
+	if isState && (after.Delete || after.DeleteFinished) {
+		o.Notef("processor %s refuses to run with these settings, by which it can lose state; it needs cleanup.policy=compact alone", name)
+	}
+	if isState && partitions > 1 {
+		o.Notef("processor %s can never run again, since its state must have one partition and none can be removed", name)
+	}
+}
+
+// noteProcessorMoves is noteMoves for a processor, which reads no record twice.
+func noteProcessorMoves(o Observer, name string, moves []OffsetReset) {
+	var forward []OffsetReset
+	for _, m := range moves {
+		if m.Old == nil || m.New >= *m.Old {
+			forward = append(forward, m)
+		}
+	}
+	noteMoves(o, name, forward)
+	if len(forward) < len(moves) {
+		o.Notef("processor %s refuses to run with an offset before the records that its state has counted; to compute all anew, give it "+
+			"another Name", name)
+	}
+}
