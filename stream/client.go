@@ -270,6 +270,7 @@ type Admin interface {
 	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for
 	// exceeding MaxPollInterval is mentioned until it has polled or closed, and the group has committed its records.
 	// With TopicConfig.DeleteFinished, the sentence also names the queues and groups that keep records on the disk.
+	// For a processor of package state that runs with this client, it also says on what that is stuck, or by what it is held.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
 	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.

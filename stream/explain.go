@@ -198,7 +198,7 @@ type explainer struct {
 // first.
 func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Explanation) {
 	say := func(member, text string) {
-		out = append(out, Explanation{tp, member, text + x.timeoutText(tp) + x.e.notices.Explain(x.d.Group, tp)})
+		out = append(out, Explanation{tp, member, text + x.clauses(tp)})
 	}
 	if p == nil {
 		say("", "it is subscribed to, and there is no topic of this name")
@@ -223,7 +223,7 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 			start, _, _, _ := p.Bounds() // the backlog has named an error
 			removedEnd, _ := p.RemovedEnd(start, true)
 			if committed < removedEnd {
-				text += client.ExplainRemoved(committed, start)
+				text += client.ExplainRemoved(committed, start, x.hasStateTopic())
 			}
 		}
 		say("", text)
@@ -249,11 +249,39 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 	return out
 }
 
+// clauses returns what this engine's consumers and processors have to add about a partition.
+func (x *explainer) clauses(tp TopicPartition) string {
+	return x.timeoutText(tp) + x.e.notices.Explain(x.d.Group, tp) + x.e.processors.Explain(x.d.Group, tp)
+}
+
+// hasStateTopic reports whether a processor has the group's name. It needs no member, as the name of the assignor does.
+func (x *explainer) hasStateTopic() bool {
+	_, err := x.e.b.Catalog.Topic(kafka.StateTopicPrefix + x.d.Group)
+	return err == nil
+}
+
+// explainProcessor explains a partition of a processor's owner. That member is always paused, since a consumer without a group reads
+// for it.
+func (x *explainer) explainProcessor(p *broker.Partition, m group.MemberDescription) string {
+	subject := "member " + kafka.Printable(m.ID)
+	if !m.Local {
+		subject += " at " + kafka.Printable(m.Host)
+	}
+	at := x.committedOrZero(p)
+	text := fmt.Sprintf("%s %s; %s", subject, client.ExplainProcessor(x.d.Group, p.TopicPartition()), x.backlog(p, at))
+	if held := x.blockingTxn(p, at); held != "" {
+		text += "; it is held " + held
+	}
+	return text
+}
+
 // explainMember explains a partition that is assigned to a member.
 func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription) string {
 	v, here := x.snapshots[m.ID]
 	id := kafka.Printable(m.ID)
 	switch {
+	case x.d.Protocol == kafka.ProcessorAssignor:
+		return x.explainProcessor(p, m)
 	case m.Away || !here && m.Local:
 		return fmt.Sprintf("static member %s has closed and has not come back; %s",
 			id, x.backlog(p, x.committedOrZero(p)))

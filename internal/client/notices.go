@@ -125,9 +125,13 @@ func (n *Notices) Explain(group string, tp kafka.TopicPartition) (text string) {
 }
 
 // ExplainRemoved returns the clause about a committed offset that lies before the log start, or "".
-func ExplainRemoved(committed, logStart int64) string {
+func ExplainRemoved(committed, logStart int64, isProcessor bool) string {
 	if committed >= logStart {
 		return ""
+	}
+	if isProcessor {
+		return fmt.Sprintf("; %d offsets from the committed one on have been removed, so the processor refuses to run until the offset "+
+			"is moved past them", logStart-committed)
 	}
 	return fmt.Sprintf("; %d offsets from the committed one on have been removed, so a consumer that starts there follows its Reset, "+
 		"and by default skips all records", logStart-committed)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Processor is an instance of a processor of package state, as its client sees it. See also ProcessorMetrics.
@@ -11,6 +13,8 @@ type Processor interface {
 	// Settle waits until the instance has committed what it has done so far. It returns an error if the instance is loading, or if
 	// something is due.
 	Settle(ctx context.Context) (Settlement, error)
+	// Explain returns what keeps the instance from a partition's records, as clauses that each follow a semicolon, or "".
+	Explain(tp kafka.TopicPartition) string
 	IsOwner() bool
 	// HasEnded reports whether Run has returned.
 	HasEnded() bool
@@ -57,13 +61,35 @@ func (ps *Processors) Named(name string) []Processor {
 	return slices.Clone(ps.byName[name])
 }
 
+// Explain is Processor.Explain for the instances of a name. If one of them is the owner, the others do not count.
+func (ps *Processors) Explain(name string, tp kafka.TopicPartition) string {
+	instances := ps.Named(name)
+	if len(instances) == 0 {
+		return ""
+	}
+	return ownerOrFirst(instances).Explain(tp)
+}
+
+func ownerOrFirst(instances []Processor) Processor {
+	return instances[max(slices.IndexFunc(instances, Processor.IsOwner), 0)]
+}
+
+// ExplainProcessor returns what the owner of a processor does with a partition, to follow the owner's name. A processor without inputs
+// subscribes to its topic of late records, which stays empty.
+func ExplainProcessor(name string, tp kafka.TopicPartition) string {
+	if tp.Topic == name+kafka.LateTopicSuffix {
+		return "has it only to be the owner of a processor without inputs"
+	}
+	return "reads it as a processor"
+}
+
 // ProcessorMetrics returns the figures by name, or nil if there are none. Of several instances with one name, the owner's count. M is
 // stream.ProcessorMetrics, which this package cannot import. ctx limits the requests for the lag.
 func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 	chosen := map[string]Processor{}
 	ps.mu.Lock()
 	for name, instances := range ps.byName {
-		chosen[name] = instances[max(slices.IndexFunc(instances, Processor.IsOwner), 0)]
+		chosen[name] = ownerOrFirst(instances)
 	}
 	ps.mu.Unlock()
 

@@ -47,12 +47,14 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	if g.Queue == nil && len(g.Members) == 0 {
 		starts, _ = a.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(g.Lag)) // the rest helps without them
 	}
+	isProcessor := len(starts) > 0 && a.hasStateTopic(ctx, group)
 	texts := map[stream.TopicPartition]string{}
 	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
 		texts[tp] = g.explain(tp) + explainTransactions(txns, tp) + explainHanging(hanging, tp) + a.client.notices.Explain(group, tp)
 		if committed, ok := g.Offsets[tp]; ok {
-			texts[tp] += client.ExplainRemoved(committed.Offset, starts[tp].Offset)
+			texts[tp] += client.ExplainRemoved(committed.Offset, starts[tp].Offset, isProcessor)
 		}
+		texts[tp] += a.client.processors.Explain(group, tp)
 	}
 
 	for _, topic := range topics {
@@ -70,6 +72,12 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 		}
 	}
 	return out, nil
+}
+
+// hasStateTopic reports whether a processor is known to have a group's name. It needs no member, as the name of the assignor does.
+func (a admin) hasStateTopic(ctx context.Context, group string) bool {
+	_, err := a.Topics(ctx, kafka.StateTopicPrefix+group)
+	return err == nil
 }
 
 // topicsOfWaitingMembers returns the subscriptions of this client's consumers that have no topic yet. The brokers
@@ -109,6 +117,8 @@ func (g *groupReport) explain(tp stream.TopicPartition) string {
 		if _, committed := g.Offsets[tp]; !committed {
 			return text + "nothing is committed"
 		}
+	} else if g.Assignor == kafka.ProcessorAssignor {
+		text = "its member " + client.ExplainProcessor(g.Group, tp) + "; "
 	}
 
 	if lag, readable := g.Lag[tp]; !readable {

@@ -1,0 +1,53 @@
+package processor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Explain implements client.Processor.
+func (p *Processor) Explain(tp stream.TopicPartition) string {
+	p.mu.Lock()
+	s := p.mu.status
+	isLoading := p.isLoading()
+	ended := p.mu.ended
+	p.mu.Unlock()
+
+	var text strings.Builder
+	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
+	subject := "the processor"
+	if !s.isOwner {
+		subject = "the processor's instance in this program"
+	}
+	switch failure := cmp.Or(s.failure, s.lookupsFailure); {
+	case ended != nil:
+		add("%s has stopped: %s", subject, printable(ended))
+	case failure != nil:
+		add("%s cannot work for now: %s", subject, printable(failure))
+	case isLoading && s.isOwner:
+		add("the processor is loading its state or its lookups")
+	}
+	if st := s.stuck; st.name != "" {
+		add("the processor has been stuck on %s for %v: %s", st.name, time.Since(st.since).Round(time.Millisecond), printable(st.cause))
+	}
+
+	const cause = "is offline or behind an open transaction"
+	switch {
+	case len(s.heldLookups) > 0:
+		add("the processor waits for its lookup %s, which %s", s.heldLookups[0], cause)
+	case slices.Contains(s.heldInputs, tp):
+		add("this partition holds the processor's clock, since it %s", cause)
+	case len(s.heldInputs) > 0:
+		add("the processor's clock is held by %s, which %s", s.heldInputs[0], cause)
+	}
+	return text.String()
+}
+
+// printable keeps an error, which may quote a record, to one line that a terminal can show.
+func printable(err error) string { return kafka.Printable(err.Error()) }
