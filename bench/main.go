@@ -13,8 +13,8 @@
 // except those that need a kill, which the profile leaves out.
 //
 // The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
-// with other systems added, also for the suites clients/, workers/, remote/ and idle/. The program in figures
-// makes the figures of the manual.
+// with other systems added, also for the suites clients/, workers/, remote/, state/ and idle/. The program in
+// figures makes the figures of the manual.
 //
 // # Method
 //

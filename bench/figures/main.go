@@ -3,11 +3,12 @@
 // repository.
 //
 //	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
+//	go run ./bench/figures -state -kafka HOST:PORT          the same for the tables of stream/state alone
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays.
+// on the PATH. No figure of an earlier run stays, except with -state.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -35,6 +36,7 @@ const chartsDir = "docs/reference/charts"
 func main() {
 	var p plan
 	flag.BoolVar(&p.tiny, "tiny", false, "try every step with little work; print the tables, and change no file")
+	flag.BoolVar(&p.onlyState, "state", false, "measure and rewrite only the tables of stream/state")
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
 	flag.StringVar(&p.postgres, "postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
 	flag.StringVar(&p.kafka, "kafka", "", "the `address` of a Kafka broker for the rows that need one")
@@ -61,7 +63,7 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	if results, err = filepath.Abs(results); err != nil {
 		return err
 	}
-	tables, err := allTables(results)
+	tables, err := p.tables(results)
 	if err != nil {
 		return err
 	}
@@ -69,7 +71,12 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	if err != nil {
 		return err
 	}
-	if texts, err = replaceTables(texts, tables); err != nil {
+	all := tables
+	if p.onlyState {
+		all = tablesIn(texts)
+		maps.Copy(all, tables)
+	}
+	if texts, err = replaceTables(texts, all); err != nil {
 		return err
 	}
 	if p.tiny {
@@ -80,6 +87,9 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	}
 	for i, page := range pages {
 		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
+	}
+	if p.onlyState {
+		return err
 	}
 	return errors.Join(err, drawCharts(ctx, results))
 }
@@ -95,9 +105,13 @@ func readPages() (texts []string, _ error) {
 	return texts, nil
 }
 
-// allTables returns the tables as Markdown, by the names of their marks.
-func allTables(results string) (map[string]string, error) {
+// tables returns the tables as Markdown, by the names of their marks.
+func (p plan) tables(results string) (map[string]string, error) {
 	file := func(name string) string { return filepath.Join(results, name) }
+	state, err := versus.StateTables(file(stateFile))
+	if err != nil || p.onlyState {
+		return map[string]string{"state": state}, err
+	}
 	tables, err := versus.ManualTables(versus.ManualRuns{
 		Disk: file(diskFile), Memory: file(memoryFile), Clients: file(clientFile), Servers: file(serverFile),
 	})
@@ -108,6 +122,7 @@ func allTables(results string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	tables["state"] = state
 	tables["backlogs"] = benchmarks.backlogTable()
 	tables["tracing"] = benchmarks.tracingTable()
 	tables["testing"] = benchmarks.testingTable()

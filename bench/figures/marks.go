@@ -6,8 +6,19 @@ import (
 	"regexp"
 )
 
-// marked matches a table with its two marks. The group is the table's name.
-var marked = regexp.MustCompile(`(?s)<!-- figures: (\w+) -->\n.*?<!-- end -->`)
+// marked matches a table with its two marks. The groups are the table's name and its text.
+var marked = regexp.MustCompile(`(?s)<!-- figures: (\w+) -->\n\n?(.*?)\n?<!-- end -->`)
+
+// tablesIn returns the tables that the texts have now, by their names.
+func tablesIn(texts []string) map[string]string {
+	tables := map[string]string{}
+	for _, text := range texts {
+		for _, groups := range marked.FindAllStringSubmatch(text, -1) {
+			tables[groups[1]] = groups[2]
+		}
+	}
+	return tables
+}
 
 // replaceTables returns the texts with new tables between their marks. Each table must be marked exactly once in all
 // the texts together, and each mark must have a table.

@@ -30,3 +30,9 @@ func TestMarksAndTablesMustMatch(t *testing.T) {
 		}
 	}
 }
+
+// A run that measures only some tables writes the others back as they are.
+func TestTablesAreReadBack(t *testing.T) {
+	tables := map[string]string{"a": "A\n\nmore\n", "b": "B\n"}
+	kit.Eq(t, "tables", tablesIn(kit.Must(replaceTables([]string{page}, tables))(t)), tables)
+}

@@ -21,6 +21,7 @@ const (
 	memoryFile      = "memory.json"
 	clientFile      = "clients.json"
 	serverFile      = "servers.json"
+	stateFile       = "state.json"
 	benchmarkSuffix = ".txt"
 )
 
@@ -35,7 +36,7 @@ type step struct {
 // A plan is what the command line says about the measurements.
 type plan struct {
 	postgres, kafka string
-	tiny            bool
+	tiny, onlyState bool
 }
 
 // hasRemotePrograms reports whether the rows of the remote copy can run.
@@ -71,12 +72,15 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 		}
 		return nil
 	}
-	if err := inTurn(builds(programs)...); err != nil {
+	if err := inTurn(p.builds(programs)...); err != nil {
 		return "", err
 	}
-	lanes := [][]step{append(p.measurements(root, programs), p.withServers(root, programs))}
-	if p.tiny { // its figures mean nothing, and the rows with servers mostly wait
-		lanes = [][]step{p.measurements(root, programs), {p.withServers(root, programs)}}
+	lanes := [][]step{append(p.measurements(root, programs), p.withServers(root, programs), p.state(root, programs))}
+	switch {
+	case p.onlyState:
+		lanes = [][]step{{p.state(root, programs)}}
+	case p.tiny: // its figures mean nothing, and the rows with servers mostly wait
+		lanes = [][]step{p.measurements(root, programs), {p.withServers(root, programs), p.state(root, programs)}}
 	}
 	if err := harness.Parallel(len(lanes), func(i int) error { return inTurn(lanes[i]...) }); err != nil {
 		return "", err
@@ -86,9 +90,13 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 }
 
 // builds come first, so that the compiler does not run beside a measurement.
-func builds(programs string) []step {
+func (p plan) builds(programs string) []step {
+	peers := step{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}}
+	if p.onlyState {
+		return []step{peers}
+	}
 	return []step{
-		{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}},
+		peers,
 		{command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "./stream/tests/queue", "./stream/streamtest"}},
 		{dir: "stream/otel", command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "."}},
 	}
@@ -144,6 +152,14 @@ func (p plan) withServers(root, programs string) step {
 		"-postgres", p.postgres, "-kafka", p.kafka, "-run", versus.ManualRows(hasRemotePrograms()).Servers,
 		"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"),
 		"-log", p.size("1GB", "10MB"), "-records", p.size("1000000", "10000"),
+	}}
+}
+
+// state measures stream/state.
+func (p plan) state(root, programs string) step {
+	return step{peersDir, stateFile, []string{
+		onExt4In(root), p.size("10", "1"), filepath.Join(programs, "peers"), "-json", "-kafka", p.kafka, "-run", "^state/",
+		"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"), "-records", p.size("1000000", "10000"),
 	}}
 }
 

@@ -12,16 +12,17 @@
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also the outbox on a PostgreSQL server
 //
-// Four suites have systems of their own, and run only if -run selects them:
+// Five suites have systems of their own, and run only if -run selects them:
 //
 //	go run -C bench/peers . -run ^clients/   franz-go on Runnel and on kfake; with -kafka, also on that broker
 //	go run -C bench/peers . -run ^workers/   workers with FullQueues; with -kafka also there, with -postgres beside River
+//	go run -C bench/peers . -run ^state/     stream/state beside SQLite; with -kafka, a JDK and Maven, also Kafka Streams
 //	go run -C bench/peers . -run ^idle/      the CPU time of an idle service; it takes 45 s
 //	go run -C bench/peers . -run ^remote/    the remote copy beside Litestream
 //
 // The last needs the programs minio, litestream and sqlite3 on the PATH; with -systems Runnel, only the first. MinIO keeps
 // its objects in $TMPDIR. If that is on the disk of -dir, their syncs delay each other. -compare leaves out these rows,
-// and workers/kill and workers/deploy.
+// and workers/kill, workers/deploy, state/kill and state/memory.
 //
 // This module has only the adapters of those systems. The rows are in bench/internal/catalog, and
 // bench/internal/versus measures them.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -51,6 +52,18 @@ func TestRun(t *testing.T) {
 		t.Fatalf("exit status %d\n%s", status, &stderr)
 	}
 	kit.Eq(t, "bbolt is the best alternative", strings.Contains(stdout.String(), "(bbolt)"), true)
+}
+
+// The rows of a large state run with real processes and a kill, and give the figures of the manual.
+func TestStateRows(t *testing.T) {
+	args := []string{"-dir", t.TempDir(), "-run", "^state/", "-rounds", "1", "-time", "1ms", "-records", "500", "-json"}
+	var stdout, stderr strings.Builder
+	if status := versus.Run(t.Context(), peers, args, &stdout, &stderr); status != 0 {
+		t.Fatalf("exit status %d\n%s", status, &stderr)
+	}
+	file := filepath.Join(t.TempDir(), "results")
+	kit.Check(t, os.WriteFile(file, []byte(stdout.String()), 0o666))
+	kit.Contains(t, kit.Must(versus.StateTables(file))(t), "| SQLite | No state |", "| 5,000 | the time to rebuild")
 }
 
 // Every row of the remote copy runs and leaves no files, and each of its figures is in some table.

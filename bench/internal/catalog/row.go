@@ -41,6 +41,8 @@ const (
 	Embed        Kind = "embed"         // build and start a minimal program
 	Fetch        Kind = "fetch"         // a Kafka consumer reads what was just written
 	RoundTrip    Kind = "round trip"    // one record at a time, until it is acknowledged and a consumer has it
+	Events       Kind = "events"        // count the events of a log exactly once
+	Updates      Kind = "updates"       // callers count an event each, and wait for its sync
 	Scripted     Kind = "scripted"      // the system knows the work by the row's name
 )
 
@@ -52,6 +54,7 @@ const (
 	Clients Suite = "clients" // franz-go talks to a broker
 	Workers Suite = "workers" // the workers of a queue are spread over instances
 	Remote  Suite = "remote"  // a copy is kept in an object store
+	State   Suite = "state"   // sums are kept for the keys of a stream
 	Idle    Suite = "idle"    // a service has nothing to do
 )
 
@@ -91,6 +94,8 @@ type Row struct {
 	Instances store.Instances `json:"instances,omitzero"`
 	JobTime   time.Duration   `json:"job_ns,omitempty"`   // that a handler takes
 	Backlog   int             `json:"backlog,omitempty"`  // the most jobs that wait; default store.MaxBacklog
+	Keys      int             `json:"keys,omitempty"`     // that have a sum
+	Meter     bool            `json:"meter,omitempty"`    // ids are remembered, and there are sums for each minute too
 	Headline  harness.Metric  `json:"headline,omitempty"` // the figure by which the systems of a Scripted row are ranked
 
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with

@@ -116,6 +116,26 @@ func remoteCopy(sizes Sizes) []Row {
 	)
 }
 
+// sums has a million events of 100 000 keys if -records has its default.
+func sums(sizes Sizes) []Row {
+	events, keys := sizes.Records, max(sizes.Records/10, 1)
+	return []Row{{
+		Name: "sum", Title: "a sum for each key", Kind: Events, Synced: true, Records: events, Keys: keys,
+	}, {
+		Name: "meter", Title: "the meter: ids seen, and two sums", Kind: Events, Synced: true, Records: events, Keys: keys, Meter: true,
+	}, {
+		Name: "update", Title: "add to a sum and wait, 64 callers", Kind: Updates, Synced: true, Clients: 64, Keys: keys,
+		Timed: Timed{TimeFactor: 15},
+	}, {
+		// The processor is still at work on the further events when it is killed.
+		Name: "kill", Title: fmt.Sprintf("answer after kill -9, with %s keys", count(events)), Kind: Scripted, Headline: harness.OpenTime,
+		Keys: events, Records: events + events/5,
+	}, {
+		Name: "memory", Title: fmt.Sprintf("memory for %s keys", count(10*events)), Kind: Scripted, Headline: harness.WritingMemory,
+		Keys: 10 * events, Records: 10 * events, Timed: Timed{Once: true},
+	}}
+}
+
 // idleService lasts for 30 s if -time has its default, so that it includes the engine's rarer chores.
 func idleService() []Row {
 	return []Row{{

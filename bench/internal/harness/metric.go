@@ -42,6 +42,13 @@ const (
 	Verified      Metric = "records_verified"
 )
 
+// The metrics of a large state. Its memory is the peak, less what the process had before.
+const (
+	WritingMemory Metric = "writing_memory_bytes"
+	RebuildTime   Metric = "rebuild_ns"
+	RebuildMemory Metric = "rebuild_memory_bytes"
+)
+
 // The metrics of the remote copy.
 const (
 	WritesPerHour Metric = "put_or_list_per_hour"
@@ -96,6 +103,9 @@ var Columns = []Column{
 	{OpenFiles, "Open files"},
 	{DiskFiles, "Files on disk"},
 	{Goroutines, "Goroutines"},
+	{WritingMemory, "Memory for writing"},
+	{RebuildTime, "Rebuild"},
+	{RebuildMemory, "Memory for the rebuild"},
 	{WritesPerHour, "PUT, POST or LIST an hour"},
 	{ReadsPerHour, "GET or HEAD an hour"},
 	{SentPerByte, "Sent per byte"},

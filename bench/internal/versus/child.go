@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 )
@@ -80,6 +81,9 @@ func (t *trial) spawn(ctx context.Context, program string) (_ harness.Sample, er
 	}
 	// A system that hangs fails. Each byte of a large log has 200 ns.
 	timeout := 3*time.Minute + 20*t.Time + 200*time.Duration(t.Records)*time.Duration(t.Size)
+	if t.Kind == catalog.Events {
+		timeout += time.Duration(t.Records) * time.Millisecond
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no result after %v", timeout))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program)

@@ -19,6 +19,7 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/job", "func Try[", "notry"},
 	{"stream/outbox", "package outbox", "nooutbox"},
 	{"stream/cluster", "FullQueues", "nofullqueues"},
+	{"stream/state", "package state", "nostate"},
 }
 
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.

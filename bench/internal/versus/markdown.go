@@ -14,7 +14,8 @@ import (
 const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come from the page cache.
 - Synced records survive a power cut. Written records survive kill -9.
 - Bulk rows warm up for half their time. A short time measures a burst, before most background syncs and compactions.
-- Each system runs beside a live heap of 64 MiB, as in a real program, except in growth/, embed, idle/, remote/ and a keeper's takeover.
+- Each system runs beside a live heap of 64 MiB, as in a real program, except in growth/, embed, idle/, remote/, a keeper's takeover,
+  state/kill and state/memory.
 - CPU is the user and system time of the process, with that of the benchmark's checks, but without that of a server.
 - Figures are medians of the rounds. Spread is the greatest result divided by the least.
 - A delay is a median. Records go in bursts of 50 each millisecond, and are timed from the start of their burst.

@@ -49,7 +49,8 @@ type System struct {
 	Suite    catalog.Suite // it takes part in the rows of this suite, and in no others
 	Postgres bool          // it needs the server of -postgres in each of its rows
 	// Script does a row of the kind catalog.Scripted, in which the clock runs for d, and verifies it. It runs in the
-	// runner's process, so that it can stop its servers after an interrupt.
+	// runner's process, so that it can stop its servers after an interrupt. It also does the kinds catalog.Events
+	// and catalog.Updates, which run in a child as other trials do.
 	Script func(ctx context.Context, r catalog.Row, c store.Config, d time.Duration) (harness.Sample, error)
 	// RunIfChild does not return in a process that the system itself has started; nil: it starts none.
 	RunIfChild func()

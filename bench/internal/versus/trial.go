@@ -65,6 +65,9 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 		return t.transactions(ctx)
 	case catalog.Process:
 		return t.process(ctx)
+	case catalog.Events, catalog.Updates:
+		t.sample, err = s.Script(ctx, t.Row, store.Config{Dir: t.Dir, Address: t.Address}, t.Time)
+		return err
 	}
 	diskBefore, _ := machine.DiskCounts(t.Dir)
 	if t.Reads() && !s.remote() {

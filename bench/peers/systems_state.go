@@ -1,0 +1,36 @@
+//go:build !nostate
+
+package main
+
+import (
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/versus"
+	"github.com/runnelmq/runnel/bench/peers/systems/kafkastreams"
+	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
+	"github.com/runnelmq/runnel/bench/systems/runnelstate"
+)
+
+func countsEvents(r catalog.Row) bool { return r.Kind == catalog.Events }
+
+// stateSystems are those of the suite catalog.State.
+var stateSystems = []versus.System{
+	{
+		Name: "Runnel, state", Role: versus.Subject, Suite: catalog.State, Script: runnelstate.Measure, RunIfChild: runnelstate.RunIfChild,
+		How: "`stream/state` with a `Dir` and values in JSON, on an engine that syncs. Each minute goes to a handler when it closes.",
+	},
+	{
+		Name: "Runnel, no state", Role: versus.Limit, Suite: catalog.State, Script: runnelstate.MeasureLimit,
+		Only: func(r catalog.Row) bool { return r.Kind != catalog.Scripted },
+		How:  "`Process` decodes the events, in transactions of up to 10,000. Callers store their events with `ProduceSync`.",
+	},
+	{
+		Name: "Kafka Streams", Suite: catalog.State, Only: countsEvents, Script: kafkastreams.Measure, Remove: kafkastreams.Remove,
+		How: "Version 4.4.0 with `exactly_once_v2`, the Processor API, RocksDB behind the record cache, and values in JSON. " +
+			"The JVM first warms up with a fifth of the events. The broker does not sync. Ids never expire, and no minute is closed.",
+	},
+	{
+		Name: "SQLite, sums", Suite: catalog.State, Only: countsEvents, Script: sqlite.MeasureUsage,
+		How: "Pure Go, WAL mode, `synchronous=full`, a cache of 64 MiB, and upserts in transactions of 10,000 events, " +
+			"which are in a table of the same database. Each minute is read and deleted when it is over.",
+	},
+}
