@@ -88,7 +88,7 @@ func (o *owner) noteFailure(s subject, cause error) {
 func (o *owner) noteRefusal(b *batch) {
 	st := o.getStuckOn(b.subject)
 	st.isAlone = true
-	if b.hasCopy {
+	if b.hasCopy && isAny(b.err, stream.ErrRecordTooLarge, stream.ErrInvalidRecord) { // no other refusal is about the copy's content
 		st.omitsContent = true
 		return
 	}
