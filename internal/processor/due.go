@@ -86,8 +86,18 @@ func (d *dueEntry) String() string {
 
 func (d *dueEntry) remove(c *Call) {
 	c.delete(d.key)
-	if d.handler.kind == form.KindWindow {
-		c.noteClosed(d.handler.window, d.end)
+	if d.handler.kind != form.KindWindow {
+		return
+	}
+
+	// The names that fire before this one have had their turn, even without an open window. One that opened now would close after this
+	// one, and could not add to it.
+	closesAt := d.end + d.handler.window.Grace.Milliseconds()
+	for _, l := range c.term.agenda.handled {
+		c.noteClosed(l.handler.window, closesAt-l.handler.window.Grace.Milliseconds())
+		if l.handler == d.handler {
+			break
+		}
 	}
 }
 
