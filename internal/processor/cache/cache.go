@@ -114,6 +114,7 @@ func Open(fsys vfs.FS, dir string) (_ Cache, err error) {
 		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
 	}
 	c.compactions.Resume()
+	context.AfterFunc(c.ctx, c.Close) // until it is closed, pebble reads a damaged table again and again without a pause
 	return c, nil
 }
 
