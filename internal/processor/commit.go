@@ -90,7 +90,7 @@ func (t *term) awaitWork() bool {
 // seal returns the open batch with all that its transaction needs, and opens one with a limit. It returns nil if there is no work.
 func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	t.isClosed = isLast
 	b := t.open
 	if !b.hasWork {

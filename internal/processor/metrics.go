@@ -126,7 +126,7 @@ func (t *term) settle(ctx context.Context) error {
 	_, first, err := t.agenda.next(!c.awaitsFirstRecord())
 	isUnannounced := t.checkpoint.Number == 0 || len(t.inputs.moved) > 0 && !t.open.hasWork
 	b := t.newestBatch()
-	t.mu.Unlock()
+	t.unlock()
 
 	switch {
 	case err != nil:

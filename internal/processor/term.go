@@ -83,6 +83,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 	if err := t.checkShapes(); err != nil {
 		return nil, err
 	}
+	t.work.rest()
 	o.store.show()
 
 	if t.lookups != nil {
@@ -175,8 +176,14 @@ func (t *term) acquire(ctx context.Context, isAlone bool) error {
 }
 
 func (t *term) release() {
-	t.mu.Unlock()
+	t.unlock()
 	t.turn.Unlock()
+}
+
+// unlock releases mu after a use of the workspace.
+func (t *term) unlock() {
+	t.work.rest()
+	t.mu.Unlock()
 }
 
 // noteWork says that the open batch must be committed. It needs mu.

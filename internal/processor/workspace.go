@@ -26,14 +26,16 @@ type slot struct {
 	value     []byte // nil: the key has none; it is replaced, and never changed
 	batch     int64  // the last one that changed it, or 0
 	wasAbsent bool   // before that batch
-	isHot     bool   // it has been read again since the last eviction
+	isHot     bool   // a call has read a value of the key, so it is not one that is only written once
 }
 
 // workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, which
 // spares busy keys the cache's slower reads. term.mu guards it.
 type workspace struct {
-	cache  cache.Cache
-	digest form.Digest
+	cache cache.Cache
+	// snapshot serves the reads of the cache until rest is called, which is cheaper than to begin each anew. It may be nil.
+	snapshot cache.Snapshot
+	digest   form.Digest
 
 	slots   map[string]*slot
 	bytes   int
@@ -79,11 +81,12 @@ func newWorkspace(c cache.Cache, digest form.Digest) *workspace {
 
 // Get returns the value of a key, or nil. The caller must not change it.
 func (w *workspace) Get(key string) ([]byte, error) {
-	if s := w.slots[key]; s != nil {
-		s.isHot = true
-		return s.value, nil
+	s, err := w.find(key)
+	if err != nil {
+		return nil, err
 	}
-	return w.peek(key)
+	s.isHot = s.value != nil
+	return s.value, nil
 }
 
 // peek is Get for a read that says nothing about how busy the key is.
@@ -99,11 +102,29 @@ func (w *workspace) find(key string) (*slot, error) {
 	if s := w.slots[key]; s != nil {
 		return s, nil
 	}
-	value, err := w.cache.Get(key)
+	if err := w.takeSnapshot(); err != nil {
+		return nil, err
+	}
+	value, err := w.snapshot.Get(key)
 	if err != nil {
 		return nil, err
 	}
 	return w.newSlot(key, value), nil
+}
+
+func (w *workspace) takeSnapshot() (err error) {
+	if w.snapshot == nil {
+		w.snapshot, err = w.cache.Snapshot()
+	}
+	return err
+}
+
+// rest must be called before term.mu is released. A snapshot would miss the next batch, and keep the cache's old files.
+func (w *workspace) rest() {
+	if w.snapshot != nil {
+		w.snapshot.Close()
+		w.snapshot = nil
+	}
 }
 
 // assume returns the slot of a key whose value the caller knows, which saves a read of the cache.
@@ -124,18 +145,20 @@ func (w *workspace) newSlot(key string, value []byte) *slot {
 	return s
 }
 
-// evict drops the slots that have not been read again since its last call, and others too if those are not enough.
+// evict drops the slots that are not hot, and random others if those are not enough.
 func (w *workspace) evict() {
 	const goal = slotBytes * 3 / 4
-	for pass := 0; pass < 2 && w.bytes > goal; pass++ {
+	drop := func(isDropped func(s *slot) bool) {
 		for key, s := range w.slots {
-			isApplied := s.batch < w.batch-1
-			if isApplied && !s.isHot && (pass == 0 || w.bytes > goal) {
+			if isApplied := s.batch < w.batch-1; isApplied && isDropped(s) {
 				delete(w.slots, key)
 				w.bytes -= sizeOf(key, s.value)
 			}
-			s.isHot = false
 		}
+	}
+	drop(func(s *slot) bool { return !s.isHot || s.value == nil })
+	if w.bytes > goal {
+		drop(func(*slot) bool { return w.bytes > goal })
 	}
 	w.evictAt = max(slotBytes, w.bytes+slotBytes/4)
 }
@@ -248,7 +271,10 @@ func (w *workspace) sorted(kind form.Kind) sortedKeys {
 
 // Scan is that of cache.Reader, for a span within one kind. The caller must not change the values.
 func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest cache.Span, _ error) {
-	stored, rest, err := w.cache.Scan(span, limit)
+	if err := w.takeSnapshot(); err != nil {
+		return nil, rest, err
+	}
+	stored, rest, err := w.snapshot.Scan(span, limit)
 	if err != nil {
 		return nil, rest, err
 	}

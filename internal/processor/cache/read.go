@@ -72,7 +72,8 @@ type snapshot struct {
 func (c *pebbleCache) Snapshot() (Snapshot, error) {
 	s := &snapshot{cache: c}
 	err := c.use(func() (err error) {
-		if s.iterator, err = c.db.NewIter(nil); err != nil {
+		// By default pebble takes each key for present, and skips the filters of the last level.
+		if s.iterator, err = c.db.NewIter(&pebble.IterOptions{UseL6Filters: true}); err != nil {
 			return err
 		}
 		c.mu.Lock()
