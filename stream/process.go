@@ -37,7 +37,7 @@ import (
 // With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing. When it is idle, it also
 // commits past the markers and aborted records that follow its last input, so that their removal causes no reset.
 //
-// State in memory must follow the transactions: see ProcessConfig.OnTxnEnd.
+// For totals and other state, use package state. State of your own must follow the transactions: see ProcessConfig.OnTxnEnd.
 //
 // The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
 // each with its own TransactionalID.
