@@ -322,18 +322,26 @@ const progressInterval = 10 * time.Second
 type progress struct {
 	logger        *slog.Logger
 	began, logged time.Time
+	left          int64 // at the last line; -1: there was none
 }
 
 func newProgress(logger *slog.Logger, what string) *progress {
 	now := time.Now()
-	return &progress{logger.With("loading", what), now, now}
+	return &progress{logger.With("loading", what), now, now, -1}
 }
 
 func (p *progress) note(left int64) {
-	if time.Since(p.logged) >= progressInterval {
-		p.logged = time.Now()
-		p.logger.Info("processor is loading", "offsets_left", left, "elapsed", time.Since(p.began).Round(time.Second))
+	if time.Since(p.logged) < progressInterval {
+		return
 	}
+	logger := p.logger.With("offsets_left", left, "elapsed", time.Since(p.began).Round(time.Second))
+	if left == p.left {
+		logger.Warn("processor's load does not advance; the topic may be offline or behind an open transaction")
+	} else {
+		logger.Info("processor is loading")
+	}
+	p.logged = time.Now()
+	p.left = left
 }
 
 func (p *progress) finish() {
