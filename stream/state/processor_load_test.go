@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A load that waits behind a transaction which nobody ends, as one that a broker has left hanging, warns of that. It goes on once the
+// A load that waits behind an open transaction, such as one that a broker has left hanging, warns of that. It goes on once the
 // transaction is aborted.
 func TestLoadBehindAnOpenTransactionWarns(t *testing.T) {
 	onEngine(t, func(r *rig) {
