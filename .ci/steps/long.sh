@@ -3,7 +3,7 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade
+  fleet leaders keepers deploys upgrade windows processors
   wipes handovers trickle soak databases programs jitter torture install allsystems packaging fuzz)
 
 is_trial=false
@@ -157,6 +157,14 @@ step_leaders() { long tests/fleet TestKillsOfLeadersAndCoordinators 1:0.2 -fleet
 step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fleet.history "$(size 8640000 200000)"; }
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestBesideTheRelease 1 -upgrade; }
+
+step_windows() { long tests/streams . 1:0.1 -streams; }
+
+# The third round is the first that kills a broker.
+step_processors() {
+  long tests/processors . 1:0.1 -processors
+  long tests/processors 'TestMeterOnKafka|TestOnABroker' 0.2:0.1 -processors -kafka.version 3.5.2
+}
 
 step_wipes() {
   install_minio
