@@ -78,8 +78,12 @@ type (
 
 // EngineOf returns the engine behind a client, even one that is wrapped, or nil.
 func EngineOf(c stream.Client) *stream.Engine {
-	if local, ok := c.Admin().(interface{ Engine() *stream.Engine }); ok {
-		return local.Engine()
+	type holder interface{ Engine() *stream.Engine }
+	if found, ok := c.Admin().(holder); ok {
+		return found.Engine()
+	}
+	if found, ok := BackendOf(c).(holder); ok {
+		return found.Engine()
 	}
 	return nil
 }

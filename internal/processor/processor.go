@@ -69,8 +69,8 @@ func New(c stream.Client, config Config) *Processor {
 		logger: client.SparingLogger(config.Logger).With("processor", config.Name),
 		wall:   func() int64 { return time.Now().UnixMilli() },
 	}
-	if b := internals.Broker(c); b != nil {
-		p.wall = b.NowMillis
+	if engine := internals.EngineOf(c); engine != nil {
+		p.wall = internals.Broker(engine).NowMillis
 	}
 	p.mu.handlers = handlers{inputs: map[string]Decoder{}, lookups: map[string]bool{}}
 	p.mu.checkpoint = form.Empty()
