@@ -102,3 +102,25 @@ func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 	}
 	return all
 }
+
+// ProcessorReader says for whom a consumer without a group reads. The test kit's history has no other way to tell.
+type ProcessorReader struct {
+	Name string // of the processor
+	// Term tells the readers of the inputs apart. It is 0 for one of the state or of lookups.
+	Term uint64
+}
+
+type processorReaderKey struct{}
+
+// Mark returns the context with which to open the consumer, and to add its offsets to a transaction.
+func (r ProcessorReader) Mark(ctx context.Context) context.Context {
+	return context.WithValue(ctx, processorReaderKey{}, r)
+}
+
+// ProcessorReaderOf returns the mark of a context, or zero. ctx may be nil.
+func ProcessorReaderOf(ctx context.Context) (r ProcessorReader) {
+	if ctx != nil {
+		r, _ = ctx.Value(processorReaderKey{}).(ProcessorReader)
+	}
+	return r
+}

@@ -207,7 +207,7 @@ func (t *term) send(ctx context.Context, txn stream.Txn, b *batch) (int64, error
 		txn.Produce(ctx, &record, nil)
 	}
 	if len(b.offsets) > 0 {
-		if err := txn.SendOffsets(ctx, t.election.consumer.Group(), b.offsets); err != nil {
+		if err := txn.SendOffsets(t.reader.Mark(ctx), t.election.consumer.Group(), b.offsets); err != nil {
 			return 0, err
 		}
 	}

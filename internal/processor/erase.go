@@ -100,7 +100,7 @@ func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (
 	for _, key := range keys {
 		isErased[key] = true
 	}
-	consumer, err := p.client.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: longestWait})
+	consumer, err := p.newReader(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: longestWait})
 	if err != nil {
 		return 0, err
 	}

@@ -53,6 +53,7 @@ func (t *term) newFetcher(ctx context.Context) (*fetcher, error) {
 	// setting, and shows only replicated records anyway.
 	config := readerConfig()
 	config.Visibility = stream.Durable
+	ctx = t.reader.Mark(ctx)
 	consumer, err := t.client.NewConsumer(ctx, config)
 	if errors.Is(err, stream.ErrUnsupported) {
 		consumer, err = t.client.NewConsumer(ctx, readerConfig())

@@ -109,7 +109,7 @@ func (r *run) openFollower(ctx context.Context) error {
 	if err := r.store.open(form.TopicID(info.ID)); err != nil {
 		return err
 	}
-	consumer, err := r.client.NewConsumer(ctx, readerConfig())
+	consumer, err := r.newReader(ctx, readerConfig())
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (l *lookups) follow(outer context.Context) error {
 	config := readerConfig()
 	config.Topics = slices.Sorted(maps.Keys(r.handlers.lookups))
 	config.Reset = stream.ResetEarliest
-	consumer, err := r.client.NewConsumer(ctx, config)
+	consumer, err := r.newReader(ctx, config)
 	if err != nil {
 		return err
 	}

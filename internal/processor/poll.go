@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,6 +26,11 @@ const (
 // readerConfig configures a consumer without a group, whose polls only their contexts end.
 func readerConfig() stream.ConsumerConfig {
 	return stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: longestWait, MaxBytes: pollBytes}
+}
+
+// newReader opens a consumer of the state or of the lookups.
+func (p *Processor) newReader(ctx context.Context, config stream.ConsumerConfig) (stream.Consumer, error) {
+	return p.client.NewConsumer(client.ProcessorReader{Name: p.config.Name}.Mark(ctx), config)
 }
 
 // pollFor polls for up to wait.

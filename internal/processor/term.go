@@ -3,10 +3,12 @@ package processor
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -24,8 +26,9 @@ type term struct {
 	*owner
 	ctx     context.Context
 	end     context.CancelCauseFunc
-	lookups *lookups    // nil if there are none
-	looked  cache.Cache // their cache
+	lookups *lookups               // nil if there are none
+	looked  cache.Cache            // their cache
+	reader  client.ProcessorReader // of the inputs
 
 	// turn is held by the loop or an Update, also while that waits for room in a batch. So they get their turns in order.
 	turn chans.Mutex
@@ -77,6 +80,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 		windows: map[string]*windowKind{}, hasWork: make(chan struct{}, 1), isUrged: make(chan struct{}, 1), knownTopics: map[string]bool{},
 		scratch: make([]byte, 0, 1024),
 	}
+	t.reader = client.ProcessorReader{Name: o.config.Name, Term: rand.Uint64() | 1}
 	if t.agenda, err = newAgenda(t.work, o.handlers.due); err != nil {
 		return nil, err
 	}

@@ -80,7 +80,8 @@ type Rule struct{ rule history.Rule }
 // NoDuplicates promises that no two committed records of a topic have the same key, value and headers.
 func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} }
 
-// AtLeastOnce promises that every committed record of its topics was delivered to a consumer group or queue.
+// AtLeastOnce promises that every committed record of its topics was delivered to a consumer group, a queue, or the processor of
+// package state that has this Name.
 //
 // A queue need not deliver jobs that are not due yet, duplicates, replaced and cancelled jobs, and those that SetOffsets,
 // ResetOffsets, DeleteOffsets or QueueConfig.FromGroup have passed over. Of duplicates and cancelled jobs, only the
@@ -88,5 +89,5 @@ func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} 
 func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
 
 // ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one
-// committed transaction has moved the group past it, in Client.Process or by Txn.SendOffsets.
+// committed transaction has moved the group past it, in Client.Process or by Txn.SendOffsets. It also takes the Name of a processor.
 func ExactlyOnce(group string) Rule { return Rule{history.ExactlyOnce(group)} }

@@ -101,7 +101,8 @@ func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 // is saved, and Do is not called. The default is 2 minutes in a workload and 1 hour in a check; the minimum is 1 ms. The workload may then
 // return the context's error. If it is still running an hour later, it hangs, and the run fails.
 //
-// Waiting for a scheduled or suspended job is idle time, so set it above the longest delay that the workload should sit out.
+// Waiting for a scheduled or suspended job, or for a processor's timer or window, is idle time. So set it above the longest delay that
+// the workload should sit out.
 // Without a call of it, WithStepFaults sits out each job.Sleep of the first 32 days.
 func (t *Trial[S]) SetIdleTimeout(d time.Duration) {
 	t.p.hasOwnTimeout.Store(true)

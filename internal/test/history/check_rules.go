@@ -83,10 +83,10 @@ func (c *checker) checkDelivered(kind, group string) []*stored {
 	return got
 }
 
-// readersOf returns the readers of a group; for "", those without a group, except observers.
+// readersOf returns the readers of a group; for "", those without a group, except observers and those of processors.
 func (c *checker) readersOf(group string) (readers []*reader) {
 	for _, r := range c.readers {
-		if r.config.Group == group && (group != "" || !r.session.Observer) {
+		if r.config.Group == group && (group != "" || r.isOfProgram()) {
 			readers = append(readers, r)
 		}
 	}

@@ -33,6 +33,7 @@ func (h *History) Diagnose(crashed *Session, recovered, final *Snapshot) []strin
 	slices.SortFunc(d.work, func(a, b call) int { return cmp.Compare(a.began, b.began) })
 	d.work = between(d.work, 0, d.crash)
 
+	d.effectsInProcessors()
 	d.dirtyReads()
 	d.lostSends()
 	d.earlyCommits()
@@ -90,11 +91,19 @@ func (c *checker) copies() map[topicContent]int {
 	return n
 }
 
+// effectsInProcessors finds effects that no abort takes back.
+func (d *diagnosis) effectsInProcessors() {
+	if i := slices.IndexFunc(d.effects, call.isInProcessor); i >= 0 {
+		d.add("effect outside the Tx", "%v was called in a handler or an Update of a processor, which runs again after a crash or a "+
+			"failed commit. Keep the result in a Table, or produce the record of a job.", d.effects[i])
+	}
+}
+
 // lostSends explains the records that were sent and are not in the final log.
 func (d *diagnosis) lostSends() {
 	copies := d.final.copies()
 	for _, s := range d.sends {
-		if s.opaque() || copies[topicContent{s.topic, s.content}] > 0 {
+		if s.opaque() || s.isOfProcessor() || copies[topicContent{s.topic, s.content}] > 0 {
 			continue
 		}
 		switch tx := s.sender.txn; {
@@ -132,7 +141,7 @@ func (d *diagnosis) repeatedSends() {
 	for _, s := range d.sends {
 		k := topicContent{s.topic, s.content}
 		switch before := first[k]; {
-		case copies[k] < 2 || s.refused():
+		case copies[k] < 2 || s.refused() || s.isOfProcessor():
 		case before == nil:
 			first[k] = s
 		case before.err != nil || (before.call.began < d.crash && s.call.began > d.log.began):
@@ -146,7 +155,7 @@ func (d *diagnosis) repeatedSends() {
 func (d *diagnosis) dirtyReads() {
 	for _, got := range d.deliveries {
 		switch r := d.final.log.at(got.position); {
-		case got.reader.session.Observer || !d.final.checkable(got) || d.final.removed(got.position, nil):
+		case !got.reader.isOfProgram() || !d.final.checkable(got) || d.final.removed(got.position, nil):
 		case d.final.inLog(got) && !r.visible && !d.final.undecided(r):
 			d.add("aborted record read", "%v got %v, whose transaction did not commit. Set Isolation to ReadCommitted.",
 				got.reader, got.stored)
@@ -203,7 +212,7 @@ func (d *diagnosis) repeatedWork() {
 	for _, got := range d.deliveries {
 		if got.poll.ended < d.crash {
 			before[got.key()] = cmp.Or(before[got.key()], got)
-		} else if old := before[got.key()]; old != nil && !got.reader.session.Observer && old.content == got.content {
+		} else if old := before[got.key()]; old != nil && got.reader.isOfProgram() && old.content == got.content {
 			d.explainRepeat(old, got.reader)
 		}
 	}
@@ -256,7 +265,7 @@ func (d *diagnosis) explainRepeat(got *delivery, again *reader) {
 // skippedInput finds records that the readers after the crash have passed over.
 func (d *diagnosis) skippedInput() {
 	for _, r := range d.readers {
-		if r.opened.began < d.log.began || r.session.Observer {
+		if r.opened.began < d.log.began || !r.isOfProgram() {
 			continue
 		}
 		_, missed := d.final.splitInput(d.readersOf(r.config.Group))

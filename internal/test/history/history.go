@@ -204,8 +204,24 @@ func (c call) String() string {
 	return c.name
 }
 
+// isInProcessor reports whether a handler or an Update of a processor has made the call, as far as its stack reaches.
+func (c call) isInProcessor() bool {
+	frames := runtime.CallersFrames(c.stack[:])
+	for more := true; more; {
+		var f runtime.Frame
+		if f, more = frames.Next(); strings.HasPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.") {
+			return true
+		}
+	}
+	return false
+}
+
+var libraryPackages = []string{
+	"stream", "stream/job", "stream/state", "stream/streamtest", "internal/processor", "internal/test/history", "runtime", "sync",
+}
+
 // inLibrary reports whether a function is Runnel's or the runtime's, and so not the program's.
 func inLibrary(function string) bool {
 	pkg, _, _ := strings.Cut(strings.TrimPrefix(function, "github.com/runnelmq/runnel/"), ".")
-	return slices.Contains([]string{"stream", "stream/job", "stream/streamtest", "internal/test/history", "runtime"}, pkg)
+	return slices.Contains(libraryPackages, pkg)
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -23,6 +24,8 @@ type reader struct {
 	isQueue   bool
 	isProcess bool
 	shares    bool // its assignor may give a partition to several members
+	// processor is set if it reads for one. The reader of its inputs has no group, and gets that of the processor in config.
+	processor client.ProcessorReader
 
 	// All that it has ever asked for.
 	topics     []string
@@ -41,6 +44,8 @@ func (r *reader) String() string {
 	switch {
 	case r.isQueue:
 		return fmt.Sprintf("queue %q", r.config.Group)
+	case r.processor.Name != "":
+		return fmt.Sprintf("processor %q", r.processor.Name)
 	case r.config.Group != "":
 		return fmt.Sprintf("group %q", r.config.Group)
 	}
@@ -49,6 +54,20 @@ func (r *reader) String() string {
 
 // group returns the reader's group, and creates it on first use. The lock is held.
 func (r *reader) group() *group { return entry(&r.session.history.groups, r.config.Group) }
+
+// isOfProgram reports whether the program's own code reads with it, and so may do that wrongly.
+func (r *reader) isOfProgram() bool { return !r.session.Observer && r.processor.Name == "" }
+
+// readsInputs reports whether the reader is that of a processor's inputs.
+func (r *reader) readsInputs() bool { return r.processor.Term != 0 }
+
+// noteRewind notes a call by which the offsets of the reader's group may go back. Those of a processor must not, although it seeks. The
+// lock is held.
+func (r *reader) noteRewind() {
+	if !r.readsInputs() {
+		r.group().rewound = true
+	}
+}
 
 // reads reports whether the reader has ever asked for tp.
 func (r *reader) reads(tp stream.TopicPartition) bool {
@@ -151,7 +170,7 @@ func (r *reader) deliver(p *poll, rs []stream.Record, now tick) {
 // takeCovered returns the deliveries to a member that lie below o, each only once; the lock is held.
 func (r *reader) takeCovered(member stream.GroupMetadata, o stream.Offsets) (ds []*delivery) {
 	r.uncovered = slices.DeleteFunc(r.uncovered, func(d *delivery) bool {
-		covered := d.poll.member == member && d.offset < o[d.TopicPartition].Offset
+		covered := (r.readsInputs() || d.poll.member == member) && d.offset < o[d.TopicPartition].Offset
 		if covered {
 			ds = append(ds, d)
 		}
@@ -195,6 +214,12 @@ type consumer struct {
 func (s *Session) NewConsumer(ctx context.Context, c stream.ConsumerConfig) (stream.Consumer, error) {
 	s.onCall()
 	r := s.newReader(newCall("NewConsumer"), &c)
+	s.history.note(func(tick) {
+		r.processor = client.ProcessorReaderOf(ctx)
+		if r.readsInputs() {
+			r.config.Group = r.processor.Name
+		}
+	})
 	inner, err := s.Client.NewConsumer(ctx, c)
 	if err != nil {
 		return nil, err
@@ -319,7 +344,7 @@ func (c *consumer) seek(name string) (end func()) {
 	seek := newCall(name)
 	return c.move(func() {
 		c.reader.seek = seek
-		c.reader.group().rewound = true
+		c.reader.noteRewind()
 	})
 }
 
@@ -343,7 +368,7 @@ func (c *consumer) SubscribeRegexp(re *regexp.Regexp) error {
 func (c *consumer) Assign(tps ...stream.TopicPartition) error {
 	defer c.move(func() {
 		c.reader.partitions = append(c.reader.partitions, tps...)
-		c.reader.group().rewound = true
+		c.reader.noteRewind()
 	})()
 	return c.Consumer.Assign(tps...)
 }

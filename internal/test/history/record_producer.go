@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,6 +29,11 @@ func (s *send) String() string { return fmt.Sprintf("record %v of %v", s.content
 
 func (s *send) position() position {
 	return position{stream.TopicPartition{Topic: s.receipt.Topic, Partition: s.receipt.Partition}, s.receipt.Offset}
+}
+
+// isOfProcessor reports whether a processor has sent it in a transaction, which it repeats by itself if that fails.
+func (s *send) isOfProcessor() bool {
+	return strings.HasPrefix(s.sender.config.TransactionalID, kafka.StateTopicPrefix)
 }
 
 // opaque reports whether an interceptor may have changed the record.
@@ -186,7 +194,7 @@ func (tx *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, 
 			put(&tx.offsets, groupPartition{g.Group, tp}, at.Offset)
 		}
 		for _, r := range h.readers {
-			if r.config.Group == g.Group && r.session == tx.session {
+			if r.config.Group == g.Group && r.session == tx.session && r.processor == client.ProcessorReaderOf(ctx) {
 				tx.inputs = append(tx.inputs, r.takeCovered(g, o)...)
 			}
 		}
