@@ -49,6 +49,7 @@ func TestRoutes(t *testing.T) {
 
 		time.Sleep(2 * time.Hour)
 		requireUsage("bob", `{"Total":7,"ThisHour":0}`)
-		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "invoices"), `{"Customer":"bob","Hour":"2000-01-01T00:00:00Z","Amount":7,"Cents":21}`)
+		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "invoices"),
+			`{"Customer":"bob","Hour":"2000-01-01T00:00:00Z","Amount":7,"Cents":21}`)
 	})
 }

@@ -18,7 +18,7 @@ var runs = flag.Int("runs", 5, "how often to crash the meter")
 
 var testPlan = Plan{HourlyQuota: 150, CentsEach: 2}
 
-// mailbox has the customers who have got a warning.
+// mailbox has the customers that have got a warning.
 type mailbox struct{ warned []string }
 
 // Totals, invoices and warnings are exact after a crash at any moment, and after failed commits before it.
