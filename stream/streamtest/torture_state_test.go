@@ -23,7 +23,7 @@ import (
 const (
 	saleCount  = 4
 	salesTotal = saleCount * (saleCount + 1) / 2
-	remindIn   = 10 * time.Minute
+	remindIn   = 5 * time.Minute
 )
 
 var (
@@ -260,6 +260,10 @@ func TestCrashesOfAProcessor(t *testing.T) {
 	for name, crash := range map[string]func(testing.TB, *stream.Engine) *stream.Engine{
 		"Restart": streamtest.Restart, "PowerCut": streamtest.PowerCut, "LoseDisk": streamtest.LoseDisk,
 	} {
+		var options []streamtest.Option
+		if name == "LoseDisk" {
+			options = append(options, streamtest.WithRemote(stream.Remote{Sync: true}))
+		}
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				streamtest.CreateTopic(t, eng, "sales", 2)
@@ -274,12 +278,12 @@ func TestCrashesOfAProcessor(t *testing.T) {
 				kit.Eq(t, "total", tillTotal(t, p, "sales"), 3)
 
 				eng = crash(t, eng)
-				time.Sleep(2 * remindIn)
+				time.Sleep(remindIn + time.Second)
 				streamtest.Go(t, newTill(t, eng, "", nil).Run)
 				streamtest.WaitCaughtUp(t, eng, "till")
 				streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "sums"), "3")
 				streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "reminders"), "1", "2")
-			}, streamtest.WithRemote(stream.Remote{Sync: true}))
+			}, options...)
 		})
 	}
 }
