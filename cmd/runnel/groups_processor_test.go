@@ -64,7 +64,8 @@ func TestCommandsWarnOfAProcessor(t *testing.T) {
 	f.expect("topics delete"+topic+"--dry-run", 0, "processor meter loses all its tables")
 	f.expect("topics alter"+topic+"--config cleanup.policy=compact,delete --dry-run", 0, "processor meter refuses to run")
 	f.expect("topics alter"+topic+"--partitions 2 --dry-run", 0, "processor meter can never run again")
-	harmless := f.expect("topics alter"+topic+"--config segment.ms=60000 --dry-run", 0) + f.expect("topics delete $DIR meter.late --dry-run", 0)
+	harmless := f.expect("topics alter"+topic+"--config segment.ms=60000 --dry-run", 0)
+	harmless += f.expect("topics delete $DIR meter.late --dry-run", 0)
 	kit.Eq(t, "a harmless change has a warning", strings.Contains(harmless, "processor"), false)
 	f.expect("topics erase"+topic+"--key all", 2, "call state.Processor.Erase")
 

@@ -103,7 +103,7 @@ func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 	return all
 }
 
-// ProcessorReader says for whom a consumer without a group reads. The test kit's history has no other way to tell.
+// ProcessorReader says for which processor a consumer without a group reads. The test kit's history has no other way to tell.
 type ProcessorReader struct {
 	Name string // of the processor
 	// Term tells the readers of the inputs apart. It is 0 for one of the state or of lookups.

@@ -51,7 +51,8 @@ func TestProcessor(t *testing.T) {
 			`1 in <a href="?topic=meter.late">`, `1 in <a href="?topic=meter.dead">`)
 		shows(t, get(t, h, "?topic=meter.dead"), "bad")
 
-		producer := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "slow", TransactionTimeout: time.Hour / 4}))(t)
+		config := stream.ProducerConfig{TransactionalID: "slow", TransactionTimeout: 15 * time.Minute}
+		producer := kit.Must(eng.NewProducer(t.Context(), config))(t)
 		txn := kit.Must(producer.Begin(t.Context()))(t)
 		kit.Must(txn.ProduceSync(t.Context(), &stream.Record{Topic: "events", Value: []byte("0")}))(t)
 		time.Sleep(2 * time.Minute)
