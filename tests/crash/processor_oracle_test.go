@@ -52,7 +52,8 @@ type procOracle struct {
 	handled map[string]int // by event, the number of calls up to its own
 	late    []string       // ids
 	made    []string       // the ids of echoes and of doomed timers
-	erased  map[int]int
+	isDead  map[string]bool
+	erased  map[int]int // by key, how often it was found gone
 
 	hasRecord bool     // until then, the wall clock stands in for the clock
 	clock     int64    // the latest that a handler has seen
@@ -85,6 +86,7 @@ func judgeProcessor(t *testing.T, eng *stream.Engine, program *procProgram, note
 		t: t, program: program, notes: notes, events: map[string]procStored{}, handled: map[string]int{}, erased: map[int]int{},
 	}
 	o.readInputs(eng)
+	o.readDeadLetters(eng)
 	for _, r := range streamtest.ReadAll(t, eng, procReports.Topic) {
 		o.calls = append(o.calls, procCall{})
 		kit.Check(t, json.Unmarshal(r.Value, &o.calls[len(o.calls)-1]))
@@ -138,6 +140,16 @@ func (o *procOracle) readInputs(eng *stream.Engine) {
 	}
 }
 
+func (o *procOracle) readDeadLetters(eng *stream.Engine) {
+	o.isDead = map[string]bool{}
+	for _, r := range streamtest.ReadAll(o.t, eng, procDead) {
+		id := string(r.Key)
+		o.require(o.events[id].isDoomed() || strings.HasPrefix(id, string(procDoom)), "dead: %q has no lasting flaw: %q", id, r.Headers)
+		o.require(!o.isDead[id], "once: %s is set aside twice", id)
+		o.isDead[id] = true
+	}
+}
+
 // checkCopies demands that each record is handled or dead, and that dead letters, late records and echoes are there once.
 func (o *procOracle) checkCopies(eng *stream.Engine, isFinal bool) {
 	var late []string
@@ -146,20 +158,16 @@ func (o *procOracle) checkCopies(eng *stream.Engine, isFinal bool) {
 	}
 	o.require(slices.Equal(slices.Sorted(slices.Values(late)), slices.Sorted(slices.Values(o.late))), "late: %q, want %q", late, o.late)
 
-	isDead := map[string]bool{}
-	for _, r := range streamtest.ReadAll(o.t, eng, procDead) {
-		id := string(r.Key)
-		isDoomed := o.events[id].isDoomed() || strings.HasPrefix(id, string(procDoom)) && slices.Contains(o.made, id)
-		o.require(isDoomed && !isDead[id], "dead: %q is set aside twice, or without a reason: %q", id, r.Headers)
-		isDead[id] = true
+	for id := range o.isDead {
+		o.require(o.events[id].isDoomed() || slices.Contains(o.made, id), "dead: no call has set the timer %s", id)
 	}
 	for id := range o.events {
-		o.require(!isFinal || o.handled[id] > 0 || isDead[id], "once: %s is neither handled nor dead", id)
+		o.require(!isFinal || o.handled[id] > 0 || o.isDead[id], "once: %s is neither handled nor dead", id)
 		o.require(!strings.HasPrefix(id, string(procEcho)) || slices.Contains(o.made, id), "output: no call has produced %s", id)
 	}
 	for _, id := range o.made {
 		_, isEchoed := o.events[id]
-		o.require(isEchoed || isDead[id] || !isFinal && strings.HasPrefix(id, string(procDoom)), "output: %s is missing", id)
+		o.require(isEchoed || o.isDead[id] || !isFinal && strings.HasPrefix(id, string(procDoom)), "output: %s is missing", id)
 	}
 }
 
@@ -170,7 +178,9 @@ func (o *procOracle) checkSight(sight procSight) {
 
 	copied := *o
 	for in := range o.tables {
-		copied.tables[in], copied.windows[in], copied.timers[in] = slices.Clone(o.tables[in]), slices.Clone(o.windows[in]), slices.Clone(o.timers[in])
+		copied.tables[in] = slices.Clone(o.tables[in])
+		copied.windows[in] = slices.Clone(o.windows[in])
+		copied.timers[in] = slices.Clone(o.timers[in])
 	}
 	copied.erased = maps.Clone(o.erased)
 	copied.erase(sight.procCall)
@@ -383,5 +393,6 @@ func (o *procOracle) count(counts map[string]int) {
 	for _, c := range o.calls {
 		counts[fmt.Sprint(c.Kind, "s")]++
 	}
+	counts["dead letters"] += len(o.isDead)
 	counts["late records"] += len(o.late)
 }

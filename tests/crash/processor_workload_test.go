@@ -38,6 +38,9 @@ func TestProcessorsAsAModel(t *testing.T) {
 
 var procPanicLine = regexp.MustCompile(`.*a handler has panicked.*\n`)
 
+// procPartitions is how many an input has at first.
+const procPartitions = 2
+
 type procOperator struct {
 	*procWorld
 	partitions []int // by input
@@ -60,9 +63,9 @@ func playProcessor(t *testing.T, seed uint64, counts map[string]int) {
 		}
 	}()
 
-	op := &procOperator{procWorld: w, partitions: []int{between(r, 1, 2), between(r, 1, 2)}}
+	op := &procOperator{procWorld: w, partitions: []int{procPartitions, procPartitions}}
 	for topic, config := range map[string]stream.TopicConfig{
-		procInputs[0]: {Partitions: op.partitions[0]}, procInputs[1]: {Partitions: op.partitions[1]},
+		procInputs[0]: {Partitions: procPartitions}, procInputs[1]: {Partitions: procPartitions},
 		procPlans.Topic: {Cleanup: stream.CleanupCompact}, procReports.Topic: {}, procDead: {}, procLate: {},
 		procState: {Cleanup: stream.CleanupCompact, DeleteRetention: time.Second},
 	} {
@@ -107,8 +110,8 @@ func (op *procOperator) breakSomething() {
 		op.start(slot)
 	case n < 84:
 		op.do("stops", func() { op.stop(in) })
-		for range pickFrom(op.r, 0, 8) { // that makes a backlog
-			op.act()
+		if chance(op.r, 0.5) {
+			op.outdate()
 		}
 		op.start(slot)
 	case n < 88:
@@ -120,6 +123,15 @@ func (op *procOperator) breakSomething() {
 		op.do("restores", op.restore)
 		op.plan = 0
 	}
+}
+
+// outdate leaves a stopped instance a backlog, or a cache that has missed tombstones.
+func (op *procOperator) outdate() {
+	for range 8 {
+		op.act()
+	}
+	op.compact()
+	time.Sleep(3 * time.Second)
 }
 
 // act makes some calls at once, and may let time pass.
@@ -188,7 +200,7 @@ func (op *procOperator) withProducer(id string, use func(ctx context.Context, p 
 // produce notes by when a record was stored. A processor learns of an added partition only after a while, so records may be late there.
 func (op *procOperator) produce(ctx context.Context, to stream.Sender, r *stream.Record) (stream.Receipt, error) {
 	receipt, err := to.ProduceSync(ctx, r)
-	if err == nil && r.Partition == 0 {
+	if err == nil && r.Partition < procPartitions {
 		op.note(func(n *procNotes) { n.storedBy[string(r.Key)] = time.Now().UnixMilli() })
 	}
 	return receipt, err
@@ -213,7 +225,7 @@ func (op *procOperator) sendInTransaction() {
 	if chance(op.r, 0.3) {
 		records = []*stream.Record{{Topic: procPlans.Topic, Key: []byte("other"), Value: []byte("0")}}
 	}
-	duration, end := procSeconds(op.r, 0, 10), pickFrom(op.r, stream.Txn.Commit, stream.Txn.Abort)
+	duration, end := procSeconds(op.r, 0, 10), pickFrom(op.r, stream.Txn.Commit, stream.Txn.Commit, stream.Txn.Abort)
 	op.withProducer(fmt.Sprint("producer", op.ids), func(ctx context.Context, p stream.Producer, done func()) {
 		txn, err := p.Begin(ctx)
 		if err != nil {
@@ -235,7 +247,8 @@ func (op *procOperator) changePlan() {
 	op.ids++
 	op.withProducer("", func(ctx context.Context, p stream.Producer, done func()) {
 		defer done()
-		if _, err := p.ProduceSync(ctx, &stream.Record{Topic: procPlans.Topic, Key: []byte("plan"), Value: fmt.Append(nil, op.ids)}); err == nil {
+		r := &stream.Record{Topic: procPlans.Topic, Key: []byte("plan"), Value: fmt.Append(nil, op.ids)}
+		if _, err := p.ProduceSync(ctx, r); err == nil {
 			op.plan = op.ids
 		}
 	})
@@ -249,13 +262,11 @@ func (op *procOperator) addPartition(input int) {
 	}
 }
 
-// update runs an event as a command. One that fails of its own accord has read the whole state.
+// update runs an event as a command. In place of some flaws it reads the whole state, and returns an error of its own.
 func (op *procOperator) update(ctx context.Context, in *procInstance, e procEvent) error {
-	switch e.Flaw {
-	case procRejects, procIsBad, procPanics:
+	isReader := e.Flaw == procRejects || e.Flaw == procIsBad || e.Flaw == procPanics
+	if isReader {
 		e = procEvent{ID: e.ID, Flaw: procFails, Attempts: procForEver, Steps: op.program.readAll()}
-	case procMisreads:
-		e.Attempts = procForEver
 	}
 	var last procCall
 	err := in.Update(ctx, func(_ context.Context, tx *state.Tx) error {
@@ -266,8 +277,7 @@ func (op *procOperator) update(ctx context.Context, in *procInstance, e procEven
 		if err == nil || !errors.Is(err, stream.ErrOutcomeUnknown) && !in.isKilled.Load() {
 			n.updates[e.ID] = procOutcome{last.Token, err}
 		}
-		if errors.Is(err, errProcFlaw) && e.Attempts == procForEver {
-			last.Steps = slices.DeleteFunc(last.Steps, func(s procStep) bool { return s.Verb == procEcho || s.Verb == procDoom })
+		if errors.Is(err, errProcFlaw) && isReader {
 			n.views = append(n.views, procSight{procCall: last})
 		}
 	})
@@ -371,6 +381,7 @@ func (op *procOperator) finish() {
 		}
 	}
 	judgeProcessor(op.T, op.eng, op.program, op.notes, true).count(op.counts)
+	op.counts["outdated caches"] += op.log.Count("another history")
 }
 
 // tick moves the clock up to the wall clock, and waits until all input is handled.

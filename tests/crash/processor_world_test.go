@@ -69,7 +69,7 @@ type procInstance struct {
 
 func (w *procWorld) do(name string, f func()) {
 	w.counts[name]++
-	w.log.Logger().Info("TEST: " + name)
+	w.log.Logger().Info("the world acts", "with", name)
 	f()
 }
 
@@ -149,7 +149,7 @@ func (w *procWorld) drawCache() string {
 		return dir
 	}
 	last := len(w.caches) - 1
-	_ = livedir.Copy(dir, w.caches[pickFrom(w.r, last, last, w.r.IntN(last+1))]) // see keepCache
+	_ = livedir.Copy(dir, w.caches[pickFrom(w.r, last, w.r.IntN(last+1))]) // see keepCache
 	files, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
 	r := random(w.r.Uint64(), 0)
 	if len(files) == 0 || chance(r, 0.75) {
@@ -245,7 +245,7 @@ func (w *procWorld) setFault() {
 		func() func() { return streamtest.TakeOffline(w, eng, topic, 0) },
 	}
 	i := r.IntN(len(faults))
-	w.log.Logger().Info("TEST: fault", "index", i, "topic", topic)
+	w.log.Logger().Info("the world sets a fault", "index", i, "topic", topic)
 	lift := faults[i]()
 	w.lifts = append(w.lifts, lift)
 	time.AfterFunc(procSeconds(r, 1, 12), lift)
