@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -132,6 +133,9 @@ func newAgenda(w *workspace, handlers []dueHandler) (*agenda, error) {
 func (h *dueHandler) length() time.Duration {
 	if h.kind == form.KindTimer {
 		return math.MaxInt64
+	}
+	if sabotage.On(sabotage.LongerWindowFirst) {
+		return -h.window.Size
 	}
 	return cmp.Or(h.window.Size, h.window.Gap)
 }

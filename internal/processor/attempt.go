@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -35,6 +36,9 @@ func (t *term) attempt(ctx context.Context, s subject, now int64) (isDone bool, 
 	} else {
 		failure = t.callHandler(ctx, s, now, omitsContent)
 	}
+	if sabotage.On(sabotage.FailureSetAside) && failure != nil {
+		failure = stream.Reject(failure)
+	}
 	if kafka.IsRejection(failure) && !isFaultOfState(failure) {
 		failure = t.setAside(s, failure, omitsContent)
 	}
@@ -54,7 +58,7 @@ func (t *term) attempt(ctx context.Context, s subject, now int64) (isDone bool, 
 
 // isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
 func isFaultOfState(err error) bool {
-	return isAny(err, ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull)
+	return isAny(err, ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) && !sabotage.On(sabotage.InputBlamed)
 }
 
 // callHandler keeps the call's changes if it returns nil.
@@ -74,7 +78,7 @@ func (t *term) callHandler(ctx context.Context, s subject, now int64, omitsConte
 	if err := c.outcome(usercode.SafeError(s.handle(ctx, c))); err != nil {
 		return err
 	}
-	if c.lateFor != "" {
+	if c.lateFor != "" && !sabotage.On(sabotage.LateNotCopied) {
 		c.addCopy(t.config.lateTopic(), s, "it is late for "+c.lateFor, omitsContent)
 		t.open.late++
 	}

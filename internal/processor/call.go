@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -74,7 +75,7 @@ func (c *Call) keep(s subject) {
 
 // end undoes the call unless it was kept.
 func (c *Call) end() {
-	if !c.isKept {
+	if !c.isKept && !sabotage.On(sabotage.FailedCallKept) {
 		c.term.work.rollBack()
 	}
 	c.Reading.isEnded = true

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -131,7 +132,7 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 		if err != nil {
 			return err
 		}
-		if u.batch == nil {
+		if u.batch == nil || sabotage.On(sabotage.UpdateReturnsEarly) {
 			return u.result
 		}
 

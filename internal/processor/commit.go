@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -197,8 +198,12 @@ func (t *term) createTopics(ctx context.Context, b *batch) error {
 
 // send puts a batch into a transaction, and returns the offset of its checkpoint. A record that fails also fails the commit.
 func (t *term) send(ctx context.Context, txn stream.Txn, b *batch) (int64, error) {
+	var output stream.Sender = txn
+	if sabotage.On(sabotage.OutputOutsideTxn) {
+		output = t.sender()
+	}
 	for i := range b.output {
-		txn.Produce(ctx, &b.output[i], nil)
+		output.Produce(ctx, &b.output[i], nil)
 	}
 	record := stream.Record{Topic: t.config.StateTopic()}
 	for _, change := range b.changes {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -61,6 +62,9 @@ func (c *Call) erase(keys []string) (done int) {
 	for _, key := range keys {
 		for _, prefix := range collections {
 			under := Under(key)
+			if form.KindOf(prefix) == form.KindWindow && sabotage.On(sabotage.EraseSparesWindows) {
+				continue
+			}
 			if form.KindOf(prefix) == form.KindWindow {
 				under = cache.Span{From: form.Escape(under.From), To: form.Escape(under.To)}
 			}

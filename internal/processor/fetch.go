@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -117,7 +118,7 @@ func (f *fetcher) fetch(ctx context.Context, d demand) error {
 	if time.Since(f.swept) >= sweepInterval {
 		f.sweep()
 	}
-	if isNews && f.lookups != nil {
+	if isNews && f.lookups != nil && !sabotage.On(sabotage.LookupNotAwaited) {
 		return f.lookups.await(ctx)
 	}
 	return nil

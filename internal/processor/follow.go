@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -225,7 +226,7 @@ func (f *follower) compareDigests(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if digest != f.last.Digest {
+	if digest != f.last.Digest && !sabotage.On(sabotage.StaleCacheTrusted) {
 		return stale("it is from another history, or older than tombstones that compaction has removed")
 	}
 	f.isExact = true

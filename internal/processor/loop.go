@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
@@ -130,7 +131,7 @@ func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 
 	isWhole := t.inputs.whole.round >= max(round, t.loop.floor) && !t.loop.hasFeedback
 	reach := t.clock.Closed
-	if isWhole {
+	if isWhole || sabotage.On(sabotage.ClockNotHeld) {
 		reach = max(reach, t.reach(head, wall))
 	}
 	beforeFirstRecord := head == nil && t.clock.awaitsFirstRecord()

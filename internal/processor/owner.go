@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -57,6 +58,9 @@ func (r *run) own(ctx context.Context, e *election) error {
 func (r *run) transactionalConfig() stream.ProducerConfig {
 	config := r.config.Producer
 	config.TransactionalID = r.config.StateTopic()
+	if sabotage.On(sabotage.OwnerNotFenced) {
+		config.TransactionalID += r.config.Address
+	}
 	config.Acks = stream.AcksDefault // the commit makes all records durable
 	config.Interceptors = slices.Clone(config.Interceptors)
 	for i, interceptor := range config.Interceptors {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -91,6 +92,8 @@ type start struct {
 func (s *start) choose(ctx context.Context) (int64, error) {
 	isSameTopic := s.stored != nil && s.stored.TopicID == s.topicID
 	switch {
+	case s.committed == nil && isSameTopic && sabotage.On(sabotage.ExpiryRereads):
+		return 0, nil
 	case s.committed == nil && isSameTopic: // the offsets have expired
 		return s.stored.Offset, nil
 	case s.committed == nil && s.stored != nil:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -39,6 +40,9 @@ func (r *run) prepareTopics(ctx context.Context) error {
 
 func (r *run) createStateTopic(ctx context.Context) error {
 	topic := r.config.StateTopic()
+	if sabotage.On(sabotage.TombstonesPileUp) {
+		return r.createIfMissing(ctx, topic, stream.TopicConfig{Cleanup: stream.CleanupCompact})
+	}
 	refusal := r.createIfMissing(ctx, topic, stateTopicConfig)
 	if !errors.Is(refusal, stream.ErrInvalidConfig) {
 		return refusal

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/btree"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
@@ -262,7 +263,9 @@ func (w *workspace) sorted(kind form.Kind) sortedKeys {
 		const degree = 16
 		o = &order{keys: btree.NewOrderedG[string](degree)}
 		w.orders[kind] = o
-		add(w.sealed)
+		if !sabotage.On(sabotage.ScanMissesBatch) {
+			add(w.sealed)
+		}
 	}
 	add(w.changed[o.taken:])
 	o.taken = len(w.changed)

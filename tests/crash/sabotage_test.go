@@ -88,6 +88,22 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.RemoteCollectClaims:  {"TestRemoteSurvivesEveryPause", "6", "R4"},
 	sabotage.RemoteAckEarly:       {"TestRemoteSurvivesEveryPause", "6", "R5"},
 	sabotage.RemoteOpenUnfinished: {"TestRemoteSurvivesEveryCut", "5", "R6"},
+
+	sabotage.OutputOutsideTxn:   {"TestProcessorsAsAModel", "0", "serial"},
+	sabotage.StaleCacheTrusted:  {"TestProcessorsAsAModel", "0", "state"},
+	sabotage.ExpiryRereads:      {"TestProcessorsAsAModel", "0", "once"},
+	sabotage.ScanMissesBatch:    {"TestProcessorsAsAModel", "0", "state"},
+	sabotage.UpdateReturnsEarly: {"TestProcessorsAsAModel", "0", "stale"},
+	sabotage.FailedCallKept:     {"TestProcessorsAsAModel", "0", "serial"},
+	sabotage.FailureSetAside:    {"TestProcessorsAsAModel", "0", "dead"},
+	sabotage.InputBlamed:        {"TestProcessorsAsAModel", "0", "dead"},
+	sabotage.ClockNotHeld:       {"TestProcessorsAsAModel", "0", "early"},
+	sabotage.LongerWindowFirst:  {"TestProcessorsAsAModel", "0", "order"},
+	sabotage.LateNotCopied:      {"TestProcessorsAsAModel", "0", "late"},
+	sabotage.LookupNotAwaited:   {"TestProcessorsAsAModel", "0", "lookup"},
+	sabotage.OwnerNotFenced:     {"TestProcessorsAsAModel", "0", "run"},
+	sabotage.TombstonesPileUp:   {"TestStateTopicStaysSmall", "0", "growth"},
+	sabotage.EraseSparesWindows: {"TestProcessorsAsAModel", "0", "state"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.

@@ -122,6 +122,9 @@ var All = []Switch{
 	WaitCutsSteps, CancelCutsStep, DisplacedNotUndone, OrphanNotUndone, RoundDropsUndos, RoundIsNewJob,
 	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
 	RemoteOpenUnfinished,
+	OutputOutsideTxn, StaleCacheTrusted, ExpiryRereads, ScanMissesBatch, UpdateReturnsEarly, FailedCallKept, FailureSetAside,
+	InputBlamed, ClockNotHeld, LongerWindowFirst, LateNotCopied, LookupNotAwaited, OwnerNotFenced, TombstonesPileUp,
+	EraseSparesWindows,
 }
 
 // The switches of the remote copy.
@@ -142,6 +145,40 @@ const (
 	RemoteAckEarly Switch = "remote-ack-before-store"
 	// RemoteOpenUnfinished lets a directory be opened before its download is complete.
 	RemoteOpenUnfinished Switch = "remote-restore-opens-unfinished"
+)
+
+// The switches of stream/state.
+const (
+	// OutputOutsideTxn sends a processor's output apart from the transaction of its state.
+	OutputOutsideTxn Switch = "output-outside-transaction"
+	// StaleCacheTrusted keeps a cache of another history, or one that has missed tombstones.
+	StaleCacheTrusted Switch = "stale-cache-trusted"
+	// ExpiryRereads reads the input from its start when the group has lost its offsets.
+	ExpiryRereads Switch = "expired-offsets-reread"
+	// ScanMissesBatch hides from a scan the keys of the batch that is being committed.
+	ScanMissesBatch Switch = "scan-misses-sealed-batch"
+	// UpdateReturnsEarly lets Update return before its commit.
+	UpdateReturnsEarly Switch = "update-returns-before-commit"
+	// FailedCallKept keeps the writes of a call that has failed.
+	FailedCallKept Switch = "failed-call-not-undone"
+	// FailureSetAside makes a dead letter at the first error of a handler.
+	FailureSetAside Switch = "failure-becomes-dead-letter"
+	// InputBlamed makes a dead letter of a record whose handler cannot decode the state.
+	InputBlamed Switch = "input-blamed-for-state"
+	// ClockNotHeld lets the clock pass a partition that is offline or behind an open transaction.
+	ClockNotHeld Switch = "clock-passes-held-partition"
+	// LongerWindowFirst closes the longer of two windows first.
+	LongerWindowFirst Switch = "longer-window-first"
+	// LateNotCopied drops a late record in silence.
+	LateNotCopied Switch = "late-record-not-copied"
+	// LookupNotAwaited handles a record before the lookups have caught up.
+	LookupNotAwaited Switch = "lookup-not-awaited"
+	// OwnerNotFenced gives each instance of a processor a transactional id of its own.
+	OwnerNotFenced Switch = "last-owner-not-fenced"
+	// TombstonesPileUp leaves the state topic at the defaults of a compacted topic.
+	TombstonesPileUp Switch = "state-topic-keeps-tombstones"
+	// EraseSparesWindows leaves the windows of an erased key.
+	EraseSparesWindows Switch = "erase-spares-windows"
 )
 
 // The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.
