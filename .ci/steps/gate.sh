@@ -62,21 +62,21 @@ in_tests() (cd tests && test_only "$@")
 # The README's command. The step vet includes the checks that it would add.
 step_test() { go test -vet=off ./...; }
 
-# The short form of the suites that the README's command leaves out. The step model has the model of programs.
+# The short form of the suites that the README's command leaves out. The step model has the models of programs and of processors.
 step_short() {
   local failed=0
-  in_tests ./... -skip '^TestProgramsAsAModel$' || failed=1
+  in_tests ./... -skip '^Test(Programs|Processors)AsAModel$' || failed=1
   test_only -tags benchtests ./bench/... || failed=1
   in_tests ./install -run 'TestReadmeProgram|TestTutorial' -long || failed=1
   return "$failed"
 }
 
-# The model of programs, with fixed seeds and with as many that follow from the commit.
+# The models of programs and of processors, with fixed seeds and with as many that follow from the commit.
 step_model() {
   local seed
   for seed in 1 "$commit_number"; do
     echo "the seeds from $seed on"
-    in_tests -count=1 ./crash -run '^TestProgramsAsAModel$' -scale 2 -seed "$seed"
+    in_tests -count=1 ./crash -run '^Test(Programs|Processors)AsAModel$' -scale 2 -seed "$seed"
   done
 }
 
