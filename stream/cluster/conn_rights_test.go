@@ -125,6 +125,7 @@ var tasks = []task{
 			"Create topic _runnel_sequences", "Write topic _runnel_sequences", "DescribeConfigs topic _runnel_sequences",
 		}},
 	fullMoveTask,
+	newProcessorTask, processorTask, commandsTask,
 }
 
 func (r rightsRun) produce() error { return r.send(stream.ProducerConfig{}, 0) }
