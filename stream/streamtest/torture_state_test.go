@@ -23,7 +23,7 @@ import (
 const (
 	saleCount  = 4
 	salesTotal = saleCount * (saleCount + 1) / 2
-	remindIn   = 5 * time.Minute
+	remindIn   = 15 * time.Minute // longer than a workload and its resumption last with the default idle timeout
 )
 
 var (
