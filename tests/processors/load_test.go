@@ -128,7 +128,9 @@ func (l *load) send(method, path, body string) {
 			return
 		}
 		if !kit.Pause(ctx, senderPause) {
-			l.site.Errorf("%s %s: %v", method, path, err)
+			if l.site.Context().Err() == nil {
+				l.site.Errorf("%s %s: %v", method, path, err)
+			}
 			return
 		}
 	}

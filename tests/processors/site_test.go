@@ -68,7 +68,11 @@ func newSite(t *testing.T, kafka *realkafka.Cluster, instances int) *site {
 		t.Fatalf("build the meter: %v\n%s", err, out)
 	}
 	for place := range instances {
-		s.start(place)
+		in := s.start(place)
+		kit.Await(s, hangTime, "the start of "+in.name, func() bool {
+			in.requireAlive()
+			return in.url.Load() != nil
+		})
 	}
 	return s
 }
