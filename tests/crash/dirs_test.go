@@ -136,6 +136,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithSagas {
 			t.Run(version+"/"+oldSagas, func(t *testing.T) { openOldSagas(t, filepath.Join(home, oldSagas)) })
 		}
+		if numberOfArchive(t, version) >= firstWithProcessor {
+			t.Run(version+"/"+oldProcessor, func(t *testing.T) { openOldProcessor(t, filepath.Join(home, oldProcessor)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -313,6 +316,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldAdditionsDir(t, filepath.Join(home, oldAdditions))
 	makeOldSubscriptionsDir(t, filepath.Join(home, oldSubscriptions))
 	makeOldSagasDir(t, filepath.Join(home, oldSagas))
+	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
