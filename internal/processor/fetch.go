@@ -137,6 +137,9 @@ func (f *fetcher) fetchEnds(ctx context.Context, d demand) error {
 		isOld := p.checked.round < d.ends.round || p.checked.wall < d.ends.wall
 		switch {
 		case !p.goalSince.IsZero():
+			if p.isHolding && !time.Now().Before(p.retryAt) { // it may have lost records that were not synced, and then end earlier
+				asked = append(asked, p)
+			}
 		case p.failure != nil && !time.Now().Before(p.retryAt):
 			asked = append(asked, p)
 			hasFailed = true
@@ -165,6 +168,11 @@ func (f *fetcher) fetchEnds(ctx context.Context, d demand) error {
 	for _, p := range asked {
 		if err != nil {
 			p.fail(err)
+			continue
+		}
+		if !p.goalSince.IsZero() {
+			p.goalOffset = min(p.goalOffset, ends[p.tp].Offset)
+			p.retryAt = time.Now().Add(longestCheck)
 			continue
 		}
 		p.goal = at

@@ -216,6 +216,13 @@ func (f *follower) readToEnd(ctx context.Context, progress *progress) error {
 		if err != nil {
 			return err
 		}
+		if count == 0 && wait == longestCheck { // the log may have lost records that were not synced, and then end earlier
+			newEnd, err := r.stateEnd(ctx)
+			if err != nil {
+				return err
+			}
+			end = min(end, newEnd)
+		}
 		wait = nextWait(wait, count)
 	}
 	return nil

@@ -153,6 +153,9 @@ func (l *lookupReader) catchUp(ctx context.Context) error {
 		}
 		if time.Since(lastRecord) >= patience {
 			l.noteHeld(slices.SortedFunc(maps.Keys(ends), stream.TopicPartition.Compare), time.Since(lastRecord))
+			if err := l.lowerEnds(ctx, ends); err != nil {
+				return err
+			}
 		}
 
 		count, err := l.poll(ctx, wait)
@@ -164,6 +167,17 @@ func (l *lookupReader) catchUp(ctx context.Context) error {
 		}
 		wait = nextWait(wait, count)
 	}
+}
+
+// lowerEnds follows the partitions that have lost records which were not synced, and so end earlier now.
+func (l *lookupReader) lowerEnds(ctx context.Context, ends stream.Offsets) error {
+	present, err := l.run.admin.EndOffsets(ctx, slices.Collect(maps.Keys(ends))...)
+	for tp, end := range present {
+		if end.Offset < ends[tp].Offset {
+			ends[tp] = end
+		}
+	}
+	return err
 }
 
 func (l *lookupReader) noteHeld(tps []stream.TopicPartition, held time.Duration) {
