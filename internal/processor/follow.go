@@ -34,7 +34,8 @@ func (r *run) standBy(outer context.Context) error {
 		ctx, stop := endingWith(outer, r.store.cache.Context()) // a view may be the first to meet damage
 		defer stop()
 		err := f.keepUp(ctx)
-		if ctx.Err() != nil {
+		_, isPaused := errors.AsType[*stream.PartitionError](err) // withFollower must learn of that
+		if ctx.Err() != nil && !isPaused {
 			return context.Cause(ctx)
 		}
 		return err
