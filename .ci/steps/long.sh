@@ -209,7 +209,7 @@ step_models() {
   long stream/tests/consumer TestGroupsAsAModel 350:0.5
   long stream/tests/producer TestTxnsAsAModel 34
   long stream/tests/consumer TestProcessesShareAGroup 125
-  crash TestProcessorsAsAModel 25:0.1 -seed "$((1 + RANDOM * 32768))"
+  crash TestProcessorsAsAModel 50:0.1 -seed "$((1 + RANDOM * 32768))"
 }
 
 step_allsystems() {

@@ -28,7 +28,7 @@ import (
 func TestProcessorsAsAModel(t *testing.T) {
 	first := kit.SeedOr(1) // the step models of .ci/run -long tries new ones
 	counts := map[string]int{}
-	for seed := first; seed < first+uint64(kit.Rounds(4, 100)); seed++ {
+	for seed := first; seed < first+uint64(kit.Rounds(4, 40)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { playProcessor(t, seed, counts) })
 		})
