@@ -241,8 +241,8 @@ func TestRulesJudgeAProcessor(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		var h streamtest.History
 		c := h.Wrap(eng)
-		stop := streamtest.Go(t, newTill(t, c, "", func() error { return errors.New("stuck") }).Run)
 		streamtest.CreateTopic(t, c, "sales", 2)
+		stop := streamtest.Go(t, newTill(t, c, "", func() error { return errors.New("stuck") }).Run)
 		streamtest.Produce(t, c, "sales", "1")
 		time.Sleep(time.Second)
 		stop()
