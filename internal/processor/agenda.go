@@ -20,6 +20,7 @@ const listAhead = 256
 type list struct {
 	prefix  string
 	handler *dueHandler // nil for the tables, and for a name without one
+	grace   int64       // by which its entries are due later than they are listed, in ms
 
 	// ahead is sorted, and has each listing that precedes rest. It may also have some that are gone.
 	ahead []string
@@ -29,7 +30,11 @@ type list struct {
 }
 
 func newList(prefix string, handler *dueHandler) *list {
-	return &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
+	l := &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
+	if handler != nil {
+		l.grace = handler.window.Grace.Milliseconds()
+	}
+	return l
 }
 
 // first returns the earliest listing. Its time is form.Never if there is none.
@@ -43,7 +48,7 @@ func (l *list) first(w *workspace) (listing, error) {
 		}
 		key := l.ahead[0]
 		if value, err := w.peek(key); value != nil || err != nil {
-			return listing{l, key, form.TimeOfListing(l.prefix, key)}, err
+			return listing{l, key, form.TimeOfListing(l.prefix, key) + l.grace}, err
 		}
 		l.ahead = l.ahead[1:]
 	}
@@ -89,7 +94,7 @@ func (l *list) add(key string) {
 type listing struct {
 	list *list
 	key  string
-	at   int64
+	at   int64 // with the grace of its list
 }
 
 // agenda knows what falls due next. term.mu guards it.
@@ -161,8 +166,9 @@ func (a *agenda) relist(entryKey string, from, to int64) {
 	if to != form.Never {
 		key := form.ListingKey(entryKey, to)
 		a.work.change(a.work.assume(key, nil), form.ListingValue)
-		a.list(form.ListOf(entryKey)).add(key)
-		a.earliestAdded = min(a.earliestAdded, to)
+		l := a.list(form.ListOf(entryKey))
+		l.add(key)
+		a.earliestAdded = min(a.earliestAdded, to+l.grace)
 	}
 }
 

@@ -26,15 +26,16 @@ type subject interface {
 	place() []stream.Header
 }
 
-// attempt calls a subject's handler, or sets the subject aside. It reports false if the subject is stuck, or the term must end.
-func (t *term) attempt(ctx context.Context, s subject, now int64) (isDone bool, _ error) {
+// attempt calls a subject's handler, or sets the subject aside. It reports false if the subject is stuck, or the term must end. now and closed
+// are those of the Call.
+func (t *term) attempt(ctx context.Context, s subject, now, closed int64) (isDone bool, _ error) {
 	past := t.stuckOn(s)
 	omitsContent := past != nil && past.omitsContent
 	var failure error
 	if past != nil && past.isGivenUp {
 		failure = stream.Reject(fmt.Errorf("after %d attempts: %w", past.attempts, past.cause))
 	} else {
-		failure = t.callHandler(ctx, s, now, omitsContent)
+		failure = t.callHandler(ctx, s, now, closed, omitsContent)
 	}
 	if sabotage.On(sabotage.FailureSetAside) && failure != nil {
 		failure = stream.Reject(failure)
@@ -62,8 +63,8 @@ func isFaultOfState(err error) bool {
 }
 
 // callHandler keeps the call's changes if it returns nil.
-func (t *term) callHandler(ctx context.Context, s subject, now int64, omitsContent bool) (err error) {
-	c := t.beginCall(now, t.clock.Closed)
+func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, omitsContent bool) (err error) {
+	c := t.beginCall(now, closed)
 	defer c.end()
 	t.watch.enter(s)
 	defer t.watch.leave(t.owner)

@@ -66,8 +66,9 @@ func (c *Call) keep(s subject) {
 		}
 		b.topics[topic] = true
 	}
-	if s != nil && slices.ContainsFunc(c.output, func(r stream.Record) bool { return t.handlers.inputs[r.Topic] != nil }) {
-		t.loop.hasFeedback = true
+	isInput := func(r stream.Record) bool { return t.handlers.inputs[r.Topic] != nil }
+	if s != nil && t.loop.feedback == nil && slices.ContainsFunc(c.output, isInput) {
+		t.loop.feedback = b
 	}
 	c.isKept = true
 	t.noteWork()
@@ -202,14 +203,10 @@ func (c *Call) Produce(r stream.Record, createsTopic bool) {
 		c.Reading.Fail(fmt.Errorf("%w: only the processor writes to %s", stream.ErrInvalidTopic, r.Topic))
 		return
 	}
-	copied := stream.Record{
-		Topic: r.Topic, Partition: r.Partition, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Timestamp: r.Timestamp,
-		Offset: r.Offset, // by which the producer knows that the Partition of a consumed record is not meant
-	}
-	for _, h := range r.Headers {
-		copied.Headers = append(copied.Headers, stream.Header{Key: h.Key, Value: bytes.Clone(h.Value)})
-	}
-	c.addOutput(copied, createsTopic)
+	r.Acks = stream.AcksDefault
+	r.Sequence = 0
+	cloneContent(&r)
+	c.addOutput(r, createsTopic)
 	c.checkSize()
 }
 
@@ -221,5 +218,15 @@ func (c *Call) addOutput(r stream.Record, createsTopic bool) {
 	}
 	if createsTopic && !slices.Contains(c.topics, r.Topic) {
 		c.topics = append(c.topics, r.Topic)
+	}
+}
+
+// cloneContent gives a record bytes of its own.
+func cloneContent(r *stream.Record) {
+	r.Key = bytes.Clone(r.Key)
+	r.Value = bytes.Clone(r.Value)
+	r.Headers = slices.Clone(r.Headers)
+	for i := range r.Headers {
+		r.Headers[i].Value = bytes.Clone(r.Headers[i].Value)
 	}
 }

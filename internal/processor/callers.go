@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,23 @@ func (p *Processor) checkCaller(ctx context.Context, method string) error {
 	return ctx.Err()
 }
 
+// awaitLoaded is await for a caller that needs the caches. A full disk can keep them from loading, and is then the error.
+func (p *Processor) awaitLoaded(ctx context.Context, isReady func(s *status) bool) error {
+	var diskFull error
+	err := p.await(ctx, func(s *status) bool {
+		if isReady(s) {
+			return true
+		}
+		for _, failure := range []error{s.failure, s.lookupsFailure} {
+			if p.isLoading() && errors.Is(failure, stream.ErrDiskFull) {
+				diskFull = withoutEffect(failure)
+			}
+		}
+		return diskFull != nil
+	})
+	return cmp.Or(err, diskFull)
+}
+
 // await waits until isReady, which is called with mu held, returns true. Errors: those of Run and of ctx.
 func (p *Processor) await(ctx context.Context, isReady func(s *status) bool) error {
 	for {
@@ -54,7 +72,7 @@ func (p *Processor) View(ctx context.Context, fn func(*Reading) error) error {
 	}
 	for {
 		v := &view{}
-		if err := p.await(ctx, func(s *status) bool { return v.open(p.mu.run, s) }); err != nil {
+		if err := p.awaitLoaded(ctx, func(s *status) bool { return v.open(p.mu.run, s) }); err != nil {
 			return err
 		}
 		err := v.read(fn)
@@ -170,7 +188,7 @@ func withoutEffect(err error) error {
 // awaitTerm returns the term that takes calls. Errors: NotOwner; those of Run and of ctx.
 func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 	var refusal error
-	err := p.await(ctx, func(s *status) bool {
+	err := p.awaitLoaded(ctx, func(s *status) bool {
 		if t = s.term; t != nil && t.ctx.Err() == nil {
 			return true
 		}

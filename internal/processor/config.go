@@ -31,7 +31,7 @@ func (c *Config) StateTopic() string { return kafka.StateTopicPrefix + c.Name }
 func (c *Config) deadTopic() string { return c.Name + kafka.DeadTopicSuffix }
 func (c *Config) lateTopic() string { return c.Name + kafka.LateTopicSuffix }
 
-// Decoder decodes a record of an input. It returns the record's time, which is zero if that is its Timestamp.
+// Decoder decodes a record of an input. It also returns the record's own time.
 type Decoder func(r *stream.Record) (Decoded, time.Time, error)
 
 // Decoded is a record together with its handler.

@@ -68,11 +68,11 @@ func (d *directory) awaitLock(ctx context.Context) (err error) {
 	}
 }
 
-// open opens the cache with a suffix. Its errors have no kind, since none of them is permanent.
+// open opens the cache with a suffix. None of its errors is permanent.
 func (d *directory) open(suffix string) (cache.Cache, error) {
 	name := d.base + suffix
 	if err := datadir.MkdirAll(d.fs, name); err != nil {
-		return nil, fmt.Errorf("%w: %v", cache.ErrEnded, err)
+		return nil, cache.Failure(err)
 	}
 	_ = vfs.Restrict(d.fs, name, vfs.OwnerOnly) // some file systems have no permissions
 	return cache.Open(d.fs, name)
@@ -81,7 +81,7 @@ func (d *directory) open(suffix string) (cache.Cache, error) {
 // remove removes a cache that is not open.
 func (d *directory) remove(suffix string) error {
 	if err := vfs.RemoveTree(d.fs, d.base+suffix); err != nil {
-		return fmt.Errorf("%w: %v", cache.ErrEnded, err)
+		return cache.Failure(err)
 	}
 	return nil
 }

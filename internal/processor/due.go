@@ -21,25 +21,26 @@ func (t *term) fire(ctx context.Context, l listing, wall int64, isStandIn bool) 
 	}
 	t.loop.lastFired = l
 
-	_, _, key, _ := form.SplitListingKey(l.key)
+	_, listed, key, _ := form.SplitListingKey(l.key)
 	stored, err := t.work.peek(key)
 	if err != nil {
 		return err
 	}
 	entry, err := form.ParseEntry(stored)
-	if err != nil || entry.Listed != l.at {
-		return fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry", stream.ErrCorrupt, key, formatTime(l.at))
+	if err != nil || entry.Listed != listed {
+		return fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry", stream.ErrCorrupt, key, formatTime(listed))
+	}
+	if l.list.handler == nil || entry.Due > listed {
+		return t.expireOrPutOff(key, entry, listed)
 	}
 
-	handler := l.list.handler
-	if handler != nil && handler.kind == form.KindWindow { // the grace may have grown since the window's last record
-		entry.Due = max(entry.Due, entry.End+handler.window.Grace.Milliseconds())
+	// A lower Grace can make windows overdue. Each then finds those open that close after it.
+	closed := t.clock.Closed
+	if l.list.handler.kind == form.KindWindow {
+		closed = min(closed, l.at-1)
 	}
-	if handler != nil && entry.Due <= l.at {
-		_, err := t.attempt(ctx, newDueEntry(l, key, entry), now)
-		return err
-	}
-	return t.expireOrPutOff(key, entry, l.at)
+	_, err = t.attempt(ctx, newDueEntry(l, key, entry), now, closed)
+	return err
 }
 
 // expireOrPutOff deletes a table's key whose time has come, or lists an entry for its later time.
@@ -70,7 +71,7 @@ type dueEntry struct {
 }
 
 func newDueEntry(l listing, key string, entry form.Entry) *dueEntry {
-	d := &dueEntry{handler: l.list.handler, listing: l.key, key: key, end: entry.End}
+	d := &dueEntry{handler: l.list.handler, listing: l.key, key: key, end: entry.Due}
 	_, rest, _ := form.SplitKey(key)
 	if d.handler.kind == form.KindTimer {
 		d.due = Due{Key: rest, Start: timeOf(entry.Due), End: timeOf(entry.Due), Value: entry.Value}

@@ -17,11 +17,13 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	if err := p.checkCaller(ctx, "Erase"); err != nil {
 		return err
 	}
+	var erasure int64 // its number in the checkpoints
 	for left := keys; len(left) > 0; {
 		var done int
 		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
 			done = c.erase(left)
 			c.isErasure = done == len(left)
+			erasure = c.term.checkpoint.Erasures + 1
 			return nil
 		}); err != nil {
 			return err
@@ -31,9 +33,6 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	p.mu.Lock()
-	erasure := p.mu.checkpoint.Erasures
-	p.mu.Unlock()
 	end, err := p.stateEnd(ctx) // later values are new ones
 	if err != nil {
 		return err

@@ -9,12 +9,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
 
 const (
 	inputPoll = 2000 // records
-	// inputBytes bounds the records that wait for those of other partitions, give or take a poll for each partition.
+	// inputBytes is how much may wait for the records of other partitions. Beyond that, each partition gets only its share of as much again.
 	inputBytes = 32 << 20
 	// patience is how long the records of other partitions wait for one that is behind its end and yields nothing. Then they go on,
 	// and that partition holds only the clock. It is above the time after which an engine syncs a record.
@@ -37,15 +38,17 @@ type demand struct {
 // fetcher fills the inputs of a term. Only the loop uses it, without term.mu.
 type fetcher struct {
 	*term
-	consumer stream.Consumer // nil if there are no inputs
-	swept    time.Time
-	hasRead  bool // since the last sweep
-	wasFull  bool // the last poll
-	holding  []stream.TopicPartition
+	consumer   stream.Consumer // nil if there are no inputs
+	swept      time.Time
+	hasRead    bool      // since the last sweep
+	wasFull    bool      // the last poll
+	fullAt     time.Time // of the last poll that was full
+	recordSize int       // the mean of the last poll
+	holding    []stream.TopicPartition
 }
 
 func (t *term) newFetcher(ctx context.Context) (*fetcher, error) {
-	f := &fetcher{term: t, hasRead: true}
+	f := &fetcher{term: t, hasRead: true, recordSize: 1}
 	if len(t.inputs.partitions) == 0 {
 		return f, nil
 	}
@@ -92,7 +95,7 @@ func (f *fetcher) close() {
 }
 
 // fetch does one thing towards a demand: it fetches ends, or polls, or waits.
-func (f *fetcher) fetch(ctx context.Context, d demand) error {
+func (f *fetcher) fetch(ctx context.Context, d demand) (err error) {
 	if f.consumer == nil {
 		f.urgeCommit()
 		return f.waker.during(ctx, func(ctx context.Context) error {
@@ -104,13 +107,13 @@ func (f *fetcher) fetch(ctx context.Context, d demand) error {
 	if err := f.fetchEnds(ctx, d); err != nil {
 		return err
 	}
-	isNews := f.checkGoals()
-	if !isNews {
-		count, err := f.poll(ctx, f.pollWait(d))
-		if err != nil {
+	count := 0
+	hasReached := f.checkGoals()
+	if !hasReached {
+		if count, err = f.poll(ctx, f.pollWait(d)); err != nil {
 			return err
 		}
-		isNews = f.checkGoals() || count > 0
+		hasReached = f.checkGoals()
 	}
 	f.noteHolding()
 	f.inputs.sumUp()
@@ -118,7 +121,8 @@ func (f *fetcher) fetch(ctx context.Context, d demand) error {
 	if time.Since(f.swept) >= sweepInterval {
 		f.sweep()
 	}
-	if isNews && f.lookups != nil && !sabotage.On(sabotage.LookupNotAwaited) {
+	mayCall := count > 0 || hasReached && d.ends.wall != form.None
+	if mayCall && f.lookups != nil && !sabotage.On(sabotage.LookupNotAwaited) {
 		return f.lookups.await(ctx)
 	}
 	return nil
@@ -129,37 +133,54 @@ func (f *fetcher) until(wall int64) time.Duration {
 	return time.Duration(min(max(left, 1), longestWait.Milliseconds())) * time.Millisecond
 }
 
-// fetchEnds gives a goal to each partition that the demand asks about, and to each failed one that is due for another try.
-func (f *fetcher) fetchEnds(ctx context.Context, d demand) error {
-	var asked []*partition
-	hasFailed := false
+// partitionsToCheck returns the holding partitions that are due for another try. If the demand needs the end of one that is empty, it also
+// returns all others without a goal, since each would need a request of its own when it runs empty.
+func (f *fetcher) partitionsToCheck(d demand) (retried, others []*partition) {
+	isNeeded := false
 	for _, p := range f.inputs.partitions {
 		isOld := p.checked.round < d.ends.round || p.checked.wall < d.ends.wall
 		switch {
 		case !p.goalSince.IsZero():
 			if p.isHolding && !time.Now().Before(p.retryAt) { // it may have lost records that were not synced, and then end earlier
-				asked = append(asked, p)
+				retried = append(retried, p)
 			}
-		case p.failure != nil && !time.Now().Before(p.retryAt):
-			asked = append(asked, p)
-			hasFailed = true
-		case p.failure == nil && p.first == nil && d.needsEnds && isOld:
-			asked = append(asked, p)
+		case p.failure == nil:
+			others = append(others, p)
+			isNeeded = isNeeded || d.needsEnds && p.first == nil && isOld
+		case !time.Now().Before(p.retryAt):
+			retried = append(retried, p)
 		}
 	}
+	if !isNeeded {
+		others = nil
+	}
+	return retried, others
+}
+
+// fetchEnds gives goals to the partitions that need them.
+func (f *fetcher) fetchEnds(ctx context.Context, d demand) (err error) {
+	retried, others := f.partitionsToCheck(d)
+	asked := append(retried, others...)
 	if len(asked) == 0 {
 		return nil
 	}
 
-	// An engine knows the end of a partition that is offline. A cluster fails the whole request for one, and takes its time.
+	// An engine knows the end of a partition that is offline. A cluster fails the whole request for one, and only after a long time. So
+	// there the first request has a limit, and the next leaves such partitions out.
 	at := stamp{f.inputs.round, f.wall()}
-	var ends stream.Offsets
-	var err error
-	if hasFailed || !f.isRemote {
+	limited, cancel := ctx, func() {}
+	if len(retried) > 0 || !f.isRemote {
 		asked, err = f.withoutOffline(ctx, asked)
+	} else {
+		limited, cancel = context.WithTimeoutCause(ctx, patience, stream.ErrTimeout)
 	}
+	defer cancel()
+	var ends stream.Offsets
 	if err == nil && len(asked) > 0 {
-		ends, err = f.admin.EndOffsets(ctx, namesOf(asked)...)
+		ends, err = f.admin.EndOffsets(limited, namesOf(asked)...)
+	}
+	if err != nil && limited.Err() != nil {
+		err = context.Cause(limited)
 	}
 	if err != nil && (ctx.Err() != nil || !isOutage(err)) {
 		return err
@@ -223,7 +244,7 @@ func (f *fetcher) checkGoals() (hasReached bool) {
 		if p.goalSince.IsZero() {
 			continue
 		}
-		if p.fetched < p.goalOffset {
+		if p.fetched < p.goalOffset && p.first == nil {
 			f.updateFetched(p)
 		}
 		if p.fetched >= p.goalOffset {
@@ -252,7 +273,7 @@ func (f *fetcher) pollWait(d demand) time.Duration {
 		wait = min(wait, sweepInterval)
 	}
 	for _, p := range f.inputs.partitions {
-		if !p.goalSince.IsZero() {
+		if !p.goalSince.IsZero() && p.first == nil {
 			wait = min(wait, max(time.Since(p.goalSince), firstWait), longestCheck)
 		} else if p.failure != nil {
 			wait = min(wait, longestCheck)
@@ -267,12 +288,17 @@ func (f *fetcher) poll(ctx context.Context, wait time.Duration) (int, error) {
 	if !f.wasFull && f.inputs.earliest() == nil { // behind a backlog, larger transactions are cheaper
 		f.urgeCommit()
 	}
+	limit := inputPoll
+	isTight := f.inputs.bytes > inputBytes
+	if isTight {
+		limit = min(max(f.share()/f.recordSize, 1), inputPoll)
+	}
 	var polled []stream.Record
 	err := f.waker.during(ctx, func(ctx context.Context) (err error) {
-		polled, err = pollFor(ctx, f.consumer, inputPoll, wait)
+		polled, err = pollFor(ctx, f.consumer, limit, wait)
 		return err
 	})
-	f.wasFull = len(polled) == inputPoll
+	f.wasFull = false
 	if err != nil {
 		return 0, f.outlive(ctx, err)
 	}
@@ -280,10 +306,31 @@ func (f *fetcher) poll(ctx context.Context, wait time.Duration) (int, error) {
 		return 0, nil
 	}
 
+	if isTight && f.isRemote { // each record would keep a whole response in memory
+		for i := range polled {
+			cloneContent(&polled[i])
+		}
+	}
+	before := f.inputs.bytes
+	if err := f.add(polled); err != nil {
+		return 0, err
+	}
+	added := f.inputs.bytes - before
+	f.recordSize = added / len(polled)
 	f.hasRead = true
+	if f.wasFull = len(polled) == limit || added >= pollBytes/2; f.wasFull {
+		f.fullAt = time.Now()
+	}
+	return len(polled), nil
+}
+
+// share is a partition's part of inputBytes.
+func (f *fetcher) share() int { return inputBytes / len(f.inputs.partitions) }
+
+// add lets the records of a poll wait in their partitions.
+func (f *fetcher) add(polled []stream.Record) error {
 	f.inputs.round++
 	wall := f.wall()
-	now := time.Now()
 	records := make([]record, len(polled))
 	var p *partition
 	for i := range polled {
@@ -291,17 +338,18 @@ func (f *fetcher) poll(ctx context.Context, wait time.Duration) (int, error) {
 		if tp := (stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}); p == nil || p.tp != tp {
 			p = f.inputs.byName[tp]
 			p.failure = nil
-			if !p.goalSince.IsZero() {
-				p.goalSince = now
-			}
 		}
-		if r.Offset < p.fetched {
-			return 0, fmt.Errorf("%s has gone back from offset %d to %d: %w", p.tp, p.fetched, r.Offset, stream.ErrOffsetOutOfRange)
+		switch {
+		case r.Offset < p.position.Offset:
+			return fmt.Errorf("%w: %s has lost records that were handled, and has others from offset %d on; the next call of Run "+
+				"goes on at offset %d, without the records between", ErrPosition, p.tp, r.Offset, p.position.Offset)
+		case r.Offset < p.fetched:
+			return fmt.Errorf("%s has gone back from offset %d to %d: %w", p.tp, p.fetched, r.Offset, stream.ErrOffsetOutOfRange)
 		}
 		records[i] = record{Record: r, partition: p, round: f.inputs.round}
 		f.inputs.add(&records[i], wall)
 	}
-	return len(polled), nil
+	return nil
 }
 
 // outlive returns nil if the term can go on after an error of a poll.
@@ -325,7 +373,7 @@ func (f *fetcher) outlive(ctx context.Context, err error) error {
 // pauseFullPartitions stops the partitions that are ahead of the others from filling the memory. It pauses only when it must, since a
 // cluster's consumer then drops what it has fetched.
 func (f *fetcher) pauseFullPartitions() {
-	share := inputBytes / len(f.inputs.partitions)
+	share := f.share()
 	for _, p := range f.inputs.partitions {
 		switch {
 		case !p.isPaused && p.bytes > share && f.inputs.bytes > inputBytes:
@@ -347,7 +395,9 @@ func (f *fetcher) noteHolding() {
 			since, reason = p.failingSince, p.failure.Error()
 			f.clockStartsWatching()
 		}
-		p.isHolding = p.first == nil && (p.failure != nil || !since.IsZero() && time.Since(since) >= patience)
+		// While polls are full, a partition may only be waiting for its turn.
+		isOverdue := !since.IsZero() && time.Since(since) >= patience && (p.isHolding || time.Since(f.fullAt) >= patience)
+		p.isHolding = p.first == nil && (p.failure != nil || isOverdue)
 		if !p.isHolding {
 			p.isReported = false
 			continue
@@ -393,5 +443,5 @@ func (f *fetcher) sweep() {
 	if hasMoved {
 		f.noteWork()
 	}
-	f.hasRead = len(empty) < len(f.inputs.partitions) && f.inputs.earliest() != nil
+	f.hasRead = f.inputs.earliest() != nil
 }

@@ -19,8 +19,8 @@ var errStale = errors.New("the cache is out of date")
 
 func stale(reason string) error { return fmt.Errorf("%w: %s", errStale, reason) }
 
-// maxBuilds is how often a cache is built from nothing before a wrong result counts as damage. The first build may have lost a
-// race with the removal of tombstones.
+// maxBuilds is how often an owner builds its cache from nothing before a wrong result counts as damage. The first build may have lost a
+// race with the removal of tombstones. So may each build of a standby, since the owner goes on writing.
 const maxBuilds = 2
 
 // load brings the cache up to the end of the state topic.
@@ -65,7 +65,7 @@ func (r *run) withFollower(ctx context.Context, read func(*follower) error) erro
 		}
 
 		r.closeFollower()
-		if f.isBuilding {
+		if f.isBuilding && r.IsOwner() {
 			r.failedBuilds++
 		}
 		if r.failedBuilds >= maxBuilds {

@@ -135,8 +135,12 @@ func (in *inputs) take(wall int64) {
 	in.bytes -= r.size()
 
 	p.first = r.next
+	r.next = nil // a record of the same poll may wait for long, and would keep all later ones in memory
 	if p.first == nil {
 		p.last = nil
+		if !p.goalSince.IsZero() {
+			p.goalSince = time.Now() // only now is it waited for
+		}
 		heap.Pop(&in.waiting)
 		in.countEmpty(p)
 		return

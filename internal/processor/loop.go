@@ -18,11 +18,11 @@ const (
 
 // loopState is what only the loop uses.
 type loopState struct {
-	// hasFeedback says that a handler has produced to one of the inputs, and that no end has been fetched since that was committed.
-	// floor is the first round after the last such commit.
-	hasFeedback bool
-	floor       int64
-	lastFired   listing
+	// feedback is the first batch in which a handler has produced to one of the inputs, since ends were last fetched after such a commit.
+	// It is nil if there is none. floor is the first round after that last commit.
+	feedback  *batch
+	floor     int64
+	lastFired listing
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
@@ -70,7 +70,7 @@ func (t *term) runLoop() error {
 
 // satisfy fetches for a demand. Ends count only if they cover what the handlers have sent to their own inputs.
 func (t *term) satisfy(ctx context.Context, f *fetcher, need demand) error {
-	if need.needsEnds && t.loop.hasFeedback {
+	if need.needsEnds && t.loop.feedback != nil {
 		t.mu.Lock()
 		b := t.newestBatch()
 		t.mu.Unlock()
@@ -79,7 +79,7 @@ func (t *term) satisfy(ctx context.Context, f *fetcher, need demand) error {
 		}
 		t.inputs.round++
 		t.loop.floor = t.inputs.round
-		t.loop.hasFeedback = false
+		t.loop.feedback = nil
 		if t.inputs.whole.round >= t.loop.floor { // each partition has a record waiting
 			return nil
 		}
@@ -129,7 +129,7 @@ func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 		return t.demandEnds(round), nil
 	}
 
-	isWhole := t.inputs.whole.round >= max(round, t.loop.floor) && !t.loop.hasFeedback
+	isWhole := t.inputs.whole.round >= max(round, t.loop.floor) && t.loop.feedback == nil
 	reach := t.clock.Closed
 	if isWhole || sabotage.On(sabotage.ClockNotHeld) {
 		reach = max(reach, t.reach(head, wall))
@@ -148,6 +148,10 @@ func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 		t.clock.closeThrough(reach)
 	}
 
+	// Keys may expire late while the clock is held. With feedback that would be for a whole backlog, so there they wait for one batch.
+	if t.loop.feedback != nil && t.loop.feedback != t.open {
+		nextCall = first
+	}
 	switch {
 	case head != nil && nextCall.at <= head.countsAt: // the clock is held, and that must come first
 		return t.demandEnds(round), nil
@@ -202,12 +206,13 @@ func (t *term) planWake(need *demand) error {
 
 func (t *term) handleRecord(ctx context.Context, r *record) error {
 	t.clock.Now = max(t.clock.Now, r.countsAt)
-	isDone, err := t.attempt(ctx, r, t.clock.Now)
+	dead := t.open.dead
+	isDone, err := t.attempt(ctx, r, t.clock.Now, t.clock.Closed)
 	if !isDone {
 		return err
 	}
 	wall := t.wall()
-	if r.fault == nil { // bad input does not keep the last windows open
+	if t.open.dead == dead { // bad input does not keep the last windows open
 		t.clock.noteRecord(wall)
 	}
 	t.inputs.take(wall)

@@ -21,10 +21,12 @@ type owner struct {
 	election *election
 	producer stream.Producer
 
-	watching int64  // see clock
+	watching int64  // see clock; 0: it begins with the next term
 	stuck    *stuck // nil: no handler has failed
 	// batchLimit is the number of calls in the next term's first batch. After a refused record it is low, to find the call that made it.
 	batchLimit int
+	// defersUpdates gives the loop of the next term a head start, or updates that are refused again and again would starve the input.
+	defersUpdates bool
 
 	// owesCheckpoint asks for a commit without any work. That announces a new owner, and shows when a failure has passed.
 	owesCheckpoint bool
@@ -94,9 +96,8 @@ func (o *owner) conclude(t *term, cause error) error {
 	o.batchLimit = maxBatchCalls
 
 	b := t.failed
+	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && t.clock.hasInputs
 	switch {
-	case isPermanent(cause) && b == nil:
-		return cause
 	case b == nil && errors.Is(cause, errNewPartitions):
 	case b == nil:
 		return cause
@@ -108,7 +109,8 @@ func (o *owner) conclude(t *term, cause error) error {
 		o.batchLimit = max(b.calls/4, 1)
 	case b.isRefused && b.subject != nil:
 		o.noteRefusal(b)
-	case b.isRefused && b.hasUpdates: // its caller has got the error
+	case b.isRefused && b.hasUpdates:
+		o.logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
 	case isPermanent(b.err):
 		return b.err
 	default:
@@ -124,6 +126,7 @@ func (o *owner) noteFailedCommit(err error) {
 	o.failedCommits++
 	o.resumeAt = time.Now().Add(commitBackoff.After(o.failedCommits))
 	o.owesCheckpoint = true
+	o.watching = 0 // producers may have had the same failure
 	o.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
 	o.publish(func(s *status) { s.failure = err })
 }

@@ -44,18 +44,14 @@ func (r *record) decode(wall int64) {
 		return
 	}
 
-	arrival := millisOf(r.Timestamp)
-	own := arrival
-	if !at.IsZero() {
-		own = millisOf(at)
-	}
+	own, arrival := millisOf(at), millisOf(r.Timestamp)
 	switch {
 	case own > wall+maxAhead.Milliseconds():
 		r.fault = fmt.Errorf("its time, %s, is over an hour after the wall clock, %s", formatTime(own), formatTime(wall))
 	case own > arrival+maxAhead.Milliseconds():
 		r.fault = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", formatTime(own), formatTime(arrival))
 	default:
-		r.countsAt = min(own, arrival)
+		r.countsAt = min(own, arrival, wall) // a producer whose clock is fast has both wrong
 	}
 }
 

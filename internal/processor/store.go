@@ -29,15 +29,20 @@ type store struct {
 	run   *run
 	cache cache.Cache // nil: it is closed
 	mark  mark        // the last one that was stored
+	// wasUnreadable says that a read of these files has failed before. A second failure counts as damage.
+	wasUnreadable bool
 }
 
 // open makes the cache usable for a topic. If it cannot say what it holds of that topic, it is emptied.
 func (s *store) open(topicID string) error {
 	if s.cache != nil && s.cache.Context().Err() != nil {
 		cause := context.Cause(s.cache.Context())
-		if errors.Is(cause, cache.ErrDamaged) {
+		isUnreadable := errors.Is(cause, cache.ErrUnreadable)
+		if errors.Is(cause, cache.ErrDamaged) || isUnreadable && s.wasUnreadable {
+			s.wasUnreadable = false
 			return s.rebuild(topicID, cause)
 		}
+		s.wasUnreadable = s.wasUnreadable || isUnreadable
 		s.close()
 	}
 

@@ -24,11 +24,10 @@ var (
 // The loop runs on the goroutine of Run, each Update on its caller's, and the committer on one of its own.
 type term struct {
 	*owner
-	ctx     context.Context
-	end     context.CancelCauseFunc
-	lookups *lookups               // nil if there are none
-	looked  cache.Cache            // their cache
-	reader  client.ProcessorReader // of the inputs
+	ctx    context.Context
+	end    context.CancelCauseFunc
+	looked cache.Cache            // of the lookups; nil if there are none
+	reader client.ProcessorReader // of the inputs
 
 	// turn is held by the loop or an Update, also while that waits for room in a batch. So they get their turns in order.
 	turn chans.Mutex
@@ -75,7 +74,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 	}
 	last := o.store.mark.Checkpoint
 	t := &term{
-		owner: o, lookups: o.run.lookups, turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1),
+		owner: o, turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1),
 		work: newWorkspace(o.store.cache, last.Digest), inputs: newInputs(partitions), open: newBatch(o.batchLimit), checkpoint: last,
 		windows: map[string]*windowKind{}, hasWork: make(chan struct{}, 1), isUrged: make(chan struct{}, 1), knownTopics: map[string]bool{},
 		scratch: make([]byte, 0, 1024),
@@ -120,16 +119,23 @@ func (t *term) serve() error {
 	var helpers sync.WaitGroup
 	defer func() { // also if a handler ends the goroutine
 		t.end(errExited)
-		t.publish(func(s *status) { s.term = nil })
 		defer time.AfterFunc(stopTimeout, giveUp).Stop()
 		helpers.Wait()
+		t.publish(func(s *status) { s.term = nil })
 	}()
 	helpers.Go(func() { t.commitAll(committing) })
 	helpers.Go(t.endAtChanges)
+	helpers.Go(t.admitUpdates)
 
-	t.publish(func(s *status) { s.term = t })
 	t.end(t.runLoop())
 	return context.Cause(t.ctx)
+}
+
+func (t *term) admitUpdates() {
+	if t.defersUpdates {
+		chans.Sleep(t.ctx, 2*maxBatchAge)
+	}
+	t.publish(func(s *status) { s.term = t })
 }
 
 // endAtChanges ends the term when something has changed that it was built on.

@@ -107,7 +107,7 @@ func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate b
 	}
 	switch {
 	case isLate && !c.isInput: // there is no record that could be kept
-		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; a window that gets the results of others needs at least their Grace",
+		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; a window that gets the results of others must not close before them",
 			ErrLate, describe(form.KindWindow, w.Name), key, formatTime(millisOf(at))))
 	case isLate && c.lateFor == "":
 		c.lateFor = describe(form.KindWindow, w.Name)
@@ -127,7 +127,7 @@ func (c *Call) addToWindows(w Window, key string, at, latestClosed int64, update
 		if entry, ok := c.Reading.entry(stateKey); ok {
 			values = append(values, entry.Value)
 		}
-		if !c.putWindow(w, stateKey, end, values, update) {
+		if !c.putWindow(stateKey, end, values, update) {
 			break
 		}
 	}
@@ -141,11 +141,11 @@ func (c *Call) addToSession(w Window, key string, at, latestClosed int64, update
 	var values [][]byte
 	nearby := cache.Span{From: form.WindowKey(w.Name, key, form.None), To: form.WindowKey(w.Name, key, end), IsBackward: true}
 	c.Reading.eachEntry(nearby, func(stateKey string, session form.Entry) bool {
-		if session.End <= at {
+		if session.Due <= at {
 			return false
 		}
 		start = min(start, startOf(stateKey))
-		end = max(end, session.End)
+		end = max(end, session.Due)
 		keys = append(keys, stateKey)
 		values = append(values, session.Value)
 		return true
@@ -161,7 +161,7 @@ func (c *Call) addToSession(w Window, key string, at, latestClosed int64, update
 			c.delete(stateKey)
 		}
 	}
-	c.putWindow(w, merged, end, values, update)
+	c.putWindow(merged, end, values, update)
 	return false
 }
 
@@ -172,15 +172,26 @@ func startOf(stateKey string) int64 {
 }
 
 // putWindow reports whether the call goes on.
-func (c *Call) putWindow(w Window, stateKey string, end int64, old [][]byte, update Updater) bool {
+func (c *Call) putWindow(stateKey string, end int64, old [][]byte, update Updater) bool {
 	if c.Reading.err != nil {
 		return false
 	}
 	value, ok := update(old)
 	if ok {
-		c.put(stateKey, form.Entry{Due: end + w.Grace.Milliseconds(), End: end, Value: value})
+		c.put(stateKey, form.Entry{Due: end, Value: value})
 	}
 	return c.Reading.err == nil
+}
+
+// DeleteWindows deletes the open windows of a key.
+func (c *Call) DeleteWindows(name, key string) {
+	if !c.Reading.canUse(form.KindWindow, name) {
+		return
+	}
+	c.Reading.eachEntry(cache.Prefixed(form.Key(form.KindWindow, name, form.Escape(key)+form.Separator)), func(stateKey string, _ form.Entry) bool {
+		c.delete(stateKey)
+		return true
+	})
 }
 
 // EachWindow visits the open windows of some keys, by key and start, until visit returns false. An empty To is no bound.
@@ -196,7 +207,7 @@ func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
 // describeEntry returns a stored window. rest is that of form.SplitKey.
 func (w Window) describeEntry(rest string, e form.Entry) Due {
 	key, start, _ := form.SplitWindowKey(rest)
-	due := Due{Key: key, Start: timeOf(start), End: timeOf(e.End), Value: e.Value}
+	due := Due{Key: key, Start: timeOf(start), End: timeOf(e.Due), Value: e.Value}
 	if w.Location != nil {
 		due.Start, due.End = due.Start.In(w.Location), due.End.In(w.Location)
 	}

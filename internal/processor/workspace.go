@@ -137,17 +137,18 @@ func (w *workspace) assume(key string, value []byte) *slot {
 }
 
 func (w *workspace) newSlot(key string, value []byte) *slot {
-	if w.bytes >= w.evictAt {
-		w.evict()
-	}
+	w.evictIfFull()
 	s := &slot{key: key, value: value}
 	w.slots[key] = s
 	w.bytes += sizeOf(key, value)
 	return s
 }
 
-// evict drops the slots that are not hot, and random others if those are not enough.
-func (w *workspace) evict() {
+// evictIfFull drops the slots that are not hot, and random others if those are not enough.
+func (w *workspace) evictIfFull() {
+	if w.bytes < w.evictAt {
+		return
+	}
 	const goal = slotBytes * 3 / 4
 	drop := func(isDropped func(s *slot) bool) {
 		for key, s := range w.slots {
@@ -247,6 +248,7 @@ func (w *workspace) seal() []cache.Pair {
 	w.batch++
 	clear(w.orders[:])
 	w.begin()
+	w.evictIfFull() // values can grow without a new slot
 	return changes
 }
 

@@ -45,7 +45,7 @@ func TestNumberSorts(t *testing.T) {
 // No record of a state topic makes a parser panic, and what a parser accepts is encoded as it was meant.
 func FuzzStoredForm(f *testing.F) {
 	window := form.WindowKey("hourly", "ann\x00", -5)
-	f.Add(window, form.Entry{Due: 7, Listed: 3, End: 5, Value: []byte("1")}.Encode())
+	f.Add(window, form.Entry{Due: 7, Listed: 3, Value: []byte("1")}.Encode())
 	f.Add(form.ListingKey(window, 3), form.Entry{Due: form.Never}.Encode())
 	f.Add(form.ListingKey(form.Key(form.KindTable, "seen", "1"), 3), form.Empty().Encode())
 	f.Add(form.ShapeKey("hourly"), form.Shape{Closed: 5, Text: "Gap 1 ms"}.Encode())

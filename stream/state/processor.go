@@ -67,8 +67,8 @@ func (c *Config) Validate() error {
 
 // Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
 //
-// View, Update, Wait, Erase and Input.Send wait for Run, and all but the last also while the state loads. Once Run has returned, they
-// return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil context
+// View, Update, Wait and Erase wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
+// they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil context
 // counts as context.Background.
 type Processor struct{ inner *processor.Processor }
 
@@ -100,8 +100,8 @@ func New(c stream.Client, config Config) (*Processor, error) {
 func (p *Processor) Run(ctx context.Context) error { return p.inner.Run(usercode.OrBackground(ctx)) }
 
 // View calls fn with the state at one committed instant, and returns fn's error or the first one of its reads. It sees the effect of each
-// Update and Wait that has returned nil on this instance. Views run side by side, and a slow one holds up nothing. If the cache fails
-// meanwhile, fn runs again.
+// Update and Wait that has returned nil on this instance. Views run side by side, and a slow one holds up only Erase. If the
+// cache fails meanwhile, fn runs again. Other errors: stream.ErrDiskFull if there is no room for the cache.
 func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 	if fn == nil {
 		return errNilFunction
@@ -115,7 +115,7 @@ func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 //
 // After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit,
 // or the instance loses the log then. Other errors: ErrNotOwner; the first one of the Tx; stream.ErrDiskFull; that of a record which its
-// topic refuses, or of the fifth commit that has failed.
+// topic refuses; that of the commit, once five in a row have failed.
 func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx *Tx) error) error {
 	if fn == nil {
 		return errNilFunction
@@ -131,8 +131,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	return p.inner.Wait(usercode.OrBackground(ctx), receipt)
 }
 
-// Erase deletes some keys from all tables, windows and timers, together with the keys that have them as their first parts: see Key. It
-// then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there. Standbys
+// Erase deletes some keys from all tables, windows and timers, and all longer keys that Key has made of them and further parts.
+// It then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there. Standbys
 // do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's keys for one call.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see

@@ -254,7 +254,6 @@ func TestErase(t *testing.T) {
 		r.config.Dir = filepath.Join(dir, "standby")
 		standby := r.start(program)
 		for range 3 {
-			time.Sleep(2 * time.Minute) // the caches write their files
 			owner.mustUpdate(func(tx *state.Tx) {
 				notes.Put(tx, "ann", secret())
 				notes.Put(tx, state.Key("ann", "x"), secret())
@@ -262,8 +261,8 @@ func TestErase(t *testing.T) {
 				window.Add(tx, "ann", tx.Now(), func(s *string) { *s = secret() })
 				alarm.Set(tx, "ann", epoch.Add(day), secret())
 			})
+			time.Sleep(2 * time.Minute) // the caches write their files
 		}
-		time.Sleep(time.Second)
 		kit.Eq(r, "the log and both caches have a value", filesWith(r, dir, secrets[len(secrets)-1][4:20]) >= 3, true)
 
 		kit.Is(r, standby.Erase(r.Context(), "ann"), state.ErrNotOwner)

@@ -345,3 +345,25 @@ func TestReplacedOwner(t *testing.T) {
 		r.wantOut()
 	})
 }
+
+// Updates that are refused again and again do not starve the input.
+func TestRefusedUpdatesLeaveRoom(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		p := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error {
+				time.Sleep(10 * time.Millisecond)
+				return addToSum(ctx, tx, e)
+			})
+		})
+		r.settle()
+		r.sendMany(50, 1)
+		together(2, func(int) {
+			for range 10 {
+				if err := p.update(func(tx *state.Tx) { tx.Produce(stream.Record{Topic: "missing"}) }); !errors.Is(err, stream.ErrUnknownTopic) {
+					r.Errorf("Update has returned %v", err)
+				}
+			}
+		})
+		p.wantSums("k0:50")
+	})
+}

@@ -202,3 +202,25 @@ func TestValues(t *testing.T) {
 		})
 	})
 }
+
+// With a Dir, values that grow under the same keys do not stay in memory.
+func TestGrowingValuesLeaveMemory(t *testing.T) {
+	kit.LongOnly(t, "writes hundreds of megabytes")
+	inBubble(t, false, func(r *rig) {
+		r.eng = kit.Must(stream.Open(r.TempDir(), nil))(r)
+		r.Cleanup(func() { _ = r.eng.Close() })
+		r.client = r.eng
+		r.config.Dir = r.TempDir()
+		texts := state.Table[string]{Name: "texts", Codec: stream.StringCodec()}
+		p := r.start(func(*state.Processor) {})
+		before := kit.LiveHeap()
+		for _, size := range []int{1, 500_000} {
+			for i := range 600 {
+				p.mustUpdate(func(tx *state.Tx) { texts.Put(tx, fmt.Sprint(i), strings.Repeat("x", size)) })
+			}
+		}
+		if grown := kit.LiveHeap() - before; grown > 150<<20 {
+			r.Fatalf("the heap has grown by %d MiB", grown>>20)
+		}
+	})
+}

@@ -14,8 +14,8 @@ import (
 // Input is a topic whose committed records a processor handles, from the oldest on. Run creates it if it is missing.
 type Input[V any] struct {
 	Topic string
-	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp. So it is too if
-	// the result is zero. A record whose time is over an hour after its Timestamp, or after the wall clock, is a dead letter.
+	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp, which also
+	// replaces a zero result. A record whose time is over an hour after its Timestamp, or after the wall clock, is a dead letter.
 	Time func(value V) time.Time
 	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter.
 	Codec stream.Codec[V]

@@ -3,6 +3,7 @@ package state_test
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -142,5 +143,92 @@ func TestInterceptors(t *testing.T) {
 		p.stop()
 		r.start(summing).wantSums("a:1")
 		r.wantOut("tagged output")
+	})
+}
+
+// fill gives each partition of the events so many records of about size bytes, which are spread over yesterday's first hour.
+func (r *rig) fill(size int, counts ...int) {
+	streamtest.CreateTopic(r, r.eng, "events", len(counts))
+	producer := kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(r)
+	padding := []stream.Header{{Key: "padding", Value: make([]byte, size)}}
+	for partition, count := range counts {
+		for i := range count {
+			e := eventRecord("a", 1, yesterday.Add(time.Hour*time.Duration(i)/time.Duration(count)))
+			e.Topic = "events"
+			e.Partition = int32(partition)
+			e.Headers = padding
+			producer.Produce(r.Context(), &e, nil)
+		}
+	}
+	kit.Check(r, producer.Close(r.Context()))
+}
+
+// Backlogs stay merged by time behind a slow handler: a partition that waits for its turn does not count as held up.
+func TestSlowHandlerKeepsTheOrder(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.fill(0, 2500, 6500, 2500)
+		var last time.Time
+		r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, _ *state.Tx, e record) error {
+				if e.Time.Before(last.Truncate(time.Millisecond)) {
+					return stream.Reject(fmt.Errorf("%v comes after %v", e.Time, last))
+				}
+				if last = e.Time; e.Offset%1000 == 999 {
+					time.Sleep(3 * time.Second)
+				}
+				return nil
+			})
+		})
+		r.settle()
+		kit.Eq(r, "records out of order", r.metrics().Dead, 0)
+	})
+}
+
+// The records that wait for other partitions take bounded memory: behind one record of today, and with hundreds of backlogs.
+func TestBacklogsTakeBoundedMemory(t *testing.T) {
+	kit.LongOnly(t, "holds hundreds of megabytes")
+	for _, counts := range [][]int{{100_000, 250_000}, slices.Repeat([]int{1500}, 250)} {
+		inBubble(t, false, func(r *rig) {
+			r.fill(1000, counts...)
+			streamtest.Produce(r, r.eng, "a-quiet-one", "{}")
+			before := kit.LiveHeap()
+			most := int64(0)
+			handled := 0
+			measure := func(ctxType, *state.Tx, record) error {
+				if handled++; handled%50_000 == 1 {
+					most = max(most, kit.LiveHeap()-before)
+				}
+				return nil
+			}
+			r.start(func(p *state.Processor) {
+				state.Input[event]{Topic: "a-quiet-one"}.Handle(p, measure)
+				events.Handle(p, measure)
+			})
+			r.settle()
+			if most > 150<<20 {
+				r.Fatalf("%d partitions have taken %d MiB", len(counts), most>>20)
+			}
+		})
+	}
+}
+
+// Keys expire during a replay in which each record feeds an input.
+func TestKeysExpireWithFeedback(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		seen := state.Table[bool]{Name: "seen", Keep: time.Minute}
+		r.fill(0, 400)
+		isFirstKept := false
+		r.start(func(p *state.Processor) {
+			state.Input[event]{Topic: "again", Time: events.Time}.Handle(p, func(ctxType, *state.Tx, record) error { return nil })
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				time.Sleep(10 * time.Millisecond)
+				seen.Put(tx, fmt.Sprint(e.Offset), true)
+				_, isFirstKept = seen.Get(tx, "0")
+				state.Output[event]{Topic: "again"}.Produce(tx, "", e.Value)
+				return nil
+			})
+		})
+		r.settle()
+		kit.Eq(r, "the last record finds the first key", isFirstKept, false)
 	})
 }

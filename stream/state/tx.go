@@ -33,8 +33,8 @@ type Tx struct{ call *processor.Call }
 
 func (tx *Tx) reading() *processor.Reading { return &tx.call.Reading }
 
-// Now returns the processor's clock, in UTC (Kafka's stream time). In Update it is the wall clock. So it is in a processor without inputs,
-// and before the first record.
+// Now returns the processor's clock, in UTC (Kafka's stream time). It returns the wall clock instead in Update, in a
+// processor without inputs, and before the first record.
 func (tx *Tx) Now() time.Time { return tx.call.Now() }
 
 // Produce adds a record to the call's output, such as that of job.Kind.Record. It neither keeps nor changes r. Its Acks and Sequence do

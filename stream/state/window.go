@@ -55,8 +55,8 @@ func (w Window[V]) inner() processor.Window {
 // value. Add returns the result for the oldest of them.
 //
 // isLate says that a window that contains the time has closed. The record is then counted as late, and copied to the topic <Name>.late.
-// Outside the handler of an Input, the call fails with ErrLate instead. A time is late for sessions if it is less than Gap from no open one,
-// and a session of its own would have closed.
+// Outside the handler of an Input, the call fails with ErrLate instead. For sessions, a time is late if it joins no open session, and a
+// session of its own would have closed by now.
 func (w Window[V]) Add(tx *Tx, key string, at time.Time, update func(value *V)) (result V, isLate bool) {
 	if update == nil {
 		tx.reading().Fail(errNilFunction)
@@ -92,6 +92,9 @@ func (w Window[V]) merge(r *processor.Reading, key string, all [][]byte) (merged
 	return merged, true
 }
 
+// Delete removes all open windows of a key. Their handler is not called.
+func (w Window[V]) Delete(tx *Tx, key string) { tx.call.DeleteWindows(w.Name, key) }
+
 // Get returns the oldest open window of a key that contains a time, and whether there is one.
 func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], ok bool) {
 	only := Range{From: key, To: key + "\x00"}
@@ -104,7 +107,7 @@ func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], 
 	return window, ok
 }
 
-// Scan yields the open windows of a range of keys, by key and start. Under(key) is the range for one key.
+// Scan yields the open windows of a range of keys, by key and start. For the windows of one key, pass Under with its parts.
 func (w Window[V]) Scan(r Reader, keys Range) iter.Seq[Windowed[V]] {
 	return func(yield func(Windowed[V]) bool) {
 		r.reading().EachWindow(w.inner(), keys.span(), func(open processor.Due) bool {

@@ -258,16 +258,7 @@ func TestDowntimeMakesNothingLate(t *testing.T) {
 func TestBacklogsAreMerged(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		minutes := state.Window[int64]{Name: "minutes", Size: time.Minute}
-		streamtest.CreateTopic(r, r.eng, "events", 4) // the last stays empty
-		producer := kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(r)
-		for partition, count := range []int{60, 9000, 3000} {
-			for i := range count {
-				e := eventRecord("a", 1, yesterday.Add(time.Hour*time.Duration(i)/time.Duration(count)))
-				e.Topic, e.Partition = "events", int32(partition)
-				producer.Produce(r.Context(), &e, nil)
-			}
-		}
-		kit.Check(r, producer.Close(r.Context()))
+		r.fill(0, 60, 9000, 3000, 0)
 		r.start(windowing(minutes))
 		r.settle()
 		closed := r.read("out")
@@ -390,5 +381,93 @@ func TestInvalidWindows(t *testing.T) {
 			kit.Says(r, p.update(func(tx *state.Tx) { w.Add(tx, "k", epoch, func(*int64) {}) }), stream.ErrInvalidConfig, mistake)
 			kit.Says(r, r.start(func(p *state.Processor) { w.Handle(p, nil) }).wait(), stream.ErrInvalidConfig, mistake)
 		}
+	})
+}
+
+// After a deploy that lowers Grace, the windows that are overdue close in their order, so an hour can still add to its day.
+func TestDeployLowersGrace(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		program := func(grace time.Duration) func(p *state.Processor) {
+			hours := state.Window[int64]{Name: "hours", Size: time.Hour, Grace: grace}
+			shifts := state.Window[int64]{Name: "shifts", Size: 2 * time.Hour, Grace: grace}
+			return func(p *state.Processor) {
+				events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+					hours.Add(tx, e.Key, e.Time, func(n *int64) { *n += e.Value.N })
+					return nil
+				})
+				hours.Handle(p, func(_ ctxType, tx *state.Tx, w sum) error {
+					shifts.Add(tx, w.Key, w.Start, func(n *int64) { *n += w.Value })
+					return nil
+				})
+				shifts.Handle(p, printWindow)
+			}
+		}
+		p := r.start(program(2 * time.Hour))
+		r.sendAt("a", 1, atMinute(10))
+		r.sendAt("a", 2, atMinute(70))
+		r.sendAt("a", 4, atMinute(150))
+		r.settle()
+		p.stop()
+		r.start(program(5 * time.Minute))
+		r.settle()
+		r.wantOut("a 00:00-02:00 3")
+	})
+}
+
+// Delete removes the windows of one key, so it is the way past one whose handler cannot succeed.
+func TestDeleteWindows(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(func(p *state.Processor) { hourly.Handle(p, printWindow) })
+		p.mustUpdate(func(tx *state.Tx) {
+			state.Window[string]{Name: "hourly", Size: time.Hour}.Add(tx, "a", epoch, func(s *string) { *s = "text" })
+			hourly.Add(tx, state.Key("a", "b"), epoch, func(n *int64) { *n++ })
+		})
+		time.Sleep(2 * time.Hour)
+		kit.Is(r, r.metrics().StuckErr, state.ErrUndecodable)
+		p.mustUpdate(func(tx *state.Tx) { hourly.Delete(tx, "a") })
+		r.settle()
+		r.wantOut("a\x00b 00:00-01:00 1")
+	})
+}
+
+// A producer whose clock is fast makes no other record late, and records that are rejected keep no window open.
+func TestWrongProducers(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				if e.Key == "bad" {
+					return stream.Reject(nil)
+				}
+				hourly.Add(tx, e.Key, e.Time, func(n *int64) { *n += e.Value.N })
+				return nil
+			})
+			hourly.Handle(p, printWindow)
+		})
+		time.Sleep(30 * time.Minute)
+		fast := eventRecord("fast", 1, time.Time{})
+		fast.Timestamp = time.Now().Add(59 * time.Minute)
+		streamtest.ProduceRecords(r, r.eng, "events", fast)
+		r.send("a", 2)
+		for range 80 {
+			time.Sleep(30 * time.Second)
+			r.sendAt("bad", 0, epoch)
+		}
+		r.wantOut("a 00:00-01:00 2")
+	})
+}
+
+// A full disk is no idle time: producers get Idle to send what they have kept.
+func TestFullDiskClosesNoWindow(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(windowing(hourly))
+		r.sendAt("a", 1, epoch)
+		time.Sleep(55 * time.Minute)
+		lift := streamtest.FillDisk(r, r.eng)
+		time.Sleep(15 * time.Minute)
+		lift()
+		time.Sleep(30 * time.Second)
+		r.sendAt("a", 2, epoch.Add(56*time.Minute))
+		time.Sleep(time.Hour)
+		r.wantOut("a 00:00-01:00 3")
 	})
 }

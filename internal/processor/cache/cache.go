@@ -10,11 +10,13 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/guard"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -25,6 +27,8 @@ var (
 	ErrEnded = errors.New("the cache of the state is not usable")
 	// ErrDamaged means that the cache's files cannot be read, so they should be removed.
 	ErrDamaged = fmt.Errorf("%w: it is damaged", ErrEnded)
+	// ErrUnreadable means that a read has failed in a way that may pass.
+	ErrUnreadable = fmt.Errorf("%w: it cannot be read", ErrEnded)
 
 	errClosed = fmt.Errorf("%w: it is closed", ErrEnded)
 )
@@ -77,7 +81,9 @@ type pebbleCache struct {
 	compactions *guard.Scheduler
 	ctx         context.Context
 	end         context.CancelCauseFunc
-	flushed     time.Time // only Apply uses it
+	// flusher runs flushInterval after the first change that it has not covered. isDirty says that it is set.
+	flusher *time.Timer
+	isDirty atomic.Bool
 
 	// inUse is held for reading during each use of db, since pebble panics once it is closed.
 	inUse sync.RWMutex
@@ -87,11 +93,11 @@ type pebbleCache struct {
 	}
 }
 
-// Open opens the cache in a directory, or creates it. Errors: ErrDamaged; those of the file system.
+// Open opens the cache in a directory, or creates it. Errors: ErrDamaged; those of Failure.
 func Open(fsys vfs.FS, dir string) (_ Cache, err error) {
-	c := &pebbleCache{dir: dir, compactions: guard.NewScheduler(func() bool { return true }), flushed: time.Now()}
+	c := &pebbleCache{dir: dir, compactions: guard.NewScheduler(func() bool { return true })}
 	c.ctx, c.end = context.WithCancelCause(context.Background())
-	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(c.guard.Err()) }}
+	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(Failure(c.guard.Err())) }}
 	c.mu.snapshots = map[*snapshot]struct{}{}
 	defer func() {
 		if v := recover(); v != nil { // pebble.Open may panic on a damaged file
@@ -108,7 +114,7 @@ func Open(fsys vfs.FS, dir string) (_ Cache, err error) {
 		if err == nil {
 			_ = c.db.Close()
 		}
-		return nil, failure
+		return nil, Failure(failure)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
@@ -141,20 +147,27 @@ func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pe
 	return o
 }
 
-// fail ends the cache. The causes are only text, because their kinds would be mistaken for those of the log.
-func (c *pebbleCache) fail(cause error) {
+// Failure returns the error for a failure of the file system. It keeps no kind of the cause but a full disk, because the others would be
+// mistaken for those of the log.
+func Failure(cause error) error {
+	if vfs.IsNoSpace(cause) {
+		return fmt.Errorf("%w: %w: %v", ErrEnded, kafka.ErrDiskFull, cause)
+	}
+	return fmt.Errorf("%w: %v", ErrEnded, cause)
+}
+
+func (c *pebbleCache) fail(err error) {
 	c.compactions.Pause()
-	c.end(fmt.Errorf("%w: %v", ErrEnded, cause))
+	c.end(err)
 }
 
 // failReading ends the cache after an error that the guard has not caught, and returns the cause of the end.
 func (c *pebbleCache) failReading(cause error) error {
+	kind := ErrUnreadable
 	if pebble.IsCorruptionError(cause) || errors.Is(cause, fs.ErrNotExist) {
-		c.compactions.Pause()
-		c.end(fmt.Errorf("%w: %v", ErrDamaged, cause))
-	} else {
-		c.fail(cause)
+		kind = ErrDamaged
 	}
+	c.fail(fmt.Errorf("%w: %v", kind, cause))
 	return context.Cause(c.ctx)
 }
 
@@ -190,16 +203,17 @@ func (c *pebbleCache) Apply(changes []Pair) error {
 				return err
 			}
 		}
-		if err := batch.Commit(pebble.NoSync); err != nil {
-			return err
+		err := batch.Commit(pebble.NoSync)
+		if !c.isDirty.Swap(true) {
+			c.flusher = time.AfterFunc(flushInterval, c.flushInBackground)
 		}
-		if time.Since(c.flushed) < flushInterval {
-			return nil
-		}
-		c.flushed = time.Now()
-		_, err := c.db.AsyncFlush()
 		return err
 	})
+}
+
+func (c *pebbleCache) flushInBackground() {
+	c.isDirty.Store(false)
+	_ = c.use(c.flush) // an error ends the cache
 }
 
 // flush writes the memtables, unless the cache ends first.
@@ -217,13 +231,15 @@ func (c *pebbleCache) flush() error {
 
 func (c *pebbleCache) Close() {
 	_ = c.use(c.flush) // the log has what is lost
-	c.compactions.Pause()
-	c.end(errClosed)
+	c.fail(errClosed)
 
 	c.inUse.Lock()
 	defer c.inUse.Unlock()
 	if c.db == nil {
 		return
+	}
+	if c.flusher != nil {
+		c.flusher.Stop()
 	}
 	for s := range c.mu.snapshots { // inUse keeps all others from the map
 		_ = s.iterator.Close()

@@ -14,13 +14,11 @@ const (
 
 // Entry is the stored value of a table's key, a window or a timer.
 type Entry struct {
-	// Due is when the key expires, the window closes or the timer fires, or Never.
+	// Due is when the key expires, the window ends or the timer fires, or Never. A window's grace is not stored, so that it can change.
 	Due int64
 	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is put off keeps its
 	// listing until that time has come, which spares a busy key two records for each write.
 	Listed int64
-	// End is the end of a window.
-	End int64
 	// Value is the result of the application's codec.
 	Value []byte
 }
@@ -28,18 +26,17 @@ type Entry struct {
 // The first byte of an encoded entry.
 const (
 	plainEntry = 0 // the value follows
-	timedEntry = 1 // three varints come first
+	timedEntry = 1 // two varints come first
 )
 
 // Encode returns the entry in memory of its own.
 func (e Entry) Encode() []byte {
-	var room [1 + 3*binary.MaxVarintLen64]byte
+	var room [1 + 2*binary.MaxVarintLen64]byte
 	header := append(room[:0], plainEntry)
 	if e.Due != Never {
 		header[0] = timedEntry
 		header = binary.AppendVarint(header, e.Due)
 		header = binary.AppendVarint(header, e.Due-e.Listed)
-		header = binary.AppendVarint(header, e.End)
 	}
 	encoded := make([]byte, 0, len(header)+len(e.Value))
 	return append(append(encoded, header...), e.Value...)
@@ -57,7 +54,7 @@ func ParseEntry(encoded []byte) (Entry, error) {
 		return Entry{Due: Never, Listed: Never, Value: rest}, nil
 	}
 
-	var numbers [3]int64
+	var numbers [2]int64
 	for i := range numbers {
 		number, size := binary.Varint(rest)
 		if size <= 0 {
@@ -66,7 +63,7 @@ func ParseEntry(encoded []byte) (Entry, error) {
 		numbers[i] = number
 		rest = rest[size:]
 	}
-	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], End: numbers[2], Value: rest}, nil
+	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], Value: rest}, nil
 }
 
 // Shape is what the windows of one name have in common.
