@@ -70,13 +70,19 @@ func runDemo(ctx context.Context, c stream.Client, s *service, url string, print
 		stop(nil)
 		<-done
 	}()
+	fed := make(chan struct{})
 	go func() {
+		defer close(fed)
 		if err := feed(ctx, url); err != nil {
 			stop(err)
 		}
 	}()
 
 	if err := printLines(ctx, c, demoHours*len(customers), printer); err != nil {
+		return err
+	}
+	<-fed
+	if err := awaitLastEvent(ctx, c, s); err != nil {
 		return err
 	}
 	for _, customer := range customers {
@@ -89,6 +95,15 @@ func runDemo(ctx context.Context, c stream.Client, s *service, url string, print
 	m := c.Metrics().Processors["meter"]
 	printer.Printf("%d late events are in the topic meter.late, and %d unreadable ones in meter.dead", m.Late, m.Dead)
 	return nil
+}
+
+func awaitLastEvent(ctx context.Context, c stream.Client, s *service) error {
+	events := stream.TopicPartition{Topic: Events.Topic}
+	ends, err := c.Admin().EndOffsets(ctx, events)
+	if err != nil {
+		return err
+	}
+	return s.meter.Wait(ctx, stream.Receipt{Topic: events.Topic, Offset: ends[events].Offset - 1})
 }
 
 func feed(ctx context.Context, url string) error {

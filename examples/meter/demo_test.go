@@ -15,8 +15,6 @@ func TestDemo(t *testing.T) {
 	}
 	got := regexp.MustCompile(`(?m)^\d\d:\d\d `).ReplaceAllString(out.String(), "")
 	got = strings.Replace(got, "bob is over the hour's quota\n", "", 3)
-	// The last hour closes before the event that closes it is counted, so the demo may read a total without that event.
-	got = strings.Replace(got, "bob has used 1936 in all", "bob has used 1941 in all", 1)
 	const want = `closed: ann has used 267, for 534 cents
 closed: bob has used 498, for 996 cents
 closed: cyd has used 427, for 854 cents

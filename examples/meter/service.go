@@ -30,7 +30,9 @@ func openService(ctx context.Context, c stream.Client, config state.Config, warn
 	if err != nil {
 		return nil, err
 	}
-	notices, err := job.Open(ctx, c, job.Config{Name: WarnOfQuota.Topic, Queue: stream.QueueConfig{DedupWindow: 24 * time.Hour}})
+	notices, err := job.Open(ctx, c, job.Config{
+		Name: WarnOfQuota.Topic, Queue: stream.QueueConfig{DedupWindow: 24 * time.Hour}, Logger: config.Logger,
+	})
 	if err != nil {
 		return nil, err
 	}
