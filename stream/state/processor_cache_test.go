@@ -122,7 +122,8 @@ func TestCacheOfAnotherHistory(t *testing.T) {
 			open(backup)
 			defer r.eng.Close()
 			lost := r.config.Dir
-			if r.config.Dir = ""; growth > 0 {
+			r.config.Dir = ""
+			if growth > 0 {
 				p = r.start(summing)
 				for range growth {
 					p.mustUpdate(increment)

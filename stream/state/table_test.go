@@ -49,7 +49,8 @@ func TestTableAsAModel(t *testing.T) {
 					_ = p.Update(r.Context(), func(_ ctxType, tx *state.Tx) error {
 						changed := maps.Clone(model)
 						for range random.IntN(20) {
-							if key := randomKey(); random.IntN(3) == 0 {
+							key := randomKey()
+							if random.IntN(3) == 0 {
 								sums.Delete(tx, key)
 								delete(changed, key)
 							} else {

@@ -53,7 +53,8 @@ func TestManyTimers(t *testing.T) {
 		fired := 0
 		p := r.start(func(p *state.Processor) {
 			alarm.Handle(p, func(_ ctxType, tx *state.Tx, due state.Due[string]) error {
-				if fired++; due.At.Before(last) {
+				fired++
+				if due.At.Before(last) {
 					r.Errorf("%v after %v", due.At, last)
 				}
 				last = due.At

@@ -173,7 +173,8 @@ func TestSlowHandlerKeepsTheOrder(t *testing.T) {
 				if e.Time.Before(last.Truncate(time.Millisecond)) {
 					return stream.Reject(fmt.Errorf("%v comes after %v", e.Time, last))
 				}
-				if last = e.Time; e.Offset%1000 == 999 {
+				last = e.Time
+				if e.Offset%1000 == 999 {
 					time.Sleep(3 * time.Second)
 				}
 				return nil
