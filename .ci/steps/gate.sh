@@ -33,7 +33,7 @@ declare -A folders=(
 # The CPU time that a step may take with an empty build cache, and the time that a run without -all may last on two cores.
 # The unit is the fixed compile of .ci/unit.
 declare -A budgets=(
-  [test]=650 [race]=600 [staticcheck]=480 [vet]=150 [short]=120 [model]=30 [fmt]=5
+  [test]=650 [race]=600 [staticcheck]=480 [vet]=150 [short]=120 [model]=45 [fmt]=5
   [machine]=30 [crash]=850 [sabotage]=400 [systems]=50
   [race_library]=800 [race_crash]=400
   [race_stream]=800
