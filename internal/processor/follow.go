@@ -211,7 +211,13 @@ func (f *follower) readToEnd(ctx context.Context, progress *progress) error {
 			}
 		}
 		progress.note(end - position)
-		r.publish(func(s *status) { s.stateLeft = end - position })
+		r.publish(func(s *status) {
+			s.stateLeft = end - position
+			if progress.isStalled {
+				s.failure = fmt.Errorf("its load does not get past offset %d of %s, which may be offline or behind an open transaction",
+					position, r.config.StateTopic())
+			}
+		})
 
 		count, err := f.poll(ctx, wait)
 		if err != nil {
@@ -332,11 +338,12 @@ type progress struct {
 	logger        *slog.Logger
 	began, logged time.Time
 	left          int64 // at the last line; -1: there was none
+	isStalled     bool  // left was the same at the last two lines
 }
 
 func newProgress(logger *slog.Logger, what string) *progress {
 	now := time.Now()
-	return &progress{logger.With("loading", what), now, now, -1}
+	return &progress{logger: logger.With("loading", what), began: now, logged: now, left: -1}
 }
 
 func (p *progress) note(left int64) {
@@ -344,7 +351,8 @@ func (p *progress) note(left int64) {
 		return
 	}
 	logger := p.logger.With("offsets_left", left, "elapsed", time.Since(p.began).Round(time.Second))
-	if left == p.left {
+	p.isStalled = left == p.left
+	if p.isStalled {
 		logger.Warn("processor's load does not advance; the topic may be offline or behind an open transaction")
 	} else {
 		logger.Info("processor is loading")
