@@ -85,7 +85,7 @@ func (i *interrupter) during(ctx context.Context, wait func(context.Context) err
 	defer i.mu.Unlock()
 	i.cancel = nil
 	i.isPending = false
-	if ctx.Err() == nil && errors.Is(err, context.Canceled) {
+	if ctx.Err() == nil && isAny(err, context.Canceled, context.DeadlineExceeded) { // the wait's own deadline may have come first
 		return nil
 	}
 	return err
