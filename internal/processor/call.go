@@ -35,6 +35,7 @@ type Call struct {
 	topics      []string // see batch
 	lateFor     string   // the first window that the record was late for
 	hasCopy     bool
+	hasSetTimer bool
 	isErasure   bool
 	isKept      bool
 }
@@ -129,6 +130,7 @@ func (c *Call) Put(name, key string, keep time.Duration, value []byte) {
 func (c *Call) Set(name, key string, at time.Time, value []byte) {
 	if c.canWrite(form.KindTimer, name, key) {
 		c.put(form.Key(form.KindTimer, name, key), form.Entry{Due: millisUpOf(at), Value: value})
+		c.hasSetTimer = true
 	}
 }
 

@@ -241,7 +241,11 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 		if !t.clock.hasInputs {
 			t.clock.Now = now
 		}
-		if t.agenda.earliestAdded < t.awaited {
+		delay := t.clock.delay()
+		if c.hasSetTimer {
+			t.clock.LastTimer = now
+		}
+		if t.agenda.earliestAdded < t.awaited || t.clock.delay() < delay {
 			t.awaited = form.None
 			t.waker.interrupt()
 		}

@@ -41,7 +41,16 @@ func (c *clock) byWall(wall int64) int64 {
 	case c.idle < 0 || wall < max(c.LastRecord, c.watching)+c.idle:
 		return form.None
 	}
-	return min(c.NowAtLastRecord+(wall-c.LastRecord), wall)
+	return wall - c.delay()
+}
+
+// delay is how far the clock stays behind the wall clock while it goes on by itself. That lets an import of old records pause. But a timer
+// that an Update has set is meant for the wall clock, and must not wait for as long as the last record once did.
+func (c *clock) delay() int64 {
+	if c.LastTimer > c.NowAtLastRecord {
+		return 0
+	}
+	return max(c.LastRecord-c.NowAtLastRecord, 0)
 }
 
 // wallWhen returns the first wall time for which byWall reaches a time. It may be form.Never.
@@ -52,7 +61,7 @@ func (c *clock) wallWhen(at int64) int64 {
 	case c.idle < 0:
 		return form.Never
 	}
-	return max(max(c.LastRecord, c.watching)+c.idle, c.LastRecord+(at-c.NowAtLastRecord), at)
+	return max(max(c.LastRecord, c.watching)+c.idle, at+c.delay())
 }
 
 // closeThrough notes that nothing is due any more up to a time.

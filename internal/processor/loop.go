@@ -212,7 +212,8 @@ func (t *term) handleRecord(ctx context.Context, r *record) error {
 		return err
 	}
 	wall := t.wall()
-	if t.open.dead == dead { // bad input does not keep the last windows open
+	// Neither bad input nor a device with a slow clock may keep the last windows open.
+	if t.open.dead == dead && r.countsAt >= t.clock.NowAtLastRecord {
 		t.clock.noteRecord(wall)
 	}
 	t.inputs.take(wall)

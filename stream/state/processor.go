@@ -28,7 +28,9 @@ type Config struct {
 	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory.
 	Dir string
 	// Idle is how long no record must have come before the clock goes on by itself; 0: 1 minute; negative: it never does. The clock
-	// then moves by the wall time since the last record, but not past the wall clock. After a start or an outage, Idle must pass again.
+	// then moves by the wall time since the last record, but not past the wall clock. It goes straight to the wall clock if an Update has
+	// set a timer since that record's time. Dead letters, and records that are older than an earlier one, do not count. After a start or
+	// an outage, Idle must pass again.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
 	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.

@@ -147,3 +147,38 @@ func TestIdleProcessorWritesNothing(t *testing.T) {
 		r.wantOut("a rings " + clockTime(epoch.Add(kit.Size(year/12, year))))
 	})
 }
+
+// A device whose clock is a day slow does not keep the timer of a silent one from firing.
+func TestOldRecordsDoNotStopTheClock(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(func(p *state.Processor) {
+			ringing(p)
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				alarm.Set(tx, e.Key, tx.Now().Add(10*time.Minute), "is silent")
+				return nil
+			})
+		})
+		r.send("good", 1)
+		for range 22 {
+			time.Sleep(30 * time.Second)
+			r.sendAt("slow", 1, time.Now().Add(-day))
+		}
+		r.wantOut("good is silent 00:10:00")
+	})
+}
+
+// A timer that an Update sets fires by the wall clock, although the last record has waited for hours. Until then, an import can pause.
+func TestTimerOfAnUpdateAfterABacklog(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(func(p *state.Processor) {
+			ringing(p)
+			windowing(hourly)(p)
+		})
+		r.sendAt("a", 1, atMinute(0))
+		time.Sleep(30 * time.Minute)
+		r.sendAt("a", 2, atMinute(1))
+		p.mustUpdate(func(tx *state.Tx) { alarm.Set(tx, "a", tx.Now().Add(15*time.Minute), "rings") })
+		time.Sleep(15*time.Minute + time.Second)
+		r.wantOut("a 00:00-01:00 3", "a rings 00:45:00")
+	})
+}

@@ -45,9 +45,11 @@ type Clock struct {
 	Now int64 `json:"now"`
 	// Closed is the time up to which all that was due has fired. It stays behind Now while a partition holds it.
 	Closed int64 `json:"closed"`
-	// LastRecord is the wall time at which the last record was handled, and NowAtLastRecord what Now was then.
+	// LastRecord is the wall time at which the last record was handled that was not older than all before, and NowAtLastRecord what Now was then.
 	LastRecord      int64 `json:"last_record"`
 	NowAtLastRecord int64 `json:"now_at_last_record"`
+	// LastTimer is the wall time at which an Update has last set a timer, or 0.
+	LastTimer int64 `json:"last_timer,omitzero"`
 }
 
 // Digest sums up all keys and values apart from the checkpoint, whatever their order. A cache with the same digest has the same state.
