@@ -67,10 +67,12 @@ func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, om
 	c := t.beginCall(now, closed)
 	defer c.end()
 	t.watch.enter(s)
-	defer t.watch.leave(t.owner)
+	defer t.watch.leave(t.Processor)
 	defer func() {
 		if v := recover(); v != nil {
-			t.logger.Error("a handler has panicked", "on", s.String(), "panic", v, "stack", string(debug.Stack()))
+			if t.stuckOn(s) == nil {
+				t.logger.Error("a handler has panicked", "on", s.String(), "panic", v, "stack", string(debug.Stack()))
+			}
 			err = c.outcome(fmt.Errorf("panic: %v", v))
 		}
 	}()
@@ -82,6 +84,7 @@ func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, om
 	if c.lateFor != "" && !sabotage.On(sabotage.LateNotCopied) {
 		c.addCopy(t.config.lateTopic(), s, "it is late for "+c.lateFor, omitsContent)
 		t.open.late++
+		t.logger.Warn("a record is late", "record", s.String(), "for", c.lateFor, "topic", t.config.lateTopic())
 	}
 	c.keep(s)
 	return nil

@@ -29,6 +29,7 @@ type Call struct {
 	now     int64
 	closed  int64 // windows that close by then are late
 	isInput bool
+	closing *dueEntry // the window that the call is for, or nil
 
 	output      []stream.Record
 	outputBytes int

@@ -58,8 +58,11 @@ func (p *Processor) await(ctx context.Context, isReady func(s *status) bool) err
 			return ended
 		}
 		changed := p.mu.changed.Next()
+		isRunning := p.mu.run != nil
 		p.mu.Unlock()
-		if err := chans.Await(ctx, changed); err != nil {
+		if err := chans.Await(ctx, changed); err != nil && !isRunning {
+			return fmt.Errorf("processor %s is waiting for a call of Run: %w", p.config.Name, err)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -230,6 +233,10 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	}
 	c := t.beginCall(now, closed)
 	defer c.end()
+	t.watch.start(t.Processor)
+	defer t.watch.stop()
+	t.watch.enter(anUpdate{})
+	defer t.watch.leave(t.Processor)
 
 	u.result = c.outcome(fn(t.markAsCall(ctx), c))
 	if errors.Is(c.Reading.err, cache.ErrEnded) {
@@ -311,5 +318,9 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 	}); err != nil {
 		return stream.Receipt{}, err
 	}
-	return sender.ProduceSync(ctx, r)
+	receipt, err := sender.ProduceSync(ctx, r)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		err = fmt.Errorf("%w; Run creates only the topics of inputs that have a call of Handle", err)
+	}
+	return receipt, err
 }

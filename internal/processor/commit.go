@@ -170,6 +170,9 @@ func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error)
 	abortErr := txn.Abort(ctx)
 	b.outcome = client.AfterAbort(b.outcome, abortErr)
 	b.isRefused = b.outcome == stream.TxnAborted && isRefusal(err)
+	if b.isRefused && errors.Is(err, stream.ErrUnknownTopic) {
+		err = fmt.Errorf("%w; Tx.Produce needs a topic that exists", err)
+	}
 	b.hasLostProducer = stream.IsFatal(err) || abortErr != nil && b.outcome != stream.TxnCommitted
 	if b.hasLostProducer && abortErr != nil {
 		err = fmt.Errorf("%w; the abort has failed too: %w", err, abortErr)

@@ -91,6 +91,8 @@ func (d *dueEntry) remove(c *Call) {
 		return
 	}
 
+	c.closing = d
+
 	// The names that fire before this one have had their turn, even without an open window. One that opened now would close after this
 	// one, and could not add to it.
 	closesAt := d.end + d.handler.window.Grace.Milliseconds()

@@ -35,7 +35,8 @@ func (r *Reading) Fail(err error) {
 
 // FailDecoding notes the error of a codec. noun and name say where the value is from.
 func (r *Reading) FailDecoding(noun, name, key string, err error) {
-	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w", ErrUndecodable, noun, kafka.Printable(name), key, err))
+	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; deploy a type that fits it, or replace or delete the value",
+		ErrUndecodable, noun, kafka.Printable(name), key, err))
 }
 
 // FailIfDecodingPanics must be deferred. It is FailDecoding for a codec that panics.

@@ -2,8 +2,7 @@ package processor
 
 import (
 	"context"
-	"errors"
-	"sync"
+	"fmt"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -41,7 +40,7 @@ type recordPlace struct {
 	offset int64
 }
 
-func recordPlaceOf(s subject) recordPlace {
+func recordPlaceOf(s fmt.Stringer) recordPlace {
 	if r, ok := s.(*record); ok {
 		return recordPlace{r.partition.tp, r.Offset}
 	}
@@ -145,54 +144,4 @@ func (o *owner) publishStuck() {
 		report = stuckReport{st.name, st.record, st.since, st.cause}
 	}
 	o.publish(func(s *status) { s.stuck = report })
-}
-
-// slowCall is how long a handler runs before it counts as stuck.
-const slowCall = time.Minute
-
-var errSlowCall = errors.New("its handler has not returned for a minute")
-
-// watchdog reports a handler that does not return. It times whole turns of the loop, which end after a slow call.
-type watchdog struct {
-	timer *time.Timer
-	mu    sync.Mutex
-	// subject is that of the running handler, or nil.
-	subject    subject
-	isReported bool
-}
-
-func (w *watchdog) start(p *Processor) {
-	if w.timer != nil {
-		w.timer.Reset(slowCall)
-		return
-	}
-	w.timer = time.AfterFunc(slowCall, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if w.subject == nil {
-			return
-		}
-		report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
-		w.isReported = true
-		p.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
-		p.publish(func(s *status) { s.stuck = report })
-	})
-}
-
-func (w *watchdog) stop() { w.timer.Stop() }
-
-func (w *watchdog) enter(s subject) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.subject = s
-}
-
-func (w *watchdog) leave(o *owner) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.subject = nil
-	if w.isReported {
-		w.isReported = false
-		o.publishStuck()
-	}
 }

@@ -94,6 +94,13 @@ func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate b
 	if k == nil {
 		return false
 	}
+	if from := c.closing; from != nil && millisOf(at) < from.end && w.Grace < from.handler.window.Grace {
+		// Otherwise all would go well until the last window of a day, whose total would be wrong by then.
+		c.Reading.Fail(Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
+			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.handler.name), from.handler.window.Grace))
+		return false
+	}
+
 	// A window is open if its end is after this.
 	latestClosed := c.latestClosed(k)
 	if c.closed != form.None {
@@ -107,7 +114,7 @@ func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate b
 	}
 	switch {
 	case isLate && !c.isInput: // there is no record that could be kept
-		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; a window that gets the results of others must not close before them",
+		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to go on without it, return stream.Reject(tx.Err())",
 			ErrLate, describe(form.KindWindow, w.Name), key, formatTime(millisOf(at))))
 	case isLate && c.lateFor == "":
 		c.lateFor = describe(form.KindWindow, w.Name)

@@ -367,3 +367,21 @@ func TestRefusedUpdatesLeaveRoom(t *testing.T) {
 		p.wantSums("k0:50")
 	})
 }
+
+// A wait that cannot end says why: Run was not called, or an Update waits for itself.
+func TestWaitsThatCannotEnd(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		nothing := func(ctxType, *state.Tx) error { return nil }
+		limited := func() context.Context {
+			ctx, cancel := context.WithTimeout(r.Context(), 2*time.Minute)
+			r.Cleanup(cancel)
+			return ctx
+		}
+		kit.Says(r, kit.Must(state.New(r.eng, r.config))(r).Update(limited(), nothing), context.DeadlineExceeded, "waiting for a call of Run")
+
+		p := r.start(summing)
+		kit.Is(r, p.Update(r.Context(), func(ctxType, *state.Tx) error { return p.Update(limited(), nothing) }), context.DeadlineExceeded)
+		kit.Contains(r, r.log.String(), `on="an Update"`, "waits for itself")
+		kit.Eq(r, "stuck", r.metrics().Stuck, "")
+	})
+}

@@ -128,8 +128,8 @@ func (w Window[V]) decode(r *processor.Reading, due processor.Due) (Windowed[V],
 // Handle says what to do when a window closes. With a nil fn it is only deleted. Call Handle before Run, once for a name. Windows of a
 // name without a call of Handle are kept until it has one.
 //
-// Of the windows that close at one time, shorter ones come first, so fn can add hours to days. Those of one Size come in the order of their
-// calls of Handle.
+// Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
+// one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
 	p.inner.HandleWindow(w.inner(), func(ctx context.Context, c *processor.Call, due processor.Due) error {
 		if fn == nil {

@@ -471,3 +471,30 @@ func TestFullDiskClosesNoWindow(t *testing.T) {
 		r.wantOut("a 00:00-01:00 3")
 	})
 }
+
+// A window that would close before those that add to it is refused at their first result, when a deploy can still mend that.
+func TestLongerWindowNeedsTheGrace(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		program := func(grace time.Duration) func(p *state.Processor) {
+			shifts := state.Window[int64]{Name: "shifts", Size: 2 * time.Hour, Grace: grace}
+			return func(p *state.Processor) {
+				hourly.Handle(p, func(_ ctxType, tx *state.Tx, w sum) error {
+					shifts.Add(tx, w.Key, w.Start, func(n *int64) { *n += w.Value })
+					return nil
+				})
+				shifts.Handle(p, printWindow)
+			}
+		}
+		p := r.start(program(0))
+		p.mustUpdate(func(tx *state.Tx) {
+			hourly.Add(tx, "a", epoch, func(n *int64) { *n = 1 })
+			hourly.Add(tx, "a", epoch.Add(time.Hour), func(n *int64) { *n = 2 })
+		})
+		time.Sleep(3 * time.Hour)
+		kit.Says(r, r.metrics().StuckErr, stream.ErrInvalidConfig, "window shifts gets the results of window hourly")
+		p.stop()
+		r.start(program(hourly.Grace))
+		r.settle()
+		r.wantOut("a 00:00-02:00 3")
+	})
+}

@@ -1,0 +1,73 @@
+package processor
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// slowCall is how long a call runs before it counts as stuck.
+const slowCall = time.Minute
+
+var errSlowCall = errors.New("its function has not returned for a minute; one that calls Update or Wait with another context waits for itself")
+
+// anUpdate stands for the subject of an Update.
+type anUpdate struct{}
+
+func (anUpdate) String() string { return "an Update" }
+
+// watchdog reports a call that does not return. It times each hold of term.turn, which ends after a slow call.
+type watchdog struct {
+	timer *time.Timer
+	mu    sync.Mutex
+	// subject is that of the running call, or nil.
+	subject fmt.Stringer
+	// replaced is what the status has shown before the report, or nil if there is no report.
+	replaced *stuckReport
+}
+
+func (w *watchdog) start(p *Processor) {
+	if w.timer == nil {
+		w.timer = time.AfterFunc(slowCall, func() { w.report(p) })
+	} else {
+		w.timer.Reset(slowCall)
+	}
+}
+
+func (w *watchdog) stop() { w.timer.Stop() }
+
+func (w *watchdog) report(p *Processor) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.subject == nil || w.replaced != nil {
+		return
+	}
+	report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
+	p.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
+	p.publish(func(s *status) {
+		w.replaced = new(s.stuck)
+		s.stuck = report
+	})
+}
+
+func (w *watchdog) enter(subject fmt.Stringer) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.subject = subject
+}
+
+func (w *watchdog) leave(p *Processor) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.subject = nil
+	if w.replaced == nil {
+		return
+	}
+	p.publish(func(s *status) {
+		if s.stuck.cause == errSlowCall {
+			s.stuck = *w.replaced
+		}
+	})
+	w.replaced = nil
+}
