@@ -62,6 +62,8 @@ func isFaultOfState(err error) bool {
 	return isAny(err, ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) && !sabotage.On(sabotage.InputBlamed)
 }
 
+var errPanic = errors.New("panic")
+
 // callHandler keeps the call's changes if it returns nil.
 func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, omitsContent bool) (err error) {
 	c := t.beginCall(now, closed)
@@ -70,10 +72,10 @@ func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, om
 	defer t.watch.leave(t.Processor)
 	defer func() {
 		if v := recover(); v != nil {
-			if t.stuckOn(s) == nil {
+			if past := t.stuckOn(s); past == nil || !errors.Is(past.cause, errPanic) {
 				t.logger.Error("a handler has panicked", "on", s.String(), "panic", v, "stack", string(debug.Stack()))
 			}
-			err = c.outcome(fmt.Errorf("panic: %v", v))
+			err = c.outcome(fmt.Errorf("%w: %v", errPanic, v))
 		}
 	}()
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -75,7 +76,11 @@ func (p *Processor) View(ctx context.Context, fn func(*Reading) error) error {
 	}
 	for {
 		v := &view{}
-		if err := p.awaitLoaded(ctx, func(s *status) bool { return v.open(p.mu.run, s) }); err != nil {
+		committed := int64(math.MaxInt64) // before the call
+		if err := p.awaitLoaded(ctx, func(s *status) bool {
+			committed = min(committed, s.committed)
+			return s.checkpoint.Number >= committed && v.open(p.mu.run, s)
+		}); err != nil {
 			return err
 		}
 		err := v.read(fn)
@@ -257,7 +262,9 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 			t.waker.interrupt()
 		}
 	}
-	u.batch = t.newestBatch()
+	if u.batch = t.newestBatch(); u.batch == t.open {
+		t.callers.arrive()
+	}
 	return u, nil
 }
 

@@ -44,7 +44,7 @@ type batch struct {
 	offsets    stream.Offsets
 	checkpoint form.Checkpoint
 
-	done            chan struct{} // closed when the fields below are set, and views see a committed batch
+	done            chan struct{} // closed when the fields below are set
 	outcome         stream.TxnOutcome
 	err             error // nil for a batch that was dropped because of the one before
 	isRefused       bool  // a record of one of its calls will never be accepted
@@ -66,6 +66,7 @@ func (t *term) commitAll(ctx context.Context) {
 	limit := t.batchLimit
 	for isLast := false; !isLast; {
 		isLast = !t.awaitWork()
+		t.callers.gather()
 		limit = min(2*limit, maxBatchCalls)
 		b, err := t.seal(limit, isLast)
 		if b != nil {
@@ -113,6 +114,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	}
 	t.checkpoint = b.checkpoint
 	t.sealed, t.open = b, newBatch(limit)
+	t.callers.noteSeal()
 	close(b.sealed)
 	return b, nil
 }
@@ -128,25 +130,32 @@ func (t *term) dropOpenBatch() {
 
 // commit runs a batch's transaction, and gives the cache its changes. After an error, the term must end.
 func (t *term) commit(ctx context.Context, b *batch) error {
-	defer func() {
-		b.changes, b.output = nil, nil
-		close(b.done)
-	}()
-	sortPairs(b.changes) // the cache takes them faster then
+	changes := b.changes
+	sortPairs(changes) // the cache takes them faster then
 	offset, err := t.transact(ctx, b)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
 		t.failed = b
 		t.end(err) // before the callers wake up, and look for the next term
+		t.releaseCallers(b)
 		return err
 	}
 
+	// The callers go on while the cache takes the changes. A view waits for that.
 	t.hasCommitted = true
 	t.publish(func(s *status) {
+		s.committed = b.checkpoint.Number
 		s.fired += b.fired
 		s.failure = nil
 	})
-	return t.store.advance(b.changes, offset, b.checkpoint)
+	t.releaseCallers(b)
+	return t.store.advance(changes, offset, b.checkpoint)
+}
+
+func (t *term) releaseCallers(b *batch) {
+	b.changes, b.output = nil, nil
+	t.callers.noteOutcome()
+	close(b.done)
 }
 
 // transact sets the batch's outcome, and returns the offset of its checkpoint.

@@ -17,7 +17,7 @@
 //
 //   - A cache that has a mark holds exactly the state at the mark's checkpoint. Views read only such a cache, and only once the log
 //     is known to have that checkpoint or a successor.
-//   - The cache gets a batch after its commit, and the batch's callers return after that.
+//   - The cache gets a batch after its commit, and before the next is sealed. A view waits for the batches that were committed before it.
 //   - At most one batch is sealed and not applied. The workspace keeps the changes of that one and of the open one.
 //   - An entry with a due time has exactly one listing, at that time or earlier.
 //   - The clock's Closed passes a time only when each partition has a later record waiting, or has been read up to an end that

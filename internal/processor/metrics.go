@@ -109,9 +109,15 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 			return client.Settlement{}, err
 		}
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return client.Settlement{Checkpoint: p.mu.checkpoint.Number, Fired: p.mu.fired}, nil
+	var settled client.Settlement
+	err := p.await(ctx, func(s *status) bool {
+		settled = client.Settlement{Checkpoint: s.checkpoint.Number, Fired: s.fired}
+		return s.checkpoint.Number >= s.committed
+	})
+	if err != nil {
+		err = fmt.Errorf("it has not applied its last commit: %v", err)
+	}
+	return settled, err
 }
 
 var errSomethingDue = errors.New("a window, a timer or a key's expiry is due")

@@ -49,6 +49,7 @@ type status struct {
 	lookups       cache.Cache // nil while they are loading, or if there are none
 	lookupsServed int64       // see lookups.ask
 	checkpoint    form.Checkpoint
+	committed     int64 // the number of the checkpoint that state is about to reach, if that is higher
 	purged        int64 // the checkpoint's Erasures when the caches were last purged
 
 	isOwner, isStandby bool  // both are false while an election is open

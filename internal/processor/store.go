@@ -144,7 +144,10 @@ func (s *store) show() {
 
 // hide makes new views wait. Those that have begun keep their snapshots.
 func (s *store) hide() {
-	s.run.publish(func(shown *status) { shown.state = nil })
+	s.run.publish(func(shown *status) {
+		shown.state = nil
+		shown.committed = 0 // a cache is shown only when it has caught up
+	})
 }
 
 func (s *store) close() {

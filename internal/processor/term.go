@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gather"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -48,6 +49,7 @@ type term struct {
 	waker   interrupter   // of the loop
 	hasWork chan struct{} // tells the committer that the open batch has something to commit
 	isUrged chan struct{} // and that it should not wait for more
+	callers callers
 	loop    loopState
 	watch   watchdog
 
@@ -77,7 +79,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 		owner: o, turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1),
 		work: newWorkspace(o.store.cache, last.Digest), inputs: newInputs(partitions), open: newBatch(o.batchLimit), checkpoint: last,
 		windows: map[string]*windowKind{}, hasWork: make(chan struct{}, 1), isUrged: make(chan struct{}, 1), knownTopics: map[string]bool{},
-		scratch: make([]byte, 0, 1024),
+		scratch: make([]byte, 0, 1024), callers: callers{waiter: gather.NewWaiter()},
 	}
 	t.reader = client.ProcessorReader{Name: o.config.Name, Term: rand.Uint64() | 1}
 	if t.agenda, err = newAgenda(t.work, o.handlers.due); err != nil {

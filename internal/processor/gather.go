@@ -1,0 +1,47 @@
+package processor
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/gather"
+)
+
+// callers keeps the callers of Update in one transaction. Most come back at once, and would otherwise split into two groups that take turns.
+type callers struct {
+	waiter   gather.Waiter
+	arrived  atomic.Int64 // in the open batch
+	expected atomic.Int64 // for that batch
+
+	// Only the committer uses these.
+	sealed     int64
+	sealedAt   time.Time
+	commitTime time.Duration
+}
+
+// arrive counts a caller of the open batch.
+func (c *callers) arrive() {
+	if c.arrived.Add(1) == c.expected.Load() {
+		c.waiter.Wake()
+	}
+}
+
+func (c *callers) noteSeal() {
+	c.sealed = c.arrived.Swap(0)
+	c.sealedAt = time.Now()
+}
+
+// noteOutcome expects the callers of the sealed batch back, besides those that have come since.
+func (c *callers) noteOutcome() {
+	c.expected.Store(c.sealed + c.arrived.Load())
+	c.commitTime = time.Since(c.sealedAt)
+}
+
+// gather waits for the expected callers, as long as that pays.
+func (c *callers) gather() {
+	expected := c.expected.Load()
+	c.waiter.Wait(gather.Callers{
+		Expected: int(expected), Arrived: func() int { return int(c.arrived.Load()) }, SyncTime: min(c.commitTime, maxBatchAge),
+		Pending: func() bool { return c.arrived.Load() < expected }, MayStayAway: true,
+	})
+}
