@@ -64,9 +64,10 @@ type Cache interface {
 }
 
 const (
-	// memTableBytes bounds what a crash loses, and so how much the next start reads from the log.
-	memTableBytes = 8 << 20
-	maxMemTables  = 3
+	// memTableBytes bounds what a crash loses, and so how much the next start reads from the log. It is over twice the size that pebble
+	// reckons for a processor's largest usual batch, or each such batch would become a file of its own.
+	memTableBytes = 16 << 20
+	maxMemTables  = 2
 	// blockCacheBytes includes the memtables.
 	blockCacheBytes = 64 << 20
 	maxOpenFiles    = 256
