@@ -25,7 +25,7 @@ type Config struct {
 	Name string
 	// Dir is the directory of the cache, with which a start reads only what is new, and the state may be larger than the memory;
 	// "": the state is in memory (state.dir). The cache may be deleted while the processor is stopped. Processors with different names
-	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory.
+	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory, where it could be taken for data.
 	Dir string
 	// Idle is how long no record must have come before the clock goes on by itself; 0: 1 minute; negative: it never does. The clock
 	// then moves by the wall time since the last record, but not past the wall clock. It goes straight to the wall clock if an Update has
