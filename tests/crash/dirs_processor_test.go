@@ -34,7 +34,8 @@ var (
 
 // runOldProcessor adds each amount to all tables and windows of its key, and puts off the key's timer. What fires becomes a line.
 func runOldProcessor(t *testing.T, c stream.Client) (p *state.Processor, stop func()) {
-	config := state.Config{Name: "meter", Idle: -1, Topic: stream.TopicConfig{Partitions: 2}, Logger: slog.New(slog.DiscardHandler)}
+	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
+	config := state.Config{Name: "meter", Idle: -1, Topic: stream.TopicConfig{Partitions: 2}, Logger: logger}
 	p = kit.Must(state.New(c, config))(t)
 	windows := []state.Window[int]{
 		{Name: "tumbling", Size: 20 * time.Second, Grace: time.Second},
@@ -72,7 +73,11 @@ func runOldProcessor(t *testing.T, c stream.Client) (p *state.Processor, stop fu
 // sendOldAmount waits until some time after midnight, sends an amount, and waits until that is handled.
 func sendOldAmount(t *testing.T, p *state.Processor, at time.Duration, key string, amount int) {
 	time.Sleep(time.Until(time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC).Add(at)))
-	kit.Check(t, p.Wait(t.Context(), kit.Must(oldAmounts.Send(t.Context(), p, key, amount))(t)))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := p.Wait(ctx, kit.Must(oldAmounts.Send(ctx, p, key, amount))(t)); err != nil {
+		t.Fatalf("F15: the amount of key %q is not handled: %v", key, err)
+	}
 }
 
 // makeOldProcessorDir leaves a window closed, a timer and an expiry put off, a dead letter, and a record that is not handled yet.
