@@ -29,7 +29,7 @@ type Client interface {
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
 	// Admin returns the interface that manages topics and groups.
 	Admin() Admin
-	// Metrics returns a snapshot; see Engine.Metrics. On a cluster it covers this client's producers and queues, and
+	// Metrics returns a snapshot; see Engine.Metrics. On a cluster it covers this client's producers, queues and processors, and
 	// waits up to 2 s for the queues' backlogs.
 	Metrics() Metrics
 	// Close closes the client; see Engine.Close.

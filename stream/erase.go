@@ -71,7 +71,8 @@ func EraseKeys(ctx context.Context, c Client, topic string, keys ...[]byte) (inf
 // an engine, the causes of that error are min.compaction.lag.ms and a producer that still writes the key. The report is complete then.
 //
 // Other errors: ErrUnknownTopic; ErrInvalidConfig for a topic that is not compacted; ErrInvalidRecord for a nil key;
-// ErrInvalidTopic for the state topic of a processor; those of producing, polling and Engine.Compact. After any error, another call does the rest.
+// ErrInvalidTopic for the state topic of a processor; those of producing, polling and Engine.Compact. After any error, another call does
+// the rest.
 func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOptions) (report EraseReport, err error) {
 	ctx = usercode.OrBackground(ctx)
 	if slices.ContainsFunc(keys, func(key []byte) bool { return key == nil }) {

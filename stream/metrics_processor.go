@@ -27,8 +27,8 @@ type ProcessorMetrics struct {
 	// Late counts the late records, and Dead the dead letters, since the processor's first start.
 	Late, Dead int64
 
-	// Stuck names the record, window or timer whose handler has failed or the call that has not returned for a minute, or is "". No other is
-	// handled meanwhile. StuckSince is when that began, and StuckErr is the last error. Only the owner knows them.
+	// Stuck names the record, window or timer whose handler has failed or the call that has not returned for a minute, or is "". No other
+	// is handled meanwhile. StuckSince is when that began, and StuckErr is the last error. Only the owner knows them.
 	Stuck      string
 	StuckSince time.Time
 	StuckErr   error

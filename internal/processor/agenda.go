@@ -194,6 +194,17 @@ func (a *agenda) next(withWindows bool) (call, first listing, _ error) {
 	return call, first, err
 }
 
+// mayHaveTimers reports false if no timer that has a handler is set.
+func (a *agenda) mayHaveTimers() bool {
+	return slices.ContainsFunc(a.handled, func(l *list) bool {
+		if l.handler.kind != form.KindTimer {
+			return false
+		}
+		first, err := l.first(a.work)
+		return err != nil || first.at != form.Never
+	})
+}
+
 // findUnhandled returns the names without a handler that have something due by now, and when the next will have.
 func (a *agenda) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
 	next = form.Never

@@ -26,8 +26,8 @@ type subject interface {
 	place() []stream.Header
 }
 
-// attempt calls a subject's handler, or sets the subject aside. It reports false if the subject is stuck, or the term must end. now and closed
-// are those of the Call.
+// attempt calls a subject's handler, or sets the subject aside. It reports false if the subject is stuck, or the term must end. now and
+// closed are those of the Call.
 func (t *term) attempt(ctx context.Context, s subject, now, closed int64) (isDone bool, _ error) {
 	past := t.stuckOn(s)
 	omitsContent := past != nil && past.omitsContent

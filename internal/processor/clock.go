@@ -70,8 +70,13 @@ func (c *clock) closeThrough(at int64) {
 	c.Now = max(c.Now, at)
 }
 
-// noteRecord stops the clock from going on by itself.
-func (c *clock) noteRecord(wall int64) {
+// noteRecord stops the clock from going on by itself. A record that is older than an earlier one does not, or one device with a slow clock
+// would keep the last windows open.
+func (c *clock) noteRecord(countsAt, wall int64) {
+	if countsAt < c.Newest {
+		return
+	}
+	c.Newest = countsAt
 	c.LastRecord = wall
 	c.NowAtLastRecord = c.Now
 }

@@ -15,7 +15,8 @@ import (
 
 const (
 	inputPoll = 2000 // records
-	// inputBytes is how much may wait for the records of other partitions. Beyond that, each partition gets only its share of as much again.
+	// inputBytes is how much may wait for the records of other partitions. Beyond that, each partition gets only its share of as much
+	// again.
 	inputBytes = 32 << 20
 	// patience is how long the records of other partitions wait for one that is behind its end and yields nothing. Then they go on,
 	// and that partition holds only the clock. It is above the time after which an engine syncs a record.

@@ -7,7 +7,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/gather"
 )
 
-// callers keeps the callers of Update in one transaction. Most come back at once, and would otherwise split into two groups that take turns.
+// callers keeps the callers of Update in one transaction. Most come back at once, and would otherwise split into two groups that take
+// turns.
 type callers struct {
 	waiter   gather.Waiter
 	arrived  atomic.Int64 // in the open batch

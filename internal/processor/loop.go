@@ -100,6 +100,10 @@ func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 		return nil, err
 	}
 
+	if t.clock.LastTimer != 0 && !t.agenda.mayHaveTimers() {
+		t.clock.LastTimer = 0
+	}
+
 	began := t.wall()
 	t.clock.LastRecord = min(t.clock.LastRecord, began) // the wall clock may have been set back
 	t.clock.watching = min(t.clock.watching, began)
@@ -212,9 +216,8 @@ func (t *term) handleRecord(ctx context.Context, r *record) error {
 		return err
 	}
 	wall := t.wall()
-	// Neither bad input nor a device with a slow clock may keep the last windows open.
-	if t.open.dead == dead && r.countsAt >= t.clock.NowAtLastRecord {
-		t.clock.noteRecord(wall)
+	if t.open.dead == dead { // bad input does not keep the last windows open
+		t.clock.noteRecord(r.countsAt, wall)
 	}
 	t.inputs.take(wall)
 	return nil

@@ -10,7 +10,7 @@ import (
 // slowCall is how long a call runs before it counts as stuck.
 const slowCall = time.Minute
 
-var errSlowCall = errors.New("its function has not returned for a minute; one that calls Update or Wait with another context waits for itself")
+var errSlowCall = errors.New("its function has not returned for a minute; if it calls Update or Wait, it waits for itself")
 
 // anUpdate stands for the subject of an Update.
 type anUpdate struct{}

@@ -195,7 +195,8 @@ func (c *Call) DeleteWindows(name, key string) {
 	if !c.Reading.canUse(form.KindWindow, name) {
 		return
 	}
-	c.Reading.eachEntry(cache.Prefixed(form.Key(form.KindWindow, name, form.Escape(key)+form.Separator)), func(stateKey string, _ form.Entry) bool {
+	windows := cache.Prefixed(form.Key(form.KindWindow, name, form.Escape(key)+form.Separator))
+	c.Reading.eachEntry(windows, func(stateKey string, _ form.Entry) bool {
 		c.delete(stateKey)
 		return true
 	})

@@ -19,8 +19,8 @@
 // # Time
 //
 // A processor has one clock, which follows its records and never goes back. A record moves it to the earliest of its time, its
-// Timestamp and the wall clock, and partitions are merged by that. When no record comes, the clock goes on by itself: see [Config.Idle]. Windows close,
-// timers fire and keys expire in the order of their times, before the record that moves the clock past them. Times are whole
+// Timestamp and the wall clock, and partitions are merged by that. When no record comes, the clock goes on by itself: see [Config.Idle].
+// Windows close, timers fire and keys expire in the order of their times, before the record that moves the clock past them. Times are whole
 // milliseconds.
 //
 // # Where the state is

@@ -28,9 +28,9 @@ type Config struct {
 	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory, where it could be taken for data.
 	Dir string
 	// Idle is how long no record must have come before the clock goes on by itself; 0: 1 minute; negative: it never does. The clock
-	// then moves by the wall time since the last record, but not past the wall clock. It goes straight to the wall clock if an Update has
-	// set a timer since that record's time. Dead letters, and records that are older than an earlier one, do not count. After a start or
-	// an outage, Idle must pass again.
+	// then moves by the wall time since the last record, but not past the wall clock. It goes straight to the wall clock while timers
+	// are set, if an Update has set one since that record's time. Dead letters, and records that are older than an earlier one, do not
+	// count. After a start or an outage, Idle must pass again.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
 	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
@@ -70,8 +70,8 @@ func (c *Config) Validate() error {
 // Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
 //
 // View, Update, Wait and Erase wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
-// they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil context
-// counts as context.Background.
+// they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil
+// context counts as context.Background.
 type Processor struct{ inner *processor.Processor }
 
 // New returns a processor. Give it its handlers, and then call Run. Errors: stream.ErrInvalidConfig.
@@ -134,8 +134,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 }
 
 // Erase deletes some keys from all tables, windows and timers, and all longer keys that Key has made of them and further parts.
-// It then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there. Standbys
-// do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's keys for one call.
+// It then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there.
+// Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's keys for one call.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
 // docs/operating/erase.md.

@@ -262,7 +262,8 @@ func TestCallsInsideCalls(t *testing.T) {
 	})
 }
 
-// A stop commits what is done and no half of a call, even if a handler ends the goroutine. Callers then get Run's error, until it runs again.
+// A stop commits what is done and no half of a call, even if a handler ends the goroutine. Callers then get Run's error, until it runs
+// again.
 func TestStopAndRunAgain(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.send("a", 1)

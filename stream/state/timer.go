@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Timer has at most one timer for each key, which fires once when the processor's clock reaches its time. Use struct{} if it needs no value.
+// Timer has at most one timer for each key, which fires once when the processor's clock reaches its time. Use struct{} if it needs no
+// value.
 type Timer[V any] struct {
 	// Name has 1 to 255 bytes.
 	Name string

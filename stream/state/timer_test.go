@@ -178,7 +178,7 @@ func TestTimerOfAnUpdateAfterABacklog(t *testing.T) {
 		time.Sleep(30 * time.Minute)
 		r.sendAt("a", 2, atMinute(1))
 		r.settle()
-		p.mustUpdate(func(tx *state.Tx) { alarm.Set(tx, "a", tx.Now().Add(15*time.Minute), "rings") })
+		p.mustUpdate(func(tx *state.Tx) { alarm.Set(tx, "a", epoch.Add(45*time.Minute), "rings") })
 		time.Sleep(15*time.Minute + time.Second)
 		r.wantOut("a 00:00-01:00 3", "a rings 00:45:00")
 	})

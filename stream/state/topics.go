@@ -76,8 +76,8 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 	return d.handle(ctx, &Tx{c}, d.record)
 }
 
-// Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Processor.Wait takes the receipt. It works
-// on any instance; an empty key is none. A program that runs no processor uses a stream.Producer, and a handler an Output.
+// Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Processor.Wait takes the receipt. It
+// works on any instance; an empty key is none. A program that runs no processor uses a stream.Producer, and a handler an Output.
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {

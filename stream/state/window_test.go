@@ -91,7 +91,8 @@ func TestHoppingWindows(t *testing.T) {
 func TestSessions(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		visits := state.Window[string]{
-			Name: "visits", Gap: 10 * time.Minute, Grace: 30 * time.Minute, Merge: func(earlier, later string) string { return earlier + "+" + later },
+			Name: "visits", Gap: 10 * time.Minute, Grace: 30 * time.Minute,
+			Merge: func(earlier, later string) string { return earlier + "+" + later },
 		}
 		for _, minute := range []int{21, 5, 13, 2, 31, 80, 3, 45} {
 			r.sendAt("a", int64(minute), atMinute(minute))
@@ -496,5 +497,25 @@ func TestLongerWindowNeedsTheGrace(t *testing.T) {
 		r.start(program(hourly.Grace))
 		r.settle()
 		r.wantOut("a 00:00-02:00 3")
+	})
+}
+
+// A feed that has paused and goes on in order is late only until it has reached the clock, and a timer that is gone does not hurry that.
+func TestFeedResumesAfterAPause(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(func(p *state.Processor) {
+			ringing(p)
+			windowing(state.Window[int64]{Name: "minutes", Size: time.Minute})(p)
+		})
+		p.mustUpdate(func(tx *state.Tx) { alarm.Set(tx, "a", tx.Now().Add(time.Second), "rings") })
+		time.Sleep(time.Minute)
+		for i := range 60 {
+			r.sendAt("a", 1, yesterday.Add(time.Duration(i)*30*time.Second))
+			time.Sleep(30 * time.Second)
+			if i == 0 {
+				time.Sleep(10 * time.Minute)
+			}
+		}
+		kit.Eq(r, "late records", r.metrics().Late, 19)
 	})
 }

@@ -90,7 +90,8 @@ func testErase(t *testing.T, kafka *realkafka.Cluster) {
 	const topic = "_runnel_state.erased"
 	c := connect(t, kafka)
 	hasSecret := func() bool {
-		return slices.ContainsFunc(streamtest.ReadAll(t, c, topic), func(r stream.Record) bool { return bytes.Contains(r.Value, []byte("secret")) })
+		isSecret := func(r stream.Record) bool { return bytes.Contains(r.Value, []byte("secret")) }
+		return slices.ContainsFunc(streamtest.ReadAll(t, c, topic), isSecret)
 	}
 	p := newProcessor(t, c, state.Config{Name: "erased", Dir: t.TempDir()})
 	defer streamtest.Go(t, p.Run)()

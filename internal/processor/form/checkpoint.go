@@ -36,7 +36,7 @@ type Checkpoint struct {
 
 // Empty returns what stands for the checkpoint of a processor that has written none.
 func Empty() Checkpoint {
-	return Checkpoint{Format: Format, Clock: Clock{Now: None, Closed: None, LastRecord: None, NowAtLastRecord: None}}
+	return Checkpoint{Format: Format, Clock: Clock{Now: None, Closed: None, Newest: None, LastRecord: None, NowAtLastRecord: None}}
 }
 
 // Clock is a processor's time. A field that has no value yet is None.
@@ -45,10 +45,12 @@ type Clock struct {
 	Now int64 `json:"now"`
 	// Closed is the time up to which all that was due has fired. It stays behind Now while a partition holds it.
 	Closed int64 `json:"closed"`
-	// LastRecord is the wall time at which the last record was handled that was not older than all before, and NowAtLastRecord what Now was then.
+	// Newest is the latest time at which a record has counted. LastRecord is the wall time at which the last record with that time was
+	// handled, and NowAtLastRecord what Now was then.
+	Newest          int64 `json:"newest"`
 	LastRecord      int64 `json:"last_record"`
 	NowAtLastRecord int64 `json:"now_at_last_record"`
-	// LastTimer is the wall time at which an Update has last set a timer, or 0.
+	// LastTimer is the wall time at which an Update has last set a timer. It is 0 once no timer is left.
 	LastTimer int64 `json:"last_timer,omitzero"`
 }
 

@@ -209,7 +209,7 @@ func (c call) isInProcessor() bool {
 	frames := runtime.CallersFrames(c.stack[:])
 	for more := true; more; {
 		var f runtime.Frame
-		if f, more = frames.Next(); strings.HasPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.") {
+		if f, more = frames.Next(); strings.HasPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.(*term).") {
 			return true
 		}
 	}
