@@ -23,11 +23,12 @@ func sizeOf(key string, value []byte) int { return len(key) + len(value) + pairO
 
 // slot is the present value of a key.
 type slot struct {
-	key       string
-	value     []byte // nil: the key has none; it is replaced, and never changed
-	batch     int64  // the last one that changed it, or 0
-	wasAbsent bool   // before that batch
-	isHot     bool   // a call has read a value of the key, so it is not one that is only written once
+	key         string
+	value       []byte // nil: the key has none; it is replaced, and never changed
+	batch       int64  // the last one that changed it, or 0
+	wasAbsent   bool   // before that batch
+	isHot       bool   // a call has read a value of the key, so it is not one that is only written once
+	isCandidate bool   // it is in workspace.candidates
 }
 
 // workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, which
@@ -41,6 +42,8 @@ type workspace struct {
 	slots   map[string]*slot
 	bytes   int
 	evictAt int
+	// candidates has all slots that are not hot, so that an eviction need not look at the others.
+	candidates []*slot
 
 	batch        int64   // the number of the open one
 	changed      []*slot // by the open batch
@@ -57,8 +60,9 @@ type workspace struct {
 }
 
 type slotUndo struct {
-	slot   *slot
-	before slot
+	slot  *slot
+	value []byte
+	batch int64
 }
 
 // order has the changed keys of one kind. A key may be in it without having changed.
@@ -86,7 +90,9 @@ func (w *workspace) Get(key string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.isHot = s.value != nil
+	if s.value != nil {
+		s.isHot = true
+	}
 	return s.value, nil
 }
 
@@ -141,7 +147,16 @@ func (w *workspace) newSlot(key string, value []byte) *slot {
 	s := &slot{key: key, value: value}
 	w.slots[key] = s
 	w.bytes += sizeOf(key, value)
+	w.coolDown(s)
 	return s
+}
+
+func (w *workspace) coolDown(s *slot) {
+	s.isHot = false
+	if !s.isCandidate {
+		s.isCandidate = true
+		w.candidates = append(w.candidates, s)
+	}
 }
 
 // evictIfFull drops the slots that are not hot, and random others if those are not enough.
@@ -149,20 +164,29 @@ func (w *workspace) evictIfFull() {
 	if w.bytes < w.evictAt {
 		return
 	}
-	const goal = slotBytes * 3 / 4
-	drop := func(isDropped func(s *slot) bool) {
-		for key, s := range w.slots {
-			if isApplied := s.batch < w.batch-1; isApplied && isDropped(s) {
-				delete(w.slots, key)
-				w.bytes -= sizeOf(key, s.value)
-			}
+	w.candidates = slices.DeleteFunc(w.candidates, func(s *slot) bool {
+		s.isCandidate = !s.isHot && !w.evict(s)
+		return !s.isCandidate
+	})
+	for _, s := range w.slots {
+		if w.bytes <= slotBytes*3/4 {
+			break
+		}
+		if !s.isCandidate {
+			w.evict(s)
 		}
 	}
-	drop(func(s *slot) bool { return !s.isHot || s.value == nil })
-	if w.bytes > goal {
-		drop(func(*slot) bool { return w.bytes > goal })
-	}
 	w.evictAt = max(slotBytes, w.bytes+slotBytes/4)
+}
+
+// evict drops a slot, and reports false instead if the cache may lack its value.
+func (w *workspace) evict(s *slot) bool {
+	if s.batch >= w.batch-1 {
+		return false
+	}
+	delete(w.slots, s.key)
+	w.bytes -= sizeOf(s.key, s.value)
+	return true
 }
 
 // set gives a key a value, which it keeps, or none.
@@ -178,7 +202,7 @@ func (w *workspace) change(s *slot, value []byte) {
 	if (value == nil) == (s.value == nil) && bytes.Equal(value, s.value) {
 		return
 	}
-	w.undo = append(w.undo, slotUndo{s, *s})
+	w.undo = append(w.undo, slotUndo{s, s.value, s.batch})
 	if s.batch == w.batch {
 		w.changedBytes += len(value) - len(s.value)
 	} else {
@@ -193,6 +217,8 @@ func (w *workspace) change(s *slot, value []byte) {
 	}
 	if value != nil {
 		w.digest.Add(s.key, value)
+	} else {
+		w.coolDown(s)
 	}
 	w.bytes += len(value) - len(s.value)
 	s.value = value
@@ -218,8 +244,9 @@ func (w *workspace) rollBack() {
 		return
 	}
 	for _, u := range slices.Backward(w.undo) {
-		w.bytes += len(u.before.value) - len(u.slot.value)
-		*u.slot = u.before
+		w.bytes += len(u.value) - len(u.slot.value)
+		u.slot.value = u.value
+		u.slot.batch = u.batch
 	}
 	w.digest = w.atBegin.digest
 	w.changed = w.changed[:w.atBegin.changed]
