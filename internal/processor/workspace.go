@@ -14,7 +14,7 @@ import (
 
 const (
 	// slotBytes bounds the slots, apart from those with changes that the cache does not have yet.
-	slotBytes = 32 << 20
+	slotBytes = 24 << 20
 	// pairOverhead is about the memory that a key with its value takes besides their bytes.
 	pairOverhead = 96
 )
