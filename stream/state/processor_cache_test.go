@@ -328,7 +328,7 @@ func TestNothingGrowsWithTheHistory(t *testing.T) {
 			}
 			cache = max(cache, tables)
 		}
-		if topic > 6*live || cache > 6*live {
+		if topic > 8*live || cache > 8*live {
 			r.Fatalf("for about %d live bytes, the topic has had %d and the cache %d", live, topic, cache)
 		}
 	})

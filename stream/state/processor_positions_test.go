@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
@@ -134,5 +135,19 @@ func TestInputCreatedAgain(t *testing.T) {
 		p = r.start(summing)
 		kit.Check(r, p.Wait(r.Context(), receipt))
 		p.wantSums("a:15")
+	})
+}
+
+// Offsets that the processor has committed ahead of its state mean that the state has lost its end. Those records can be read again.
+func TestStateBehindTheOffsets(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.countThree()
+		r.send("a", 8)
+		id := form.TopicID(kit.Must(r.eng.Admin().Topics(r.Context(), "events"))(r)[0].ID)
+		ahead := stream.OffsetMetadata{Offset: 4, Metadata: form.Position{Offset: 4, TopicID: id}.Metadata()}
+		kit.Check(r, r.eng.Admin().SetOffsets(r.Context(), "p", stream.Offsets{firstPartition: ahead}))
+		r.wantRefusal("the state has lost all after offset 3")
+		r.setOffset(3)
+		r.wantTotal(15)
 	})
 }

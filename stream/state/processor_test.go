@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -199,6 +200,7 @@ func TestUpdatesGoOnWithoutAnOutput(t *testing.T) {
 			time.Sleep(7 * time.Second)
 			p.mustUpdate(increment)
 		}
+		kit.Is(r, p.update(func(tx *state.Tx) { out.Produce(tx, "", "lost") }), stream.ErrTxnAborted)
 		lift()
 		r.settle()
 		p.wantSums("n:10")
@@ -384,5 +386,71 @@ func TestWaitsThatCannotEnd(t *testing.T) {
 		kit.Is(r, p.Update(r.Context(), func(ctxType, *state.Tx) error { return p.Update(limited(), nothing) }), context.DeadlineExceeded)
 		kit.Contains(r, r.log.String(), `on="an Update"`, "waits for itself")
 		kit.Eq(r, "stuck", r.metrics().Stuck, "")
+	})
+}
+
+// An Update that has lost the log in the middle of its commit says that its outcome is unknown, and does not run again.
+func TestUpdateCutOffInItsCommit(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.client = lateCommits{r.eng, func() { r.eng = streamtest.Restart(r, r.eng) }, new(atomic.Bool)}
+		p := r.start(summing)
+		p.mustUpdate(increment)
+		r.client.(lateCommits).isArmed.Store(true)
+		kit.Is(r, p.update(increment), stream.ErrOutcomeUnknown)
+		kit.Is(r, p.wait(), stream.ErrClosed)
+		r.client = r.eng
+		r.start(summing).wantSums("n:2")
+	})
+}
+
+// lateCommits is a client whose next commit, once it is armed, succeeds and then crashes before it returns.
+type lateCommits struct {
+	stream.Client
+	crash   func()
+	isArmed *atomic.Bool
+}
+
+type lateProducer struct {
+	stream.Producer
+	client lateCommits
+}
+
+type lateTxn struct {
+	stream.Txn
+	client lateCommits
+}
+
+func (c lateCommits) NewProducer(ctx ctxType, config stream.ProducerConfig) (stream.Producer, error) {
+	p, err := c.Client.NewProducer(ctx, config)
+	return lateProducer{p, c}, err
+}
+
+func (p lateProducer) Begin(ctx ctxType) (stream.Txn, error) {
+	txn, err := p.Producer.Begin(ctx)
+	return lateTxn{txn, p.client}, err
+}
+
+func (t lateTxn) Commit(ctx ctxType) error {
+	if err := t.Txn.Commit(ctx); err != nil || !t.client.isArmed.Swap(false) {
+		return err
+	}
+	t.client.crash()
+	return errors.Join(stream.ErrClosed, stream.ErrOutcomeUnknown)
+}
+
+// A View sees an Update that has just returned, also one so large that the cache is still taking it. It runs alone, so that a
+// core is free for the View.
+func TestViewAfterALargeUpdate(t *testing.T) {
+	inBubble(t, false, func(r *rig) {
+		p := r.start(summing)
+		p.mustUpdate(func(tx *state.Tx) {
+			for i := range int64(20_000) {
+				sums.Put(tx, state.Number(i), i)
+			}
+		})
+		p.view(func(v *state.View) {
+			_, isSeen := sums.Get(v, state.Number(0))
+			kit.Eq(r, "is seen", isSeen, true)
+		})
 	})
 }
