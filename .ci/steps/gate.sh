@@ -270,7 +270,7 @@ step_race_library() {
   local packages failed=0
   packages=$(go list ./{cmd,internal,index,log,group,txn}/... | grep -Ev '/internal/(storage/vfs|storage/batch|kafka|test/.*)$')
   # shellcheck disable=SC2086 # several packages
-  race -skip "$exhaustive" $packages ./internal/test/small || failed=1
+  race -skip "$exhaustive" $packages ./internal/test/small ./stream/state || failed=1
   race ./internal/storage/vfs -long -skip "$machine_tests" || failed=1 # mounts are used only with -long
   return "$failed"
 }
@@ -278,7 +278,7 @@ step_race_library() {
 # The packages in stream that the step race leaves out.
 step_race_stream() {
   local packages failed=0
-  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/cluster)")
+  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/cluster ./stream/state)")
   # shellcheck disable=SC2086 # several packages
   race -skip "$exhaustive|$backlogs|^TestFranzGo" $packages || failed=1
   race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1 # see "Timers in virtual time" in docs/dev/testing.md
