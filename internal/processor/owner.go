@@ -47,14 +47,30 @@ func (r *run) own(ctx context.Context, e *election) error {
 	defer o.clearStuck()
 	for ctx.Err() == nil {
 		t, err := o.beginTerm(ctx)
-		if err != nil {
-			return err
+		if err == nil {
+			err = o.conclude(t, t.serve())
 		}
-		if err := o.conclude(t, t.serve()); err != nil {
+		if errors.Is(err, ErrPosition) {
+			return o.confirmRefusal(ctx, err)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// confirmRefusal returns an ErrPosition only if this instance has known the last state. One that was replaced without noticing has
+// compared an old state with the next owner's offsets, or has looked for input that the next owner has finished.
+func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
+	known := o.store.mark.Checkpoint.ID
+	if err := o.load(ctx); err != nil {
+		return err
+	}
+	if o.store.mark.Checkpoint.ID != known {
+		return errDeposed
+	}
+	return refusal
 }
 
 func (r *run) transactionalConfig() stream.ProducerConfig {

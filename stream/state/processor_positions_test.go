@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 var firstPartition = stream.TopicPartition{Topic: "events"}
@@ -149,5 +150,58 @@ func TestStateBehindTheOffsets(t *testing.T) {
 		r.wantRefusal("the state has lost all after offset 3")
 		r.setOffset(3)
 		r.wantTotal(15)
+	})
+}
+
+// deafMember is a client whose group member hears of no loss, and does something before it first reads its group's offsets.
+type deafMember struct {
+	stream.Client
+	meanwhile func(member string)
+}
+
+type deafListener struct{ stream.RebalanceListener }
+
+func (deafListener) Lost([]stream.TopicPartition) {}
+
+type delayedConsumer struct {
+	stream.Consumer
+	client *deafMember
+}
+
+func (c *deafMember) NewConsumer(ctx ctxType, config stream.ConsumerConfig) (stream.Consumer, error) {
+	if config.Listener != nil {
+		config.Listener = deafListener{config.Listener}
+	}
+	consumer, err := c.Client.NewConsumer(ctx, config)
+	return delayedConsumer{consumer, c}, err
+}
+
+func (c delayedConsumer) Committed(ctx ctxType, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	if meanwhile := c.client.meanwhile; meanwhile != nil {
+		c.client.meanwhile = nil
+		meanwhile(c.Group().MemberID)
+	}
+	return c.Consumer.Committed(ctx, tps...)
+}
+
+// An owner that is replaced between its load and its look at the offsets does not take the next owner's commits for lost state.
+func TestReplacedWhileStarting(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.countThree()
+		members, resume := make(chan string), make(chan struct{})
+		r.client = &deafMember{r.eng, func(member string) {
+			members <- member
+			<-resume
+		}}
+		first := r.start(summing)
+		r.client = r.eng
+		member := <-members
+		second := r.start(summing)
+		streamtest.Evict(r, r.eng, "p", member)
+		kit.Check(r, second.Wait(r.Context(), r.send("a", 8)))
+
+		close(resume)
+		kit.Check(r, first.Wait(r.Context(), r.send("a", 16)))
+		first.wantSums("a:31")
 	})
 }

@@ -352,7 +352,7 @@ func TestDeployChangesAWindow(t *testing.T) {
 
 		changed = hourly
 		changed.Grace = 2 * time.Hour
-		p = r.start(windowing(changed))
+		r.start(windowing(changed))
 		r.sendAt("a", 4, atMinute(1))
 		r.sendAt("b", 0, atMinute(130))
 		r.sendAt("a", 8, atMinute(71))
