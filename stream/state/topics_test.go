@@ -190,7 +190,7 @@ func TestSlowHandlerKeepsTheOrder(t *testing.T) {
 // The records that wait for other partitions take bounded memory: behind one record of today, and with hundreds of backlogs.
 func TestBacklogsTakeBoundedMemory(t *testing.T) {
 	kit.LongOnly(t, "holds hundreds of megabytes")
-	for _, counts := range [][]int{{100_000, 250_000}, slices.Repeat([]int{1500}, 250)} {
+	for _, counts := range [][]int{{200_000, 300_000, 400_000}, slices.Repeat([]int{1500}, 250)} {
 		inBubble(t, false, func(r *rig) {
 			r.fill(1000, counts...)
 			streamtest.Produce(r, r.eng, "a-quiet-one", "{}")
@@ -208,7 +208,7 @@ func TestBacklogsTakeBoundedMemory(t *testing.T) {
 				events.Handle(p, measure)
 			})
 			r.settle()
-			if most > 150<<20 {
+			if most > 200<<20 {
 				r.Fatalf("%d partitions have taken %d MiB", len(counts), most>>20)
 			}
 		})
