@@ -78,9 +78,6 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 	if slices.ContainsFunc(keys, func(key []byte) bool { return key == nil }) {
 		return report, fmt.Errorf("%w: a key to erase is nil", kafka.ErrInvalidRecord)
 	}
-	if strings.HasPrefix(topic, kafka.StateTopicPrefix) {
-		return report, fmt.Errorf("%w: only its processor may write to %s; call state.Processor.Erase", kafka.ErrInvalidTopic, topic)
-	}
 	var producer Producer
 	if !o.DryRun { // before the long read, since it may be refused
 		if producer, err = c.NewProducer(ctx, ProducerConfig{Partitioner: ManualPartitioner()}); err != nil {
@@ -92,6 +89,9 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 	values, err := findValues(ctx, c, topic, keys, hidden.Of(&o).See)
 	if err != nil {
 		return report, err
+	}
+	if values.isOfProcessor {
+		return report, fmt.Errorf("%w: only its processor may write to %s; call state.Processor.Erase", kafka.ErrInvalidTopic, topic)
 	}
 	report.Found = values.count
 	report.Left = values.count
@@ -143,6 +143,8 @@ type keyValues struct {
 	count      int64
 	tombstones []Record        // that would delete them
 	hasValue   map[string]bool // of the keys that have a record
+	// isOfProcessor says that the topic has the name of a state topic and a checkpoint. The name alone may be a program's own.
+	isOfProcessor bool
 }
 
 // keysWithout returns the keys that have no record, and those that have only tombstones.
@@ -180,6 +182,9 @@ func findValues(ctx context.Context, c Client, topic string, keys [][]byte, see 
 	seen := map[place]bool{}
 	found.hasValue = map[string]bool{}
 	err = readUpTo(ctx, c, ends, func(r *Record) {
+		if string(r.Key) == kafka.CheckpointKey && strings.HasPrefix(topic, kafka.StateTopicPrefix) {
+			found.isOfProcessor = found.isOfProcessor || strings.HasPrefix(string(r.Value), `{"format":`)
+		}
 		if r.Key != nil && see != nil {
 			see(r.Key)
 		}

@@ -45,6 +45,9 @@ const (
 	LateTopicSuffix = ".late"
 )
 
+// CheckpointKey is the key of the record that ends each transaction in a state topic.
+const CheckpointKey = "\x01"
+
 // ProcessorAssignor is the name of the assignor by which the instances of a processor elect their owner.
 const ProcessorAssignor = "runnel-state"
 

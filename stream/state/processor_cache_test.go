@@ -333,3 +333,13 @@ func TestNothingGrowsWithTheHistory(t *testing.T) {
 		}
 	})
 }
+
+// A program's own topic can be erased as before, although its name is like that of a state topic.
+func TestEraseKeysOfALookalike(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.ensure(stateTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact})
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte("own")})
+		info := kit.Must(stream.EraseKeys(r.Context(), r.eng, stateTopic, []byte(form.CheckpointKey)))(r)
+		kit.Eq(r, "erased", info, stream.EraseInfo{Found: 1, Tombstones: 1})
+	})
+}

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Kind is the first byte of a key. No text begins with one, so a record that was sent to the topic by mistake has none.
@@ -23,7 +25,7 @@ const (
 )
 
 // CheckpointKey is the key of every checkpoint, so that compaction leaves only the last.
-const CheckpointKey = string(rune(KindCheckpoint))
+const CheckpointKey = kafka.CheckpointKey
 
 // MaxName is the longest name of a collection, in bytes.
 const MaxName = math.MaxUint8
