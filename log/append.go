@@ -112,7 +112,7 @@ func (l *Log) appendTime(b batch.Batch) int64 {
 		return 0
 	}
 	now := l.o.Now()
-	if s := l.segments.Load().active; l.mu.appended == 0 && s != nil && credible(s.maxTime.Timestamp, now) {
+	if s := l.segments.Load().active; l.mu.appended == 0 && s != nil && isPlausible(s.maxTime.Timestamp, now) {
 		l.mu.appended = s.maxTime.Timestamp // from before Open
 	}
 	l.mu.appended = max(l.mu.appended, now)

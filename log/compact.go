@@ -59,7 +59,7 @@ func (l *Log) Uncompacted(now int64, minLag time.Duration) Uncompacted {
 		}
 		if d.Dirty == 0 {
 			d.Oldest = l.firstTimestamp(max(p.from, s.base), s.next)
-			if d.Oldest >= 0 && !credible(d.Oldest, now) {
+			if d.Oldest >= 0 && !isPlausible(d.Oldest, now) {
 				d.Oldest, _ = l.greatestTime(s, now)
 			}
 		}

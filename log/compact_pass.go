@@ -351,7 +351,7 @@ func (p *pass) fitsSpan(span *timeSpan, s *segment) bool {
 		return true
 	}
 	newest, isKnown := p.l.greatestTime(s, p.c.Now)
-	if !isKnown || !credible(oldest, p.c.Now) { // it expires by the time of its file, which a merge would renew
+	if !isKnown || !isPlausible(oldest, p.c.Now) { // it expires by the time of its file, which a merge would renew
 		return false
 	}
 	span.oldest = min(span.oldest, oldest)

@@ -171,7 +171,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 
 // greatestTime is the greatest timestamp in a sealed segment, in ms; ok is false if it is unknown.
 func (l *Log) greatestTime(s *segment, now int64) (t int64, ok bool) {
-	if t, ok := l.recordedTime(s); ok && credible(t, now) {
+	if t, ok := l.recordedTime(s); ok && isPlausible(t, now) {
 		return t, true
 	}
 	info, err := l.o.FS.Stat(s.name(suffixLog))
@@ -221,7 +221,7 @@ func (l *Log) rollIdle(r Retention) error {
 
 // began returns the time from which the active segment's age counts: its first record's timestamp, if plausible.
 func (s *segment) began(now int64) int64 {
-	if !credible(s.firstTime, now) {
+	if !isPlausible(s.firstTime, now) {
 		return s.seen
 	}
 	return s.firstTime
@@ -230,7 +230,7 @@ func (s *segment) began(now int64) int64 {
 // lastTime returns the greatest timestamp of the active segment or, if that is implausible, its modification time. The
 // latter lags for writes to a mapped file.
 func (l *Log) lastTime(s *segment, now int64) int64 {
-	if t := s.maxTime.Timestamp; credible(t, now) {
+	if t := s.maxTime.Timestamp; isPlausible(t, now) {
 		return t
 	}
 	info, err := l.o.FS.Stat(s.name(suffixLog))
@@ -247,8 +247,8 @@ const (
 	modTimeLag = time.Minute
 )
 
-// credible reports whether t, in ms, is a plausible record timestamp.
-func credible(t, now int64) bool { return t >= 0 && t <= now+farFuture.Milliseconds() }
+// isPlausible reports whether t, in ms, is a plausible record timestamp.
+func isPlausible(t, now int64) bool { return t >= 0 && t <= now+farFuture.Milliseconds() }
 
 // rollNow begins a new segment though the active one has room.
 func (l *Log) rollNow(s *segment) error {
@@ -301,7 +301,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 		l.mu.hasOrphans = true
 		l.mu.Unlock()
 		for _, s := range old {
-			s.disown()
+			s.stopWrites()
 		}
 		if first := l.segments.Load().first(); l.hasMarkers.Load() && first != nil {
 			_ = l.o.Checkpoints.DropTxnIndexes(first.base) // stale keys only cost space

@@ -18,7 +18,7 @@ type EarlyRoll struct {
 func (l *Log) earlyRollDue(s *segment, r Retention) int64 {
 	// The age also counts from the last early roll. Otherwise a load of records with old timestamps would roll at each call.
 	began := s.began(r.Now)
-	if credible(l.mu.lastEarlyRoll, r.Now) {
+	if isPlausible(l.mu.lastEarlyRoll, r.Now) {
 		began = max(began, l.mu.lastEarlyRoll)
 	}
 	due := int64(math.MaxInt64)

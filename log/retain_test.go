@@ -338,7 +338,7 @@ type retainSegment struct {
 }
 
 func (s retainSegment) time(now int64) int64 {
-	if credible(s.most, now) {
+	if isPlausible(s.most, now) {
 		return s.most
 	}
 	return s.mtime
@@ -359,11 +359,11 @@ func (m *retainModel) retain(r Retention) (held int) {
 			a.seen = r.Now
 		}
 		first := a.first
-		if !credible(first, r.Now) {
+		if !isPlausible(first, r.Now) {
 			first = a.seen
 		}
 		last := a.time(r.Now)
-		if !credible(a.most, r.Now) {
+		if !isPlausible(a.most, r.Now) {
 			last += modTimeLag.Milliseconds()
 		}
 		old := r.Age >= 0 && r.Now-last-r.Skew.Milliseconds() > r.Age.Milliseconds()

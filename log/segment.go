@@ -140,8 +140,8 @@ func (s *segment) end(end int64) int64 {
 	return end
 }
 
-// disown stops all writes under the segment's file names, before those files are removed or replaced.
-func (s *segment) disown() {
+// stopWrites stops all writes under the segment's file names, before those files are removed or replaced.
+func (s *segment) stopWrites() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.disowned = true
@@ -151,7 +151,7 @@ func (s *segment) disown() {
 // next batch.
 func (s *segment) retire() {
 	s.retired.Store(true)
-	s.disown()
+	s.stopWrites()
 	if sabotage.On(sabotage.Unmap) {
 		if f := s.file.Load(); f != nil {
 			_ = (*f).Close()

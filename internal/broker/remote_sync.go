@@ -73,7 +73,7 @@ func (r *Remote) CheckAssurance() error {
 // ConfirmAttempts implements ledger.Fence. For a while after the last writer has died, attempts wait for the object store, so that
 // a job which kills machines uses them up.
 func (r *Remote) ConfirmAttempts() error {
-	if r.writer.HasJustSeized() {
+	if r.writer.HasJustTakenOver() {
 		r.assurance.Lock()
 		ctx := r.assurance.ctx
 		r.assurance.Unlock()

@@ -10,15 +10,15 @@ import (
 // nothing of either.
 
 type leaseKey struct{}
-type crewKey struct{}
+type runningKey struct{}
 type exitKey struct{}
 type leasedKey struct{}
 
 // HandlerContext is that context. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
 type HandlerContext struct {
 	context.Context
-	lease any // its type is the driver's; see LeaseOf
-	shift shift
+	lease   any // its type is the driver's; see LeaseOf
+	running runningHandler
 
 	exitError error // see SetExitError
 }
@@ -28,8 +28,8 @@ func (c *HandlerContext) Value(key any) any {
 	switch key.(type) {
 	case leaseKey:
 		return c.lease
-	case crewKey:
-		return &c.shift
+	case runningKey:
+		return &c.running
 	case exitKey:
 		return &c.exitError
 	}
@@ -83,18 +83,18 @@ func WhileLeased(ctx context.Context) (context.Context, context.CancelFunc) {
 // IsStopping reports whether the Run of a handler has been stopping for a tenth of its DrainTimeout. A workflow then begins no
 // further step.
 func IsStopping(ctx context.Context) bool {
-	s, ok := ctx.Value(crewKey{}).(*shift)
-	return ok && s.crew.isStopping.Load()
+	h, ok := ctx.Value(runningKey{}).(*runningHandler)
+	return ok && h.pool.isStopping.Load()
 }
 
 // StandAside lets another handler run in the place of this one, which has to wait for something that other jobs bring about.
 // resume ends that. It waits until no more than Workers handlers run, or until ctx ends.
 func StandAside(ctx context.Context) (resume func()) {
-	s, ok := ctx.Value(crewKey{}).(*shift)
-	if !ok || !s.standAside() {
+	h, ok := ctx.Value(runningKey{}).(*runningHandler)
+	if !ok || !h.standAside() {
 		return func() {}
 	}
-	return func() { s.resume(ctx) }
+	return func() { h.resume(ctx) }
 }
 
 // SetExitError says what a handler would have returned whose goroutine is ending by runtime.Goexit. Call it on that goroutine.

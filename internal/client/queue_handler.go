@@ -78,8 +78,8 @@ func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []
 // handle runs the handler for a lease, and acknowledges it however it ends. It reports whether the worker is needed no more.
 func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) (isSurplus bool) {
 	scope := r.Driver.ContextOf(lease)
-	*scope = HandlerContext{lease: lease, shift: r.crew.beginShift()}
-	defer func() { isSurplus = scope.shift.end() }()
+	*scope = HandlerContext{lease: lease, running: r.pool.admit()}
+	defer func() { isSurplus = scope.running.end() }()
 
 	// If the record and the stop have come together, the job runs only if its attempt would be lost otherwise.
 	stopping := r.taking.Err() != nil || r.Life.IsClosing()

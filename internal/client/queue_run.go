@@ -66,7 +66,7 @@ type QueueRun[Lease, Delivery any] struct {
 	handling context.Context // ends when the drain is over
 	busy     atomic.Int64    // goroutines, and one for Run until it drains
 	idle     chan struct{}   // closed when busy reaches 0
-	crew     crew
+	pool     workerPool
 }
 
 // Run calls the handler on Workers goroutines until ctx ends or the queue closes. Then it stops in steps:
@@ -89,8 +89,8 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	r.taking = ctx
 	r.handling = handling
 	r.idle = make(chan struct{})
-	r.crew.turns = make(chan struct{}, r.Workers)
-	r.crew.hire = func() { r.Go(r.work) }
+	r.pool.permits = make(chan struct{}, r.Workers)
+	r.pool.startWorker = func() { r.Go(r.work) }
 	r.busy.Add(1)
 	for range r.Workers {
 		r.Go(r.work)
@@ -106,7 +106,7 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	r.Driver.Drain()
 	r.done()
 	r.awaitIdle(r.DrainTimeout/stepsShareOfDrain, r.Life.Aborted.Done())
-	r.crew.isStopping.Store(true)
+	r.pool.isStopping.Store(true)
 	r.awaitIdle(r.DrainTimeout-r.DrainTimeout/stepsShareOfDrain, r.Life.Aborted.Done())
 	stopHandlers()
 	r.awaitIdle(handlerGrace, nil)

@@ -50,7 +50,7 @@ func newRun(handler func(context.Context, int) error) (*QueueRun[int, int], *cha
 		Driver: driver, Life: NewQueueLife(), Handler: handler, Workers: 1, DrainTimeout: time.Minute, Logger: discard,
 		Backoff: &JobBackoff{Custom: func(attempt int) time.Duration { return time.Duration(attempt) }},
 	}
-	run.crew.turns = make(chan struct{}, 1) // for the tests that call handle without Run
+	run.pool.permits = make(chan struct{}, 1) // for the tests that call handle without Run
 	return run, driver
 }
 

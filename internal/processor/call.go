@@ -160,7 +160,7 @@ func (c *Call) put(key string, entry form.Entry) {
 		entry.Listed = min(old.Listed, entry.Due)
 	}
 	c.term.work.change(s, entry.Encode())
-	c.term.agenda.relist(key, old.Listed, entry.Listed)
+	c.term.dueList.relist(key, old.Listed, entry.Listed)
 	c.checkSize()
 }
 
@@ -170,7 +170,7 @@ func (c *Call) delete(key string) {
 		return
 	}
 	c.term.work.change(s, nil)
-	c.term.agenda.relist(key, old.Listed, form.Never)
+	c.term.dueList.relist(key, old.Listed, form.Never)
 	c.checkSize()
 }
 

@@ -257,7 +257,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 		if c.hasSetTimer {
 			t.clock.LastTimer = now
 		}
-		if t.agenda.earliestAdded < t.awaited || t.clock.delay() < delay {
+		if t.dueList.earliestAdded < t.awaited || t.clock.delay() < delay {
 			t.awaited = form.None
 			t.waker.interrupt()
 		}

@@ -83,7 +83,7 @@ func (t *term) commitAll(ctx context.Context) {
 func (t *term) awaitWork() bool {
 	select {
 	case <-t.hasWork:
-		return chans.SleepUnless(t.ctx, maxBatchAge, t.isUrged)
+		return chans.SleepUnless(t.ctx, maxBatchAge, t.commitRequested)
 	case <-t.ctx.Done():
 		return false
 	}

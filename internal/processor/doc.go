@@ -7,7 +7,7 @@
 //
 // Run joins an election (election.go). Until it wins, a follower reads the state topic into the cache (follow.go, store.go). The winner
 // fences the last owner, reads the topic to its end, and begins a term (term.go). A term finds out where the inputs go on (positions.go).
-// Its loop (loop.go) then takes the earliest record (inputs.go) or whatever is due before that (agenda.go, clock.go), and calls the
+// Its loop (loop.go) then takes the earliest record (inputs.go) or whatever is due before that (duelist.go, clock.go), and calls the
 // handler (attempt.go). Calls change the workspace, one at a time (call.go, window.go, workspace.go). The committer seals their changes
 // as a batch, and commits that while the next one fills (commit.go).
 //

@@ -55,7 +55,7 @@ func (t *term) expireOrPutOff(key string, entry form.Entry, at int64) error {
 	if err := t.work.set(key, encoded); err != nil {
 		return err
 	}
-	t.agenda.relist(key, at, entry.Listed)
+	t.dueList.relist(key, at, entry.Listed)
 	t.open.calls++
 	t.noteWork()
 	return nil
@@ -96,7 +96,7 @@ func (d *dueEntry) remove(c *Call) {
 	// The names that fire before this one have had their turn, even without an open window. One that opened now would close after this
 	// one, and could not add to it.
 	closesAt := d.end + d.handler.window.Grace.Milliseconds()
-	for _, l := range c.term.agenda.handled {
+	for _, l := range c.term.dueList.handled {
 		c.noteClosed(l.handler.window, closesAt-l.handler.window.Grace.Milliseconds())
 		if l.handler == d.handler {
 			break

@@ -16,8 +16,8 @@ import (
 // sessionTimeout is how long a cluster waits for an owner that has died.
 const sessionTimeout = 10 * time.Second
 
-// errDeposed means that another instance may be the owner now.
-var errDeposed = errors.New("this instance is no longer the owner")
+// errNotOwner means that another instance may be the owner now.
+var errNotOwner = errors.New("this instance is no longer the owner")
 
 // election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
@@ -68,22 +68,22 @@ func (e *election) explain(err error) error {
 func (e *election) poll() error {
 	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
 	for wait := firstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, longestCheck) {
-		if _, err := pollFor(e.ctx, e.consumer, 1, wait); err != nil && !e.outwait(err) {
+		if _, err := pollFor(e.ctx, e.consumer, 1, wait); err != nil && !e.backOff(err) {
 			return err
 		}
 	}
 	e.run.publish(func(s *status) { s.isStandby = !s.isOwner })
 
 	for _, err := range e.consumer.Records(e.ctx) {
-		if err != nil && !e.outwait(err) {
+		if err != nil && !e.backOff(err) {
 			return err
 		}
 	}
-	return errDeposed
+	return errNotOwner
 }
 
-// outwait pauses after an error that passes by itself, and reports whether it is one.
-func (e *election) outwait(err error) bool {
+// backOff pauses after an error that passes by itself, and reports whether it is one.
+func (e *election) backOff(err error) bool {
 	return stream.IsRetriable(err) && chans.Sleep(e.ctx, retryBackoff.First)
 }
 
@@ -108,11 +108,11 @@ func (e *election) Assigned(tps []stream.TopicPartition) {
 	e.win()
 }
 
-func (e *election) Revoked([]stream.TopicPartition) { e.end(errDeposed) }
-func (e *election) Lost([]stream.TopicPartition)    { e.end(errDeposed) }
+func (e *election) Revoked([]stream.TopicPartition) { e.end(errNotOwner) }
+func (e *election) Lost([]stream.TopicPartition)    { e.end(errNotOwner) }
 
 func (e *election) leave() {
-	e.end(errDeposed)
+	e.end(errNotOwner)
 	<-e.done
 	closeClient(e.consumer)
 	e.win()

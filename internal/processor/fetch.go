@@ -98,7 +98,7 @@ func (f *fetcher) close() {
 // fetch does one thing towards a demand: it fetches ends, or polls, or waits.
 func (f *fetcher) fetch(ctx context.Context, d demand) (err error) {
 	if f.consumer == nil {
-		f.urgeCommit()
+		f.requestCommit()
 		return f.waker.during(ctx, func(ctx context.Context) error {
 			chans.Sleep(ctx, f.until(d.wakeAt))
 			return nil
@@ -287,7 +287,7 @@ func (f *fetcher) pollWait(d demand) time.Duration {
 func (f *fetcher) poll(ctx context.Context, wait time.Duration) (int, error) {
 	f.pauseFullPartitions()
 	if !f.wasFull && f.inputs.earliest() == nil { // behind a backlog, larger transactions are cheaper
-		f.urgeCommit()
+		f.requestCommit()
 	}
 	limit := inputPoll
 	isTight := f.inputs.bytes > inputBytes

@@ -42,7 +42,7 @@ func (t *term) runLoop() error {
 	defer t.publish(func(s *status) { s.unhandled = nil })
 
 	t.mu.Lock()
-	if t.owesCheckpoint || len(t.inputs.moved) > 0 {
+	if t.needsCheckpoint || len(t.inputs.moved) > 0 {
 		t.noteWork()
 	}
 	t.mu.Unlock()
@@ -50,7 +50,7 @@ func (t *term) runLoop() error {
 	calling := t.markAsCall(ctx)
 	for ctx.Err() == nil {
 		if t.stuck != nil && time.Now().Before(t.stuck.retryAt) {
-			t.urgeCommit()
+			t.requestCommit()
 			chans.Sleep(ctx, time.Until(t.stuck.retryAt))
 			continue
 		}
@@ -100,7 +100,7 @@ func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 		return nil, err
 	}
 
-	if t.clock.LastTimer != 0 && !t.agenda.mayHaveTimers() {
+	if t.clock.LastTimer != 0 && !t.dueList.mayHaveTimers() {
 		t.clock.LastTimer = 0
 	}
 
@@ -139,7 +139,7 @@ func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 		reach = max(reach, t.reach(head, wall))
 	}
 	beforeFirstRecord := head == nil && t.clock.awaitsFirstRecord()
-	nextCall, first, err := t.agenda.next(!beforeFirstRecord)
+	nextCall, first, err := t.dueList.next(!beforeFirstRecord)
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (t *term) planWake(need *demand) error {
 	if t.inputs.earliest() == nil {
 		now = max(now, t.clock.byWall(t.wall()))
 	}
-	names, next, err := t.agenda.findUnhandled(now, func(name string) {
+	names, next, err := t.dueList.findUnhandled(now, func(name string) {
 		t.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
 	})
 	if !slices.Equal(names, t.loop.unhandled) {
@@ -204,7 +204,7 @@ func (t *term) planWake(need *demand) error {
 		need.wakeAt = min(need.wakeAt, t.clock.wallWhen(next))
 		t.awaited = min(t.awaited, next)
 	}
-	t.agenda.earliestAdded = form.Never
+	t.dueList.earliestAdded = form.Never
 	return err
 }
 

@@ -129,7 +129,7 @@ func (t *term) settle(ctx context.Context) error {
 	}
 	c := t.clock
 	c.watching = form.None
-	_, first, err := t.agenda.next(!c.awaitsFirstRecord())
+	_, first, err := t.dueList.next(!c.awaitsFirstRecord())
 	isUnannounced := t.checkpoint.Number == 0 || len(t.inputs.moved) > 0 && !t.open.hasWork
 	b := t.newestBatch()
 	t.unlock()

@@ -28,10 +28,10 @@ type owner struct {
 	// defersUpdates gives the loop of the next term a head start, or updates that are refused again and again would starve the input.
 	defersUpdates bool
 
-	// owesCheckpoint asks for a commit without any work. That announces a new owner, and shows when a failure has passed.
-	owesCheckpoint bool
-	failedCommits  int // in a row
-	resumeAt       time.Time
+	// needsCheckpoint asks for a commit without any work. That announces a new owner, and shows when a failure has passed.
+	needsCheckpoint bool
+	failedCommits   int // in a row
+	resumeAt        time.Time
 }
 
 // own runs terms until the instance should leave the election.
@@ -43,7 +43,7 @@ func (r *run) own(ctx context.Context, e *election) error {
 	defer closeClient(producer)
 	r.logger.Info("this instance is the processor's owner")
 
-	o := &owner{run: r, election: e, producer: producer, batchLimit: maxBatchCalls, owesCheckpoint: true}
+	o := &owner{run: r, election: e, producer: producer, batchLimit: maxBatchCalls, needsCheckpoint: true}
 	defer o.clearStuck()
 	for ctx.Err() == nil {
 		t, err := o.beginTerm(ctx)
@@ -68,7 +68,7 @@ func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 		return err
 	}
 	if o.store.mark.Checkpoint.ID != known {
-		return errDeposed
+		return errNotOwner
 	}
 	return refusal
 }
@@ -108,7 +108,7 @@ func (i outputInterceptor) OnAcknowledgement(r stream.Receipt, err error) {
 // conclude prepares the next term after one has ended for a cause. It returns an error if there should be none.
 func (o *owner) conclude(t *term, cause error) error {
 	o.watching = t.clock.watching
-	o.owesCheckpoint = o.owesCheckpoint && !t.hasCommitted
+	o.needsCheckpoint = o.needsCheckpoint && !t.hasCommitted
 	o.batchLimit = maxBatchCalls
 
 	b := t.failed
@@ -118,7 +118,7 @@ func (o *owner) conclude(t *term, cause error) error {
 	case b == nil:
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
-		return fmt.Errorf("%w: %w", errDeposed, b.err)
+		return fmt.Errorf("%w: %w", errNotOwner, b.err)
 	case b.hasLostProducer:
 		return b.err
 	case b.isRefused && b.calls > 1:
@@ -141,7 +141,7 @@ func (o *owner) noteFailedCommit(err error) {
 	}
 	o.failedCommits++
 	o.resumeAt = time.Now().Add(commitBackoff.After(o.failedCommits))
-	o.owesCheckpoint = true
+	o.needsCheckpoint = true
 	o.watching = 0 // producers may have had the same failure
 	o.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
 	o.publish(func(s *status) { s.failure = err })

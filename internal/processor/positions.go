@@ -112,7 +112,7 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or to go " +
 			"on at offset N, " + s.resetAdvice(s.tp, "--to-offset N"))
 	}
-	return s.obey(), nil
+	return s.adoptCommitted(), nil
 }
 
 // compare chooses between two offsets in one topic.
@@ -126,7 +126,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return 0, s.refuse(fmt.Sprintf("was read up to offset %d, but the state has lost all after offset %d; to read those records "+
 			"again, %s", committed, stored, s.resetAdvice(s.tp, fmt.Sprint("--to-offset ", stored))))
 	case committed > stored:
-		return s.obey(), nil
+		return s.adoptCommitted(), nil
 	}
 
 	ends, err := s.admin.EndOffsets(ctx, s.tp)
@@ -134,13 +134,13 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	if ends[s.tp].Offset < stored { // the partition has lost its end, so this is the way out of errOutOfRange
-		return s.obey(), nil
+		return s.adoptCommitted(), nil
 	}
 	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to go on where the state is, "+
 		"stop all instances and delete the group %s, or choose another Name to compute all anew", stored, committed, s.config.Name))
 }
 
-func (s *start) obey() int64 {
+func (s *start) adoptCommitted() int64 {
 	from := "none"
 	if s.stored != nil {
 		from = fmt.Sprint(s.stored.Offset)

@@ -67,7 +67,7 @@ type status struct {
 func New(c stream.Client, config Config) *Processor {
 	p := &Processor{
 		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil,
-		logger: client.SparingLogger(config.Logger).With("processor", config.Name),
+		logger: client.RateLimitedLogger(config.Logger).With("processor", config.Name),
 		wall:   func() int64 { return time.Now().UnixMilli() },
 	}
 	if engine := internals.EngineOf(c); engine != nil {
@@ -218,7 +218,7 @@ func (r *run) retry(ctx context.Context, failure *error, work func(context.Conte
 			return context.Cause(ctx)
 		case isPermanent(err):
 			return err
-		case errors.Is(err, errDeposed):
+		case errors.Is(err, errNotOwner):
 			r.logger.Info("processor joins the election again", "cause", err)
 		default:
 			r.logger.Warn("processor cannot work for now, and will try again", "error", err)

@@ -36,7 +36,7 @@ type term struct {
 	mu         chans.Mutex
 	isClosed   bool // to further calls
 	work       *workspace
-	agenda     *agenda
+	dueList    *dueList
 	clock      clock
 	inputs     *inputs
 	open       *batch
@@ -46,12 +46,12 @@ type term struct {
 	scratch    []byte                 // for the codec of the running call
 	awaited    int64                  // the time on the clock at which the waiting loop wakes by itself
 
-	waker   interrupter   // of the loop
-	hasWork chan struct{} // tells the committer that the open batch has something to commit
-	isUrged chan struct{} // and that it should not wait for more
-	callers callers
-	loop    loopState
-	watch   watchdog
+	waker           interrupter   // of the loop
+	hasWork         chan struct{} // tells the committer that the open batch has something to commit
+	commitRequested chan struct{} // and that it should not wait for more
+	callers         callers
+	loop            loopState
+	watch           watchdog
 
 	// The committer sets these, and the owner reads them when it has ended.
 	knownTopics  map[string]bool
@@ -78,11 +78,11 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 	t := &term{
 		owner: o, turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1),
 		work: newWorkspace(o.store.cache, last.Digest), inputs: newInputs(partitions), open: newBatch(o.batchLimit), checkpoint: last,
-		windows: map[string]*windowKind{}, hasWork: make(chan struct{}, 1), isUrged: make(chan struct{}, 1), knownTopics: map[string]bool{},
+		windows: map[string]*windowKind{}, hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1), knownTopics: map[string]bool{},
 		scratch: make([]byte, 0, 1024), callers: callers{waiter: gather.NewWaiter()},
 	}
 	t.reader = client.ProcessorReader{Name: o.config.Name, Term: rand.Uint64() | 1}
-	if t.agenda, err = newAgenda(t.work, o.handlers.due); err != nil {
+	if t.dueList, err = newDueList(t.work, o.handlers.due); err != nil {
 		return nil, err
 	}
 	if err := t.checkShapes(); err != nil {
@@ -179,7 +179,7 @@ func (t *term) acquire(ctx context.Context, isAlone bool) error {
 		}
 		t.mu.Unlock()
 
-		t.urgeCommit()
+		t.requestCommit()
 		if err := chans.Await(ctx, b.sealed); err != nil {
 			t.turn.Unlock()
 			return err
@@ -206,8 +206,8 @@ func (t *term) noteWork() {
 	}
 }
 
-// urgeCommit has the open batch committed as soon as the one before is.
-func (t *term) urgeCommit() { chans.Signal(t.isUrged) }
+// requestCommit has the open batch committed as soon as the one before is.
+func (t *term) requestCommit() { chans.Signal(t.commitRequested) }
 
 // newestBatch returns the batch after whose commit all that calls have seen is committed, or nil. It needs mu.
 func (t *term) newestBatch() *batch {
@@ -233,7 +233,7 @@ func (t *term) awaitBatch(ctx context.Context, b *batch) error {
 
 func (t *term) awaitOutcome(ctx context.Context, b *batch) error {
 	if !chans.IsClosed(b.sealed) {
-		t.urgeCommit()
+		t.requestCommit()
 	}
 	return chans.Await(ctx, b.done)
 }

@@ -67,7 +67,7 @@ func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, erro
 
 	m := q.members.New(settings.Topics, options)
 	if options.Drops != nil {
-		q.ledger.Drops = client.SparingLogger(options.Drops)
+		q.ledger.Drops = client.RateLimitedLogger(options.Drops)
 		q.hasJobLogger = true
 	}
 	q.members.Configure(m, settings, options)
@@ -87,7 +87,7 @@ func (q *Queue) noteEntry() {
 		p.IsUsable() // a new partition gets its floor
 		if q.members.Len() == 1 {
 			q.ids.NoteUnreadAtOpen(p.Partition)
-			q.unwinder.NudgeAll(p.Partition)
+			q.unwinder.RecheckAll(p.Partition)
 		}
 	}
 	q.wake()

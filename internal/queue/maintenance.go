@@ -22,7 +22,7 @@ func (q *Queue) listTasks() {
 		func(p *ledger.Partition) (bool, error) { return own(p).dropTrimmed() },
 		keys.PassOnSlot,
 		func(p *ledger.Partition) (bool, error) { return own(p).parts.grouping.Regroup() },
-		dismissDead, q.unwinder.CancelExpired, q.unwinder.Advance,
+		expireDead, q.unwinder.CancelExpired, q.unwinder.Advance,
 	}
 	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry, keys.EndWindow})
 	all := slices.Concat(ofScan, []task{
@@ -125,10 +125,10 @@ func (q *Queue) releaseRetry(p *ledger.Partition) (worked bool, err error) {
 	return q.release(p, jobtable.Retrying, p.Steady())
 }
 
-// While workers wait for a round, and have plentyReady jobs to choose from, a round releases only fewReleases more. The
+// While workers wait for a round, and have enoughReady jobs to choose from, a round releases only fewReleases more. The
 // rest is not worth delaying them for, and a job that starts soon after its release never gets keys as a ready one.
 const (
-	plentyReady = 256
+	enoughReady = 256
 	fewReleases = 32
 )
 
@@ -141,7 +141,7 @@ type releaseLimit struct {
 // release ends the wait of the first span of a state, if its time has come.
 func (q *Queue) release(p *ledger.Partition, state jobtable.State, now int64) (worked bool, err error) {
 	isSpent := q.releases.turn == q.ledger.Turn && q.releases.left <= 0
-	if isSpent && p.Table.Count(jobtable.Ready.Index()) >= plentyReady {
+	if isSpent && p.Table.Count(jobtable.Ready.Index()) >= enoughReady {
 		return false, nil // its timer goes on with the rest
 	}
 	worked, err = p.ApplyToFirst(state, now, rules.TimeCame)
@@ -151,8 +151,8 @@ func (q *Queue) release(p *ledger.Partition, state jobtable.State, now int64) (w
 	return worked, err
 }
 
-// dismissDead removes the first dead jobs, if their time is over.
-func dismissDead(p *ledger.Partition) (worked bool, err error) {
+// expireDead removes the first dead jobs, if their time is over.
+func expireDead(p *ledger.Partition) (worked bool, err error) {
 	keep := p.Queue.Settings.KeepDead
 	if keep == 0 {
 		return false, nil

@@ -160,8 +160,8 @@ func (p *partition) startSync() {
 	})
 }
 
-// obstacle returns an error that holds jobs of the partition back, or nil.
-func (p *partition) obstacle() error {
+// blockingError returns an error that holds jobs of the partition back, or nil.
+func (p *partition) blockingError() error {
 	if err := cmp.Or(p.Failed(), p.queue.history.CheckRoom()); err != nil || p.damage.Err == nil {
 		return err
 	}

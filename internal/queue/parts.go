@@ -85,13 +85,13 @@ func (c partitionCore) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Jo
 	return c.p.apply(old, part, e)
 }
 
-func (c partitionCore) Load() error       { return c.p.load() }
-func (c partitionCore) Attach() error     { return c.p.attach() }
-func (c partitionCore) Recover() error    { return c.p.recoverLeases() }
-func (c partitionCore) Wake()             { c.p.wake() }
-func (c partitionCore) NeedsMaintenance() { c.p.needsMaintenance() }
-func (c partitionCore) ReportRemoved()    { c.p.reportRemoved() }
-func (c partitionCore) Obstacle() error   { return c.p.obstacle() }
+func (c partitionCore) Load() error          { return c.p.load() }
+func (c partitionCore) Attach() error        { return c.p.attach() }
+func (c partitionCore) Recover() error       { return c.p.recoverLeases() }
+func (c partitionCore) Wake()                { c.p.wake() }
+func (c partitionCore) NeedsMaintenance()    { c.p.needsMaintenance() }
+func (c partitionCore) ReportRemoved()       { c.p.reportRemoved() }
+func (c partitionCore) BlockingError() error { return c.p.blockingError() }
 
 // core has what the parts may ask of a queue. It is a type of its own, so that the callers of Queue do not see these methods.
 type core struct{ q *Queue }
@@ -130,7 +130,7 @@ func (c core) NoteLeaseEnd(mayUnblock bool) {
 	}
 }
 
-func (c core) NoteUnpinned(job ledger.Key) { c.q.unwinder.Nudge(job) }
+func (c core) NoteUnpinned(job ledger.Key) { c.q.unwinder.Recheck(job) }
 
 func (c core) AnnounceEnd(p *ledger.Partition, ended jobtable.Ended) {
 	c.q.Waits.Tell(p, &ended, jobtable.Finished)

@@ -157,7 +157,7 @@ func (p *partition) restart() {
 	q.ledger.Edits++
 	q.ids.Restart(p.Partition)
 	q.notes.Restart(p.Partition)
-	q.unwinder.NudgeAll(p.Partition)
+	q.unwinder.RecheckAll(p.Partition)
 	q.Waits.Outdate()
 	q.poison.Drop(p.Partition)
 	q.leases.Revoke(p.Partition)

@@ -103,7 +103,7 @@ func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 	if d.HasTable() && source == stats.FromLogs {
 		d.BusyKinds, d.MissingKinds = p.queue.kinds.Awaited(p.Partition)
 	}
-	d.Err = cmp.Or(p.obstacle(), err, p.Queue.StoreFailure.Err)
+	d.Err = cmp.Or(p.blockingError(), err, p.Queue.StoreFailure.Err)
 	if d.CopiesOwed > 0 {
 		d.CopyErr = p.queue.copier.Err(p.Partition)
 	}
@@ -113,7 +113,7 @@ func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 // endDueWaits stands in for the timers of a queue that is not open, in the partitions that it has in memory. It reads no
 // log. Rounds do what the budget leaves.
 func (q *Queue) endDueWaits() {
-	waits := [...]task{q.releaseScheduled, q.releaseRetry, dismissDead}
+	waits := [...]task{q.releaseScheduled, q.releaseRetry, expireDead}
 	for _, p := range q.ledger.Partitions() {
 		before := p.Changes
 		for _, endWait := range waits {

@@ -110,7 +110,7 @@ func (q *Queue) noteLostChildren() {
 	q.notes.NoteLostChildren(q.ledger)
 	q.leases.NoteLostChildren()
 	for _, p := range q.ledger.Partitions() {
-		q.unwinder.NudgeAll(p)
+		q.unwinder.RecheckAll(p)
 	}
 }
 

@@ -91,7 +91,7 @@ func TestOrphanOfAnEarlierReleaseIsJudgedByTheHistory(t *testing.T) {
 	}
 }
 
-func TestEndingThatDropsUndosWakesAJobThatAnEarlierReleaseHasDetained(t *testing.T) {
+func TestEndingThatDropsUndosWakesAJobThatAnEarlierReleaseHasBlocked(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.log.add(record{id: "a"})
 		first := f.take("0/1")[0]
@@ -101,7 +101,7 @@ func TestEndingThatDropsUndosWakesAJobThatAnEarlierReleaseHasDetained(t *testing
 		f.find(query.Filter{ID: "a"}) // this classifies the record
 		f.locked(func(p *ledger.Partition) {
 			next := kit.Must(p.Table.GetSingle(1))(f)
-			kit.Must(p.Apply(next, next, rules.Event{Kind: rules.Detained, Until: time.Now().Add(time.Hour).UnixMilli()}))(f)
+			kit.Must(p.Apply(next, next, rules.Event{Kind: rules.Blocked, Until: time.Now().Add(time.Hour).UnixMilli()}))(f)
 		})
 		f.accept(first)
 		time.Sleep(time.Second)
@@ -126,8 +126,8 @@ func TestDeadJobOfAnEarlierReleaseIsUndoneOnlyWithinTheHistory(t *testing.T) {
 			withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
 				isUndone := f.watchUndos()
 				f.dieTwice()
-				const outdoneNote = 23
-				f.locked(func(p *ledger.Partition) { p.Table.RemoveNote(0, outdoneNote, "") })
+				const laterSuccessNote = 23
+				f.locked(func(p *ledger.Partition) { p.Table.RemoveNote(0, laterSuccessNote, "") })
 				time.Sleep(age)
 				kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
 				synctest.Wait()

@@ -57,9 +57,9 @@ func (a admin) fitNewAge(ctx context.Context, topic string, settings map[string]
 	a.reportUnfittedAge(topic, err)
 }
 
-// refitAge makes the segment.ms that the client has set suit the settings that a topic has now. If the cluster refuses the new value,
+// updateSegmentAge makes the segment.ms that the client has set suit the settings that a topic has now. If the cluster refuses the new value,
 // the topic gets the default, since the old value may be far too low.
-func (a admin) refitAge(ctx context.Context, topic string, all, own map[string]string) {
+func (a admin) updateSegmentAge(ctx context.Context, topic string, all, own map[string]string) {
 	c := segmentSettings(all)
 	fitted := c.FittedSegmentMillis()
 	if fitted == own["segment.ms"] {
@@ -85,7 +85,7 @@ func (a admin) followAgeChange(ctx context.Context, topic string, isFitted bool)
 // checkAge refits an existing topic if its segment.ms is the client's. Otherwise it warns if the topic lacksAge, once for each topic.
 func (a admin) checkAge(ctx context.Context, topic string, all, own map[string]string, isFitted bool) {
 	if isFitted {
-		a.refitAge(ctx, topic, all, own)
+		a.updateSegmentAge(ctx, topic, all, own)
 		return
 	}
 	if a.isOfQueue(ctx, topic) || !a.lacksAge(topic, all, own) {

@@ -311,7 +311,7 @@ func (c *consumer) leave(announce bool) {
 // partitions that it has had to give up get their next owner only in a rebalance.
 func (c *consumer) announcesLeave() bool {
 	m := c.mu.member
-	return c.config.InstanceID == "" || m != nil && m.owesJoin && c.mu.fenced == nil
+	return c.config.InstanceID == "" || m != nil && m.needsRejoin && c.mu.fenced == nil
 }
 
 // lose ends the membership without a chance to commit. The next poll joins again.

@@ -53,7 +53,7 @@ type member struct {
 	// For the classic protocol.
 	lastAssignment []stream.TopicPartition // of the last rebalance
 	counts         map[string]int32        // on the leader: the partition counts behind the assignment
-	owesJoin       bool                    // it has had to give up partitions, which the next rebalance hands on
+	needsRejoin    bool                    // it has had to give up partitions, which the next rebalance hands on
 	isPayingJoin   bool                    // that rebalance is running
 	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
 	// ResetLatest must not skip what has arrived meanwhile.
@@ -191,7 +191,7 @@ func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][
 	m.accepted = true
 	m.lastHeard = time.Now()
 	m.settled = m.classic
-	m.owesJoin = m.owesJoin && !m.isPayingJoin
+	m.needsRejoin = m.needsRejoin && !m.isPayingJoin
 	m.isPayingJoin = false
 	m.assignment = append(m.assignment, without(flatten(added), m.assignment)...)
 	m.changed = true
@@ -220,7 +220,7 @@ func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string]
 	m.assignment = without(m.assignment, tps)
 	m.changed = true
 	if m.classic && !c.eager && len(tps) > 0 {
-		m.owesJoin, m.isPayingJoin = true, false
+		m.needsRejoin, m.isPayingJoin = true, false
 	}
 	m.endJoin()
 

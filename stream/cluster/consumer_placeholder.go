@@ -132,10 +132,10 @@ func (p *placeholder) join() error {
 	}
 
 	// The coordinator answers when the slowest member has joined.
-	patient := new(*c.conn)
-	patient.timeout = p.member.retryTimeout(req.Key())
+	slowConn := new(*c.conn)
+	slowConn.timeout = p.member.retryTimeout(req.Key())
 	var joined *kmsg.JoinGroupResponse
-	err := query(p.ctx, patient, req, func(resp *kmsg.JoinGroupResponse) error {
+	err := query(p.ctx, slowConn, req, func(resp *kmsg.JoinGroupResponse) error {
 		if resp.ErrorCode != 0 && resp.ErrorCode != kerr.MemberIDRequired.Code {
 			return codeError(resp.ErrorCode, req.Group, nil)
 		}
@@ -150,11 +150,11 @@ func (p *placeholder) join() error {
 	if err != nil {
 		return err
 	}
-	return p.sync(patient, joined)
+	return p.sync(slowConn, joined)
 }
 
 // sync ends a rebalance. As the leader, the placeholder assigns the partitions of the other members.
-func (p *placeholder) sync(patient *conn, joined *kmsg.JoinGroupResponse) error {
+func (p *placeholder) sync(slowConn *conn, joined *kmsg.JoinGroupResponse) error {
 	c := p.member.consumer
 	req := &kmsg.SyncGroupRequest{
 		Group: c.config.Group, MemberID: joined.MemberID, Generation: joined.Generation,
@@ -168,7 +168,7 @@ func (p *placeholder) sync(patient *conn, joined *kmsg.JoinGroupResponse) error 
 		}
 	}
 
-	return query(p.ctx, patient, req, func(resp *kmsg.SyncGroupResponse) error {
+	return query(p.ctx, slowConn, req, func(resp *kmsg.SyncGroupResponse) error {
 		if resp.ErrorCode != 0 {
 			return codeError(resp.ErrorCode, req.Group, nil)
 		}

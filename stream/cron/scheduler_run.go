@@ -39,7 +39,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		case err == nil:
 			backoff = 0
 		default:
-			if isRivalry(err) {
+			if isConflict(err) {
 				s.logger.Debug("cron: another instance runs the jobs too")
 			} else {
 				s.logger.Warn("cron: cannot enqueue jobs; trying again", "error", kafka.Printable(err.Error()))

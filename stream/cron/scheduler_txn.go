@@ -65,7 +65,7 @@ func (s *Scheduler) update(ctx context.Context, change func() error) error {
 		err := s.tryUpdate(ctx, change)
 		if isAborted(err) && aborts < maxAborts {
 			aborts++
-		} else if !isRivalry(err) {
+		} else if !isConflict(err) {
 			return err
 		}
 		if !chans.Sleep(ctx, jitter(rivalBackoff.After(attempt))) {
@@ -74,8 +74,8 @@ func (s *Scheduler) update(ctx context.Context, change func() error) error {
 	}
 }
 
-// isRivalry reports whether a call had no effect because of another instance.
-func isRivalry(err error) bool {
+// isConflict reports whether a call had no effect because of another instance.
+func isConflict(err error) bool {
 	return isAny(err, stream.ErrFenced, errStalled) && !errors.Is(err, stream.ErrOutcomeUnknown)
 }
 

@@ -134,7 +134,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 	logger := cmp.Or(config.Logger, slog.Default())
 	q := &Queue{
-		config: config.queueConfig(), logger: client.SparingLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
+		config: config.queueConfig(), logger: client.RateLimitedLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
 	}
 	*hidden.Of(q) = queueInside{Client: c, Name: config.Name}
 	q.mu.warnings = map[[2]string]bool{}

@@ -97,7 +97,7 @@ func (c *undoCheck) check(ctx context.Context, undo *query.HeldUndo) Finding {
 
 	kind := kindOf(undo.Headers)
 	misfit = fmt.Errorf("its undo %.100q of kind %.255q: %w", undo.Name, kind, misfit)
-	if cause := c.excuse(kind); cause != "" {
+	if cause := c.exemption(kind); cause != "" {
 		q.logger.Warn("this program cannot run an undo of a job, which is no finding of the rehearsal", "queue", q.config.Group,
 			"id", c.holder.ID, "cause", cause, "error", misfit)
 		return Finding{}
@@ -106,8 +106,8 @@ func (c *undoCheck) check(ctx context.Context, undo *query.HeldUndo) Finding {
 	return Finding{Job: *c.holder, Call: callnote.Name(callnote.Undo, undo.Name), Err: misfit}
 }
 
-// excuse returns why an undo of the holder with this kind need not fit, or "".
-func (c *undoCheck) excuse(kind string) string {
+// exemption returns why an undo of the holder with this kind need not fit, or "".
+func (c *undoCheck) exemption(kind string) string {
 	holderKind := kindOf(c.holder.Headers)
 	switch {
 	case !slices.Contains(openStates, c.holder.State):

@@ -13,12 +13,12 @@ const countPauseFactor = 50
 
 // backlog tells how long rows have been pending. The table does not say when a row was added, so it remembers when it saw which ids.
 type backlog struct {
-	sightings []sighting // by rising id and time
-	countAt   time.Time  // when to count again
+	firstCounts []firstCount // by rising id and time
+	countAt     time.Time    // when to count again
 }
 
-// sighting is the first count whose rows reached up to an id.
-type sighting struct {
+// firstCount is the first count whose rows reached up to an id.
+type firstCount struct {
 	highestID int64
 	at        time.Time
 }
@@ -28,22 +28,22 @@ func (b *backlog) countSoon() { b.countAt = time.Time{} }
 // observe returns for how long the pending row with the lowest id has been seen.
 func (b *backlog) observe(now time.Time, rows pendingRows) time.Duration {
 	if rows.count == 0 {
-		b.sightings = nil
+		b.firstCounts = nil
 		return 0
 	}
 	// Ids fall after a restore, and when the newest rows are deleted or have failed.
-	for n := len(b.sightings); n > 1 && b.sightings[n-2].highestID >= rows.highestID; n-- {
-		b.sightings = b.sightings[:n-1]
+	for n := len(b.firstCounts); n > 1 && b.firstCounts[n-2].highestID >= rows.highestID; n-- {
+		b.firstCounts = b.firstCounts[:n-1]
 	}
-	if n := len(b.sightings); n > 0 && b.sightings[n-1].highestID >= rows.highestID {
-		b.sightings[n-1].highestID = rows.highestID
+	if n := len(b.firstCounts); n > 0 && b.firstCounts[n-1].highestID >= rows.highestID {
+		b.firstCounts[n-1].highestID = rows.highestID
 	} else {
-		b.sightings = append(b.sightings, sighting{rows.highestID, now})
+		b.firstCounts = append(b.firstCounts, firstCount{rows.highestID, now})
 	}
-	for b.sightings[0].highestID < rows.lowestID {
-		b.sightings = b.sightings[1:]
+	for b.firstCounts[0].highestID < rows.lowestID {
+		b.firstCounts = b.firstCounts[1:]
 	}
-	return now.Sub(b.sightings[0].at)
+	return now.Sub(b.firstCounts[0].at)
 }
 
 // countRows brings the figures of the table up to date, if that is due.
@@ -88,5 +88,5 @@ func (r *relay) noteProgress(ctx context.Context) error {
 
 // report hands the figures to the client's metrics.
 func (r *relay) report() {
-	r.reports.Set(r.config.Name, r.roster.self.relay, r.status.Leader, r.status, r.tables.findUnsent)
+	r.reports.Set(r.config.Name, r.membership.self.relay, r.status.Leader, r.status, r.tables.findUnsent)
 }

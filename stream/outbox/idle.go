@@ -13,19 +13,19 @@ import (
 // this process can add rows. So a relay dozes while nothing stirs in it. It still looks now and then, for old rows and
 // for a test's own SQL. The roster counts no time for a doze, so relays that doze keep their leases.
 const (
-	// dozeAfter is the quiet after which a relay begins to doze.
-	dozeAfter = 2 * time.Minute
+	// idleAfter is the quiet after which a relay begins to doze.
+	idleAfter = 2 * time.Minute
 	// A doze lasts at most these parts of the quiet so far, and of Config.Keep.
-	dozesPerQuiet = 10
-	dozesPerKeep  = 40
-	// deepDozeAfter is the quiet after which a relay notices the stirs of other Outbox values only once in deepDozeTick.
-	deepDozeAfter = 3 * time.Hour
-	deepDozeTick  = 2 * beatInterval
+	sleepsPerQuiet = 10
+	sleepsPerKeep  = 40
+	// longIdleAfter is the quiet after which a relay notices the stirs of other Outbox values only once in longIdleTick.
+	longIdleAfter = 3 * time.Hour
+	longIdleTick  = 2 * beatInterval
 )
 
-// stirs counts the events that end a doze. It belongs to the process, since the Outbox values of one table share nothing else. It
+// wakeups counts the events that end a doze. It belongs to the process, since the Outbox values of one table share nothing else. It
 // is no channel, since those cannot be shared between the bubbles of several tests.
-var stirs atomic.Int64
+var wakeups atomic.Int64
 
 // signals connects an Outbox and its scopes with their relay.
 type signals struct {
@@ -43,7 +43,7 @@ func newSignals() *signals {
 }
 
 func (s *signals) announceRows() {
-	stirs.Add(1)
+	wakeups.Add(1)
 	chans.Signal(s.added)
 }
 
@@ -62,16 +62,16 @@ func (s *signals) nextMarks() <-chan struct{} {
 
 // quiet is how long nothing has stirred.
 type quiet struct {
-	stirs int64
-	since time.Time
+	wakeups int64
+	since   time.Time
 }
 
 // idle waits until a time, or for a signal on wake, and reports whether that has come. In virtual time it may wait longer.
 func (r *relay) idle(ctx context.Context, until time.Time, wake <-chan struct{}) (isWoken bool) {
 	now := time.Now()
 	if isVirtual := now == now.Round(0); isVirtual { // only the clock of a bubble has no monotonic reading
-		if length := r.dozeLength(now); length > until.Sub(now) {
-			return r.doze(ctx, now.Add(length), wake)
+		if length := r.idleSleepLength(now); length > until.Sub(now) {
+			return r.idleSleep(ctx, now.Add(length), wake)
 		}
 	}
 	return sleep(ctx, until.Sub(now), wake)
@@ -91,41 +91,41 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return false
 }
 
-func (r *relay) dozeLength(now time.Time) time.Duration {
+func (r *relay) idleSleepLength(now time.Time) time.Duration {
 	// A peer that is late may only doze, and has to wake before it is taken for dead.
-	isLate := func(p *peer) bool { return p.silence >= 2*beatInterval && r.roster.isPresent(p) }
-	if r.status.Pending > 0 || r.roster.has(isLate) {
-		stirs.Add(1)
+	isLate := func(p *peer) bool { return p.silence >= 2*beatInterval && r.membership.isPresent(p) }
+	if r.status.Pending > 0 || r.membership.has(isLate) {
+		wakeups.Add(1)
 	}
-	if count := stirs.Load(); count != r.quiet.stirs {
+	if count := wakeups.Load(); count != r.quiet.wakeups {
 		r.quiet = quiet{count, now}
 	}
 	lasted := now.Sub(r.quiet.since)
-	if lasted < dozeAfter {
+	if lasted < idleAfter {
 		return 0
 	}
-	return min(lasted/dozesPerQuiet, r.config.Keep/dozesPerKeep)
+	return min(lasted/sleepsPerQuiet, r.config.Keep/sleepsPerKeep)
 }
 
-func (r *relay) doze(ctx context.Context, until time.Time, wake <-chan struct{}) (isWoken bool) {
+func (r *relay) idleSleep(ctx context.Context, until time.Time, wake <-chan struct{}) (isWoken bool) {
 	tick := min(r.config.Poll, beatInterval)
-	if time.Since(r.quiet.since) > deepDozeAfter {
-		tick = deepDozeTick
+	if time.Since(r.quiet.since) > longIdleAfter {
+		tick = longIdleTick
 	}
 	timer := time.NewTimer(tick)
 	defer timer.Stop()
-	for stirs.Load() == r.quiet.stirs && time.Now().Before(until) {
+	for wakeups.Load() == r.quiet.wakeups && time.Now().Before(until) {
 		select {
 		case <-timer.C:
 			timer.Reset(tick)
 			r.status.At = time.Now() // nothing has stirred, so the figures still hold
 			r.report()
 			if r.hasAwaitedTopic(ctx) {
-				stirs.Add(1)
+				wakeups.Add(1)
 			}
 		case <-r.signals.added:
 		case <-wake:
-			stirs.Add(1)
+			wakeups.Add(1)
 			return true
 		case <-ctx.Done():
 			return false

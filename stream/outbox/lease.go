@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// errDeposed ends the session of a relay whose lease another one has taken.
-var errDeposed = errors.New("another relay has the lease")
+// errLeaseLost ends the session of a relay whose lease another one has taken.
+var errLeaseLost = errors.New("another relay has the lease")
 
 // checkLease finds out whether the lease can be used, and warns once if not.
 func (r *relay) checkLease(ctx context.Context) error {
@@ -26,30 +26,30 @@ func (r *relay) checkLease(ctx context.Context) error {
 	return nil
 }
 
-// beat stores this relay's claim, and reads those of the others. It returns errDeposed if this relay has just lost the lease.
+// beat stores this relay's claim, and reads those of the others. It returns errLeaseLost if this relay has just lost the lease.
 func (r *relay) beat(ctx context.Context) error {
 	if !r.status.HasLease {
 		return nil
 	}
 	began := time.Now()
-	r.roster.self.beat++
-	r.roster.self.lists = r.held.claim()
-	if err := r.tables.storeMember(ctx, &r.roster.self); err != nil {
+	r.membership.self.beat++
+	r.membership.self.lists = r.held.claim()
+	if err := r.tables.storeMember(ctx, &r.membership.self); err != nil {
 		return fmt.Errorf("renew the lease: %w", err)
 	}
 	members, holder, err := r.tables.readMembers(ctx)
 	if err != nil {
 		return fmt.Errorf("read the lease: %w", err)
 	}
-	r.roster.update(began, members)
-	r.roster.holder = holder
-	if r.status.Leader && holder != r.roster.self.relay {
+	r.membership.update(began, members)
+	r.membership.holder = holder
+	if r.status.Leader && holder != r.membership.self.relay {
 		return r.stepDown()
 	}
 	return nil
 }
 
-func (r *relay) nextBeat() time.Time { return r.roster.lookedAt.Add(beatInterval) }
+func (r *relay) nextBeat() time.Time { return r.membership.lookedAt.Add(beatInterval) }
 
 // keepAlive beats if that is due. Every loop that can take long calls it. A relay that hangs elsewhere is meant to lose the lease.
 func (r *relay) keepAlive(ctx context.Context) error {
@@ -63,7 +63,7 @@ func (r *relay) stepDown() error {
 	r.logger.Info("outbox: another relay has taken the lease; standing by")
 	r.status.Leader = false
 	r.report()
-	return errDeposed
+	return errLeaseLost
 }
 
 // confirmLease precedes the commit of a list. A successor with another engine cannot see whether that commit has happened, so it
@@ -76,10 +76,10 @@ func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
 		return err
 	}
 	var holds bool
-	if r.roster.has(r.roster.vouches) {
-		holds, err = r.tables.announceList(ctx, r.roster.self.relay, l)
+	if r.membership.has(r.membership.vouches) {
+		holds, err = r.tables.announceList(ctx, r.membership.self.relay, l)
 	} else {
-		holds, err = r.tables.holdsLease(ctx, r.roster.self.relay)
+		holds, err = r.tables.holdsLease(ctx, r.membership.self.relay)
 	}
 	if err != nil {
 		return fmt.Errorf("confirm the lease: %w", err)
@@ -108,7 +108,7 @@ func (r *relay) awaitLease(ctx context.Context) error {
 			return err
 		}
 		r.isStarting = false
-		if r.roster.holder == r.roster.self.relay {
+		if r.membership.holder == r.membership.self.relay {
 			if hasWaited {
 				r.logger.Info("outbox: this relay has taken the lease")
 			}
@@ -129,16 +129,16 @@ func (r *relay) awaitLease(ctx context.Context) error {
 
 // tryLease beats, and takes the lease if it may.
 func (r *relay) tryLease(ctx context.Context) error {
-	if err := r.beat(ctx); err != nil || r.roster.holder == r.roster.self.relay {
+	if err := r.beat(ctx); err != nil || r.membership.holder == r.membership.self.relay {
 		return err
 	}
-	if holder := r.roster.peers[r.roster.holder]; holder != nil && holder.isAlive() {
+	if holder := r.membership.peers[r.membership.holder]; holder != nil && holder.isAlive() {
 		if isOwn, err := r.mayBeOwn(ctx, holder); err != nil || !isOwn {
 			return err
 		}
 		holder.giveUp()
 	}
-	if err := r.tables.passLease(ctx, r.roster.holder, r.roster.self.relay); err != nil {
+	if err := r.tables.passLease(ctx, r.membership.holder, r.membership.self.relay); err != nil {
 		return fmt.Errorf("take the lease: %w", err)
 	}
 	return r.beat(ctx)
@@ -147,10 +147,10 @@ func (r *relay) tryLease(ctx context.Context) error {
 // mayBeOwn reports whether the holder of the lease may be this instance before its restart. Only waiting could tell that from a
 // second instance on the same engine, but the lease is safely taken from either, since the engine fences the old producer.
 func (r *relay) mayBeOwn(ctx context.Context, holder *peer) (bool, error) {
-	if !r.isStarting || holder.engine != r.roster.self.engine {
+	if !r.isStarting || holder.engine != r.membership.self.engine {
 		return false, nil
 	}
-	if holder.sharesEngine(&r.roster.self) {
+	if holder.sharesEngine(&r.membership.self) {
 		return true, nil
 	}
 	// An engine that lacks some of the holder's rows comes from a backup, and the original may still run.
@@ -174,12 +174,12 @@ func (r *relay) mayBeOwn(ctx context.Context, holder *peer) (bool, error) {
 // refreshClaim keeps the claim of a relay that stands by true, even if its server is restored. It also notices a closed client. A
 // leader with the same engine needs no claim, and would make this relay read its lists all the time.
 func (r *relay) refreshClaim(ctx context.Context) error {
-	self := &r.roster.self
+	self := &r.membership.self
 	end, err := endOfLists(ctx, r.client)
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", listTopic, err)
 	}
-	if holder := r.roster.peers[r.roster.holder]; holder != nil && holder.sharesEngine(self) || end == r.held.end && self.session == 0 {
+	if holder := r.membership.peers[r.membership.holder]; holder != nil && holder.sharesEngine(self) || end == r.held.end && self.session == 0 {
 		return nil
 	}
 	if self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
@@ -197,21 +197,21 @@ func (r *relay) forgetGone(ctx context.Context) error {
 	if !r.status.HasLease { // the tables have gone since the last beat
 		return nil
 	}
-	for _, p := range r.roster.peers {
-		if r.roster.isPresent(p) {
+	for _, p := range r.membership.peers {
+		if r.membership.isPresent(p) {
 			continue
 		}
 		if err := r.tables.deleteMember(ctx, &p.member); err != nil {
 			return fmt.Errorf("delete an old relay: %w", err)
 		}
-		delete(r.roster.peers, p.relay)
+		delete(r.membership.peers, p.relay)
 	}
 	return nil
 }
 
 // resign lets another relay try, whose engine or connection may be better.
 func (r *relay) resign(ctx context.Context) {
-	if r.status.HasLease && r.status.Leader && r.roster.has((*peer).isAlive) && r.tables.passLease(ctx, r.roster.self.relay, 0) == nil {
+	if r.status.HasLease && r.status.Leader && r.membership.has((*peer).isAlive) && r.tables.passLease(ctx, r.membership.self.relay, 0) == nil {
 		r.logger.Warn("outbox: this relay keeps failing, and leaves the lease to another")
 		r.status.Leader = false
 	}
@@ -219,15 +219,15 @@ func (r *relay) resign(ctx context.Context) {
 
 // leave spares the next relay the wait for leaseTime. The claim stays, for as long as the others expect a restart.
 func (r *relay) leave(ctx context.Context) {
-	if !r.status.HasLease || r.roster.self.beat == 0 {
+	if !r.status.HasLease || r.membership.self.beat == 0 {
 		return
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	r.roster.self.beat = 0
+	r.membership.self.beat = 0
 	if !r.isInDoubt { // so the rows of an aborted round need not wait for Config.Grace
-		r.roster.self.session = 0
+		r.membership.self.session = 0
 	}
-	r.roster.self.lists = r.held.claim()
-	_ = r.tables.storeMember(ctx, &r.roster.self) // the others then notice the silence
+	r.membership.self.lists = r.held.claim()
+	_ = r.tables.storeMember(ctx, &r.membership.self) // the others then notice the silence
 }

@@ -26,7 +26,7 @@ func (s *session) markLastRounds(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the lease: %w", err)
 	}
-	if l.Number == 0 || l.Number > s.roster.claims()[l.Session] {
+	if l.Number == 0 || l.Number > s.membership.claims()[l.Session] {
 		return nil
 	}
 	return s.mark(ctx, l, ofAnnouncedList)
@@ -67,7 +67,7 @@ func (s *session) unmarkLostLists(ctx context.Context, marks map[int64]int64) er
 
 // lostLists returns the last list that is left of each session that has marks beyond it.
 func (s *session) lostLists(marks map[int64]int64) (kept []position) {
-	s.claims = s.roster.claims()
+	s.claims = s.membership.claims()
 	if sabotage.On(sabotage.OutboxMarksTrusted) {
 		return nil
 	}

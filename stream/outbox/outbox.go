@@ -128,7 +128,7 @@ func (o *Outbox) insertArgs(records []stream.Record, newToken func() string) ([]
 // Notify makes the relay of this Outbox look for rows at once, instead of at its next poll. Call it after the commit.
 // It never blocks. While the relay stands by, the rows wait for the poll of the leader.
 func (o *Outbox) Notify() {
-	stirs.Add(1)
+	wakeups.Add(1)
 	chans.Signal(o.signals.notified)
 }
 

@@ -64,8 +64,8 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 		return fmt.Errorf("outbox: %w: Run needs a database and a client", stream.ErrInvalidConfig)
 	}
 	r := o.newRelay(client)
-	stirs.Add(1)
-	defer stirs.Add(1)
+	wakeups.Add(1)
+	defer wakeups.Add(1)
 	err := r.run(ctx)
 	r.leave(ctx)
 
@@ -74,7 +74,7 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	r.status.Err = err
 	r.report()
 	if ctx.Err() != nil {
-		r.reports.Delete(r.config.Name, r.roster.self.relay)
+		r.reports.Delete(r.config.Name, r.membership.self.relay)
 	}
 	return err
 }
@@ -88,12 +88,12 @@ type relay struct {
 	logger  *slog.Logger
 	reports *internals.OutboxReports
 
-	status  stream.OutboxMetrics
-	backlog backlog
-	roster  roster
-	held    *holdings // as far as this relay knows
-	clock   pruneClock
-	quiet   quiet
+	status     stream.OutboxMetrics
+	backlog    backlog
+	membership membership
+	held       *holdings // as far as this relay knows
+	clock      pruneClock
+	quiet      quiet
 
 	missingTopics map[string]bool // those for which rows wait, while a session runs
 
@@ -118,9 +118,9 @@ func (o *Outbox) newRelay(client stream.Client) *relay {
 	}
 	return &relay{
 		config: o.config, tables: o.tables, signals: o.signals, client: client, reports: reports,
-		logger: o.logger(),
-		roster: roster{self: self, grace: o.config.Grace},
-		held:   newHoldings(o.config.Name, -1), rowLimit: maxRows, isStarting: true,
+		logger:     o.logger(),
+		membership: membership{self: self, grace: o.config.Grace},
+		held:       newHoldings(o.config.Name, -1), rowLimit: maxRows, isStarting: true,
 	}
 }
 
@@ -131,7 +131,7 @@ func (r *relay) run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, errRestart), errors.Is(err, errDeposed):
+		case errors.Is(err, errRestart), errors.Is(err, errLeaseLost):
 			continue
 		case isAny(err, fatal):
 			return fmt.Errorf("outbox %s: %w", r.config.Name, err)
@@ -157,7 +157,7 @@ func (r *relay) serve(ctx context.Context) (err error) {
 	if err := r.checkLease(ctx); err != nil {
 		return err
 	}
-	if r.roster.self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
+	if r.membership.self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
 		return err
 	}
 	if r.status.HasLease {
@@ -199,7 +199,7 @@ func (r *relay) backOff(ctx context.Context) {
 	}
 	for end := time.Now().Add(r.backoff); time.Now().Before(end) && chans.Sleep(ctx, min(time.Until(end), beatInterval)); {
 		// The next session meets these errors again, and logs them.
-		if r.roster.self.engine != "" { // an engine that does not answer is away, and its claim has to run out
+		if r.membership.self.engine != "" { // an engine that does not answer is away, and its claim has to run out
 			_ = r.keepAlive(ctx)
 		}
 		_ = r.countRows(ctx)

@@ -30,7 +30,7 @@ func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	if err == nil && (rival == unknownRival || rival == leaselessTwin) {
 		// A twin would end with ErrFenced if it were fenced in turn. So it gets the rows for as long as it sends them.
 		s.logger.Info("outbox: a relay without the lease has started; standing by while it sends the rows")
-		if err = s.awaitNeglect(ctx); err == nil {
+		if err = s.awaitStalledRow(ctx); err == nil {
 			rival, err = s.identifyRival(ctx)
 		}
 	}
@@ -43,7 +43,7 @@ func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	return errRestart
 }
 
-// identifyRival returns errDeposed if the rival has the lease.
+// identifyRival returns errLeaseLost if the rival has the lease.
 func (s *session) identifyRival(ctx context.Context) (rival, error) {
 	if err := s.beat(ctx); err != nil {
 		return 0, err
@@ -63,14 +63,14 @@ func (s *session) identifyRival(ctx context.Context) (rival, error) {
 		}
 		return otherDatabase, nil
 	}
-	if s.roster.has(func(p *peer) bool { return p.engine == s.roster.self.engine }) {
+	if s.membership.has(func(p *peer) bool { return p.engine == s.membership.self.engine }) {
 		return formerLeader, nil
 	}
 	return unknownRival, nil
 }
 
-// awaitNeglect keeps the lease, and returns when the same row has been the first pending one for rivalPatience.
-func (s *session) awaitNeglect(ctx context.Context) error {
+// awaitStalledRow keeps the lease, and returns when the same row has been the first pending one for rivalPatience.
+func (s *session) awaitStalledRow(ctx context.Context) error {
 	var first row
 	for since := time.Now(); first.token == "" || time.Since(since) < s.rivalPatience(); {
 		s.idle(ctx, s.nextBeat(), nil)

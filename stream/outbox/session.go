@@ -58,7 +58,7 @@ func (s *session) run(ctx context.Context) (err error) {
 	}
 	s.isInDoubt = false
 	s.newest = s.held.newest.position()
-	s.roster.self.session = s.id
+	s.membership.self.session = s.id
 	if err := s.beat(ctx); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (s *session) awaitRound(ctx context.Context) error {
 			return err
 		}
 		// The calls of Notify in other instances do not reach this one, and a program may rely on them with a long Poll.
-		if len(s.roster.peers) > 0 || !time.Now().Before(pollAt) {
+		if len(s.membership.peers) > 0 || !time.Now().Before(pollAt) {
 			return nil
 		}
 		if err := s.noteProgress(ctx); err != nil {
@@ -148,13 +148,13 @@ func (s *session) maintain(ctx context.Context) (err error) {
 		return err
 	}
 	now := time.Now()
-	if now.Sub(s.maintainedAt) >= maintenanceInterval || !maps.Equal(s.claims, s.roster.claims()) {
+	if now.Sub(s.maintainedAt) >= maintenanceInterval || !maps.Equal(s.claims, s.membership.claims()) {
 		if err := s.check(ctx); err != nil {
 			return err
 		}
 		s.maintainedAt = now
 		// A row whose list is lost must be found before it is pruned.
-		s.pruning = !s.roster.awaitsAnEngine()
+		s.pruning = !s.membership.awaitsAnEngine()
 	}
 	if !s.pruning {
 		return nil
@@ -178,7 +178,7 @@ func (s *session) check(ctx context.Context) error {
 		}
 	}
 	// An idle leader would go on claiming the lists of a server that is gone, and keep their rows from another engine.
-	if s.roster.has(s.roster.vouches) {
+	if s.membership.has(s.membership.vouches) {
 		if _, err := endOfLists(ctx, s.client); err != nil {
 			return fmt.Errorf("topic %s: %w", listTopic, err)
 		}

@@ -53,7 +53,7 @@ type conn struct {
 	copied   int           // its response's share of fetchMemory
 	pause    time.Duration // see throttle
 
-	newcomer   *list.Element // in Server.mu.unused; nil after settle
+	unusedConn *list.Element // in Server.mu.unused; nil after settle
 	auth       authState
 	exchange   exchange // of the login that is under way
 	authErr    error    // why that has failed

@@ -214,32 +214,32 @@ func refuse(nc net.Conn, reason error) {
 	_ = nc.Close()
 }
 
-// newcomer is a connection that has not authenticated, or has not sent a whole request.
-type newcomer struct {
+// unusedConn is a connection that has not authenticated, or has not sent a whole request.
+type unusedConn struct {
 	since  time.Time
 	hangUp context.CancelFunc
 }
 
-// newcomerGrace is how long a newcomer keeps its place on a full server.
-const newcomerGrace = time.Second
+// unusedGrace is how long a newcomer keeps its place on a full server.
+const unusedGrace = time.Second
 
-// displaceNewcomer ends the oldest newcomer, if it has had its time. mu is held.
-func (s *Server) displaceNewcomer() bool {
+// closeOldestUnused ends the oldest newcomer, if it has had its time. mu is held.
+func (s *Server) closeOldestUnused() bool {
 	e := s.mu.unused.Front()
-	if e == nil || time.Since(e.Value.(newcomer).since) < newcomerGrace {
+	if e == nil || time.Since(e.Value.(unusedConn).since) < unusedGrace {
 		return false
 	}
-	s.mu.unused.Remove(e).(newcomer).hangUp()
+	s.mu.unused.Remove(e).(unusedConn).hangUp()
 	return true
 }
 
 // settle ends c's time as a newcomer.
 func (c *conn) settle() {
-	if c.newcomer != nil {
+	if c.unusedConn != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.mu.unused.Remove(c.newcomer)
-		c.newcomer = nil
+		c.mu.unused.Remove(c.unusedConn)
+		c.unusedConn = nil
 	}
 }
 
@@ -254,7 +254,7 @@ func (s *Server) start(nc net.Conn) error {
 	if ready.Err() != nil {
 		return context.Cause(ready)
 	}
-	if s.mu.conns >= s.o.MaxConnections && !s.displaceNewcomer() {
+	if s.mu.conns >= s.o.MaxConnections && !s.closeOldestUnused() {
 		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d", s.mu.conns)
 		s.warn("connection refused", "error", err)
 		return err
@@ -263,7 +263,7 @@ func (s *Server) start(nc net.Conn) error {
 	c := &conn{Server: s, nc: nc}
 	c.ctx, c.hangUp = context.WithCancel(s.ctx)
 	c.groups = s.b.Groups().WithContext(c.ctx)
-	c.newcomer = s.mu.unused.PushBack(newcomer{time.Now(), c.hangUp})
+	c.unusedConn = s.mu.unused.PushBack(unusedConn{time.Now(), c.hangUp})
 	s.running.Go(func() {
 		defer func() {
 			s.mu.Lock()

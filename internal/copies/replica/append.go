@@ -60,7 +60,7 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 	w.previous = previous
 	w.claimedAt = time.Now()
 	if previous.Number > 0 && !previous.Released && !isOwn {
-		w.seizedAt = time.Now()
+		w.tookOverAt = time.Now()
 	}
 	// The copy has the directory's metadata if that came from it, or has not changed since it went there. A store that is
 	// open already has changed.
@@ -95,7 +95,7 @@ func (w *Writer) explainClaim() {
 
 func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error) {
 	object := h.encode(nil)
-	won, err := w.client.compete(ctx, patiently, incrementName(h.Number), object)
+	won, err := w.client.compete(ctx, longRetries, incrementName(h.Number), object)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error)
 	}
 
 	// Only increments before a base are collected, and a pointer goes only once there is a later one.
-	bases, err := w.client.bases(ctx, patiently, h.Number)
+	bases, err := w.client.bases(ctx, longRetries, h.Number)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error)
 	}
 	if h.Number == 1 { // the copy's past begins here
 		pointer := basePointer{number: 1, asOf: h.AsOf}
-		if err := w.client.create(ctx, patiently, pointer.name(), newObject(kindBase, nil)); err != nil {
+		if err := w.client.create(ctx, longRetries, pointer.name(), newObject(kindBase, nil)); err != nil {
 			return nil, err
 		}
 	}
@@ -242,7 +242,7 @@ func (w *Writer) fenceIfTaken(number int64) error {
 		if number < d.Number {
 			return nil
 		}
-		if _, err := w.client.get(w.ctx, briefly, incrementName(number)); err == nil || isUnreadable(err) {
+		if _, err := w.client.get(w.ctx, shortRetries, incrementName(number)); err == nil || isUnreadable(err) {
 			return w.fence()
 		}
 		return nil
@@ -344,7 +344,7 @@ func (w *Writer) createIncrement(name string, object []byte) (won bool, err erro
 			}
 		}
 	})
-	try(retryPolicy{timeout: short, maxPause: min(short, patiently.maxPause), failed: func(err error) error {
+	try(retryPolicy{timeout: short, maxPause: min(short, longRetries.maxPause), failed: func(err error) error {
 		w.health.set(storeFault, err)
 		return nil
 	}})

@@ -23,9 +23,9 @@ const (
 	auditInterval = time.Hour
 	// sampleBytes is how much an audit reads of the increments, and again of the data objects. A request counts as incrementWeight.
 	sampleBytes = 8 << 20
-	// vigilTime is for how long each quick check leads to an audit, after a pointer has vanished or an object has followed it. A tool
+	// frequentAuditTime is for how long each quick check leads to an audit, after a pointer has vanished or an object has followed it. A tool
 	// that empties a prefix begins with the pointers, and takes minutes.
-	vigilTime = 10 * time.Minute
+	frequentAuditTime = 10 * time.Minute
 )
 
 // audit finds the objects that a restore of the newest state needs, and that are missing, archived or damaged. It lists all of them,
@@ -45,7 +45,7 @@ type audit struct {
 		sync.Mutex
 		alarms, heard int64      // alarms so far, and those that a step has finished with
 		suspects      []objectID // to be read
-		vigilUntil    time.Time
+		frequentUntil time.Time
 		pointer       int64 // the newest that a quick check has seen, unless it has been collected since; 0: none
 	}
 }
@@ -148,23 +148,23 @@ func (a *audit) noteLost(id objectID, cause error) {
 		a.cause = cause
 		a.found.Add(1)
 		a.needsBase.Store(true)
-		if a.isVigilant() {
-			a.keepVigil()
+		if a.isFrequent() {
+			a.makeFrequent()
 			a.w.setLost(true)
 		}
 	}
 }
 
-func (a *audit) isVigilant() bool {
+func (a *audit) isFrequent() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return time.Now().Before(a.mu.vigilUntil)
+	return time.Now().Before(a.mu.frequentUntil)
 }
 
-func (a *audit) keepVigil() {
+func (a *audit) makeFrequent() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.vigilUntil = time.Now().Add(vigilTime)
+	a.mu.frequentUntil = time.Now().Add(frequentAuditTime)
 }
 
 // seenPointer returns the number of a pointer that must still exist, or 0.
@@ -211,7 +211,7 @@ func (a *audit) list(needed map[objectID]bool) (sizes map[objectID]int64, inDoub
 			continue
 		}
 		before := objectID{Term: kind[0].Term, Number: kind[0].Number - 1}
-		objects, err := a.w.client.list(ctx, patiently, prefix, before.name(), "")
+		objects, err := a.w.client.list(ctx, longRetries, prefix, before.name(), "")
 		if err != nil {
 			return nil, nil, err
 		}
@@ -286,7 +286,7 @@ func (w *Writer) checkBase(ctx context.Context) (listed []remote.Object, err err
 	a := &w.maintenance.audit
 	seen := a.seenPointer()
 	first := w.standbys.firstNumber(min(base.number, cmp.Or(seen, base.number)))
-	if listed, err = w.client.list(ctx, briefly, prefixBases, beforeBase(first), ""); err != nil {
+	if listed, err = w.client.list(ctx, shortRetries, prefixBases, beforeBase(first), ""); err != nil {
 		return nil, err
 	}
 
@@ -301,9 +301,9 @@ func (w *Writer) checkBase(ctx context.Context) (listed []remote.Object, err err
 	}
 	a.setSeenPointer(newest)
 	if hasVanished {
-		a.keepVigil()
+		a.makeFrequent()
 	}
-	if a.isVigilant() {
+	if a.isFrequent() {
 		a.alarm()
 	}
 	if isBroken || newest >= base.number {
@@ -311,10 +311,10 @@ func (w *Writer) checkBase(ctx context.Context) (listed []remote.Object, err err
 	}
 
 	name := incrementName(base.number)
-	_, err = w.client.get(ctx, patiently.carrying(&w.client.down, maxInlineBytes), name)
+	_, err = w.client.get(ctx, longRetries.carrying(&w.client.down, maxInlineBytes), name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		a.keepVigil()
+		a.makeFrequent()
 		a.alarmOfLoss(damaged(name, "it is missing, and so is its pointer; was the prefix emptied?"))
 	case err == nil: // a base exists before its pointer, and the next collection would add that
 		err = w.createPointer(ctx, base)

@@ -72,7 +72,7 @@ func (w *Writer) buildBase(isPurge bool, lost map[objectID]bool) error {
 }
 
 func (w *Writer) createPointer(ctx context.Context, p basePointer) error {
-	return w.client.create(ctx, patiently, p.name(), newObject(kindBase, nil))
+	return w.client.create(ctx, longRetries, p.name(), newObject(kindBase, nil))
 }
 
 // firstUnnamedSerial returns the lowest serial that an upload may have which no increment names yet.

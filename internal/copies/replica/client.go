@@ -69,10 +69,10 @@ const (
 )
 
 var (
-	// briefly is for small requests whose caller has something better to do than to wait.
-	briefly = retryPolicy{timeout: 5 * time.Second, patience: 2 * time.Second, maxPause: time.Second}
-	// patiently is for requests on which much work depends.
-	patiently = retryPolicy{timeout: 30 * time.Second, patience: time.Minute, maxPause: 2 * time.Second}
+	// shortRetries is for small requests whose caller has something better to do than to wait.
+	shortRetries = retryPolicy{timeout: 5 * time.Second, patience: 2 * time.Second, maxPause: time.Second}
+	// longRetries is for requests on which much work depends.
+	longRetries = retryPolicy{timeout: 30 * time.Second, patience: time.Minute, maxPause: 2 * time.Second}
 )
 
 // isPermanent reports whether repeating a request is of no use until someone acts. One refusal does not show that.
@@ -183,7 +183,7 @@ func (c *client) answers(ctx context.Context, l *link) bool {
 	if l == &c.up {
 		return c.probeWrites(ctx) == nil
 	}
-	_, err := c.get(ctx, briefly, prefixProbes+randomID())
+	_, err := c.get(ctx, shortRetries, prefixProbes+randomID())
 	return errors.Is(err, fs.ErrNotExist)
 }
 
@@ -309,7 +309,7 @@ func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, e
 // isArchived runs the check of an object, which counts as a get.
 func (c *client) isArchived(ctx context.Context, name string, check object.ArchiveCheck) (bool, error) {
 	var found atomic.Bool // an abandoned attempt may still set it
-	err := c.do(ctx, patiently, "check "+name, nil, func(ctx context.Context) error {
+	err := c.do(ctx, longRetries, "check "+name, nil, func(ctx context.Context) error {
 		c.gets.Add(1)
 		isArchived, err := check(ctx)
 		if err == nil {
@@ -382,7 +382,7 @@ func (c *client) bases(ctx context.Context, p retryPolicy, from int64) (bases []
 
 // listIDs is list for increments or data objects. It leaves out all other names.
 func (c *client) listIDs(ctx context.Context, prefix, after, before string) (ids []objectID, err error) {
-	objects, err := c.list(ctx, briefly, prefix, after, before)
+	objects, err := c.list(ctx, shortRetries, prefix, after, before)
 	for _, o := range objects {
 		if id, ok := parseObjectName(o.Name); ok {
 			ids = append(ids, id)

@@ -19,7 +19,7 @@ const maxCollectionPause = 30 * time.Minute
 //
 // All that it deletes is dead for good, so it does no harm if the writer has been fenced meanwhile.
 func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
-	listed, err := w.client.list(ctx, patiently, prefixBases, "", "")
+	listed, err := w.client.list(ctx, longRetries, prefixBases, "", "")
 	if err != nil {
 		return 0, err
 	}
@@ -85,7 +85,7 @@ func (w *Writer) storeTime(ctx context.Context) (time.Time, error) {
 		}
 	}
 	head, _ := w.current()
-	found, err := w.client.list(ctx, patiently, prefixIncrements, incrementName(head.Number-1), incrementName(head.Number+1))
+	found, err := w.client.list(ctx, longRetries, prefixIncrements, incrementName(head.Number-1), incrementName(head.Number+1))
 	if len(found) == 0 {
 		return time.Time{}, err
 	}
@@ -99,13 +99,13 @@ func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []
 	if err != nil {
 		return err
 	}
-	if err := w.client.create(ctx, patiently, collectingName, newObject(kindCollecting, nil)); err != nil {
+	if err := w.client.create(ctx, longRetries, collectingName, newObject(kindCollecting, nil)); err != nil {
 		return err
 	}
 	w.maintenance.audit.setSeenPointer(0)
 	// The pointers go first, so that no reader starts from a base whose objects are going.
 	for _, o := range older {
-		if err := w.client.delete(ctx, patiently, o.Name); err != nil {
+		if err := w.client.delete(ctx, longRetries, o.Name); err != nil {
 			return err
 		}
 	}
@@ -113,12 +113,12 @@ func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []
 	if err != nil {
 		return err
 	}
-	err = forEachParallel(dead, parallelIncrements, func(name string) error { return w.client.delete(ctx, patiently, name) })
+	err = forEachParallel(dead, parallelIncrements, func(name string) error { return w.client.delete(ctx, longRetries, name) })
 	if err != nil {
 		return err
 	}
 	w.maintenance.collectedUpTo = firstIncrementOf(base) - 1
-	return w.client.delete(ctx, patiently, collectingName)
+	return w.client.delete(ctx, longRetries, collectingName)
 }
 
 // firstIncrementOf returns the lowest number that a base has or names, apart from claims.
@@ -155,7 +155,7 @@ func (w *Writer) findDead(ctx context.Context, base *increment, horizon time.Tim
 		{prefixProbes, "", ""},
 	}
 	for _, r := range ranges {
-		objects, err := w.client.list(ctx, patiently, r.prefix, r.after, r.before)
+		objects, err := w.client.list(ctx, longRetries, r.prefix, r.after, r.before)
 		if err != nil {
 			return nil, err
 		}

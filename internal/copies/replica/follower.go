@@ -99,10 +99,10 @@ func (f *follower) readListed(ctx context.Context) error {
 func (f *follower) listNext(ctx context.Context) (next []listedIncrement, hasMore bool, err error) {
 	head := f.head.Number
 	last := head + listedIncrements
-	listed, err := f.list(ctx, briefly, prefixIncrements, incrementName(head), incrementName(last+1))
+	listed, err := f.list(ctx, shortRetries, prefixIncrements, incrementName(head), incrementName(last+1))
 	if err == nil && len(listed) < listedIncrements {
 		var afterGap []remote.Object
-		afterGap, err = f.list(ctx, briefly, prefixIncrements, incrementName(last), "")
+		afterGap, err = f.list(ctx, shortRetries, prefixIncrements, incrementName(last), "")
 		listed = append(listed, afterGap...)
 	}
 	for _, o := range listed {
@@ -118,7 +118,7 @@ const sequentialReads = 16
 
 // poll reads the increments that follow the head without a gap.
 func (f *follower) poll(ctx context.Context) error {
-	policy := briefly
+	policy := shortRetries
 	policy.failed = func(err error) error {
 		if _, timedOut := errors.AsType[timeoutError](err); timedOut || isPermanent(err) {
 			return err

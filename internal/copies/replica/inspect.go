@@ -69,7 +69,7 @@ func List(ctx context.Context, store remote.Store) (Summary, error) {
 		h.Bases = append(h.Bases, BaseInfo{base.number, time.UnixMilli(base.asOf)})
 	}
 
-	objects, err := f.list(ctx, patiently, "", "", "")
+	objects, err := f.list(ctx, longRetries, "", "", "")
 	for _, o := range objects {
 		h.Objects++
 		h.StoredBytes += o.Size

@@ -32,8 +32,8 @@ type link struct {
 	}
 }
 
-// believedRate needs mu.
-func (l *link) believedRate() float64 {
+// estimatedRate needs mu.
+func (l *link) estimatedRate() float64 {
 	if l.mu.rate == 0 {
 		return firstRate
 	}
@@ -44,7 +44,7 @@ func (l *link) believedRate() float64 {
 func (l *link) carries(d time.Duration) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return int64(l.believedRate() * d.Seconds())
+	return int64(l.estimatedRate() * d.Seconds())
 }
 
 // allowance returns the time that a request gets for its bytes.
@@ -56,7 +56,7 @@ func (l *link) allowance(size int64) time.Duration {
 func (l *link) admit(ctx context.Context, size int64) error {
 	for {
 		l.mu.Lock()
-		hasRoom := l.mu.underWay == 0 || float64(l.mu.underWay+size) <= l.believedRate()*linkWindow.Seconds()
+		hasRoom := l.mu.underWay == 0 || float64(l.mu.underWay+size) <= l.estimatedRate()*linkWindow.Seconds()
 		if hasRoom {
 			l.mu.underWay += size
 		}
@@ -83,7 +83,7 @@ func (l *link) noteTransfer(size int, took time.Duration) {
 	rate := float64(size) / max(took, time.Microsecond).Seconds()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if size >= largeObject || rate > l.believedRate() {
+	if size >= largeObject || rate > l.estimatedRate() {
 		l.mu.rate = min(max(rate, leastRate), mostRate)
 	}
 }
@@ -94,6 +94,6 @@ func (l *link) noteTimeout(size int64, timeout time.Duration) bool {
 	rate := min(float64(size)/timeout.Seconds()/2, firstRate)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.rate = max(min(rate, l.believedRate()), leastRate)
+	l.mu.rate = max(min(rate, l.estimatedRate()), leastRate)
 	return rate > leastRate
 }

@@ -44,7 +44,7 @@ func (s *standby) leaveNote(ctx context.Context, damaged objectID) error {
 	}
 	host, _ := os.Hostname() // the page does without
 	object := newObject(kindNote, marshal(note{Host: host, Rank: s.o.Rank, Damaged: damaged}))
-	if err := s.follower.create(ctx, briefly, name, object); err != nil || damaged != (objectID{}) {
+	if err := s.follower.create(ctx, shortRetries, name, object); err != nil || damaged != (objectID{}) {
 		return err
 	}
 	s.follower.removeNote(ctx, s.note)
@@ -190,7 +190,7 @@ func (w *Writer) readNotes(listed []remote.Object) {
 // newer key.
 func (w *Writer) readNote(name string, number int64, previous note) seenNote {
 	seen := seenNote{note: previous, number: number, seenAt: time.Now()}
-	if object, err := w.client.get(w.working, briefly, name); err == nil {
+	if object, err := w.client.get(w.working, shortRetries, name); err == nil {
 		seen.note, _ = decodeJSON[note](name, object, kindNote)
 	}
 	if seen.Damaged != (objectID{}) {

@@ -159,7 +159,7 @@ func (p *packer) upload(id objectID, object []byte) error {
 	if err := p.mayGoOn(); err != nil {
 		return err
 	}
-	policy := patiently
+	policy := longRetries
 	policy.isUrgent = p.isUrgent
 	policy.failed = func(err error) error {
 		if err := p.tell(err); err != nil {

@@ -15,7 +15,7 @@ const MinKeep = time.Hour
 
 // pointersToBases returns the bases at which a reader can start, oldest first. An empty object store has none.
 func (c *client) pointersToBases(ctx context.Context) ([]basePointer, error) {
-	bases, err := c.bases(ctx, briefly, 0)
+	bases, err := c.bases(ctx, shortRetries, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (f *follower) isOvertaken(ctx context.Context, err error) bool {
 	if !errors.Is(err, kafka.ErrCorrupt) || f.start == 0 {
 		return false
 	}
-	bases, _ := f.bases(ctx, patiently, f.start) // after an error, the damage is reported
+	bases, _ := f.bases(ctx, longRetries, f.start) // after an error, the damage is reported
 	if len(bases) == 0 {
 		return false
 	}

@@ -22,10 +22,10 @@ const (
 // probeWrites creates a new name, and deletes it.
 func (c *client) probeWrites(ctx context.Context) error {
 	name := prefixProbes + randomID()
-	if err := c.create(ctx, briefly, name, newObject(kindProbe, nil)); err != nil {
+	if err := c.create(ctx, shortRetries, name, newObject(kindProbe, nil)); err != nil {
 		return err
 	}
-	return c.delete(ctx, briefly, name)
+	return c.delete(ctx, shortRetries, name)
 }
 
 // probeFence is probeWrites, and also refuses an object store that would let two engines write.
@@ -45,7 +45,7 @@ func (c *client) raceForAName(ctx context.Context) error {
 	results := make([]error, contenders)
 	var all sync.WaitGroup
 	for i := range results {
-		all.Go(func() { results[i] = c.tryCreate(ctx, once(briefly.timeout), name, object) })
+		all.Go(func() { results[i] = c.tryCreate(ctx, once(shortRetries.timeout), name, object) })
 	}
 	all.Wait()
 
@@ -57,7 +57,7 @@ func (c *client) raceForAName(ctx context.Context) error {
 		isRefused = isRefused || errors.Is(err, fs.ErrExist)
 	}
 	for !isRefused && winners < 2 {
-		switch err := c.tryCreate(ctx, briefly, name, object); {
+		switch err := c.tryCreate(ctx, shortRetries, name, object); {
 		case err == nil:
 			winners++
 		case errors.Is(err, fs.ErrExist):
@@ -67,7 +67,7 @@ func (c *client) raceForAName(ctx context.Context) error {
 		}
 	}
 
-	err := c.delete(ctx, briefly, name)
+	err := c.delete(ctx, shortRetries, name)
 	if winners > 1 {
 		return fmt.Errorf("%w: the store has let %d requests create the same object, so it cannot keep a second engine "+
 			"from writing; it must support conditional writes (If-None-Match)", kafka.ErrUnsupported, winners)

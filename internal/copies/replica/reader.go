@@ -68,7 +68,7 @@ func (r *reader) forget() {
 
 // getNamed returns an object that the chain names, so that its absence is damage. size is an estimate.
 func (c *client) getNamed(ctx context.Context, name string, size int64) ([]byte, error) {
-	object, err := c.get(ctx, patiently.carrying(&c.down, size), name)
+	object, err := c.get(ctx, longRetries.carrying(&c.down, size), name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, damaged(name, "it is missing")
 	}

@@ -401,7 +401,7 @@ func (s *standby) ask(ctx context.Context, rank int64) error {
 		}
 	}
 	s.o.Logger.Info("asking the writer of the remote copy to hand over", "term", head.Term)
-	err := s.follower.create(ctx, briefly, handoverName(head.Term), handover{Rank: rank}.encode())
+	err := s.follower.create(ctx, shortRetries, handoverName(head.Term), handover{Rank: rank}.encode())
 	if err == nil {
 		s.askedIn = head.Term
 	}

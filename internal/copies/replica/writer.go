@@ -62,7 +62,7 @@ type Writer struct {
 	term       int64
 	previous   header // the head that the claim has followed
 	claimedAt  time.Time
-	seizedAt   time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
+	tookOverAt time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
 	lastSerial atomic.Int64 // of the data objects
 
 	turn  chan struct{} // held to create an increment
@@ -160,9 +160,9 @@ func (w *Writer) IsAssured() bool { return w.assurance.left() > 0 }
 // OnAssuranceChange sets the one function that is called when IsAssured changes. It must not wait for the object store.
 func (w *Writer) OnAssuranceChange(listener func(held bool)) { w.assurance.listen(listener) }
 
-// HasJustSeized reports whether less than a takeover delay has passed since the writer replaced one that had fallen silent.
-func (w *Writer) HasJustSeized() bool {
-	return w.isClaimed() && !w.seizedAt.IsZero() && time.Since(w.seizedAt) < w.o.Lease
+// HasJustTakenOver reports whether less than a takeover delay has passed since the writer replaced one that had fallen silent.
+func (w *Writer) HasJustTakenOver() bool {
+	return w.isClaimed() && !w.tookOverAt.IsZero() && time.Since(w.tookOverAt) < w.o.Lease
 }
 
 // AwaitPredecessor returns once the writer before a rewind has ended or has stopped its jobs, and the last time of its state.
@@ -308,7 +308,7 @@ func (w *Writer) catchUp() bool {
 
 func (w *Writer) readHandover() (request handover, err error) {
 	name := handoverName(w.term)
-	object, err := w.client.get(w.working, briefly, name)
+	object, err := w.client.get(w.working, shortRetries, name)
 	if err == nil {
 		request, err = decodeJSON[handover](name, object, kindHandover)
 	}
@@ -319,7 +319,7 @@ func (w *Writer) readHandover() (request handover, err error) {
 }
 
 func (w *Writer) isListed(name string) bool {
-	found, _ := w.client.list(w.working, briefly, name, "", "") // after an error, the caller looks again later
+	found, _ := w.client.list(w.working, shortRetries, name, "", "") // after an error, the caller looks again later
 	return len(found) > 0
 }
 

@@ -37,7 +37,7 @@ func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
 }
 
 func (c *Copier) whyNoCopy(p *ledger.Partition) error {
-	err := cmp.Or(c.of(p).failure.Err, p.Obstacle())
+	err := cmp.Or(c.of(p).failure.Err, p.BlockingError())
 	if err == nil && c.queue.Stopped != nil { // alone, that error would say that the acknowledgement has had no effect
 		err = kafka.OutcomeUnknown(c.queue.Stopped)
 	}

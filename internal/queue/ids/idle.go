@@ -8,7 +8,7 @@ import (
 )
 
 // An undo without a token may reverse the work of any job of its id. So those of a dead job may run only if no other job of the id has
-// succeeded since its death. The history forgets that, so the dead job has a note for it; see jobtable.Table.SetOutdone.
+// succeeded since its death. The history forgets that, so the dead job has a note for it; see jobtable.Table.SetHasLaterSuccess.
 
 // NoteOutcome keeps those notes right when a job has ended. It opens no log. A queue without undos, or without dead jobs, reads
 // nothing for a success.
@@ -18,15 +18,15 @@ func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcom
 	case job.ID == "":
 	case outcome == jobtable.Died && job.Is(jobtable.HasNotes) && q.MayHaveUndos():
 		totals, _ := p.Table.NoteTotals(job.Offset) // without the note, IsIdle is careful
-		_, hasDiedBefore, err := p.Table.IsOutdone(job.Offset)
+		_, hasDiedBefore, err := p.Table.HasLaterSuccess(job.Offset)
 		if totals.HasUndosOrDescendants() && !hasDiedBefore && err == nil {
-			p.Table.SetOutdone(job.Offset, false)
+			p.Table.SetHasLaterSuccess(job.Offset, false)
 		}
 	case outcome == jobtable.Succeeded && q.MayHaveUndos() && HasDead(q):
 		dead, _ := DeadJobsOf(q, job.ID) // the success cannot fail any more, and IsIdle asks the history too
 		for _, at := range dead {
-			if isOutdone, isKnown, _ := at.Partition.Table.IsOutdone(at.Offset); isKnown && !isOutdone {
-				at.Partition.Table.SetOutdone(at.Offset, true)
+			if hasLaterSuccess, isKnown, _ := at.Partition.Table.HasLaterSuccess(at.Offset); isKnown && !hasLaterSuccess {
+				at.Partition.Table.SetHasLaterSuccess(at.Offset, true)
 				at.Partition.MarkUnsaved()
 			}
 		}
@@ -50,8 +50,8 @@ func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error)
 	if isTaken, err := r.IsDuplicate(p, dead.ID, nil, false); isTaken || err != nil || q.IsHistoryPending() {
 		return false, err
 	}
-	isOutdone, isKnown, err := p.Table.IsOutdone(dead.Offset)
-	if isOutdone || err != nil {
+	hasLaterSuccess, isKnown, err := p.Table.HasLaterSuccess(dead.Offset)
+	if hasLaterSuccess || err != nil {
 		return false, err
 	}
 	// If it has died under 306ef90d, or before the queue's first undo, the history has to reach back to its death.

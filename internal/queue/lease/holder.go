@@ -164,5 +164,5 @@ func (l *Lease) endSilently(reason string) {
 // one that is still held, or one that has ended in silence while this one was waiting behind it.
 func (l *Lease) sharesBlame() bool {
 	h := l.holder
-	return h.MayFallSilent && (l.hasCompany || l.isBlameless || h.inWork > 1 || h.silences != l.silences)
+	return h.MayFallSilent && (l.isInSet || l.isBlameless || h.inWork > 1 || h.silences != l.silences)
 }

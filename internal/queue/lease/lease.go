@@ -46,7 +46,7 @@ type Lease struct {
 	silences       uint32        // its holder's, when it was handed out
 	handedOut      bool
 	overrun        bool
-	hasCompany     bool // it was handed out in a set with others
+	isInSet        bool // it was handed out in a set with others
 	revoked        bool // the partition has forgotten the attempt
 	ended          bool
 	startedAt      int64             // when it was handed out, by the wall clock
@@ -108,7 +108,7 @@ func (s *Set) Grant(p *ledger.Partition, span *jobtable.Job, rec *records.Record
 func (s *Set) HandOut(leases []*Lease, now time.Time) {
 	for _, l := range leases {
 		l.handedOut = true
-		l.hasCompany = len(leases) > 1
+		l.isInSet = len(leases) > 1
 		l.silences = l.holder.silences
 		l.noteStart(now)
 		if l.limit != nil {

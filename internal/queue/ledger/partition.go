@@ -38,8 +38,8 @@ type PartitionCore interface {
 	NeedsMaintenance()
 	// ReportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
 	ReportRemoved()
-	// Obstacle returns an error that holds its jobs back, or nil.
-	Obstacle() error
+	// BlockingError returns an error that holds its jobs back, or nil.
+	BlockingError() error
 }
 
 // Partition is a table of jobs beside its log.

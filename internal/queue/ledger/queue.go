@@ -123,7 +123,7 @@ func New(config Config, settings meta.Queue, limits Limits, cache *records.Cache
 		Limits:     limits,
 		Topics:     map[string]*Topic{},
 		Records:    records.NewReader(cache),
-		Drops:      client.SparingLogger(config.Logger),
+		Drops:      client.RateLimitedLogger(config.Logger),
 		LastCommit: math.MinInt64,
 		loadedAt:   config.Clock.Now().Wall,
 		guard:      newClockGuard(config.Clock.Now(), settings.Clock),

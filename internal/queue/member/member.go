@@ -132,14 +132,14 @@ func (m *Member) RenewNumbered(reports []lease.Report, allOrNone bool) (time.Dur
 // worksOn reports whether the member takes jobs of the topic.
 func (m *Member) worksOn(t *ledger.Topic) bool { return slices.Contains(m.topics, t) }
 
-// obstacle returns an error that keeps jobs from the member, or nil.
-func (m *Member) obstacle() error {
+// blockingError returns an error that keeps jobs from the member, or nil.
+func (m *Member) blockingError() error {
 	q := m.set.queue
 	err := cmp.Or(q.StoreFailure.Err, q.CheckFence())
 	for _, t := range m.topics {
 		for _, p := range t.Partitions {
 			if err == nil {
-				err = p.Obstacle()
+				err = p.BlockingError()
 			}
 		}
 	}

@@ -111,7 +111,7 @@ func (r *Request) giveUp() error {
 	r.member.set.core.NoteFreeWorker()
 	r.unlist()
 	r.cancel()
-	if err := r.member.obstacle(); err != nil {
+	if err := r.member.blockingError(); err != nil {
 		return fmt.Errorf("%w; records are held back: %w", kafka.ContextError(r.ctx), err)
 	}
 	return kafka.ContextError(r.ctx)

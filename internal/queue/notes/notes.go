@@ -57,8 +57,8 @@ type Endings interface {
 	JudgeOrphan(o Orphan) (isJudged bool, err error)
 	// NoteUndoJobEnd follows the end of the job at a place, which may be an undo of the other. Without isKnown, that is not known yet.
 	NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, err error)
-	// Nudge follows the end of one of a job's descendants.
-	Nudge(job ledger.Key)
+	// Recheck follows the end of one of a job's descendants.
+	Recheck(job ledger.Key)
 }
 
 // Book keeps the notes of one queue.

@@ -31,12 +31,12 @@ type departure struct {
 	hasNotes bool
 	totals   jobtable.NoteTotals
 
-	bequest  jobtable.Note // where bequeath goes on
-	heirs    int64         // of the totals, when it began with those
-	isTold   bool
-	timeline timeline.Reader
-	isKept   bool
-	nextNote string // where the removal goes on
+	nextToPass jobtable.Note // where bequeath goes on
+	heirs      int64         // of the totals, when it began with those
+	isTold     bool
+	timeline   timeline.Reader
+	isKept     bool
+	nextNote   string // where the removal goes on
 }
 
 // PassOnReport does one step for the oldest report: it tells the parent, keeps the timeline, or removes notes.
@@ -98,7 +98,7 @@ func (b *Book) depart(p *ledger.Partition, d *departure) (isDone, worked bool, e
 	if d.link != nil {
 		p.Table.RemoveLink(offset)
 		if other := p.Queue.PartitionAt(&d.link.Parent); other != nil {
-			b.endings.Nudge(other.Key(d.link.Parent.Offset))
+			b.endings.Recheck(other.Key(d.link.Parent.Offset))
 		}
 	}
 	if !isFinished || d.link != nil && !d.hasNotes {

@@ -58,7 +58,7 @@ func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked boo
 	if mayGoOn, worked, err := b.judgeIfOrphan(p, d, &to); !mayGoOn {
 		return false, worked, err
 	}
-	if isDone, err := bequeath(p, d, &to); !isDone {
+	if isDone, err := passToParent(p, d, &to); !isDone {
 		return false, true, err
 	}
 	err = b.noteEnd(&to, d.report.End)
@@ -153,9 +153,9 @@ func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 	return nil
 }
 
-// bequeath does one step to give the parent what a finished job leaves: the descendants that have not ended, and the undos of a child
+// passToParent does one step to give the parent what a finished job leaves: the descendants that have not ended, and the undos of a child
 // that has succeeded. It reports whether that was the last.
-func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ error) {
+func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ error) {
 	if !d.hasNotes || !d.totals.HasUndosOrDescendants() {
 		return true, nil
 	}
@@ -166,15 +166,15 @@ func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ err
 
 	// The undos come last, since the job may get further ones for as long as it has descendants.
 	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.HeirNote, jobtable.UndoNote}
-	for _, kind := range kinds[max(slices.Index(kinds, d.bequest.Kind), 0):] {
-		if kind != d.bequest.Kind {
-			d.bequest = jobtable.Note{Kind: kind}
+	for _, kind := range kinds[max(slices.Index(kinds, d.nextToPass.Kind), 0):] {
+		if kind != d.nextToPass.Kind {
+			d.nextToPass = jobtable.Note{Kind: kind}
 		}
 		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // one that has ended has left others, perhaps behind the cursor
 			d.heirs = d.totals.Heirs
-			d.bequest.Name = ""
+			d.nextToPass.Name = ""
 		}
-		notes, err := notesToBequeath(p, d, to)
+		notes, err := notesToPass(p, d, to)
 		if err != nil {
 			return false, err
 		}
@@ -191,16 +191,16 @@ func bequeath(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ err
 			if err != nil {
 				break
 			}
-			d.bequest.Name = n.Name + "\x00"
+			d.nextToPass.Name = n.Name + "\x00"
 		}
 		return false, cmp.Or(Set(to.partition, &to.job, totals), err)
 	}
 	return true, nil
 }
 
-// notesToBequeath returns the next notes of the kind that bequeath has come to.
-func notesToBequeath(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
-	if d.bequest.Kind == jobtable.UndoNote {
+// notesToPass returns the next notes of the kind that bequeath has come to.
+func notesToPass(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
+	if d.nextToPass.Kind == jobtable.UndoNote {
 		if sabotage.On(sabotage.UndoNotHandedOver) {
 			return nil, nil
 		}
@@ -208,7 +208,7 @@ func notesToBequeath(p *ledger.Partition, d *departure, to *parent) ([]jobtable.
 			return nil, nil
 		}
 	}
-	return p.Table.Notes(d.report.Entry.Offset, d.bequest.Kind, d.bequest.Name, p.Queue.Limits.Chunk)
+	return p.Table.Notes(d.report.Entry.Offset, d.nextToPass.Kind, d.nextToPass.Name, p.Queue.Limits.Chunk)
 }
 
 func (d *departure) handsOverUndos(to *parent) bool {

@@ -27,7 +27,7 @@ const (
 	AttemptsLowered
 	RoundLost    // it has continued, and a repair has lost its arguments
 	Postponed    // its id is not its own yet or not any more, or its key has used up its rate
-	Detained     // the last job of its id is being undone
+	Blocked      // the last job of its id is being undone
 	FoundDamaged // also in Unclassified
 	SetAside     // the worker that asks does not run its kind
 

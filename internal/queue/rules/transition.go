@@ -90,8 +90,8 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.State = jobtable.Retrying
 		job.RetryAt = e.RetryAt
 		job.Set(jobtable.Waited)
-	case Detained:
-		r.detain(&job, e.Until)
+	case Blocked:
+		r.block(&job, e.Until)
 	case FoundDamaged:
 		if job.State == jobtable.Unclassified || job.State == jobtable.Uncommitted {
 			job.Key = 0
@@ -197,11 +197,11 @@ func (r Rules) suspend(job *jobtable.Job, e *Event) {
 		job.Clear(jobtable.Snoozed | jobtable.Extended)
 	}
 	job.Clear(jobtable.Alone | jobtable.Draining)
-	r.detain(job, e.Until)
+	r.block(job, e.Until)
 }
 
-// detain has a job wait without its slot, until a time or until it is woken.
-func (r Rules) detain(job *jobtable.Job, until int64) {
+// block has a job wait without its slot, until a time or until it is woken.
+func (r Rules) block(job *jobtable.Job, until int64) {
 	job.Clear(jobtable.HasSlot | jobtable.Overdue)
 	job.Set(jobtable.Suspended | jobtable.Waited)
 	job.NotBefore = until

@@ -307,7 +307,7 @@ func endingCases() []transitionCase {
 		{name: "an abort finishes it", in: []jobtable.State{jobtable.InWork}, event: Event{Kind: Aborted, Reason: "no"}},
 		{
 			name: "it gives up its slot while its id is undone", in: []jobtable.State{jobtable.Fresh, jobtable.Ready},
-			job: jobtable.Job{Key: 1, Flags: jobtable.HasSlot}, event: Event{Kind: Detained, Until: 2000},
+			job: jobtable.Job{Key: 1, Flags: jobtable.HasSlot}, event: Event{Kind: Blocked, Until: 2000},
 			want: jobtable.Job{Key: 1, State: jobtable.Scheduled, Flags: sleeps, NotBefore: 2000, Since: 2000},
 		},
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// detention is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
-const detention = time.Hour
+// blockTime is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
+const blockTime = time.Hour
 
 // unreadablePause is how long a job waits if those above it cannot be read.
 const unreadablePause = 5 * time.Second
@@ -48,7 +48,7 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	if isBusy, err := u.isBeingUndone(job.ID, above.ancestors); !isBusy || err != nil {
 		return err == nil, err
 	}
-	_, err = p.Apply(*job, *job, rules.Event{Kind: rules.Detained, Until: u.queue.Now.Wall + detention.Milliseconds()})
+	_, err = p.Apply(*job, *job, rules.Event{Kind: rules.Blocked, Until: u.queue.Now.Wall + blockTime.Milliseconds()})
 	return false, err
 }
 

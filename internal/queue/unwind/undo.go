@@ -42,7 +42,7 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 	switch {
 	case err != nil:
 		return waits, err
-	case !isEnqueued && !q.IsOpen: // NudgeAll follows its opening
+	case !isEnqueued && !q.IsOpen: // RecheckAll follows its opening
 		return waits, nil
 	case !isEnqueued && q.CheckTopic(undo.Topic) == nil:
 		u.enqueue(key, e.ID, undo)
@@ -253,7 +253,7 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 	delete(u.enqueuing, pin.of)
 	u.Notes.NotePinChange()
 	if isCommitted {
-		u.Nudge(pin.of)
+		u.Recheck(pin.of)
 	} else {
 		u.retryLater(pin.of.Partition, pin.of.Offset)
 	}

@@ -158,7 +158,7 @@ func (u *Unwinder) order(p *ledger.Partition, job *jobtable.Job, order rules.Ord
 	e.SkipsUndo = order.SkipsUndo
 	e.Call = order.Call
 	u.store(p, &e)
-	u.Nudge(p.Key(job.Offset))
+	u.Recheck(p.Key(job.Offset))
 	return true
 }
 
@@ -177,13 +177,13 @@ func (u *Unwinder) TakeReport(p *ledger.Partition, report *jobtable.Report) (isT
 	if found {
 		e.End = report.End
 		u.store(p, &e)
-		u.Nudge(p.Key(e.Offset))
+		u.Recheck(p.Key(e.Offset))
 	}
 	return found, err
 }
 
-// Nudge has the ending of a job, if there is one, look at what it waits for.
-func (u *Unwinder) Nudge(job ledger.Key) {
+// Recheck has the ending of a job, if there is one, look at what it waits for.
+func (u *Unwinder) Recheck(job ledger.Key) {
 	p := job.Partition
 	if p.Table == nil || p.IsDeleted {
 		return
@@ -196,8 +196,8 @@ func (u *Unwinder) Nudge(job ledger.Key) {
 	}
 }
 
-// NudgeAll is Nudge for all jobs of a partition. It follows the opening of the queue, and the loss of links.
-func (u *Unwinder) NudgeAll(p *ledger.Partition) {
+// RecheckAll is Nudge for all jobs of a partition. It follows the opening of the queue, and the loss of links.
+func (u *Unwinder) RecheckAll(p *ledger.Partition) {
 	*u.of(p) = Partition{}
 	u.noDeadlineBefore = 0
 }
@@ -245,13 +245,13 @@ func (u *Unwinder) Advance(p *ledger.Partition) (worked bool, err error) {
 	if len(u.enqueuing) >= maxEnqueuing {
 		return false, nil // Pin.Resolve wakes all partitions
 	}
-	e, ok, isNudged, err := u.nextEnding(p)
+	e, ok, needsRecheck, err := u.nextEnding(p)
 	if !ok {
 		return false, err
 	}
 
 	u.queue.Spend(ledger.JobCost)
-	if isNudged && e.Stage == jobtable.AwaitHeirs {
+	if needsRecheck && e.Stage == jobtable.AwaitHeirs {
 		e.Child = "" // one that has ended may have left others
 	}
 	result, err := u.step(p, &e)
@@ -267,7 +267,7 @@ func (u *Unwinder) Advance(p *ledger.Partition) (worked bool, err error) {
 }
 
 // nextEnding returns the one for the next step.
-func (u *Unwinder) nextEnding(p *ledger.Partition) (e jobtable.Ending, ok, isNudged bool, err error) {
+func (u *Unwinder) nextEnding(p *ledger.Partition) (e jobtable.Ending, ok, needsRecheck bool, err error) {
 	own := u.of(p)
 	if own.hasCurrent {
 		if e, ok, err = p.Table.Ending(own.current); ok || err != nil {

@@ -73,7 +73,7 @@ func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict
 	}
 	p.Table.SetNote(offset, v.Note())
 	u.store(p, &e)
-	u.Nudge(p.Key(offset))
+	u.Recheck(p.Key(offset))
 }
 
 // verdictOn returns the verdict of an ending whose job has reported its end.

@@ -41,8 +41,8 @@ const (
 	roundNote NoteKind = 15
 	// fatalMessageNote holds a FatalMessage.
 	fatalMessageNote NoteKind = 22
-	// outdoneNote is that of SetOutdone.
-	outdoneNote NoteKind = 23
+	// laterSuccessNote is that of SetHasLaterSuccess.
+	laterSuccessNote NoteKind = 23
 
 	// These stand under tableNotes, as do successorNote and overdueNote.
 	endingList      NoteKind = 16

@@ -49,17 +49,17 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	return v, nil
 }
 
-// SetOutdone says whether another job of its id has succeeded since the job at an offset first died with undos or descendants.
-func (t *Table) SetOutdone(offset int64, isOutdone bool) {
+// SetHasLaterSuccess says whether another job of its id has succeeded since the job at an offset first died with undos or descendants.
+func (t *Table) SetHasLaterSuccess(offset int64, hasLaterSuccess bool) {
 	var value []byte
-	if isOutdone {
+	if hasLaterSuccess {
 		value = []byte{1}
 	}
-	t.SetNote(offset, Note{Kind: outdoneNote, Value: value})
+	t.SetNote(offset, Note{Kind: laterSuccessNote, Value: value})
 }
 
-// IsOutdone returns what SetOutdone has stored. Without isKnown, that has not been called.
-func (t *Table) IsOutdone(offset int64) (isOutdone, isKnown bool, _ error) {
-	value, isKnown, err := t.Note(offset, outdoneNote, "")
+// HasLaterSuccess returns what SetHasLaterSuccess has stored. Without isKnown, that has not been called.
+func (t *Table) HasLaterSuccess(offset int64) (hasLaterSuccess, isKnown bool, _ error) {
+	value, isKnown, err := t.Note(offset, laterSuccessNote, "")
 	return len(value) > 0, isKnown, err
 }

@@ -20,8 +20,8 @@ var (
 	ListHistory        = defineOnJobs("queues.history", ReadAll, listHistory)
 	CancelJobs         = defineOnJobs("queues.cancel", Write, cancellation.execute)
 	PlanCancelJobs     = defineOnJobs("queues.plan_cancel", ReadAll, cancellation.plan)
-	RunJobsNow         = defineOnJobs("queues.run_now", Write, hastening.execute)
-	PlanRunJobsNow     = defineOnJobs("queues.plan_run_now", ReadAll, hastening.plan)
+	RunJobsNow         = defineOnJobs("queues.run_now", Write, runNowChange.execute)
+	PlanRunJobsNow     = defineOnJobs("queues.plan_run_now", ReadAll, runNowChange.plan)
 	RescheduleJobs     = defineOnJobs("queues.reschedule", Write, rescheduling.execute)
 	PlanRescheduleJobs = defineOnJobs("queues.plan_reschedule", ReadAll, rescheduling.plan)
 	PauseQueue         = defineOnJobs("queues.pause", Write, pauseQueue)
@@ -205,7 +205,7 @@ var (
 		},
 		note: "queue %s loses %s",
 	}
-	hastening = jobChange{
+	runNowChange = jobChange{
 		states: []stream.JobState{stream.JobScheduled, stream.JobRetrying, stream.JobDead},
 		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
 			return jobs.RunNow(ctx, req.filter())

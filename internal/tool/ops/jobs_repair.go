@@ -221,7 +221,7 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 	switch job := r.job; {
 	case job.IgnoresRunNow():
 		return nil, refusal("the job would only wait again; end its sleep, or send what it waits for")
-	case !slices.Contains(hastening.states, job.State):
+	case !slices.Contains(runNowChange.states, job.State):
 		return nil, refusal("the job is %s, and does not wait for a time", job.Word())
 	case job.State == stream.JobDead:
 		if err := r.checkRevival(ctx); err != nil {

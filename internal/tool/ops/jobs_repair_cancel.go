@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// casualties is what the cancelling of a tree reaches below its top.
-type casualties struct {
+// cancelledBelow is what the cancelling of a tree reaches below its top.
+type cancelledBelow struct {
 	children, descendants int    // open or dead; the second are below the first
 	undos                 []Text // in their order
 }
@@ -29,11 +29,11 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		r.effectf("The job never runs again.")
 	}
 
-	var c casualties
+	var c cancelledBelow
 	leavesChildren := false
 	if isTree {
-		c = r.casualtiesBelow(ctx, r.job, 1)
-		r.describeCasualties(c)
+		c = r.findCancelledBelow(ctx, r.job, 1)
+		r.describeCancelledBelow(c)
 	} else if open := r.openChildren(ctx, r.job); open > 0 {
 		r.effectf("It has %s, which this does not cancel.", english.Plural(open, "open child", "open children"))
 		leavesChildren = true
@@ -135,7 +135,7 @@ func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 	return max(open, int(counted))
 }
 
-func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int) (c casualties) {
+func (r *repair) findCancelledBelow(ctx context.Context, job *tracedJob, depth int) (c cancelledBelow) {
 	c.children = r.openChildren(ctx, job) + len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead))
 	// A timeline leaves out the children that have succeeded before any other.
 	if job.leftOut(jobtable.EventChild) > 0 && job.last(jobtable.EventChild, jobtable.OutcomeSucceeded) == nil {
@@ -150,7 +150,7 @@ func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int)
 		if child == nil {
 			continue
 		}
-		below := r.casualtiesBelow(ctx, child, depth+1)
+		below := r.findCancelledBelow(ctx, child, depth+1)
 		c.descendants += below.children + below.descendants
 		c.undos = append(c.undos, below.undos...)
 		c.undos = append(c.undos, r.undosOf(child)...)
@@ -158,7 +158,7 @@ func (r *repair) casualtiesBelow(ctx context.Context, job *tracedJob, depth int)
 	return c
 }
 
-func (r *repair) describeCasualties(c casualties) {
+func (r *repair) describeCancelledBelow(c cancelledBelow) {
 	children := english.Plural(c.children, "child", "children")
 	switch {
 	case c.children == 0:

@@ -23,7 +23,7 @@ const (
 	maxConnections   = 16
 	requestTimeout   = 10 * time.Second
 	replyTimeout     = time.Minute            // for a peer to take one reply
-	farewellTimeout  = 100 * time.Millisecond // for it to take the last ones when the server closes
+	lastWriteTimeout = 100 * time.Millisecond // for it to take the last ones when the server closes
 	acceptBackoff    = 100 * time.Millisecond
 	progressInterval = 100 * time.Millisecond
 )
@@ -79,7 +79,7 @@ func (s *Server) accept(ctx context.Context) {
 			})
 		default:
 			busy := fmt.Errorf("the program is already serving %d commands", maxConnections)
-			r := replier{conn: c, timeout: farewellTimeout}
+			r := replier{conn: c, timeout: lastWriteTimeout}
 			_ = r.send(reply{Version: protocolVersion, Error: newSentError(busy)})
 			c.Close()
 		}
@@ -96,7 +96,7 @@ func (s *Server) serve(ctx context.Context, c net.Conn) {
 		case <-ctx.Done():
 			select {
 			case <-served:
-			case <-time.After(farewellTimeout):
+			case <-time.After(lastWriteTimeout):
 			}
 		}
 	})

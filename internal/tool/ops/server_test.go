@@ -128,7 +128,7 @@ func TestServerDropsStuckPeers(t *testing.T) {
 			sendRaw(t, target, text)
 			begin := time.Now()
 			kit.Check(t, e.Close())
-			kit.Eq(t, "Close took", time.Since(begin), farewellTimeout)
+			kit.Eq(t, "Close took", time.Since(begin), lastWriteTimeout)
 		})
 	}
 }

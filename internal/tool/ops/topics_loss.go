@@ -139,21 +139,21 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	return s.report(), nil
 }
 
-// doomed is the records that a removal takes of one partition.
-type doomed struct {
+// removedRecords is the records that a removal takes of one partition.
+type removedRecords struct {
 	below   int64   // all before this offset
 	offsets []int64 // and these later ones, ascending
 }
 
 // listedIn counts those of d.offsets that lie in [from, to).
-func (d doomed) listedIn(from, to int64) int64 {
+func (d removedRecords) listedIn(from, to int64) int64 {
 	first, _ := slices.BinarySearch(d.offsets, from)
 	end, _ := slices.BinarySearch(d.offsets, to)
 	return int64(end - first)
 }
 
 // addFrom adds the records from an offset to the log end.
-func (t *lossCount) addFrom(from int64, records recordCounter, d doomed) error {
+func (t *lossCount) addFrom(from int64, records recordCounter, d removedRecords) error {
 	before, beforeErr := records.between(from, d.below)
 	after, afterErr := records.between(max(from, d.below), math.MaxInt64)
 	t.all += before + after
@@ -162,7 +162,7 @@ func (t *lossCount) addFrom(from int64, records recordCounter, d doomed) error {
 }
 
 // addRanges adds ranges in which each offset holds a record.
-func (t *lossCount) addRanges(ranges []meta.Range, d doomed) {
+func (t *lossCount) addRanges(ranges []meta.Range, d removedRecords) {
 	for _, r := range ranges {
 		t.all += r.To - r.From
 		t.lost += max(0, min(r.To, d.below)-r.From) + d.listedIn(r.From, r.To)
@@ -180,7 +180,7 @@ func (s *lossSurvey) addPartition(
 	if err != nil {
 		return err
 	}
-	var d doomed
+	var d removedRecords
 	if s.removal.all {
 		d.below = math.MaxInt64
 	} else if s.removal.retention != nil {

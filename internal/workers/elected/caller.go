@@ -70,7 +70,7 @@ func (c *caller) run(producer stream.Producer, onEstablished func()) error {
 	c.Fail(c.receive(replies, onEstablished))
 	sending.Wait()
 
-	ctx, cancel := farewell()
+	ctx, cancel := leaveContext()
 	defer cancel()
 	_, _ = producer.ProduceSync(ctx, new(packet{kind: packetClose, conn: c.id}.record(c.calls, 0)))
 	return context.Cause(c.Ctx)

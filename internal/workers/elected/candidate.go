@@ -85,7 +85,7 @@ func (c *candidate) run() {
 		t.withdraw()
 		t.mendBeforeLeaving()
 	}
-	ctx, cancel := farewell()
+	ctx, cancel := leaveContext()
 	defer cancel()
 	c.publishReport(ctx)
 	c.member.Close(ctx)

@@ -17,16 +17,16 @@ func within(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// farewellTime limits a request that only saves the others from waiting for a timeout.
-const farewellTime = time.Second
+// leaveTimeout limits a request that only saves the others from waiting for a timeout.
+const leaveTimeout = time.Second
 
-func farewell() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), farewellTime)
+func leaveContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), leaveTimeout)
 }
 
 // closeProducer is for a producer on whose last records nothing depends.
 func closeProducer(p stream.Producer) {
-	ctx, cancel := farewell()
+	ctx, cancel := leaveContext()
 	defer cancel()
 	_ = p.Close(ctx)
 }

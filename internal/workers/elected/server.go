@@ -78,7 +78,7 @@ func (s *server) close() {
 		s.drop(c)
 	}
 	s.mu.Unlock()
-	ctx, cancel := farewell()
+	ctx, cancel := leaveContext()
 	defer cancel()
 	records, _ := s.takeRecords()
 	_, _ = s.producer.ProduceAll(ctx, records, nil)
@@ -184,7 +184,7 @@ func (s *server) beginCall(c *serverConn, call message) {
 	// Half of the memory is kept for short and small calls, so that leases are still renewed.
 	memory := min(keeper.Memory(len(call.body)), callMemory/4)
 	limit := callMemory
-	if keeper.IsPatient(call.body) || len(call.body) > packetBytes {
+	if keeper.MayWaitLong(call.body) || len(call.body) > packetBytes {
 		limit /= 2
 	}
 	if s.mu.memory+memory > limit || c.calls.IsRunning(call.id) {

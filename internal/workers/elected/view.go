@@ -91,7 +91,7 @@ func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 		l.dismissStandIn()
 	}
 	v := l.viewer.current()
-	if v == nil && l.isDeserted(ctx) {
+	if v == nil && l.hasNoCandidate(ctx) {
 		v = l.openView()
 	}
 	if v == nil {
@@ -100,8 +100,8 @@ func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 	return v.call(ctx, request)
 }
 
-// isDeserted reports whether the queue exists, and no instance stands for its keeper. The connection reports any error.
-func (l *link) isDeserted(ctx context.Context) bool {
+// hasNoCandidate reports whether the queue exists, and no instance stands for its keeper. The connection reports any error.
+func (l *link) hasNoCandidate(ctx context.Context) bool {
 	l.mu.Lock()
 	mayBeServed := l.currentRoute() != nil || l.mu.candidate != nil
 	l.mu.Unlock()

@@ -119,8 +119,8 @@ func QueueOf(request []byte) (queue string) {
 	return queue
 }
 
-// IsPatient reports whether a request may wait for days, and so should give way when memory is scarce.
-func IsPatient(request []byte) bool {
+// MayWaitLong reports whether a request may wait for days, and so should give way when memory is scarce.
+func MayWaitLong(request []byte) bool {
 	kind, _ := binary.Varint(request)
 	return kind == int64(kindOf((*waitCall)(nil))) || kind == int64(kindOf((*waitForTicketCall)(nil)))
 }

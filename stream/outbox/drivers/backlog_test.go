@@ -146,7 +146,7 @@ func TestIdleDaysInVirtualTime(t *testing.T) {
 	})
 }
 
-func TestTopicIsCreatedWhileTheRelayDozes(t *testing.T) {
+func TestTopicIsCreatedWhileTheRelayIsIdle(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		w.addRecords(stream.Record{Topic: "late", Value: []byte("waited")})
 		w.settle()
@@ -157,7 +157,7 @@ func TestTopicIsCreatedWhileTheRelayDozes(t *testing.T) {
 	})
 }
 
-func TestRelaysKeepTheirLeaseWhileTheyDoze(t *testing.T) {
+func TestRelaysKeepTheirLeaseWhileIdle(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		a := w.join(w.eng)
 		w.deliver("1")

@@ -97,8 +97,8 @@ type listing struct {
 	at   int64 // with the grace of its list
 }
 
-// agenda knows what falls due next. term.mu guards it.
-type agenda struct {
+// dueList knows what falls due next. term.mu guards it.
+type dueList struct {
 	work      *workspace
 	byPrefix  map[string]*list
 	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
@@ -110,8 +110,8 @@ type agenda struct {
 
 func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, "")) }
 
-func newAgenda(w *workspace, handlers []dueHandler) (*agenda, error) {
-	a := &agenda{work: w, expiries: newList(listOf(form.KindTable, ""), nil)}
+func newDueList(w *workspace, handlers []dueHandler) (*dueList, error) {
+	a := &dueList{work: w, expiries: newList(listOf(form.KindTable, ""), nil)}
 	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries}
 	for i := range handlers {
 		l := newList(listOf(handlers[i].kind, handlers[i].name), &handlers[i])
@@ -145,7 +145,7 @@ func (h *dueHandler) length() time.Duration {
 	return cmp.Or(h.window.Size, h.window.Gap)
 }
 
-func (a *agenda) list(prefix string) *list {
+func (a *dueList) list(prefix string) *list {
 	l := a.byPrefix[prefix]
 	if l == nil {
 		l = newList(prefix, nil)
@@ -156,7 +156,7 @@ func (a *agenda) list(prefix string) *list {
 }
 
 // relist moves an entry's listing from one time to another. Either may be form.Never.
-func (a *agenda) relist(entryKey string, from, to int64) {
+func (a *dueList) relist(entryKey string, from, to int64) {
 	if from == to {
 		return
 	}
@@ -173,7 +173,7 @@ func (a *agenda) relist(entryKey string, from, to int64) {
 }
 
 // next returns the earliest listing that has a handler, and the earliest with those of the tables. Windows count only if asked for.
-func (a *agenda) next(withWindows bool) (call, first listing, _ error) {
+func (a *dueList) next(withWindows bool) (call, first listing, _ error) {
 	call.at = form.Never
 	for _, l := range a.handled {
 		if l.handler.kind == form.KindWindow && !withWindows {
@@ -195,7 +195,7 @@ func (a *agenda) next(withWindows bool) (call, first listing, _ error) {
 }
 
 // mayHaveTimers reports false if no timer that has a handler is set.
-func (a *agenda) mayHaveTimers() bool {
+func (a *dueList) mayHaveTimers() bool {
 	return slices.ContainsFunc(a.handled, func(l *list) bool {
 		if l.handler.kind != form.KindTimer {
 			return false
@@ -206,7 +206,7 @@ func (a *agenda) mayHaveTimers() bool {
 }
 
 // findUnhandled returns the names without a handler that have something due by now, and when the next will have.
-func (a *agenda) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
+func (a *dueList) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
 	next = form.Never
 	for _, l := range a.unhandled {
 		first, err := l.first(a.work)

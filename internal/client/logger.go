@@ -9,18 +9,18 @@ import (
 
 // The bounds of a sparing logger. Producers choose the kinds, so their number is bounded too.
 const (
-	sparingLines  = 10
-	sparingPeriod = time.Minute
-	sparingKinds  = 1024
+	linesPerPeriod = 10
+	logPeriod      = time.Minute
+	maxLoggedKinds = 1024
 )
 
-// SparingLogger returns a logger for lines that can come with each job. It passes on ten a minute with the same message and the
+// RateLimitedLogger returns a logger for lines that can come with each job. It passes on ten a minute with the same message and the
 // same attribute "kind". The tenth says so, and the next one that is passed on counts those that were left out.
-func SparingLogger(logger *slog.Logger) *slog.Logger {
-	return slog.New(sparingHandler{logger.Handler(), &lineCounts{counts: map[lineKey]lineCount{}}})
+func RateLimitedLogger(logger *slog.Logger) *slog.Logger {
+	return slog.New(rateLimitedHandler{logger.Handler(), &lineCounts{counts: map[lineKey]lineCount{}}})
 }
 
-type sparingHandler struct {
+type rateLimitedHandler struct {
 	slog.Handler
 	lines *lineCounts
 }
@@ -37,7 +37,7 @@ type lineCount struct {
 	lines int
 }
 
-func (h sparingHandler) Handle(ctx context.Context, r slog.Record) error {
+func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	key := lineKey{message: r.Message}
 	for a := range r.Attrs {
 		if a.Key == "kind" {
@@ -46,14 +46,14 @@ func (h sparingHandler) Handle(ctx context.Context, r slog.Record) error {
 	}
 
 	lines, omitted := h.lines.add(key)
-	if lines > sparingLines {
+	if lines > linesPerPeriod {
 		return nil
 	}
 	r = r.Clone()
 	if omitted > 0 {
 		r.AddAttrs(slog.Int("omitted", omitted))
 	}
-	if lines == sparingLines {
+	if lines == linesPerPeriod {
 		r.AddAttrs(slog.String("note", "further lines like this are omitted for up to a minute"))
 	}
 	return h.Handler.Handle(ctx, r)
@@ -63,12 +63,12 @@ func (h sparingHandler) Handle(ctx context.Context, r slog.Record) error {
 func (l *lineCounts) add(key lineKey) (lines, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, isKnown := l.counts[key]; !isKnown && len(l.counts) >= sparingKinds {
+	if _, isKnown := l.counts[key]; !isKnown && len(l.counts) >= maxLoggedKinds {
 		key.kind = ""
 	}
 	count := l.counts[key]
-	if time.Since(count.since) >= sparingPeriod {
-		omitted = max(count.lines-sparingLines, 0)
+	if time.Since(count.since) >= logPeriod {
+		omitted = max(count.lines-linesPerPeriod, 0)
 		count = lineCount{since: time.Now()}
 	}
 	count.lines++
@@ -76,10 +76,10 @@ func (l *lineCounts) add(key lineKey) (lines, omitted int) {
 	return count.lines, omitted
 }
 
-func (h sparingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return sparingHandler{h.Handler.WithAttrs(attrs), h.lines}
+func (h rateLimitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return rateLimitedHandler{h.Handler.WithAttrs(attrs), h.lines}
 }
 
-func (h sparingHandler) WithGroup(name string) slog.Handler {
-	return sparingHandler{h.Handler.WithGroup(name), h.lines}
+func (h rateLimitedHandler) WithGroup(name string) slog.Handler {
+	return rateLimitedHandler{h.Handler.WithGroup(name), h.lines}
 }

@@ -38,11 +38,11 @@ type peer struct {
 
 func (p *peer) isAlive() bool { return p.beat != 0 && p.silence < leaseTime }
 
-// roster is one relay's view of all relays of an outbox.
+// membership is one relay's view of all relays of an outbox.
 //
 // It compares no clocks of different machines, and counts only the time in which this relay has watched. So an outage of the
 // database, or a pause of this process, makes no other relay look dead.
-type roster struct {
+type membership struct {
 	self     member
 	grace    time.Duration
 	peers    map[int64]*peer
@@ -51,7 +51,7 @@ type roster struct {
 }
 
 // update takes note of the table's rows.
-func (r *roster) update(now time.Time, rows []member) {
+func (r *membership) update(now time.Time, rows []member) {
 	isFirstLook := r.lookedAt.IsZero()
 	watched := min(now.Sub(r.lookedAt), beatInterval)
 	r.lookedAt = now
@@ -83,7 +83,7 @@ func (r *roster) update(now time.Time, rows []member) {
 
 // hasCopies reports whether the table has several openings of an engine with this one's id, as of a backup and its original. The rows
 // that two crashes in a row leave look the same.
-func (r *roster) hasCopies() bool {
+func (r *membership) hasCopies() bool {
 	return r.has(func(p *peer) bool {
 		isCopy := func(other *peer) bool { return other.engine == p.engine && !other.sharesEngine(&p.member) }
 		return p.engine == r.self.engine && r.has(isCopy)
@@ -97,13 +97,15 @@ func (p *peer) giveUp() {
 }
 
 // isPresent reports whether a peer lives, or may be restarting.
-func (r *roster) isPresent(p *peer) bool { return p.isAlive() || p.isExpected && p.silence < r.grace }
+func (r *membership) isPresent(p *peer) bool {
+	return p.isAlive() || p.isExpected && p.silence < r.grace
+}
 
 // vouches reports whether the claim of a peer counts. Of its own engine, this relay knows best what it has.
-func (r *roster) vouches(p *peer) bool { return r.isPresent(p) && !p.sharesEngine(&r.self) }
+func (r *membership) vouches(p *peer) bool { return r.isPresent(p) && !p.sharesEngine(&r.self) }
 
 // claims returns, by session, the number of the last list that another engine has.
-func (r *roster) claims() map[int64]int64 {
+func (r *membership) claims() map[int64]int64 {
 	claims := map[int64]int64{}
 	for _, p := range r.peers {
 		if r.vouches(p) {
@@ -123,7 +125,7 @@ func (m *member) addClaim(claims map[int64]int64) {
 }
 
 // has reports whether a peer meets a condition.
-func (r *roster) has(condition func(*peer) bool) bool {
+func (r *membership) has(condition func(*peer) bool) bool {
 	for _, p := range r.peers {
 		if condition(p) {
 			return true
@@ -133,6 +135,6 @@ func (r *roster) has(condition func(*peer) bool) bool {
 }
 
 // awaitsAnEngine reports whether the claim of an engine counts that may never come back.
-func (r *roster) awaitsAnEngine() bool {
+func (r *membership) awaitsAnEngine() bool {
 	return r.has(func(p *peer) bool { return r.vouches(p) && !p.isAlive() })
 }
