@@ -138,7 +138,7 @@ type RemoteMetrics struct {
 	// Damaged counts the objects of the copy that were found missing, archived or damaged. The engine sends their contents again.
 	Damaged int64
 	// Standbys is the number of instances that follow the copy. SilentStandbys counts those that have not been heard for three times
-	// Remote.Lease, for an hour. Standbys of 9c9eeab6 are in neither.
+	// Remote.Lease, for an hour. Standbys of release 4 are in neither.
 	Standbys, SilentStandbys int
 }
 

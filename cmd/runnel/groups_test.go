@@ -119,7 +119,7 @@ func TestGroupsResetUnusedPartitions(t *testing.T) {
 	}
 }
 
-// A program of release 4e8685a shifts by offsets, and its replies have no count of records. That is noted once.
+// A program of release 2 shifts by offsets, and its replies have no count of records. That is noted once.
 func TestGroupsShiftInOlderProgram(t *testing.T) {
 	for _, c := range []struct {
 		shift *int64

@@ -31,7 +31,7 @@ type Note struct {
 	IsUndo bool
 }
 
-// Memory is what a queue remembers of a job in work. A keeper of 9c9eeab6 gives only the notes.
+// Memory is what a queue remembers of a job in work. A keeper of release 4 gives only the notes.
 type Memory struct {
 	Notes []SavedNote // of its handler, by name
 	Next  string      // if not "", further ones follow from this name on
@@ -65,7 +65,7 @@ func NonNil(value []byte) []byte {
 }
 
 // KeepsPartition is the Offset of a record for Finish or Save whose Partition the caller has chosen. Both fields reach a keeper of
-// any release, and 9c9eeab6 ignores them.
+// any release, and release 4 ignores them.
 const KeepsPartition = math.MinInt64
 
 // ErrMessageGone refuses a note whose message an operator or another goroutine has taken. It is of a kind that a keeper passes on.

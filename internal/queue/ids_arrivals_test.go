@@ -34,7 +34,7 @@ func TestMarkDoesNotCoverTheSuccessorOfALostRecord(t *testing.T) {
 	})
 }
 
-// A keeper of 306ef90d may have copied the records that were held back, and has then left out their producers.
+// A keeper of release 5 may have copied the records that were held back, and has then left out their producers.
 func TestMarkCoversHeldBackRecordsOnlyIfTheirProducerIsKnown(t *testing.T) {
 	mark := jobtable.Arrival{End: 10, HeldBack: 3, OpenTxns: []jobtable.OpenTxn{{ProducerID: 1, First: 7}}}
 	for name, c := range map[string]struct {

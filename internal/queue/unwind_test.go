@@ -53,7 +53,7 @@ func (f *fixture) locked(fn func(p *ledger.Partition)) {
 	fn(f.queue.partition(jobs).Partition)
 }
 
-// 306ef90d leaves no verdict with the children of a job that it cancels. Only the history then says how the parent has ended, and only
+// Release 5 leaves no verdict with the children of a job that it cancels. Only the history then says how the parent has ended, and only
 // an undo that has not run shows a skipping. (G28)
 func TestOrphanOfAnEarlierReleaseIsJudgedByTheHistory(t *testing.T) {
 	for _, c := range []struct {
@@ -119,7 +119,7 @@ func (f *fixture) dieTwice() {
 	f.answer(lease.Ack{Lease: f.take("1/1")[0], Type: lease.Reject})
 }
 
-// A job that has died under 306ef90d has no note that would show a later success of its id. (G28)
+// A job that has died under release 5 has no note that would show a later success of its id. (G28)
 func TestDeadJobOfAnEarlierReleaseIsUndoneOnlyWithinTheHistory(t *testing.T) {
 	for age, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
 		t.Run(age.String(), func(t *testing.T) {

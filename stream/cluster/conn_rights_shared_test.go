@@ -18,7 +18,7 @@ import (
 )
 
 // sharedTopic has a topic with DeleteFinished, and two queues that may not see each other's topics. The queue mine deletes old
-// records, with the optional rights that 306ef90d has asked for. The queue theirs has only the rights that every queue needs.
+// records, with the optional rights that release 5 has asked for. The queue theirs has only the rights that every queue needs.
 type sharedTopic struct {
 	*testing.T
 	broker          *secureBroker
@@ -154,7 +154,7 @@ func (m *rebalancingMember) Commit(ctx context.Context, offsets stream.Offsets) 
 	return m.Member.Commit(ctx, offsets)
 }
 
-// oldCluster tells the queue's group only what 306ef90d does: the numbers of an offer, and the report at the topic of calls.
+// oldCluster tells the queue's group only what release 5 does: the numbers of an offer, and the report at the topic of calls.
 type oldCluster struct{ elected.Cluster }
 
 type oldMember struct{ elected.Member }

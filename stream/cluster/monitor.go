@@ -39,7 +39,7 @@ func NewMonitor(client stream.Client, queues ...string) *Monitor {
 const monitorTimeout = 5 * time.Second
 
 // Metrics returns within 5 s. It sets only At, Queues and Err. A queue has its QueueStats, OldestReady, Paused and Clients, but no
-// counters. A share group has only Clients, Oldest and Ready, which counts all its unfinished jobs. A keeper of 9c9eeab6 does not tell
+// counters. A share group has only Clients, Oldest and Ready, which counts all its unfinished jobs. A keeper of release 4 does not tell
 // OldestReady. Families leaves out all that is not known.
 //
 // A queue that cannot be measured in time has no entry, and Err says why. Err is also set if a queue's figures are too low, because

@@ -89,7 +89,7 @@ type MoveInfo struct {
 //   - A topic that is deleted during the move stays on the cluster. One with a delete.retention.ms of 0 is refused while the engine
 //     compacts it. If the cluster refuses old or future timestamps, the error names the settings to raise.
 //   - A partition is copied again if earlier calls have left out the header runnel.origin, because they skipped the queues, knew of none
-//     or were of an earlier release. So call Move once before the switch. A running program of 4e8685a cannot say which topics have
+//     or were of an earlier release. So call Move once before the switch. A running program of release 2 cannot say which topics have
 //     queues. The same follows a failed switch after which the cluster's retention has removed records of a full queue.
 //   - A Delivery that the program makes from a consumer's record does not keep its keys. A new job gets a moved one's key only if it has
 //     that job's first offset and also its timestamp. If the target is a Runnel, that engine's own consumers see runnel.origin.

@@ -183,7 +183,7 @@ func TestZoneChangesUnderItsName(t *testing.T) {
 	}
 }
 
-// The mark of 705e877 knows a zone only by its name. The tick that is missed during the upgrade is still enqueued.
+// The mark of release 3 knows a zone only by its name. The tick that is missed during the upgrade is still enqueued.
 func TestMarkOfAnEarlierVersion(t *testing.T) {
 	withRig(t, func(r *rig) {
 		streamtest.CreateTopic(r.t, r.eng, "_runnel_cron", 1)

@@ -5,7 +5,7 @@ import (
 	"regexp"
 )
 
-// A worker of 9c9eeab6 refuses a saved value with a field that its type lacks, and its Ticket lacks three. So in a saved value
+// A worker of release 4 refuses a saved value with a field that its type lacks, and its Ticket lacks three. So in a saved value
 // these come first, under names that differ from older ones only in case. That worker takes them for the older fields, and
 // overwrites them with the real ones.
 

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// releasedTicket is the Ticket of 9c9eeab6.
+// releasedTicket is the Ticket of release 4.
 type releasedTicket struct {
 	Topic     string
 	Partition int32

@@ -18,7 +18,7 @@ type rival int8
 const (
 	unknownRival  rival = iota // it has sent nothing, or only rows that may have been pruned
 	formerLeader               // it has opened its producer late, and stands by now
-	leaselessTwin              // it sends the rows of this table without the lease, as release 9c9eeab6 does
+	leaselessTwin              // it sends the rows of this table without the lease, as release 4 does
 	otherDatabase
 )
 

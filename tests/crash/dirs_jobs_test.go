@@ -123,7 +123,7 @@ func acceptOldJobs(ctx context.Context, t *testing.T, q stream.Queue, want ...in
 // A queue from before PerKey keeps its waiting, dead and running jobs when it is opened with one, and they take their
 // places. (F15, G9)
 //
-// Commit 4e8685a has made the directory, and was killed. Its records have the keys "awdrrwdrrf", one letter each. Offset 0
+// Release 2 has made the directory, and was killed. Its records have the keys "awdrrwdrrf", one letter each. Offset 0
 // is accepted, 1 waits for 50 years, 2 is dead, 3 and 4 are in work, and the rest is unread.
 func TestOldQueueGetsPerKey(t *testing.T) {
 	ctx, home := hangContext(t), t.TempDir()

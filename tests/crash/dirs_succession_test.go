@@ -21,7 +21,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// oldSuccession names the directory of a killed engine, whose queue has each flag and each kind of note that 9c9eeab6 lacks. Its first
+// oldSuccession names the directory of a killed engine, whose queue has each flag and each kind of note that release 4 lacks. Its first
 // archive has the number firstWithSuccession.
 const (
 	oldSuccession       = "succession"

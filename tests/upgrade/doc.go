@@ -1,4 +1,4 @@
-// Package upgrade tests the checkout beside the release 9c9eeab6, with real processes of both: on a Runnel server, and on
+// Package upgrade tests the checkout beside release 4, with real processes of both: on a Runnel server, and on
 // Apache Kafka.
 //
 // The tests build testdata/service and the command runnel twice, once in the checkout and once in a copy of that commit. They

@@ -110,6 +110,6 @@ type Undos struct {
 	// IsInBranch says that the call was not on the handler's own goroutine. Other goroutines may then have added to Steps, or taken
 	// from them.
 	IsInBranch bool `json:"in_branch,omitzero"`
-	// IsHandled says that the program had a handler for the kind of each record. 306ef90d never sets it.
+	// IsHandled says that the program had a handler for the kind of each record. Release 5 never sets it.
 	IsHandled bool `json:"handled,omitzero"`
 }

@@ -54,11 +54,11 @@ func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error)
 	if hasLaterSuccess || err != nil {
 		return false, err
 	}
-	// If it has died under 306ef90d, or before the queue's first undo, the history has to reach back to its death.
+	// If it has died under release 5, or before the queue's first undo, the history has to reach back to its death.
 	if !isKnown && !q.IsKept(dead.Time, q.Settings.KeepFinished) {
 		return false, nil
 	}
-	// A keeper of 306ef90d may have run the queue in between, and changes no such note.
+	// A keeper of release 5 may have run the queue in between, and changes no such note.
 	hasSucceeded, err := r.hasSucceededSince(dead.ID, dead.Time)
 	return !hasSucceeded && err == nil, err
 }

@@ -102,7 +102,7 @@ func (v *version) giveWay() error {
 }
 
 // SupersedeEarlierVersions precedes the return of a dead job with an id. Of the versions that the call selects, only the last may
-// come back. Nor may one that a dead replacement follows, which 9c9eeab6 has not marked. It returns the selected ones that give way
+// come back. Nor may one that a dead replacement follows, which release 4 has not marked. It returns the selected ones that give way
 // to a later selected one, the newest first.
 func SupersedeEarlierVersions(
 	q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,

@@ -10,7 +10,7 @@ import (
 )
 
 // A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own, and to a worker that
-// names no kinds, or to a keeper of 9c9eeab6, their jobs are ready ones that go last.
+// names no kinds, or to a keeper of release 4, their jobs are ready ones that go last.
 
 // Partition is what memory has of a partition's lines. With the zero value, the next Sweep finds out whether there are any.
 type Partition struct {

@@ -10,7 +10,7 @@ import (
 )
 
 // A handler looks at a message, and then saves a note: one that takes the message, or one that says that it came too late. If the job
-// dies in between, it has died of the message. The handler need not say so, and that of 306ef90d does not.
+// dies in between, it has died of the message. The handler need not say so, and that of release 5 does not.
 
 // PeekMessage returns a copy of the oldest message in a box of the job. Errors: kafka.ErrLeaseLost, ErrClosed.
 func (l *Lease) PeekMessage(box string) (client.Arrival, error) {

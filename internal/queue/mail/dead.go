@@ -9,7 +9,7 @@ import (
 
 // The mail of a dead job waits for its return, but the next job of its id may read it first. That job would die of the same message as
 // the last one, and so would each later one. So the dead job gets a note that names such a fatal message, and the message moves into
-// that note once another job has the id. Until then it is in its box, where a keeper of 306ef90d finds it too.
+// that note once another job has the id. Until then it is in its box, where a keeper of release 5 finds it too.
 
 // NoteFatal says that a job has just died while its handler could not take the message with this number out of a box.
 func NoteFatal(p *ledger.Partition, job *jobtable.Job, box string, number int64) error {
@@ -43,7 +43,7 @@ func (m *mailbox) setDeadUpTo(q *ledger.Queue, number int64) {
 
 // inherit passes a mailbox to a job that has just got its id, or got it back. The dead jobs of the id keep their fatal messages.
 // isUnexpected says that it is no next round, replacement or start. Such a job finds mail only after a death, which a keeper of
-// 306ef90d has not noted.
+// release 5 has not noted.
 func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool) error {
 	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil

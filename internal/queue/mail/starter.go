@@ -162,7 +162,7 @@ func (s *Starter) start(id string) (*Pin, error) {
 		return nil, nil
 	}
 
-	// A keeper of 306ef90d may have run a job of the id since, and has left the due start.
+	// A keeper of release 5 may have run a job of the id since, and has left the due start.
 	open, openErr := s.ids.OpenHolder(id)
 	dead, deadErr := s.ids.DeadHolder(id)
 	m, err := find(s.queue, id)

@@ -40,7 +40,7 @@ const (
 	RemoveSignal RepairKind = 3
 	// RemoveMessage takes an unread message out of its box.
 	RemoveMessage RepairKind = 4
-	// RetryStep gives new attempts to the step that a job has died of, and has the job run. 306ef90d lacks this and the next.
+	// RetryStep gives new attempts to the step that a job has died of, and has the job run. Release 5 lacks this and the next.
 	RetryStep RepairKind = 5
 	// RewindWithoutSignals is Rewind, and also removes the signals that the dropped calls have got.
 	RewindWithoutSignals RepairKind = 6

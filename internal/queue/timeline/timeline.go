@@ -18,7 +18,7 @@ import (
 // A job keeps its first events for good, and its later ones take turns in the other slots.
 const firstSlots, lastSlots = 50, 200
 
-// NextOrder returns the order for a job's next event or undo. It follows the clock, since a keeper of 9c9eeab6 drops the last one.
+// NextOrder returns the order for a job's next event or undo. It follows the clock, since a keeper of release 4 drops the last one.
 func NextOrder(q *ledger.Queue, totals *jobtable.NoteTotals) int64 {
 	totals.Order = max(totals.Order+1, min(q.Now.Wall, 1<<50)<<10)
 	return totals.Order

@@ -324,7 +324,7 @@ func isCancellable(job *jobtable.Job) bool {
 
 // complete removes an ending, and lets go on what has waited for that. outcome is how its job has ended.
 func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending, outcome jobtable.Outcome) error {
-	if e.ID != "" { // a keeper of 306ef90d detains the next job behind any ending, also one that does not hold the id
+	if e.ID != "" { // a keeper of release 5 detains the next job behind any ending, also one that does not hold the id
 		next, err := u.IDs.OpenHolder(e.ID)
 		if next.Partition != nil && next.Job.Is(jobtable.Suspended) {
 			_, err = u.Notes.Wake(next.Partition, next.Job)

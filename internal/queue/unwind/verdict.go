@@ -65,7 +65,7 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 
 // enforce gives a finished job an ending that carries out a verdict. end is zero while the job's report has yet to come.
 func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
-	// A keeper of 306ef90d knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
+	// A keeper of release 5 knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
 	e := jobtable.Ending{Offset: offset, ID: v.ID, Stage: jobtable.AwaitChildren, End: end}
 	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, it so holds no id
 	if end.Outcome == jobtable.Succeeded {
@@ -151,7 +151,7 @@ func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 }
 
 // verdictOfParent finds out what an orphan would have been told, had its parent left it a verdict. A parent leaves none if it has
-// succeeded, if the queue had no undos at its end, or if 306ef90d has ended it. Without ok, the orphan needs none.
+// succeeded, if the queue had no undos at its end, or if release 5 has ended it. Without ok, the orphan needs none.
 func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
 	above := u.queue.PartitionAt(&o.Link.Parent)
 	if above == nil {
@@ -178,7 +178,7 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 		// The parent was replaced while it was dead and had no undos. It stays dead, and never comes back.
 		return runAll, true, nil
 	case o.Parent.Is(jobtable.Cancelled) && !o.Parent.Is(jobtable.Removed):
-		// The parent only waits for its handler. If it has undos and yet no ending, 306ef90d has skipped them.
+		// The parent only waits for its handler. If it has undos and yet no ending, release 5 has skipped them.
 		totals, err := above.Table.NoteTotals(o.Parent.Offset)
 		if totals.Undos > 0 {
 			return skipped, true, err

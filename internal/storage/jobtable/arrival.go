@@ -13,7 +13,7 @@ type Arrival struct {
 	From, To int64     // wall clock in ms between which the records arrived
 	OpenTxns []OpenTxn // their records are not covered, since they arrive with the commit
 	// HeldBack is the number of offsets before End that an open transaction has kept a keeper from copying. The stored key leaves them
-	// out, so that a keeper of 306ef90d takes them for uncovered. Its copies do not say which records were in a transaction.
+	// out, so that a keeper of release 5 takes them for uncovered. Its copies do not say which records were in a transaction.
 	HeldBack int64
 }
 

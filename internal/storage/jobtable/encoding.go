@@ -22,7 +22,7 @@ const (
 	kindDeadID = 'd'
 	kindDelta  = 'y'
 
-	// So do these, which 9c9eeab6 passes over.
+	// So do these, which release 4 passes over.
 	kindMailbox       = 'b'
 	kindBox           = 'c'
 	kindClosedMailbox = 'e'
@@ -32,7 +32,7 @@ const (
 	kindUndoMark      = 'u'
 	kindEndingID      = 'w'
 
-	// And these, which 306ef90d passes over too. Package meta has taken 'x'.
+	// And these, which release 5 passes over too. Package meta has taken 'x'.
 	kindDueStart       = 'p'
 	kindStart          = 's'
 	kindDroppedMessage = 'z'
@@ -321,7 +321,7 @@ func decodeArrival(e Entry, v []byte) (Arrival, error) {
 	return a, nil
 }
 
-// A summary begins with the indexes up to this one, which is all that 705e877 has. The rest extends it.
+// A summary begins with the indexes up to this one, which is all that release 3 has. The rest extends it.
 const lastFixedIndex = FreedSlots
 
 // The flags of a summary's extension.

@@ -28,7 +28,7 @@ func wantBytes(t *testing.T, what string, got []byte, want string) {
 	kit.Eq(t, what, hex.EncodeToString(got), hex.EncodeToString(unhex(want)))
 }
 
-// The stored bytes are those of docs/dev/format.md. The first job, and the first two owners, are as 705e877 has them.
+// The stored bytes are those of docs/dev/format.md. The first job, and the first two owners, are as release 3 has them.
 func TestStoredValues(t *testing.T) {
 	for want, job := range map[string]Job{
 		"064101 04 06 08 0a 0c 01 0e 02 69 72": {
@@ -278,7 +278,7 @@ func TestStoredKeysOfAnEnding(t *testing.T) {
 	kit.Eq(t, "stages", []EndingStage{CancelChildren, CancelHeirs, AwaitChildren, AwaitHeirs, RunUndos}, []EndingStage{0, 1, 2, 3, 4})
 }
 
-// earlierStore is a table as 705e877 has stored it. The offsets 0 to 2 are scheduled, the outer ones with key 1. Offset 3
+// earlierStore is a table as release 3 has stored it. The offsets 0 to 2 are scheduled, the outer ones with key 1. Offset 3
 // has the slot of that key, and offset 4 is held. Offset 5 was accepted with the id "a", which offset 3 has taken since.
 func earlierStore() *fakeStore {
 	store := newFakeStore()
@@ -542,7 +542,7 @@ func FuzzReplay(f *testing.F) {
 	})
 }
 
-// 306ef90d stores a key with only its time, and leaves the start of a message that it removes.
+// Release 5 stores a key with only its time, and leaves the start of a message that it removes.
 func TestMailOfAnEarlierKeeper(t *testing.T) {
 	kit.Eq(t, "key", kit.Must(decodeSent(unhex("04")))(t), Sent{Time: 2})
 

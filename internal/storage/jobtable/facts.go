@@ -1,6 +1,6 @@
 package jobtable
 
-// The notes of signals and children have no room for further fields that 9c9eeab6 would pass over. So what a queue knows of them
+// The notes of signals and children have no room for further fields that release 4 would pass over. So what a queue knows of them
 // besides is in notes of the same names. Those count towards no limit.
 
 // SignalFacts says what has become of a signal.
@@ -11,7 +11,7 @@ type SignalFacts struct {
 	JobID   string // for the log, once the job is gone
 }
 
-// SignalFacts returns those of a job's signal. One that 9c9eeab6 has stored has none.
+// SignalFacts returns those of a job's signal. One that release 4 has stored has none.
 func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
 	found, err = t.buffered.get(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeSignalFacts(name, value)

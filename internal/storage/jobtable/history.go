@@ -171,7 +171,7 @@ func (t *Table) readChunk(at Entry) ([]Ended, error) {
 	return decodeChunk(at, value)
 }
 
-// readChunkWithRecordTimes is readChunk, and sets RecordTime. Those times follow the value of HistoryByAge, where 9c9eeab6 passes
+// readChunkWithRecordTimes is readChunk, and sets RecordTime. Those times follow the value of HistoryByAge, where release 4 passes
 // over them.
 func (t *Table) readChunkWithRecordTimes(time, number int64) ([]Ended, error) {
 	spans, err := t.readChunk(Entry{-time, number})

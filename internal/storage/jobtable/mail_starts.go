@@ -126,7 +126,7 @@ func (t *Topic) firstStartIn(from, to string) (s *MessageStart, err error) {
 	return s, nil
 }
 
-// RemoveStrayStarts checks the next start, and removes it if its message is gone, since a keeper of 306ef90d leaves those behind. It goes
+// RemoveStrayStarts checks the next start, and removes it if its message is gone, since a keeper of release 5 leaves those behind. It goes
 // through the starts once in a process.
 func (t *Topic) RemoveStrayStarts() (isChecked, isRemoved bool, _ error) {
 	end := prefixEnd(string(kindStart))

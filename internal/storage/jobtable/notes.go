@@ -17,7 +17,7 @@ const (
 	// ChildNote holds a Child.
 	ChildNote NoteKind = 3
 
-	// 9c9eeab6 lacks the others. It passes over them, and removes those of a job together with the rest.
+	// Release 4 lacks the others. It passes over them, and removes those of a job together with the rest.
 	signalFactsNote NoteKind = 4
 	childFactsNote  NoteKind = 5
 	successorNote   NoteKind = 6
@@ -33,7 +33,7 @@ const (
 	// HeirNote has as its name the place of a descendant that is no child, such as the next round of one. See HandsOverUndos.
 	HeirNote NoteKind = 12
 
-	// 306ef90d lacks these, and treats them in the same way.
+	// Release 5 lacks these, and treats them in the same way.
 	verdictNote NoteKind = 13
 	// UndoTokenNote is empty. It has the name of an UndoNote from a child or an earlier round, and says that a token was taken for that.
 	UndoTokenNote NoteKind = 14
@@ -198,7 +198,7 @@ type NoteTotals struct {
 	Children, OpenChildren int64
 	Continued              int64 // how often it has begun a further round; see RoundUnit
 
-	// A keeper of 9c9eeab6 sets these back to 0.
+	// A keeper of release 4 sets these back to 0.
 	Reached   int64 // the most calls that its handler had begun when it saved one
 	RevivedAt int64 // when it was last brought back from the dead
 	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
@@ -236,7 +236,7 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 	return totals, found && err == nil, err
 }
 
-// recount finds the numbers again that a keeper of 9c9eeab6 may have dropped from the totals. Without them, a cancel would lose undos.
+// recount finds the numbers again that a keeper of release 4 may have dropped from the totals. Without them, a cancel would lose undos.
 func (t *Table) recount(offset int64, totals *NoteTotals) error {
 	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, HeirNote: &totals.Heirs}
 	return t.ScanNotes(offset, Note{Kind: SlotNote}, HeirNote, func(kind NoteKind, _, _ []byte) (more bool) {

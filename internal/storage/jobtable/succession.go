@@ -80,7 +80,7 @@ func (t *Table) AddOverdue(e OverdueEntry) {
 // RemoveOverdue undoes AddOverdue.
 func (t *Table) RemoveOverdue(e OverdueEntry) { t.deleteKey(e.key()) }
 
-// FirstOverdue returns the entry of a key with the earliest time. A keeper of 9c9eeab6 may have changed its job since.
+// FirstOverdue returns the entry of a key with the earliest time. A keeper of release 4 may have changed its job since.
 func (t *Table) FirstOverdue(key int64) (_ OverdueEntry, ok bool, err error) {
 	if t.lacksOverdue {
 		return OverdueEntry{}, false, nil

@@ -21,7 +21,7 @@ import (
 var ErrShareGroup = fmt.Errorf("%w: Kafka knows only the backlog of a share group, so listing, changing or pausing its jobs "+
 	"needs a queue that its program has opened with cluster.Options.FullQueues", stream.ErrUnsupported)
 
-// errOlderKeeper refuses what 9c9eeab6 does not have, where a server or a keeper is still of that release.
+// errOlderKeeper refuses what release 4 does not have, where a server or a keeper is still of that release.
 var errOlderKeeper = fmt.Errorf("%w: the process that runs the queue is of an older release, which has no timelines, "+
 	"and can only run, cancel or signal a job", stream.ErrUnsupported)
 

@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// olderKeeper refuses the reading calls that 9c9eeab6 lacks. Package upgrade has the real one.
+// olderKeeper refuses the reading calls that release 4 lacks. Package upgrade has the real one.
 type olderKeeper struct{ internals.Backend }
 
 func (olderKeeper) JobTimeline(context.Context, string, ledger.Place, string) ([]timeline.Entry, error) {
@@ -69,7 +69,7 @@ func TestOlderKeeper(t *testing.T) {
 	})
 }
 
-// keeperWithoutUndoList refuses the call for undos, which 306ef90d lacks.
+// keeperWithoutUndoList refuses the call for undos, which release 5 lacks.
 type keeperWithoutUndoList struct{ internals.Backend }
 
 func (keeperWithoutUndoList) PageUndos(context.Context, string, query.UndoCursor) (query.UndoPage, error) {

@@ -74,7 +74,7 @@ func (r *repair) hasLaterJob(ctx context.Context) bool {
 
 // describeLateUndos says what becomes of the undos of the children that go on, or are dead and may come back.
 func (r *repair) describeLateUndos(ctx context.Context) {
-	// A keeper that cannot list the undos is of 306ef90d.
+	// A keeper that cannot list the undos is of release 5.
 	if _, err := r.PageUndos(ctx, string(r.queue), query.UndoCursor{}); errors.Is(err, stream.ErrUnsupported) && !r.req.SkipsUndo {
 		r.effectf("If a child succeeds afterwards, its undos do not run while the process that runs the queue is of an older release.")
 		return

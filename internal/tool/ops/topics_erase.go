@@ -28,7 +28,7 @@ type EraseRequest struct {
 	Keys  [][]byte `json:"keys"`
 	// Arguments are those of the keys that have passed through a shell.
 	Arguments []KeyArgument `json:"arguments,omitzero"`
-	// Reports asks for a result even if values are left. A program of 306ef90d refuses it, and
+	// Reports asks for a result even if values are left. A program of release 5 refuses it, and
 	// the command of that release does not set it.
 	Reports bool `json:"reports,omitzero"`
 }
@@ -130,7 +130,7 @@ func Erase(ctx context.Context, t *Target, req EraseRequest, dryRun bool) (resul
 	return result, err
 }
 
-// eraseInOlderProgram reads the topic through the socket to check the keys, and then sends the request that 306ef90d knows.
+// eraseInOlderProgram reads the topic through the socket to check the keys, and then sends the request that release 5 knows.
 func eraseInOlderProgram(ctx context.Context, t *Target, req EraseRequest) (result KeysErased, _ error) {
 	finder := newLookalikeFinder(req.Arguments)
 	hasValue := map[string]bool{}

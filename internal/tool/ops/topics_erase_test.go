@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// serveEraseOfRelease makes the socket answer as that of 306ef90d, until the test ends.
+// serveEraseOfRelease makes the socket answer as that of release 5, until the test ends.
 func serveEraseOfRelease(t *testing.T) {
 	for _, name := range []string{EraseKeys.name, PlanEraseKeys.name} {
 		handler := handlers[name]

@@ -164,7 +164,7 @@ func (c *candidate) offer() []byte {
 	case c.term != nil && c.failedTerms == 0:
 		incumbency = 1
 	}
-	// 9c9eeab6 offers at most 1 here, and 306ef90d at most 3. Each would mishandle what later workflows do, so a later worker
+	// Release 4 offers at most 1 here, and release 5 at most 3. Each would mishandle what later workflows do, so a later worker
 	// is preferred.
 	fitness := oneIf(isOpen)
 	switch {

@@ -156,7 +156,7 @@ func (c *candidate) publishAtTopics(ctx context.Context, r report, topics []stri
 	return c.member.Commit(ctx, offsets)
 }
 
-// offerFieldBytes is the length of the numbers of an offer. In 9c9eeab6 and 306ef90d, nothing follows them.
+// offerFieldBytes is the length of the numbers of an offer. In release 4 and release 5, nothing follows them.
 const offerFieldBytes = 7 * 8
 
 // appendOfferedTopics ends an offer with the topics that the instance has opened the queue with. A client that may describe the group

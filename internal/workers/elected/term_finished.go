@@ -17,7 +17,7 @@ const (
 	FinishedRetention = "3155760000000"
 	// keptForGroups is how long records stay all the same, since consumer groups may read them.
 	keptForGroups = 7 * 24 * time.Hour
-	// weekRetention is Kafka's default, and stood for DeleteFinished in 9c9eeab6.
+	// weekRetention is Kafka's default, and stood for DeleteFinished in release 4.
 	weekRetention = "604800000"
 
 	deletionInterval = time.Hour

@@ -40,7 +40,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[signalCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[checkTopicCall](),
 	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
 	reflect.TypeFor[explainCall](), reflect.TypeFor[offsetsCall](),
-	// 9c9eeab6 has only those above.
+	// Release 4 has only those above.
 	reflect.TypeFor[detailedAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
 	reflect.TypeFor[waitForTicketCall](), reflect.TypeFor[ticketCall](), reflect.TypeFor[readReplacementsCall](),
 	reflect.TypeFor[announceCall](), reflect.TypeFor[takeWithMemoryCall](), reflect.TypeFor[saveWithCall](),
@@ -48,7 +48,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
 	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](), reflect.TypeFor[paceCall](),
 	reflect.TypeFor[declareCall](), reflect.TypeFor[openWithKindsCall](), reflect.TypeFor[describeWithKindsCall](),
-	// 306ef90d has only those above.
+	// Release 5 has only those above.
 	reflect.TypeFor[continueCall](),
 	reflect.TypeFor[undosCall](),
 	reflect.TypeFor[sendOrStartCall](),

@@ -60,7 +60,7 @@ func (in intake) CheckDeadlines(ctx context.Context) error {
 	return nil
 }
 
-// checkDeadlinesCall does nothing. A keeper of 9c9eeab6 refuses it.
+// checkDeadlinesCall does nothing. A keeper of release 4 refuses it.
 type checkDeadlinesCall struct{ noResults }
 
 func (*checkDeadlinesCall) arguments(*codec) {}
@@ -165,7 +165,7 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 	return q.Intake.ReadReplacements(ctx)
 }
 
-// Announce ignores the refusal of a keeper of 9c9eeab6, which finds the record by itself, in time.
+// Announce ignores the refusal of a keeper of release 4, which finds the record by itself, in time.
 func (in intake) Announce(ctx context.Context, id string, record ledger.Place) {
 	c := in.client
 	request := announceCall{id: id, record: record}

@@ -158,7 +158,7 @@ func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// wideChangeCall has a change or a filter that a keeper of 9c9eeab6 lacks. It is no refinement, since that would change other jobs.
+// wideChangeCall has a change or a filter that a keeper of release 4 lacks. It is no refinement, since that would change other jobs.
 type wideChangeCall struct{ changeCall }
 
 func (h *wideChangeCall) arguments(c *codec) {

@@ -51,7 +51,7 @@ func (w *Worker) declare(list []kinds.Kind) {
 	chans.Signal(w.declareNow)
 }
 
-// sendKinds returns once the session has the worker's kinds. A keeper of 9c9eeab6 gives all jobs to all workers.
+// sendKinds returns once the session has the worker's kinds. A keeper of release 4 gives all jobs to all workers.
 func (w *Worker) sendKinds(ctx context.Context) error {
 	w.mu.Lock()
 	request := declareCall{worker: w.id, declared: w.mu.declared}

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// MeasureQueue is PeekQueue with the figures that a description lacks. Those are nil if the keeper is of 9c9eeab6.
+// MeasureQueue is PeekQueue with the figures that a description lacks. Those are nil if the keeper is of release 4.
 func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *backend.Pace, error) {
 	var request paceCall
 	if err := c.read(ctx, queue, &request); err != nil {

@@ -23,7 +23,7 @@ import (
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// countingKeeper is a transport that counts the calls of workflows, and can be a keeper of 9c9eeab6.
+// countingKeeper is a transport that counts the calls of workflows, and can be a keeper of release 4.
 type countingKeeper struct {
 	server  *Server
 	isOlder atomic.Bool
@@ -170,7 +170,7 @@ func TestNotesThatExceedOneReply(t *testing.T) {
 	})
 }
 
-// All that 9c9eeab6 has works on its keeper. Undo and Receive wait for a newer one, and use no attempt meanwhile.
+// All that release 4 has works on its keeper. Undo and Receive wait for a newer one, and use no attempt meanwhile.
 func TestWorkflowOnAnOlderKeeper(t *testing.T) {
 	var steps atomic.Int64
 	handler := func(ctx context.Context, q *job.Queue) error {
@@ -263,7 +263,7 @@ func TestContinueWhoseReplyIsLostHasHappenedOnce(t *testing.T) {
 	})
 }
 
-// A keeper of 306ef90d counts the rounds of a job as notes, and delivers its first arguments. A large take has no room for the count.
+// A keeper of release 5 counts the rounds of a job as notes, and delivers its first arguments. A large take has no room for the count.
 func TestLaterRoundWaitsUnderAnOlderKeeper(t *testing.T) {
 	for _, isLargeTake := range []bool{false, true} {
 		withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {

@@ -22,7 +22,7 @@ func (c *Client) WaitForJob(ctx context.Context, queue string, t wait.Ticket) (s
 	}
 	_, err := c.repeat(ctx, queue, &wait, forEver)
 
-	// A keeper of 9c9eeab6 returns whichever job has the place.
+	// A keeper of release 4 returns whichever job has the place.
 	if job := &wait.job; t.At != nil && job.Topic != "" && !isJobOf(&t, job) {
 		return stream.Job{}, fmt.Errorf("%w: another job has %s offset %d", kafka.ErrUnknownJob, t.At.TopicPartition, t.At.Offset)
 	}

@@ -43,7 +43,7 @@ func (c *codec) record(r *stream.Record) {
 	list(c, &r.Headers, (*codec).header)
 }
 
-// looksForgotten stands in for stream.Job.ResultForgotten, for which a job of 9c9eeab6 has no room.
+// looksForgotten stands in for stream.Job.ResultForgotten, for which a job of release 4 has no room.
 func looksForgotten(j *stream.Job) bool {
 	return j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
 }

@@ -75,7 +75,7 @@ func (w *Worker) travelTime(take *takeCall, whole time.Duration) time.Duration {
 	switch {
 	case take.waited != nil:
 		waited = *take.waited
-	case !take.isProvisional: // a keeper of 9c9eeab6 tells that only by what it adds to the lease
+	case !take.isProvisional: // a keeper of release 4 tells that only by what it adds to the lease
 		waited = take.grant - w.config.Lease
 	}
 	return whole - min(max(waited, 0), whole)

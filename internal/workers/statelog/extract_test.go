@@ -83,7 +83,7 @@ func takeOverQuickly(t *testing.T, log Log) *keeper {
 	return kit.Must(tryTakeOver(t, log, (*Reader).SkipHistory))(t)
 }
 
-// asReleased returns a copy of the log whose keys have only the fields that 9c9eeab6 reads.
+// asReleased returns a copy of the log whose keys have only the fields that release 4 reads.
 func (l *memoryLog) asReleased() *memoryLog {
 	released := l.part(int(l.start), len(l.records))
 	for i, r := range released.records {

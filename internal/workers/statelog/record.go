@@ -45,7 +45,7 @@ const (
 	kindBegin   kind = 5 // of a rewrite
 	kindPiece   kind = 6
 	kindEnd     kind = 7
-	// 9c9eeab6 knows no further kind. So a key has these as kindChanges, and their numbers in a field that it does not read.
+	// Release 4 knows no further kind. So a key has these as kindChanges, and their numbers in a field that it does not read.
 	kindExtractBegin kind = 8
 	kindExtractEnd   kind = 9
 )

@@ -110,7 +110,7 @@ func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error)
 // Trim removes the records before the last rewrite. Extract should precede it. The writer goes on after an error.
 func (w *Writer) Trim() error {
 	before := w.base().offset
-	if before <= 1 { // 9c9eeab6 cannot read the rewrite of a move without the claim before it
+	if before <= 1 { // release 4 cannot read the rewrite of a move without the claim before it
 		return nil
 	}
 	return w.log.Trim(w.ctx, before)

@@ -312,7 +312,7 @@ func (w *world) warnings() (text string) {
 	return text
 }
 
-// dropLease leaves the tables as release 9c9eeab6 has them.
+// dropLease leaves the tables as release 4 has them.
 func (w *world) dropLease() {
 	w.exec("DROP TABLE runnel_outbox_relays; DROP TABLE runnel_outbox_lease")
 }

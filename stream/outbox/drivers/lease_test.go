@@ -419,7 +419,7 @@ func TestRivalThatHasLeftNoRow(t *testing.T) {
 	}
 }
 
-// The relay without a lease does what one of release 9c9eeab6 does. TestBesideTheRelease has the real one.
+// The relay without a lease does what one of release 4 does. TestBesideTheRelease has the real one.
 func TestLeaderLeavesTheRowsToARelayWithoutALease(t *testing.T) {
 	leaveTheRows(t, time.Second, takeover)
 	leaveTheRows(t, 9*time.Second, 2*takeover)

@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream/outbox"
 )
 
-// useReleasedTables replaces the tables by those of release 9c9eeab6.
+// useReleasedTables replaces the tables by those of release 4.
 func (w *world) useReleasedTables() {
 	w.dropLease()
 	w.exec("DROP TABLE runnel_outbox; DROP TABLE runnel_outbox_once")
@@ -160,7 +160,7 @@ func TestTablesLaterInTheSearchPath(t *testing.T) {
 	kit.Eq(t, "tables of an owner, as in release 9c9eeab6", tablesAfterSchema("test"), 4)
 }
 
-// The lease of another service's outbox, later in the search_path, is not that of tables which release 9c9eeab6 has made.
+// The lease of another service's outbox, later in the search_path, is not that of tables which release 4 has made.
 func TestLeaseOfAnotherSchemaIsNotUsed(t *testing.T) {
 	w := newWorld(t, newPostgres(t))
 	first := "first_" + w.Place

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The module stream/otel of the release 705e877 imports internal/kafka, and a program may combine it with any later
+// The module stream/otel of release 3 imports internal/kafka, and a program may combine it with any later
 // engine. So these names keep their package and their types, and the public errors stay made of them.
 func TestReleasedOtelModuleFindsItsInternalNames(t *testing.T) {
 	wrapped := func(err error) error { return fmt.Errorf("mail: %w", err) }

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Names that have been released since commit 813a8bb, with their types. Programs depend on them: add, never change.
+// Names that have been released since release 1, with their types. Programs depend on them: add, never change.
 var (
 	_ error = stream.ErrQuarantined
 

@@ -101,7 +101,7 @@ func TestDueInAnotherUnit(t *testing.T) {
 	})
 }
 
-// Release 705e877 wrote each time as a bare integer. Its records keep their meaning, and later ones are judged.
+// Release 3 wrote each time as a bare integer. Its records keep their meaning, and later ones are judged.
 func TestDueStoredBeforeTheUpgrade(t *testing.T) {
 	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		due := func(text string) stream.Header { return stream.Header{Key: stream.HeaderDue, Value: []byte(text)} }

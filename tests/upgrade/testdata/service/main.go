@@ -1,5 +1,5 @@
 // Command service is a job service that a test drives through net/rpc. It stops cleanly at the end of its standard input.
-// With the build tag released, it uses only what 9c9eeab6 has.
+// With the build tag released, it uses only what release 4 has.
 package main
 
 import (
