@@ -12,7 +12,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/notes"
 )
 
 // Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
@@ -49,17 +48,18 @@ type attempt = backend.Attempt[Record, ChildJob]
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
-	// MaxJobValue is the greatest size in bytes of a result, a note or a signal. A step of package job may save 1 MiB.
-	MaxJobValue = notes.MaxValue
-	// MaxJobNotes is the most notes and signals that a job can have, and MaxJobNoteBytes the size of their names and
-	// values together.
-	MaxJobNotes, MaxJobNoteBytes = notes.MaxNotes, notes.MaxNoteBytes
+	// MaxJobValue is the greatest size of a result, a note or a signal: 64 KiB. A step of package job may save 1 MiB.
+	MaxJobValue = 64 << 10
+	// MaxJobNotes is the most notes and signals that a job can have.
+	MaxJobNotes = 10_000
+	// MaxJobNoteBytes is the greatest size of the names and values of all notes and signals of a job: 16 MiB.
+	MaxJobNoteBytes = 16 << 20
 	// MaxJobChildren is the most children that a job can have.
-	MaxJobChildren = notes.MaxChildren
+	MaxJobChildren = 100_000
 )
 
-// SignalPrefix and a signal's name are the name of the note that Jobs.Signal sets.
-const SignalPrefix = kafka.SignalPrefix
+// SignalPrefix begins the name of the note that holds a signal: Jobs.Signal stores the signal "paid" as the note "signal:paid".
+const SignalPrefix = "signal:"
 
 var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
 

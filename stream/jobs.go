@@ -25,21 +25,21 @@ const (
 	// HeaderDue holds milliseconds since 1970 as decimal text; see NotBefore. A value that looks like a present-day
 	// time in seconds, microseconds or nanoseconds is not valid, nor is one that looks like a date, such as 20270301.
 	// To store such a number anyway, give it a sign, as in +1803891600.
-	HeaderDue = kafka.HeaderDue
+	HeaderDue = "runnel.due"
 	// HeaderDeadline holds a time as HeaderDue does; see NotAfter.
-	HeaderDeadline = kafka.HeaderDeadline
+	HeaderDeadline = "runnel.deadline"
 	// HeaderJobID holds up to 255 bytes; see JobID.
-	HeaderJobID = kafka.HeaderJobID
+	HeaderJobID = "runnel.id"
 	// HeaderReplace holds milliseconds as decimal text; see Replace.
-	HeaderReplace = kafka.HeaderReplace
+	HeaderReplace = "runnel.replace"
 	// HeaderChild holds a name; see Child.
-	HeaderChild = kafka.HeaderChild
+	HeaderChild = "runnel.child"
 	// HeaderKind holds the name of a job's kind, as package stream/job sets it. JobFilter and QueueMetrics know it.
-	HeaderKind = kafka.HeaderKind
+	HeaderKind = "runnel.kind"
 )
 
 // MaxJobID is the greatest length of a job's id in bytes.
-const MaxJobID = jobtable.MaxID
+const MaxJobID = 255
 
 // NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
 // a millisecond. Any time is valid. A cluster without FullQueues refuses the record with ErrUnsupported.
