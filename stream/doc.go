@@ -1,28 +1,74 @@
-// Package stream is a durable queue and streaming engine inside one Go process. It has Kafka's model: a topic is a list
-// of records, producers append to it, and queues and consumer groups read it. Storage is a directory, as SQLite's is a
-// file. docs/tutorial.md builds a job service with it, and docs/concepts.md and docs/reference/glossary.md explain the
-// terms.
+// Package stream is a durable queue and stream inside one Go process: Kafka's model as a library and a directory, with no server.
 //
-//	eng, err := stream.Open("data", nil)
-//	_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})
-//	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
-//	receipt, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: value})
-//	q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "shipping", Topics: []string{"orders"}, Workers: 8})
-//	err = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error { ... })
+//	package main
 //
-// # Where to start
+//	import (
+//		"context"
+//		"fmt"
+//		"log"
+//
+//		"github.com/runnelmq/runnel/stream"
+//	)
+//
+//	func main() {
+//		ctx := context.Background()
+//		eng, err := stream.Open("data", nil) // a directory: there is no server to start
+//		check(err)
+//		defer eng.Close()
+//		_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})
+//		check(err)
+//
+//		producer, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+//		check(err)
+//		_, err = producer.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte("2 apples")})
+//		check(err) // the record now survives a power cut
+//
+//		billing := stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest}
+//		consumer, err := eng.NewConsumer(ctx, billing)
+//		check(err)
+//		records, err := consumer.Poll(ctx, 100)
+//		check(err)
+//		for _, record := range records {
+//			fmt.Printf("order %d: %s\n", record.Offset, record.Value)
+//		}
+//		check(consumer.Commit(ctx)) // the next run continues after these records
+//	}
+//
+//	func check(err error) {
+//		if err != nil {
+//			log.Fatal(err)
+//		}
+//	}
+//
+// # The names that matter
+//
+// Most programs need only these fifteen. The other names of the package are options, errors, metrics and tools for operators.
+//
+//   - [Open] opens a directory, and returns an [Engine]. [OpenMemory] returns an engine that stores nothing.
+//   - [Client] is the part of an engine that a Kafka cluster offers too. Code that takes a Client runs on both.
+//   - [Admin] creates topics, each with a [TopicConfig], and inspects groups.
+//   - A [Record] is a key, a value, headers and a timestamp, at an offset in one partition of a topic.
+//   - A [Producer] appends records to topics. The zero [ProducerConfig] waits until each record survives a power cut.
+//   - A [Consumer] reads records in order. Its [ConsumerConfig] names the topics, and the group that remembers the position.
+//   - A [Queue] hands each record to one free worker as a [Delivery], and retries it if the worker fails.
+//   - A [Txn] writes several records atomically. [Engine.Process] uses transactions to read, transform and write exactly once.
+//
+// # The packages around it
 //
 //   - Typed jobs with results, and workflows: [github.com/runnelmq/runnel/stream/job].
-//   - The queue under them, with retries, due times and ids: [Engine.NewQueue], [Queue] and [Engine.Jobs].
-//   - Recurring jobs: [github.com/runnelmq/runnel/stream/cron].
-//   - Events in order: [Engine.NewConsumer] and [Consumer].
-//   - Atomic writes: [Txn]. Reading, transforming and writing exactly once: [Engine.Process].
-//   - Backups of a running engine: [Engine.Backup] and [Restore].
-//   - A continuous copy in an object store, and a standby: [Remote] and [OpenContext].
+//   - Tables, windows and timers: [github.com/runnelmq/runnel/stream/state].
 //   - Tests with virtual time, faults and crashes: [github.com/runnelmq/runnel/stream/streamtest].
+//   - Recurring jobs: [github.com/runnelmq/runnel/stream/cron].
+//   - Jobs that commit with a SQL transaction: [github.com/runnelmq/runnel/stream/outbox].
 //   - Serving Kafka clients: [github.com/runnelmq/runnel/stream/wire].
-//   - The same program on Apache Kafka: [Client] and [github.com/runnelmq/runnel/stream/cluster].
+//   - The same program on Apache Kafka: [github.com/runnelmq/runnel/stream/cluster].
 //   - Letting the runnel command look into a running program: [github.com/runnelmq/runnel/stream/inspect].
+//
+// # The manual
+//
+// [The manual] has a page for each task. Start with [the concepts] if Kafka's terms are new to you. Then read about [producing],
+// [consuming], [transactions] and [retention] for streams, or follow [the tutorial] for jobs. Before you deploy, read about [backups] and
+// [the remote copy]. The rest of this page sums up the rules that hold across the package.
 //
 // # Durability
 //
@@ -65,7 +111,7 @@
 // is tried again. After its last attempt it is dead: it is kept, but does not run again unless you ask. A handler can
 // also return [RetryAfter], [Snooze] or [Reject]. The header [NotBefore] delays a job, and [JobID] gives it an id by
 // which duplicates are dropped. [QueueConfig] orders and limits jobs by key, limits their rate, and puts urgent topics
-// first. [Jobs] finds, cancels and pauses them. docs/guides/queue.md shows each of these.
+// first. [Jobs] finds, cancels and pauses them. [The guide to jobs] shows each of these.
 //
 // # Groups
 //
@@ -99,4 +145,15 @@
 // Engine, Producer and Admin are safe for concurrent use. Callbacks run one at a time per producer, in offset order
 // within a partition. They may call Produce and Close, but not Flush or Txn.Commit. A Consumer's methods may
 // be called from any goroutine, but only one may poll at a time. Order is kept per partition.
+//
+// [The manual]: https://github.com/runnelmq/runnel#documentation
+// [the concepts]: https://github.com/runnelmq/runnel/blob/main/docs/concepts.md
+// [producing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/producing.md
+// [consuming]: https://github.com/runnelmq/runnel/blob/main/docs/guides/consuming.md
+// [transactions]: https://github.com/runnelmq/runnel/blob/main/docs/guides/transactions.md
+// [retention]: https://github.com/runnelmq/runnel/blob/main/docs/guides/retention.md
+// [the tutorial]: https://github.com/runnelmq/runnel/blob/main/docs/tutorial.md
+// [backups]: https://github.com/runnelmq/runnel/blob/main/docs/operating/failures.md
+// [the remote copy]: https://github.com/runnelmq/runnel/blob/main/docs/operating/remote.md
+// [The guide to jobs]: https://github.com/runnelmq/runnel/blob/main/docs/guides/queue.md
 package stream

@@ -67,7 +67,7 @@ step_short() {
   local failed=0
   in_tests ./... -skip '^Test(Programs|Processors)AsAModel$' || failed=1
   test_only -tags benchtests ./bench/... || failed=1
-  in_tests ./install -run 'TestReadmeProgram|TestTutorial' -long || failed=1
+  in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippets|TestTutorial' -long || failed=1
   return "$failed"
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// This file runs the code of the README and of docs/guides/workflows.md.
+// This file runs the code of docs/guides/workflows.md.
 
 type Order struct{ ID string }
 
@@ -404,55 +403,6 @@ func TestGuideSubscriptionRefundsOnlyItsMonth(t *testing.T) {
 		kit.Must(q.Jobs().Cancel(ctx, stream.JobFilter{ID: "ann"}))(r)
 		kit.Advance(time.Minute)
 		r.wantEvents("<3 3>")
-	})
-}
-
-func TestReadmeWorkflow(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		charge := (&guideShop{rig: r}).charge
-		Checkout.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {
-			payment, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (Payment, error) {
-				return charge(ctx, j.Args, job.Token(ctx, "charge")) // its outcome is saved
-			})
-			if err != nil {
-				return err
-			}
-			if _, err := job.Await[bool](ctx, "packed", 72*time.Hour); err != nil { // needs no worker meanwhile
-				return err
-			}
-			return j.Finish(ctx, payment.Receipt)
-		})
-		r.start()
-		kit.Must(Checkout.Enqueue(ctx, q, Order{ID: "7"}, stream.JobID("order-7")))(r)
-		kit.Advance(time.Minute)
-		check(job.Signal(ctx, q, "order-7", "packed", true))
-		r.wantResult("order-7", "r-7")
-		r.wantEvents("00:00 charge 7")
-	})
-}
-
-func TestReadmeStream(t *testing.T) {
-	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
-		streamtest.CreateTopic(r, eng, "orders", 1)
-		producer := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(r)
-		config := stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest}
-		consumer := kit.Must(eng.NewConsumer(ctx, config))(r)
-		bill := func(order []byte) {
-			r.record(string(order))
-			runtime.Goexit() // the loop has no end of its own
-		}
-
-		var program sync.WaitGroup
-		program.Go(func() {
-			_, err := producer.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte("2 apples")})
-			check(err)
-			for record, err := range consumer.Records(ctx) { // as a member of a consumer group
-				check(err)
-				bill(record.Value)
-			}
-		})
-		program.Wait()
-		r.wantEvents("2 apples")
 	})
 }
 

@@ -118,7 +118,7 @@ func runRig(t *testing.T, kind backendtest.Kind, options stream.Options, config 
 
 func (r *rig) connect(kind backendtest.Kind, options stream.Options) {
 	options.Logger = r.config.Logger
-	if kind == backendtest.Engine { // it has none, as in the README
+	if kind == backendtest.Engine { // an engine has no logger by default
 		options.Logger = slog.New(slog.DiscardHandler)
 	}
 	if kind.IsElected() {

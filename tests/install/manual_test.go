@@ -51,24 +51,27 @@ var (
 // Every Go example of the manual compiles as the body of a function. Errors name the page and its line.
 // An example after the line "<!-- from FILE -->" must instead be part of that file, which has tests of its own.
 func TestManualExamplesCompile(t *testing.T) {
-	program := readReadme(t).program // TestReadmeProgram builds it
+	r := readReadme(t)
+	ownTests := append(r.snippets, r.program) // TestReadmeProgram and TestReadmeSnippets build these
 	var examples strings.Builder
+	excerpts := 0
 	for _, page := range pages(t) {
 		text := readFile(t, page)
 		for _, m := range codeBlock.FindAllStringSubmatchIndex(text, -1) {
 			language, code := text[m[2]:m[3]], text[m[4]:m[5]]
 			if from := excerptMark.FindStringSubmatch(text[:m[0]]); from != nil {
+				excerpts++
 				if !strings.Contains(withoutTabs(readFile(t, from[1])), withoutTabs(code)) {
 					t.Errorf("%s: this excerpt is not in %s:\n%s", page, from[1], code)
 				}
-			} else if language == "go" && code != program {
+			} else if language == "go" && !slices.Contains(ownTests, code) {
 				fmt.Fprintf(&examples, "func _(ctx context.Context, eng *stream.Engine) {\n//line %s:%d\n%s}\n",
 					page, 1+strings.Count(text[:m[4]], "\n"), code)
 			}
 		}
 	}
-	if examples.Len() == 0 {
-		t.Fatal("the manual has no examples")
+	if excerpts == 0 {
+		t.Fatal("found no example in the manual")
 	}
 	source := filepath.Join(t.TempDir(), "examples.go")
 	writeFile(t, source, examplePrelude+examples.String())

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,57 +17,81 @@ const (
 	installPage = "docs/install.md" // the README leads there
 )
 
-// The first program compiles as it stands, ends by itself, and prints what its page says in each run.
+// The README's program compiles as it stands, ends by itself, and prints what the manual says in each run.
 func TestReadmeProgram(t *testing.T) {
 	kit.LongOnly(t, "links a program")
-	r, dir := readReadme(t), t.TempDir()
+	r := readReadme(t)
+	wantOutputs(t, r.program, r.outputs...)
+}
+
+// The README's snippets work when they are pasted at the end of main, as it tells the reader to do.
+func TestReadmeSnippets(t *testing.T) {
+	kit.LongOnly(t, "links a program")
+	r := readReadme(t)
+	const streamImport, endOfMain = `"` + module + `/stream"`, "}\n\nfunc check("
+	imports := fmt.Sprintf("%s\n%q\n%q", streamImport, module+"/stream/job", module+"/stream/state")
+	program := strings.NewReplacer(streamImport, imports, endOfMain, strings.Join(r.snippets, "")+endOfMain).Replace(r.program)
+	wantOutputs(t, program, r.outputs[0]+"\npaid for 2 apples <nil>\n3 true", r.outputs[1]+"\npaid for 2 apples <nil>\n6 true")
+}
+
+// wantOutputs builds a program, and runs it once for each output, always in the same directory.
+func wantOutputs(t *testing.T, program string, outputs ...string) {
+	t.Helper()
+	dir := t.TempDir()
 	source, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "hello.exe")
-	writeFile(t, source, r.program)
+	writeFile(t, source, program)
 	t.Setenv("GOPROXY", "off")
 	run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, source)
-	for _, want := range r.outputs {
+	for _, want := range outputs {
 		wantOutput(t, want, dir, binary)
 	}
 }
 
-// The README installs Runnel with the command that TestInstall runs.
-func TestReadmeHasTheInstallCommand(t *testing.T) {
-	install := readReadme(t).install
-	if command := strings.Join(install[len(install)-1], " "); !strings.Contains(readFile(t, "README.md"), command) {
-		t.Errorf("README.md lacks %q", command)
+// The README installs Runnel with the commands that TestInstall runs.
+func TestReadmeHasTheInstallCommands(t *testing.T) {
+	for _, command := range readReadme(t).install {
+		kit.Contains(t, readFile(t, "README.md"), strings.Join(command, " "))
 	}
 }
 
-// readme holds the instructions of installPage. A command is a list of words.
+// The documentation of package stream begins with the README's program.
+func TestPackageDocHasTheReadmeProgram(t *testing.T) {
+	withoutMarks := strings.NewReplacer("\n//\t", "\n", "\n//", "\n").Replace(readFile(t, "stream/doc.go"))
+	kit.Contains(t, withoutMarks, readReadme(t).program)
+}
+
+// readme holds the code of the README and the instructions of installPage. A command is a list of words.
 type readme struct {
 	install    [][]string // commands that create a module and add Runnel to it
 	local      [][]string // commands that take the place of the last of those, for a copy in ../runnel
 	run        []string   // command that runs the program
-	program    string
-	outputs    []string // of the first and the second run
-	quickstart []string // command that counts the lines of the program
+	program    string     // from the README
+	snippets   []string   // from the README, to be pasted into the program
+	outputs    []string   // of the first and the second run
+	quickstart []string   // command that counts the lines of the program
 }
 
 func readReadme(t *testing.T) readme {
 	t.Helper()
-	page := readFile(t, installPage)
-	find := func(what, pattern string, n int) (found []string) {
-		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1) {
+	find := func(page, what, pattern string, n int) (found []string) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(readFile(t, page), -1) {
 			found = append(found, m[1])
 		}
 		if len(found) != n {
-			t.Fatalf("%s has %d %s, want %d", installPage, len(found), what, n)
+			t.Fatalf("%s has %d %s, want %d", page, len(found), what, n)
 		}
 		return found
 	}
-	scripts := find("sh blocks", "(?s)```sh\n(.+?)```", 3)
+	code := find("README.md", "go blocks", "(?s)```go\n(.+?)```", 4)
+	scripts := find(installPage, "sh blocks", "(?s)```sh\n(.+?)```", 3)
 	steps := commands(scripts[0])
 	return readme{
 		install:    steps[:len(steps)-1],
 		local:      commands(scripts[1]),
 		run:        steps[len(steps)-1],
-		program:    find("go blocks", "(?s)```go\n(.+?)```", 1)[0],
-		outputs:    find("outputs", "`(job [^`]+)`", 2),
+		program:    code[0],
+		snippets:   code[1:3],
+		outputs:    find(installPage, "outputs", "`(order [^`]+)`", 2),
 		quickstart: commands(scripts[2])[0],
 	}
 }
