@@ -44,12 +44,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Backend has the queues of one client, by name. Most methods are those of stream.Jobs.
+// Backend gives access to the queues of one client, by name. Most methods implement a method of stream.Jobs.
 type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] interface {
 	Finder
 	// QueueNames returns the names of all queues, sorted.
 	QueueNames(ctx context.Context) ([]string, error)
-	// PeekQueue returns a queue's topics, settings and members. Only a Local leaves out the counts, since it would read logs.
+	// PeekQueue returns a queue's topics, settings and members. It includes the counts of jobs, except on a Local, which would
+	// have to read logs for them.
 	PeekQueue(ctx context.Context, queue string) (QueueInfo, error)
 	// PauseJobs is Pause or Resume.
 	PauseJobs(ctx context.Context, queue string, paused bool) error
@@ -57,16 +58,16 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	OpenIntake(ctx context.Context, queue, topic string) (Intake, error)
 
 	GetJob(ctx context.Context, queue, id string) (Job, error)
-	// WaitForJob is Wait, or with a place in the ticket WaitFor.
+	// WaitForJob implements Wait, or WaitFor if the ticket has a place.
 	WaitForJob(ctx context.Context, queue string, t wait.Ticket) (Job, error)
 	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
 	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
-	// ChangeJobs is Cancel, CancelTree, RunNow or Reschedule. Only the last has a time.
+	// ChangeJobs implements Cancel, CancelTree, RunNow and Reschedule. Only Reschedule uses at.
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
 
-	// SendMessage is job.Send, or for a letter with a start job.SendOrStart.
+	// SendMessage implements job.Send, or job.SendOrStart if the letter has a start.
 	SendMessage(ctx context.Context, queue string, letter mail.Letter) error
 	// RepairJob is Rewind, or another operator.Repair.
 	RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error)
@@ -74,7 +75,7 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	JobTimeline(ctx context.Context, queue string, at ledger.Place, id string) ([]timeline.Entry, error)
 	// JobNote is Notes for one note of the handler.
 	JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, err error)
-	// JobNotes is Notes, or with a place NotesOf.
+	// JobNotes implements Notes, or NotesOf if at is not nil.
 	JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error)
 	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
 	ListNotes(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
@@ -115,16 +116,20 @@ func (c Change) Order() (_ rules.Order, cancels bool) {
 
 // Intake is what one call of stream.Jobs.Enqueue asks of its queue, before and after it produces the record.
 type Intake interface {
-	// CheckDeadlines precedes a record with the header NotAfter. Errors: kafka.ErrUnsupported if the queue would ignore that.
+	// CheckDeadlines returns kafka.ErrUnsupported if the queue would ignore the header NotAfter. Call it before producing a
+	// record with that header.
 	CheckDeadlines(ctx context.Context) error
-	// Watch precedes the producing of a record with an id, and stop follows. jobOf returns the place of the job that blocks the
-	// record's id, or else that of the record.
+	// Watch starts watching an id, so that the caller can learn which job a record with that id stands for. Call it before
+	// producing the record, and call stop afterwards. jobOf returns the place of the job that blocks the id, or else the place of
+	// the record itself.
 	Watch(id string) (jobOf func(ctx context.Context, record ledger.Place) (ledger.Place, error), stop func())
 	// TicketAt returns the kind, the timestamp and the checksum of a job, as far as its record is still there.
 	TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, error)
-	// ReadReplacements precedes a record with the header Replace. It has the queue read the earlier ones in other partitions.
+	// ReadReplacements has the queue read the earlier replacements in other partitions. Call it before producing a record with
+	// the header Replace.
 	ReadReplacements(ctx context.Context) error
-	// Announce follows that record. No earlier record of the id starts from then on. It logs its failure.
+	// Announce tells the queue that a record with the header Replace has been produced. From then on, no earlier record of the id
+	// starts. Announce logs a failure instead of returning it.
 	Announce(ctx context.Context, id string, record ledger.Place)
 }
 
@@ -140,7 +145,7 @@ type Attempt[Record, ChildJob any] interface {
 	PeekMessage(box string) (client.Arrival, error)
 	Children(names []string) ([]ChildJob, error)
 	BeginStep(step client.RunningStep)
-	// Now returns the times between which the queue's clock is. They differ by what a call to another process has taken.
+	// Now returns a lower and an upper bound for the queue's clock. They differ by the duration of a call to another process.
 	Now() (earliest, latest time.Time)
 }
 
@@ -150,11 +155,11 @@ type Local interface {
 	WallClock() time.Time
 	// InVirtualTime reports whether package streamtest runs the engine in virtual time.
 	InVirtualTime() bool
-	// StepProbe returns that of streamtest.WithStepFaults, or nil.
+	// StepProbe returns the probe that streamtest.WithStepFaults has installed, or nil.
 	StepProbe() client.StepProbe
 	// ReadAhead has a queue read new records as Page does, so that the metrics do not count scheduled or held jobs as ready.
 	ReadAhead(ctx context.Context, queue string) error
-	// TopicUse also counts the jobs of partitions whose logs cannot be read, which Admin.Groups leaves out.
+	// TopicUse returns what a queue has in a topic. Unlike Admin.Groups, it also counts the jobs of partitions whose logs cannot be read.
 	TopicUse(queue, topic string) (TopicUse, error)
 }
 
@@ -166,10 +171,11 @@ type TopicUse struct {
 
 // Host is what a keeper needs of its engine, beyond the Backend, to serve workers in other processes.
 type Host[QueueConfig, Delivery any] interface {
-	// JoinQueue is NewQueue for such a worker.
+	// JoinQueue is NewQueue for a worker in another process.
 	JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error)
 	// DeliveryOf returns a delivery without a record, whose methods work on the lease.
 	DeliveryOf(lease *lease.Lease) *Delivery
-	// Pace first has a queue that is not open read its new records, until ctx ends. They would all count as ready otherwise.
+	// Pace returns a queue's Pace. If the queue is not open, Pace first has it read its new records, until ctx ends, because they
+	// would otherwise all count as ready.
 	Pace(ctx context.Context, queue string) (Pace, error)
 }

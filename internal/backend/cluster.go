@@ -8,14 +8,14 @@ import (
 
 // Cluster is what the Admin of a cluster's client tells the tools, with or without a Backend. Its queues include share groups.
 type Cluster[QueueInfo any] interface {
-	// SurveyQueues describes queues, all at the same time. Without names it describes all that the client may see, sorted, and
-	// the error says that it cannot list them. It never has the client run a queue; see OnlyLooking.
+	// SurveyQueues describes the named queues, all at the same time. Without names it describes all queues that the client may
+	// see, sorted, and an error means that it cannot list them. It never makes the client run a queue; see OnlyLooking.
 	SurveyQueues(ctx context.Context, names ...string) ([]Survey[QueueInfo], error)
-	// AllQueueNames returns those that the client may see, sorted.
+	// AllQueueNames returns the names of all queues that the client may see, sorted.
 	AllQueueNames(ctx context.Context) ([]string, error)
 	// IsShareGroup reports whether the name is that of a queue whose jobs the client cannot see.
 	IsShareGroup(ctx context.Context, name string) (bool, error)
-	// Logger returns that of the client.
+	// Logger returns the client's logger.
 	Logger() *slog.Logger
 }
 

@@ -7,14 +7,15 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 )
 
-// The packages job and cron get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may build
-// a configuration anew, but it passes the context on. So these two values travel in one, as far as the client's own method.
+// The packages job and cron get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may
+// rebuild a configuration, but it passes the context on. So the two values in this file, an Opening and a probe, travel in the
+// context to the client's own method.
 
 // Opening is what package job asks of NewQueue beyond the configuration. Share groups ignore it.
 type Opening struct {
 	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
 	DefersSettings bool
-	// Drops, unless nil, is told what the queue drops, if that runs in this process and its client has no logger.
+	// Drops, unless nil, is the logger for what the queue drops, if the queue runs in this process and its client has no logger.
 	Drops *slog.Logger
 	// Opened, unless nil, is called before NewQueue succeeds. From then on, declare says which kinds the new value runs; see package
 	// kinds. declare does not wait, and keeps its argument. Its calls must not overlap.
@@ -36,8 +37,8 @@ func OpeningOf(ctx context.Context) Opening {
 
 type probeKey struct{}
 
-// WithProbe returns a context for NewProducer. If the call reaches a client with a Backend, that calls found before it returns.
-// Asking Client.Admin instead would break a fake that does not have it.
+// WithProbe returns a context for NewProducer that discovers the client's Backend. If the call reaches a client with a Backend,
+// NewProducer calls found before it returns. Asking Client.Admin instead would break a fake client that has no Admin.
 func WithProbe(ctx context.Context, found func(Finder)) context.Context {
 	return context.WithValue(ctx, probeKey{}, found)
 }

@@ -20,8 +20,8 @@ func CallOnRecords(logger *slog.Logger, locate func() Spans, fn func()) {
 	fn()
 }
 
-// InterceptDeliveries passes the records of a queue's deliveries to each OnConsume, and keeps the changes that they
-// make. recordOf returns the record inside a delivery, and locate is that of SpansOf.
+// InterceptDeliveries passes the records of a queue's deliveries to each OnConsume, and keeps the changes that the interceptors
+// make. recordOf returns the record inside a delivery, and locate returns a record's topic, partition and offset.
 func InterceptDeliveries[Delivery, Record any, Interceptor interface{ OnConsume([]Record) }](
 	logger *slog.Logger, interceptors []Interceptor, deliveries []Delivery, recordOf func(Delivery) *Record,
 	locate func(*Record) (string, int32, int64),

@@ -16,8 +16,9 @@ const (
 	defaultBufferMemory    = 32 << 20
 )
 
-// OwnTransactionTimeout is the TransactionTimeout of Runnel's own producers. They wait for no code of the application while a
-// transaction is open, and if one dies then, all jobs behind its first record wait that long.
+// OwnTransactionTimeout is the TransactionTimeout of Runnel's own producers. It can be short, because they wait for no code of
+// the application while a transaction is open. If such a producer dies in a transaction, all jobs after the transaction's first
+// record are delayed for this long.
 const OwnTransactionTimeout = 10 * time.Second
 
 // Defaults of stream.ConsumerConfig.

@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// The bounds of a sparing logger. Producers choose the kinds, so their number is bounded too.
+// The limits of a RateLimitedLogger. Producers choose the kinds of jobs, so the number of kinds is limited too.
 const (
 	linesPerPeriod = 10
 	logPeriod      = time.Minute
 	maxLoggedKinds = 1024
 )
 
-// RateLimitedLogger returns a logger for lines that can come with each job. It passes on ten a minute with the same message and the
-// same attribute "kind". The tenth says so, and the next one that is passed on counts those that were left out.
+// RateLimitedLogger returns a logger for lines that every job can cause. It passes on at most ten lines a minute that have the
+// same message and the same attribute "kind". The tenth line says that further ones are omitted, and the next line that is passed
+// on says how many were.
 func RateLimitedLogger(logger *slog.Logger) *slog.Logger {
 	return slog.New(rateLimitedHandler{logger.Handler(), &lineCounts{counts: map[lineKey]lineCount{}}})
 }
@@ -59,7 +60,8 @@ func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// add counts a line, and returns the lines of its period. With the first, it also returns how many the last period has left out.
+// add counts a line, and returns the number of lines in the current period. For the first line of a period, it also returns how
+// many lines were omitted in the previous period.
 func (l *lineCounts) add(key lineKey) (lines, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -24,7 +24,7 @@ type Skip struct {
 // Removed is the number of the skipped offsets that are no longer in the log.
 func (s Skip) Removed() int64 { return s.LogStart - s.From }
 
-// skipMemory is for how long Explain tells of a skip.
+// skipMemory is how long Explain keeps reporting a skip.
 const skipMemory = 24 * time.Hour
 
 // Notices holds what a client's consumers have done that their program may not expect, for its metrics and for Admin.Explain. The zero
@@ -46,8 +46,8 @@ type pastSkip struct {
 	at time.Time
 }
 
-// ReportSkip logs and counts a jump, and calls event if that is not nil. It ignores one that has missed nothing, such as that of
-// a Seek to 0 which has ended at the oldest record.
+// ReportSkip logs and counts a skip, and calls event unless event is nil. It ignores a skip that has missed nothing, such as a
+// Seek to 0 that has ended at the oldest record.
 func (n *Notices) ReportSkip(s Skip, logger *slog.Logger, event func(string, kafka.TopicPartition, int64, int64, int64)) {
 	if s.Removed() <= 0 || s.IsSought && s.To <= s.LogStart {
 		return
@@ -87,7 +87,7 @@ func (n *Notices) Skipped() map[string]int64 {
 	return maps.Clone(n.skipped)
 }
 
-// setSlow says why a call of Process takes fewer records than it may. "" withdraws that.
+// setSlow records, for Explain, why a call of Process takes fewer records than it may. An empty reason removes the entry.
 func (n *Notices) setSlow(group, transactionalID, reason string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -137,18 +137,18 @@ func ExplainRemoved(committed, logStart int64, isProcessor bool) string {
 		"and by default skips all records", logStart-committed)
 }
 
-// StartAtEnd is the start of a group that has no offset in a partition, behind the records so far.
+// StartAtEnd describes a group that has no offset in a partition, and therefore starts after the existing records.
 type StartAtEnd struct {
 	Group string
 	kafka.TopicPartition
 	From, To int64 // the log start, and the position
 	// MayHaveRun says that the records may have come since an earlier run of the group, which has committed nothing here.
 	MayHaveRun bool
-	// IsInDoubt says that the partition may have been created for a subscription of the group while that was down.
+	// IsInDoubt says that the partition may have been created, under a subscription of the group, while the group was down.
 	IsInDoubt bool
 }
 
-// ReportStartAtEnd logs a start that skips records. That is as intended for a new group, so only a doubt is counted.
+// ReportStartAtEnd logs a start that skips records. A new group is meant to skip them, so they are counted only if IsInDoubt is set.
 func (n *Notices) ReportStartAtEnd(s StartAtEnd, logger *slog.Logger) {
 	skipped := s.To - s.From
 	if skipped <= 0 {

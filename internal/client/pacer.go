@@ -8,14 +8,14 @@ type Pacer struct {
 	next     time.Time
 }
 
-// Timers and syncs are too coarse to space starts by less than evenInterval. Such starts come in bursts, each with
-// those of at most maxBurst.
+// Timers and syncs are too coarse to space starts by less than evenInterval. At higher rates jobs start in bursts, and a burst
+// makes up for at most maxBurst of elapsed time.
 const (
 	evenInterval = 10 * time.Millisecond
 	maxBurst     = 50 * time.Millisecond
 )
 
-// NewPacer returns a pacer for that many starts a second; 0: no limit.
+// NewPacer returns a pacer that allows rate starts a second. A rate of 0 means no limit.
 func NewPacer(rate float64) Pacer {
 	if rate <= 0 {
 		return Pacer{}

@@ -22,15 +22,15 @@ type Rerouted struct {
 	Timestamp   time.Time
 }
 
-// wasDelivered reports whether the record seems to be forwarded, so that its Partition says where it came from. The
-// first record of a partition may have only its timestamp to show that, which the log keeps in whole milliseconds.
+// wasDelivered reports whether the record seems to be forwarded from a consumer, in which case its Partition only says where it
+// came from. For the first record of a partition, the only sign may be a timestamp in whole milliseconds, as the log stores it.
 func (r Rerouted) wasDelivered() bool {
 	stored := !r.Timestamp.IsZero() && r.Timestamp.Nanosecond()%int(time.Millisecond) == 0
 	return r.Offset != 0 || r.LeaderEpoch != 0 || stored
 }
 
-// PartitionWarning tells a program, once for each producer, that it sets Record.Partition in vain. It is no error,
-// because such programs work if they do not mind where records go. The zero value is ready.
+// PartitionWarning warns a program, once for each producer, that the Record.Partition it sets is ignored. This is not an error,
+// because such a program works if it does not mind where records go. The zero value is ready to use.
 type PartitionWarning struct{ given atomic.Bool }
 
 // Consider logs the warning, unless it has been given or the record is forwarded.

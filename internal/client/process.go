@@ -21,7 +21,8 @@ var (
 	ErrAbortInProcess = fmt.Errorf("Txn.Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
 )
 
-// ErrStartNotCommitted is for ProcessDriver.Begin. If the input were processed and failed, the next run would start behind it.
+// ErrStartNotCommitted is returned by ProcessDriver.Begin while the group's starting offsets are not committed. If the input were
+// processed at that point and failed, the next run would start after the input.
 var ErrStartNotCommitted = fmt.Errorf("%w: where the group starts has not been committed yet", kafka.ErrTimeout)
 
 // ProcessDriver is the consumer and the transactional producer behind one call of Process. It holds one input, the
@@ -43,7 +44,7 @@ type ProcessDriver interface {
 	Abort(ctx context.Context) error
 	// InterceptCommit tells the consumer's interceptors that the input is committed.
 	InterceptCommit()
-	// SeekBack has the input read again, in the partitions that the member still owns.
+	// SeekBack rewinds to the start of the input, in the partitions that the member still owns.
 	SeekBack()
 	// DropInput ends the work on the input.
 	DropInput()
@@ -59,10 +60,10 @@ type Process struct {
 	Driver       ProcessDriver
 	DrainTimeout time.Duration    // 0: the end of the context aborts at once
 	OnTxnEnd     func(TxnOutcome) // may be nil
-	// Permanent lists errors of this backend that no retry cures, beside those of all backends.
+	// Permanent lists the errors of this backend that are not worth a retry, in addition to those common to all backends.
 	Permanent []error
-	// IsOnCluster says that the coordinator may be out of reach for hours, or answer with errors that this client does not
-	// know. The loop then waits for it only where another attempt can follow.
+	// IsOnCluster says that the coordinator may be unreachable for hours, or answer with errors that this client does not know.
+	// The loop then waits for the coordinator only if it is going to retry the input.
 	IsOnCluster bool
 	Logger      *slog.Logger
 	Notices     *Notices
@@ -76,7 +77,7 @@ type Process struct {
 	size          batchSize
 	contexts      *callctx.Source // of the function's calls
 	timeouts      int             // of calls with one record, since the last commit or long call
-	longCallAfter int             // so many of them
+	longCallAfter int             // the number of timeouts after which the next call is a long one
 	failures      int             // since the last commit
 	outcome       TxnOutcome      // of the running transaction
 }
@@ -180,8 +181,8 @@ func (p *Process) runTxn(ctx, txnCtx context.Context, records int) (failure, err
 	return failure, nil
 }
 
-// reportOutcome tells the interceptors and OnTxnEnd how the transaction has ended. If ctx has cut a commit short, it
-// first finds that out.
+// reportOutcome tells the interceptors and OnTxnEnd how the transaction has ended. If the end of ctx has interrupted a commit,
+// reportOutcome first tries to learn the outcome by calling Abort.
 func (p *Process) reportOutcome(ctx context.Context) {
 	if p.outcome == TxnUnknown {
 		ctx, cancel := p.Driver.CloseContext(ctx)

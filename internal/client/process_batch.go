@@ -1,26 +1,29 @@
 package client
 
-// The load of a call of the function is the share that it has used of the nearer of its two time limits.
+// The load of a call of the function is the fraction of its time limit that the call has used. There are two limits,
+// TransactionTimeout and MaxPollInterval, and the larger fraction counts.
 const (
-	// After a transaction that has failed above overload, the next takes a shrinkFactor-th of its records.
+	// After a transaction fails with a load of overload or more, the next batch has 1/shrinkFactor of its records.
 	overload     = 0.9
 	shrinkFactor = 4
-	// A batch doubles if the load would stay below targetLoad even if each record took the same time.
+	// The batch size doubles if the load would stay below targetLoad even if the load grew in proportion to the records.
 	targetLoad = 0.5
-	// It also doubles if that should process minSpeedup times as many records a second, and use at most spareShare of the time left.
+	// The size also doubles if the larger batch is predicted to process minSpeedup times as many records a second, and to use at
+	// most spareShare of the time that is left.
 	minSpeedup = 1.25
 	spareShare = 0.75
-	// Such a step is taken back if it turns out to process less than usefulSpeedup times as many.
+	// A doubling by that prediction is undone if the measured speedup is less than usefulSpeedup.
 	usefulSpeedup = 1.1
-	// A trial follows so many full batches that have not grown. The number doubles after each trial that is in vain.
+	// A trial is made after this many full batches without growth. The number doubles after each trial that leads to no growth.
 	firstTrialAfter = 4
 	lastTrialAfter  = 256
 )
 
 // batchSize decides how many records a transaction of Process takes.
 //
-// A part of the function's time may not depend on the number of records. Only two calls of different sizes show that part. So while the
-// size is held down, one call now and then is a trial with another size. It is smaller, and so cannot time out, unless the size is 1.
+// Part of the function's time may be a fixed cost that does not depend on the number of records, and only two calls of different
+// sizes reveal that cost. So while the size is below its limit, an occasional call is a trial with another size. A trial is
+// smaller, so that it cannot time out, unless the size is already 1.
 type batchSize struct {
 	current, limit int
 	previous       sample // the last call, if it was committed
@@ -44,7 +47,7 @@ func newBatchSize(limit int) batchSize {
 
 func (b *batchSize) isAtLimit() bool { return b.current == b.limit }
 
-// next returns the most records for the next call.
+// next returns the maximum number of records for the next call.
 func (b *batchSize) next() int {
 	if b.isAtLimit() || b.steady < b.trialAfter {
 		return b.current
@@ -57,7 +60,7 @@ func (b *batchSize) next() int {
 	return b.current / 2
 }
 
-// shrink follows a call that has failed for lack of time.
+// shrink lowers the size to a fraction of the records on which a call has run out of time.
 func (b *batchSize) shrink(records int) {
 	trialAfter := b.trialAfter
 	wasTrial := records > b.current
@@ -68,7 +71,8 @@ func (b *batchSize) shrink(records int) {
 	}
 }
 
-// grow follows a commit. It doubles the size if there is time for that.
+// grow takes the measurement of a committed call, and doubles the size if there is time for more records. It undoes a doubling
+// that isWorthGrowing has suggested, if the speedup has not come.
 func (b *batchSize) grow(s sample) {
 	previous := b.previous
 	b.previous = s
@@ -98,8 +102,9 @@ func (b *batchSize) grow(s sample) {
 	b.steady = 0
 }
 
-// isWorthGrowing judges a size by the line through two calls, which also gives the load now. Calls that are close together in size, or
-// far below the current one, would only show noise.
+// isWorthGrowing predicts whether batches of the given size would be worth it, by fitting a line through two measured calls.
+// It also returns the load that the line predicts for the current size. It refuses calls that are close together in size, or far
+// below the current size, because they would only show noise.
 func (b *batchSize) isWorthGrowing(small, large sample, size int) (now float64, isWorth bool) {
 	if small.records > large.records {
 		small, large = large, small
@@ -110,7 +115,7 @@ func (b *batchSize) isWorthGrowing(small, large sample, size int) (now float64, 
 	perRecord := max(large.load-small.load, 0) / float64(large.records-small.records)
 	loadOf := func(records int) float64 { return large.load + perRecord*float64(records-large.records) }
 
-	// The last step, to the limit, may be too short for a speedup. So that is judged by a whole doubling.
+	// The last step, up to the limit, may be too small to show a speedup, so the speedup is judged by a whole doubling.
 	now = loadOf(b.current)
 	isFaster := 2*now >= minSpeedup*loadOf(2*b.current)
 	return now, isFaster && loadOf(size)-now <= spareShare*(1-now)

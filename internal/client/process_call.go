@@ -14,9 +14,10 @@ import (
 // evictionDelay is the fraction of MaxPollInterval by which an eviction may be late. Until then a commit can still succeed.
 const evictionDelay = 8
 
-// A function whose context always ends first can never report a fault that takes longer to show, such as a dead connection. So after
-// timeoutsBeforeLongCall timeouts of one record, the context of one call lasts for at least longCall. Such a call may be slow to
-// notice that an outage is over, so the timeouts before the next one double, up to mostTimeouts.
+// If the function's context always ends first, the function can never report a fault that takes longer to show, such as a dead
+// connection. So after a single record has timed out timeoutsBeforeLongCall times, one call gets a context that lasts for at
+// least longCall. A long call may be slow to notice that an outage is over, so the number of timeouts before the next long call
+// doubles, up to mostTimeouts.
 const (
 	timeoutsBeforeLongCall = 3
 	mostTimeouts           = 48
@@ -67,9 +68,10 @@ func (p *Process) noteCommit(c call) {
 	}
 }
 
-// callFunction calls the function with a context that also ends when its transaction can no longer commit. That is then the failure,
-// even if the function returns nil: it may have left a part of its records undone. If the function returns in time, its context lives
-// on, because it may have started work that outlasts the call, and Process too.
+// callFunction calls the application's function with a context that also ends when the transaction can no longer commit. In that
+// case the call fails with the timeout even if the function returns nil, because the function may have left some records
+// unprocessed. If the function returns in time, its context is not cancelled: the function may have started work that outlasts
+// the call, and even Process.
 func (p *Process) callFunction(records int) (c call, failure error) {
 	ctx, end := p.contexts.New()
 	var earliest time.Time
@@ -100,7 +102,8 @@ func (p *Process) callFunction(records int) (c call, failure error) {
 		return c, failure
 	}
 	end(timeout)
-	// An error that does not name the context may still be due to its end. Only when no smaller batch is left to try does it stand.
+	// An error that does not mention the context may still be caused by the context's end. It counts as the function's own error
+	// only when there is no smaller batch left to try.
 	isOwn := failure != nil && records == 1 && !isLong && !namesContext(failure)
 	switch {
 	case kafka.IsFatal(failure) || isOwn:
@@ -111,7 +114,7 @@ func (p *Process) callFunction(records int) (c call, failure error) {
 	return c, timeout
 }
 
-// namesContext reports whether err tells of the end of a context. Some libraries, such as gRPC, keep only the text of that error.
+// namesContext reports whether err says that a context has ended. Some libraries, such as gRPC, keep only the text of that error.
 func namesContext(err error) bool {
 	return isAny(err, context.Canceled, context.DeadlineExceeded) || strings.Contains(err.Error(), context.Canceled.Error())
 }
@@ -130,7 +133,7 @@ type deadline struct {
 
 func (d *deadline) err() error { return fmt.Errorf("%w: %s has passed", kafka.ErrTxnAborted, d.name) }
 
-// start begins the time, unless that is running. It may be called on any goroutine.
+// start starts the timer, unless it has been started or stopped before. It may be called on any goroutine.
 func (d *deadline) start() {
 	d.first.Do(func() {
 		d.began = time.Now()
@@ -139,7 +142,8 @@ func (d *deadline) start() {
 	})
 }
 
-// stop returns the time since the first start, or 0. It is below the limit only if the deadline never ends the context.
+// stop stops the timer and returns the time since the first start, or 0 without one. If the result is below the limit, the
+// deadline has not ended the context and never will.
 func (d *deadline) stop() time.Duration {
 	d.first.Do(func() {})
 	if d.timer == nil {

@@ -169,7 +169,7 @@ func (s *lateBatchScript) Poll(_ context.Context, max int) (int, error) {
 	return max, s.call(fmt.Sprint("poll:", max))
 }
 
-// The timeout may have caused an error that follows it, so Process tries again with fewer records. The error stands only if it is
+// The timeout may have caused a later error, so Process tries again with fewer records. The error stands only if it is
 // fatal, or if it comes from a single record and does not name the context.
 func TestProcessTriesAgainAfterALateError(t *testing.T) {
 	const retry = "begin fn abort seek 100ms"

@@ -13,7 +13,7 @@ type Processor interface {
 	// Settle waits until the instance has committed what it has done so far. It returns an error if the instance is loading, or if
 	// something is due.
 	Settle(ctx context.Context) (Settlement, error)
-	// Explain returns what keeps the instance from a partition's records, as clauses that each follow a semicolon, or "".
+	// Explain returns why the instance is not processing a partition's records, or "". Each clause begins with a semicolon.
 	Explain(tp kafka.TopicPartition) string
 	IsOwner() bool
 	// HasEnded reports whether Run has returned.
@@ -22,7 +22,7 @@ type Processor interface {
 
 // Settlement says how far an instance of a processor has come.
 type Settlement struct {
-	Checkpoint int64 // the number of the last one that its views see
+	Checkpoint int64 // the number of the last checkpoint that its views see
 	Fired      int64 // windows that it has closed, and timers that it has fired
 }
 
@@ -33,7 +33,7 @@ type Processors struct {
 	byName map[string][]Processor
 }
 
-// Add notes an instance, in place of those of its name that have ended.
+// Add registers an instance, and drops the instances of the same name that have ended.
 func (ps *Processors) Add(name string, p Processor) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -74,8 +74,8 @@ func ownerOrFirst(instances []Processor) Processor {
 	return instances[max(slices.IndexFunc(instances, Processor.IsOwner), 0)]
 }
 
-// ExplainProcessor returns what the owner of a processor does with a partition, to follow the owner's name. A processor without inputs
-// subscribes to its topic of late records, which stays empty.
+// ExplainProcessor returns a phrase, to be printed after the owner's name, that says what the owner of a processor does with a
+// partition. A processor without inputs subscribes to its topic of late records, which stays empty.
 func ExplainProcessor(name string, tp kafka.TopicPartition) string {
 	if tp.Topic == name+kafka.LateTopicSuffix {
 		return "has it only to be the owner of a processor without inputs"
@@ -83,8 +83,9 @@ func ExplainProcessor(name string, tp kafka.TopicPartition) string {
 	return "reads it as a processor"
 }
 
-// ProcessorMetrics returns the figures by name, or nil if there are none. Of several instances with one name, the owner's count. M is
-// stream.ProcessorMetrics, which this package cannot import. ctx limits the requests for the lag.
+// ProcessorMetrics returns the metrics of each processor by name, or nil if there are none. If several instances have the same
+// name, the owner's metrics are used. M is stream.ProcessorMetrics, which this package cannot import. ctx limits the requests for
+// the lag.
 func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 	chosen := map[string]Processor{}
 	ps.mu.Lock()
@@ -106,7 +107,7 @@ func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 // ProcessorReader says for which processor a consumer without a group reads. The test kit's history has no other way to tell.
 type ProcessorReader struct {
 	Name string // of the processor
-	// Term tells the readers of the inputs apart. It is 0 for one of the state or of lookups.
+	// Term distinguishes the readers of the inputs from each other. It is 0 for a reader of the state or of lookups.
 	Term uint64
 }
 

@@ -6,15 +6,15 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// A handler's context leads to its lease and its Run. It passes through the application's interceptors and handlers, which know
-// nothing of either.
+// These keys find a handler's lease and its Run in the handler's context. The context passes through the application's
+// interceptors and handlers, which know nothing of either.
 
 type leaseKey struct{}
 type runningKey struct{}
 type exitKey struct{}
 type leasedKey struct{}
 
-// HandlerContext is that context. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
+// HandlerContext is the context of a handler. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
 type HandlerContext struct {
 	context.Context
 	lease   any // its type is the driver's; see LeaseOf
@@ -41,14 +41,14 @@ func WithLease[Lease any](ctx context.Context, lease Lease) context.Context {
 	return context.WithValue(ctx, leaseKey{}, lease)
 }
 
-// LeaseOf returns the lease of the handler whose context ctx stems from, if that has this type.
+// LeaseOf returns the lease of the handler from whose context ctx is derived. ok is false if there is no lease of type Lease.
 func LeaseOf[Lease any](ctx context.Context) (lease Lease, ok bool) {
 	lease, ok = ctx.Value(leaseKey{}).(Lease)
 	return lease, ok
 }
 
-// WithInterrupt is context.WithCancelCause for the parent of handlers' contexts. The cause kafka.ErrJobCancelled leaves the handler its
-// lease, so it does not end the contexts of WhileLeased. Any other cause does, also if it comes later.
+// WithInterrupt is context.WithCancelCause for the parent of handlers' contexts. With the cause kafka.ErrJobCancelled the handler
+// keeps its lease, so the contexts of WhileLeased do not end. Any other cause ends them, even after a cancellation.
 func WithInterrupt(parent context.Context) (context.Context, context.CancelCauseFunc) {
 	leased, endLease := context.WithCancelCause(parent)
 	ctx, cancel := context.WithCancelCause(context.WithValue(leased, leasedKey{}, leased))
@@ -61,8 +61,8 @@ func WithInterrupt(parent context.Context) (context.Context, context.CancelCause
 	}
 }
 
-// WhileLeased returns a context with the values and the deadline of a handler's, or of one that is derived from that. Before the
-// deadline, it ends only when the job may run elsewhere: when the lease is lost, or the drain of Run is over.
+// WhileLeased returns a context with the values and the deadline of ctx, which is a handler's context or derived from one. Before
+// the deadline, the new context ends only when the job may run elsewhere: when the lease is lost, or the drain of Run is over.
 func WhileLeased(ctx context.Context) (context.Context, context.CancelFunc) {
 	scope, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	detach := func() bool { return false }
@@ -87,8 +87,8 @@ func IsStopping(ctx context.Context) bool {
 	return ok && h.pool.isStopping.Load()
 }
 
-// StandAside lets another handler run in the place of this one, which has to wait for something that other jobs bring about.
-// resume ends that. It waits until no more than Workers handlers run, or until ctx ends.
+// StandAside frees the calling handler's place among the Workers, so that another handler can run while the caller waits for
+// something that other jobs must do. resume takes a place again: it blocks until one is free, or until ctx ends.
 func StandAside(ctx context.Context) (resume func()) {
 	h, ok := ctx.Value(runningKey{}).(*runningHandler)
 	if !ok || !h.standAside() {
@@ -97,7 +97,8 @@ func StandAside(ctx context.Context) (resume func()) {
 	return func() { h.resume(ctx) }
 }
 
-// SetExitError says what a handler would have returned whose goroutine is ending by runtime.Goexit. Call it on that goroutine.
+// SetExitError sets the result of a handler whose goroutine is ending by runtime.Goexit, as if the handler had returned err. Call
+// it on that goroutine.
 func SetExitError(ctx context.Context, err error) {
 	if exitError, ok := ctx.Value(exitKey{}).(*error); ok {
 		*exitError = err
@@ -106,7 +107,8 @@ func SetExitError(ctx context.Context, err error) {
 
 type forQueueKey struct{}
 
-// ForQueue returns a context which tells a cluster's Admin that the topic of a call is a queue's, and so keeps the age of its segments.
+// ForQueue returns a context which tells a cluster's Admin that the topic of a call belongs to a queue, so that the Admin leaves
+// the topic's segment.ms alone.
 func ForQueue(ctx context.Context) context.Context {
 	return context.WithValue(ctx, forQueueKey{}, true)
 }

@@ -31,9 +31,9 @@ const (
 	Release
 	// Reject makes it dead.
 	Reject
-	// Return gives it back because Run is stopping. That uses no attempt, if the backend allows.
+	// Return gives the record back because Run is stopping. It does not count as an attempt, if the backend allows.
 	Return
-	// Snooze has it delivered again after a delay. That uses no attempt, if the backend allows.
+	// Snooze has the record delivered again after a delay. It does not count as an attempt, if the backend allows.
 	Snooze
 )
 
@@ -44,10 +44,10 @@ const useBackoff = -1
 type Ack struct {
 	Type   AckType
 	Delay  time.Duration // of a Release or Snooze; not negative
-	Reason string        // of a Release or Reject, and of a Snooze that follows a failure
+	Reason string        // of a Release or Reject, and of a Snooze that is due to a failure
 	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit; see kafka.Extend.
 	Extends bool
-	// IsOrderly says that a Return is the handler's own, and has cut no step short.
+	// IsOrderly says that the handler itself has asked for a Return, which therefore has interrupted no step.
 	IsOrderly bool
 	// IsAbortion says that a Reject cancels the job with its descendants, where the queue can; see kafka.Abort.
 	IsAbortion bool
@@ -75,7 +75,8 @@ func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []
 	return found
 }
 
-// handle runs the handler for a lease, and acknowledges it however it ends. It reports whether the worker is needed no more.
+// handle runs the handler for a lease, and acknowledges the lease however the handler ends. It reports whether the worker is
+// surplus and should exit.
 func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) (isSurplus bool) {
 	scope := r.Driver.ContextOf(lease)
 	*scope = HandlerContext{lease: lease, running: r.pool.admit()}
@@ -118,7 +119,7 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	scope.Context = ctx
 	ctx, ends = r.interceptHandle(scope, delivery, locate)
 	err = r.Handler(ctx, delivery)
-	// An error whose methods panic is reported as a crash, with the stack. But what the handler has asked for in it counts.
+	// An error whose methods panic is reported as a crash, with the stack, unless it asks for a rejection or a delay.
 	if safe := usercode.SafeError(err); asksForOutcome(safe) {
 		err = safe
 	}
@@ -174,7 +175,7 @@ func (r *QueueRun[Lease, Delivery]) reportCrash(lease Lease, panicked any) error
 	return err
 }
 
-// acknowledge gives the driver a handler's acknowledgement, with the backoff.
+// acknowledge passes a handler's acknowledgement to the driver, after filling in the delay from the backoff.
 func (r *QueueRun[Lease, Delivery]) acknowledge(worker QueueWorker[Lease], lease Lease, ack Ack) {
 	if r.handling.Err() != nil { // the handler was cut short, so its result says nothing about the record
 		ack = Ack{Type: Return}
@@ -206,7 +207,8 @@ func (r *QueueRun[Lease, Delivery]) interceptHandle(
 	return ctx, ends
 }
 
-// interceptEnd goes backwards, so that the interceptors nest like the spans of a trace.
+// interceptEnd passes the handler's result to the functions that OnHandle has returned. It calls them in reverse order, so that
+// the interceptors nest like the spans of a trace.
 func (r *QueueRun[Lease, Delivery]) interceptEnd(ends []func(error), err error, locate func() Spans) {
 	for _, end := range slices.Backward(ends) {
 		CallOnRecords(r.Logger, locate, func() { end(err) })

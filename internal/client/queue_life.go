@@ -37,7 +37,7 @@ func (l *QueueLife) BeginClose() (first bool) {
 	return first
 }
 
-// AwaitRuns waits until all calls of Run have returned. BeginClose has been called.
+// AwaitRuns waits until all calls of Run have returned. The caller must have called BeginClose.
 func (l *QueueLife) AwaitRuns() { l.runs.Wait() }
 
 // admitRun counts a call of Run, unless Close has begun.

@@ -9,9 +9,10 @@ import (
 // maxAside bounds the handlers of one Run that stand aside. Each keeps a goroutine and its job in memory.
 const maxAside = 1000
 
-// workerPool keeps the number of running handlers within Workers, while some stand aside for others.
+// workerPool limits the number of running handlers to Workers. Handlers that stand aside (see StandAside) do not count, and the
+// pool starts an extra worker for each.
 type workerPool struct {
-	permits     chan struct{} // a running handler has one
+	permits     chan struct{} // a semaphore: each running handler holds one permit
 	startWorker func()        // starts another worker
 	isStopping  atomic.Bool
 
@@ -22,10 +23,10 @@ type workerPool struct {
 	}
 }
 
-// runningHandler is the part of one handler in a crew. crew.mu guards it.
+// runningHandler is the state of one handler in a workerPool. pool.mu guards it.
 type runningHandler struct {
 	pool       *workerPool
-	waits      int // of the handler's goroutines
+	waits      int // how many of the handler's goroutines stand aside
 	lostPermit bool
 	isOver     bool
 }
@@ -35,7 +36,8 @@ func (p *workerPool) admit() runningHandler {
 	return runningHandler{pool: p}
 }
 
-// standAside reports whether it could.
+// standAside gives up the handler's permit, and starts an extra worker if one is needed. It returns false and does nothing if the
+// handler has ended, or if maxAside other handlers stand aside.
 func (h *runningHandler) standAside() bool {
 	p := h.pool
 	p.mu.Lock()
@@ -81,7 +83,8 @@ func (h *runningHandler) resume(ctx context.Context) {
 	}
 }
 
-// end follows the handler. It reports whether the crew has a worker too many, which then leaves.
+// end releases the permit of a handler that has finished. It reports whether the pool has a worker too many, in which case the
+// calling worker must exit.
 func (h *runningHandler) end() (isSurplus bool) {
 	p := h.pool
 	p.mu.Lock()

@@ -5,7 +5,7 @@ import "github.com/runnelmq/runnel/internal/kafka"
 // StepProbe lets package streamtest watch and disturb the workflows of package job. It is safe for concurrent use, as are its results.
 // A call is named like its note; see callnote.CallOf.
 type StepProbe interface {
-	// Watch precedes the handler of an attempt.
+	// Watch returns the probe for one attempt at a job. It is called before the handler.
 	Watch(ProbedJob) AttemptProbe
 }
 
@@ -17,22 +17,23 @@ type ProbedJob struct {
 	Offset int64
 }
 
-// AttemptProbe follows one attempt.
+// AttemptProbe observes one attempt.
 type AttemptProbe interface {
-	// Enter precedes a call. isInOrder says that it is on the handler's own goroutine, outside any step. repairs changes when an
-	// operator has had the job take another way.
+	// Enter reports that the workflow is about to make a call. isInOrder says that the call is on the handler's own goroutine,
+	// outside any step. repairs changes when an operator has made the job take another path.
 	Enter(call string, isInOrder bool, repairs int64)
-	// RunStep takes the place of a step's function.
+	// RunStep is called in place of a step's function fn.
 	RunStep(call string, fn func() error) error
-	// Leave follows a call outside any step that has saved a note, and reports whether the attempt has to end for a replay. record
-	// keeps what the job remembers now.
+	// Leave reports that a call outside any step has saved a note. It returns whether the attempt has to end, so that the
+	// workflow is replayed. record takes a snapshot of what the job remembers now.
 	Leave(call string, record func() Replay) (mustReplay bool)
-	// BeginNextRound precedes a Finish with a next round, which does not get the job's undos. leftUndos reads their names.
+	// BeginNextRound reports that the handler is about to Finish with a next round, which does not inherit the job's undos.
+	// leftUndos reads the names of these undos.
 	BeginNextRound(leftUndos func() []string)
-	// End gets what becomes of the job.
+	// End reports the result of the attempt.
 	End(err error)
 }
 
-// Replay runs a handler on what its job has remembered, without an effect. It returns the calls that are in order. hasEnded says that
-// the handler has succeeded after those.
+// Replay runs a handler against what its job has remembered, without side effects. It returns the calls that are in order (see
+// AttemptProbe.Enter). hasEnded says that the handler has succeeded after these calls.
 type Replay func() (calls []string, hasEnded bool)

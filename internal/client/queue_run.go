@@ -14,7 +14,8 @@ import (
 // handlerGrace is how long Run waits for handlers after it has ended their contexts.
 const handlerGrace = 100 * time.Millisecond
 
-// stepsShareOfDrain divides DrainTimeout. In the first part a short workflow can still finish, and the rest is for the last step.
+// stepsShareOfDrain splits DrainTimeout. Workflows may begin new steps for the first 1/stepsShareOfDrain of it, so that a short
+// workflow can still finish. The rest is for the last step.
 const stepsShareOfDrain = 10
 
 // QueueDriver is the backend of one call of Queue.Run. A Lease is its hold on one record, and a Delivery is what the
@@ -28,9 +29,9 @@ type QueueDriver[Lease, Delivery any] interface {
 	ContextOf(Lease) *HandlerContext
 	// Deliver returns the record for the handler, after the interceptors' OnConsume.
 	Deliver(Lease) Delivery
-	// Drain is called when Run begins to stop.
+	// Drain tells the driver that Run has begun to stop.
 	Drain()
-	// Finish returns the records that have no acknowledgement, and waits until all acknowledgements are durable or ctx ends.
+	// Finish gives back the records that have no acknowledgement, and waits until all acknowledgements are durable or ctx ends.
 	Finish(ctx context.Context) error
 }
 

@@ -17,24 +17,25 @@ type Note struct {
 	// Position is not 0 for the note of a workflow's call. It is the number of calls that the handler has begun in this attempt.
 	// Such a note may be larger than others, and may exceed the limits of the job, since its step has run.
 	Position int64
-	// SettlesDoubt says that the notes now show all that Memory.WasInterrupted stood for.
+	// SettlesDoubt says that the notes now show every effect that Memory.WasInterrupted had left in doubt.
 	SettlesDoubt bool
 
 	Began   int64 // when the function of its step was called, in ms of the queue's wall clock; 0: it is no step
 	IsInner bool  // the call is inside a step
-	IsFirst bool  // the call is known to have no note yet, which spares the queue two reads
+	IsFirst bool  // the call is known to have no note yet, which saves the queue two reads
 
-	// Message, unless 0, is the number of the message that the note takes from the box. Without it, the note is not set.
+	// Message, unless 0, is the number of the message that the note takes from the mailbox Box. If that message is gone, the note
+	// is not set.
 	Box     string
 	Message int64
 	// IsUndo says that the records are the job's undos, and are not produced now.
 	IsUndo bool
 }
 
-// Memory is what a queue remembers of a job in work. A keeper of release 4 gives only the notes.
+// Memory is what a queue remembers of a job in work. A keeper of release 4 returns only the notes.
 type Memory struct {
 	Notes []SavedNote // of its handler, by name
-	Next  string      // if not "", further ones follow from this name on
+	Next  string      // if not "", there are more notes, starting at this name
 
 	// These are as in jobtable.NoteTotals.
 	Count, Bytes                  int64
@@ -56,7 +57,7 @@ type Arrival struct {
 	Number int64  // of a message
 }
 
-// NonNil returns a value that is there, so that nil can stand for one that is not.
+// NonNil returns value, or an empty slice if value is nil, so that nil can mean that there is no value.
 func NonNil(value []byte) []byte {
 	if value == nil {
 		return []byte{}
@@ -64,11 +65,12 @@ func NonNil(value []byte) []byte {
 	return value
 }
 
-// KeepsPartition is the Offset of a record for Finish or Save whose Partition the caller has chosen. Both fields reach a keeper of
-// any release, and release 4 ignores them.
+// KeepsPartition, as the Offset of a record for Finish or Save, says that the caller has chosen the record's Partition. Both
+// fields reach a keeper of any release, and release 4 ignores them.
 const KeepsPartition = math.MinInt64
 
-// ErrMessageGone refuses a note whose message an operator or another goroutine has taken. It is of a kind that a keeper passes on.
+// ErrMessageGone refuses a note whose message an operator or another goroutine has taken. It reuses an error that a keeper passes
+// on to workers.
 var ErrMessageGone error = kafka.ErrOffsetOutOfRange
 
 // RunningStep is a step whose function has been called.
@@ -83,5 +85,5 @@ const MaxChildrenPerCall = 256
 // ErrOlderKeeper says that a call has to wait until the process that runs the queue has been upgraded.
 var ErrOlderKeeper = errors.New("the process that runs the queue has an older Runnel")
 
-// UpgradeDelay is how long a job waits before it tries again what the keeper of its queue lacks.
+// UpgradeDelay is how long a job waits before it retries a call that the keeper of its queue does not support.
 const UpgradeDelay = 30 * time.Second

@@ -26,5 +26,5 @@ func AppendChange[T comparable](changes []string, setting string, from, to T) []
 	return append(changes, fmt.Sprintf("%s from %s to %s", setting, text(from), text(to)))
 }
 
-// WarnUndoAfterCut is logged by a queue or by package job, whichever knows of the step.
+// WarnUndoAfterCut warns of an undo for a step that was interrupted. A queue or package job logs it, whichever knows of the step.
 const WarnUndoAfterCut = "undo follows a step that was cut short, so the step's effect may arrive after it; see job.Retry.RunToEnd"

@@ -47,7 +47,7 @@ func (r *Reports[M]) ClientID() int64 {
 	return r.id
 }
 
-// Set stores the figures of a relay. Of several relays with one name, the leader's count.
+// Set stores the figures of a relay. If several relays have the same name, the leader's figures are kept.
 func (r *Reports[M]) Set(name string, relay int64, isLeader bool, figures M, find RowFinder) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
