@@ -15,13 +15,13 @@ import (
 	"github.com/runnelmq/runnel/internal/workers/statelog"
 )
 
-// termBackoff precedes a term after one that has failed, since each reads the whole state.
+// termBackoff delays the next term after a failed one, because each term reads the whole state.
 var termBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
 
 const (
 	// healthyTerm is how long a term must last for earlier failures to be forgotten.
 	healthyTerm = time.Minute
-	// failureMemory is how long they count against an instance that has had no term since.
+	// failureMemory is how long failed terms count against an instance that has had no term since.
 	failureMemory = 10 * time.Minute
 	// successorInterval is how often a keeper that is leaving looks for its successor.
 	successorInterval = 250 * time.Millisecond
@@ -49,7 +49,7 @@ type candidate struct {
 	failedTerms  int // in a row
 	terms        sync.WaitGroup
 	published    report    // see publishReport
-	reportFailed time.Time // when that has last failed at a topic of jobs; zero after a success
+	reportFailed time.Time // when publishReport last failed at a topic of jobs; zero after a success
 }
 
 func newCandidate(l *link) *candidate {
@@ -96,15 +96,16 @@ func (c *candidate) run() {
 	c.terms.Wait()
 }
 
-// beginTermIfAlone does not wait for the election in an empty group, which Kafka delays by 3 s. If other instances do the same, the state
-// topic fences all but the last, and the election settles the matter.
+// beginTermIfAlone begins a term at once if the group is empty, because Kafka delays the election in an empty group by 3 s. If
+// other instances do the same, the state topic fences all but the last, and the election settles the matter.
 func (c *candidate) beginTermIfAlone() {
 	if g, err := c.link.Cluster.Group(c.standing, c.link.queue); err == nil && g.Members == 0 {
 		c.beginTerm()
 	}
 }
 
-// runGeneration joins the group, and returns when it has to do so again.
+// runGeneration joins the group, begins or withdraws a term according to the election, and sends heartbeats. It returns when the
+// candidate has to join again.
 func (c *candidate) runGeneration() error {
 	c.forgetEndedTerm()
 	joining := c.standing
@@ -143,7 +144,7 @@ func (c *candidate) runGeneration() error {
 	return nil
 }
 
-// wantsElection reports whether the group may choose otherwise than when this instance has joined.
+// wantsElection reports whether a new election might choose differently than when this instance joined.
 func (c *candidate) wantsElection(joined time.Time) bool {
 	if _, isWorker := c.link.role(); isWorker != c.wasWorker || c.hasOutdatedFailures() {
 		return true
@@ -152,8 +153,9 @@ func (c *candidate) wantsElection(joined time.Time) bool {
 	return isSettled && !c.link.KeepsQueues && c.share.tryOffer()
 }
 
-// offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose,
-// as long as the first fields keep their places. The instance's topics follow them, for the keepers of other queues.
+// offer returns this instance's bid in the election. Offers are compared as bytes, and the greatest wins. So a group leader of
+// any release can choose, as long as the first fields keep their places. The instance's topics come after these fields, for the
+// keepers of other queues.
 func (c *candidate) offer() []byte {
 	isOpen, isWorker := c.link.role()
 	c.wasWorker = isWorker
@@ -252,7 +254,7 @@ func (c *candidate) forgetEndedTerm() {
 	c.termEnded = time.Now()
 }
 
-// awaitSuccessor lets the term go on until another instance has claimed the state, or none is left to do so.
+// awaitSuccessor keeps the term serving until another instance has claimed the state, or no member is left that could.
 func (c *candidate) awaitSuccessor() {
 	t := c.term
 	ctx := t.ctx

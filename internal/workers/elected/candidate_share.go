@@ -7,16 +7,19 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
-// A keeper stays through rebalances, so the first instance of a service would keep all its queues. Instead it puts each of them up for
-// an election in which being the keeper only breaks a tie. An instance that keeps at least two queues fewer wins that.
+// A keeper stays through rebalances, so the first instance of a service would keep all its queues. To spread them, it offers each
+// queue in an election in which being the current keeper only breaks a tie. An instance that keeps at least two queues fewer wins
+// that election.
 
-// settleTime is how long a group must have been stable for that. In a deploy, most instances are about to leave anyway.
+// settleTime is how long a group must have been stable before its queue is offered. In a deploy, most instances are about to
+// leave anyway.
 const settleTime = 10 * time.Second
 
-// load is the queues that a client has been chosen for. It is safe for concurrent use.
+// load counts the queues for which a client has been chosen as the keeper. It is safe for concurrent use.
 type load struct {
 	queues atomic.Int64
-	// sharing is held for one such election. Several at a time would all see the same loads, and all go to the same instance.
+	// sharing is held while one queue is offered. Several elections at a time would all see the same loads, and all choose the
+	// same instance.
 	sharing chans.Mutex
 }
 
@@ -31,7 +34,8 @@ type share struct {
 // others returns the load without this queue.
 func (s *share) others() uint64 { return uint64(s.queues.Load()) - oneIf(s.isCounted) }
 
-// noteElection follows each attempt to join, and the candidate's leaving.
+// noteElection updates the client's load with the result of an election, and ends any offer of the queue. Call it after each
+// attempt to join, and with false when the candidate leaves.
 func (s *share) noteElection(isChosen bool) {
 	s.queues.Add(int64(oneIf(isChosen)) - int64(oneIf(s.isCounted)))
 	s.isCounted = isChosen
@@ -43,7 +47,7 @@ func (s *share) noteElection(isChosen bool) {
 	}
 }
 
-// tryOffer reports whether the next election is to be one that may give the queue away.
+// tryOffer tries to offer the queue to less loaded instances in the next election, and reports whether it is offered.
 func (s *share) tryOffer() bool {
 	queues := s.queues.Load()
 	s.offeredAt = min(s.offeredAt, queues)

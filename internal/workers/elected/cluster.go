@@ -8,9 +8,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Cluster is what package stream/cluster does for this one. Its calls repeat their requests for Options.Timeout.
+// Cluster is the access to Kafka that package stream/cluster provides for this package. Its calls retry their requests for
+// Options.Timeout.
 type Cluster interface {
-	// Admin knows nothing of full queues.
+	// Admin returns an Admin that knows nothing of full queues.
 	Admin() stream.Admin
 	NewProducer(ctx context.Context, c stream.ProducerConfig) (stream.Producer, error)
 	NewFetcher() (Fetcher, error)
@@ -18,25 +19,25 @@ type Cluster interface {
 
 	// Topics returns those of the topics that exist. With nil it returns all that the client may see.
 	Topics(ctx context.Context, names []string) (map[string]Topic, error)
-	// CreateTopic is that of Admin for one of a queue's own topics, with any settings that Kafka knows.
+	// CreateTopic is Admin.CreateTopic for one of a queue's own topics. It accepts any setting that Kafka knows.
 	CreateTopic(ctx context.Context, name string, partitions int, settings map[string]string) error
 	// AwaitTopic waits until all brokers show a topic that another client has created.
 	AwaitTopic(ctx context.Context, name string) error
 	// IsDeleted reports whether all brokers agree that no topic has this name and id. The zero id stands for any.
 	IsDeleted(ctx context.Context, name string, id meta.TopicID) bool
-	// Settings returns those that are in effect for a topic.
+	// Settings returns the settings that are in effect for a topic.
 	Settings(ctx context.Context, topic string) (map[string]string, error)
 	// CheckRights returns keeper.ErrAccessDenied if the cluster says that the client lacks one of these rights on a topic.
 	CheckRights(ctx context.Context, byTopic map[string][]string) error
 	// CheckGroup returns keeper.ErrAccessDenied if the client may not join a group.
 	CheckGroup(ctx context.Context, name string) error
-	// LacksDeleteRecords reports whether the cluster says that it does not have that request.
+	// LacksDeleteRecords reports whether the cluster says that it does not support the request DeleteRecords.
 	LacksDeleteRecords(ctx context.Context) bool
 	// Ends returns the ends of logs as readers see them.
 	Ends(ctx context.Context, isolation stream.Isolation, tps ...stream.TopicPartition) (stream.Offsets, error)
-	// HangingTxns returns the transactions that partitions have open, and their coordinators do not.
+	// HangingTxns returns the transactions that are open in the partitions, but not at their coordinators.
 	HangingTxns(ctx context.Context, tps ...stream.TopicPartition) ([]HangingTxn, error)
-	// Group returns the zero value if there is none of this name.
+	// Group describes a group. It returns the zero value if there is no group of this name.
 	Group(ctx context.Context, name string) (Group, error)
 	// QueueGroups returns the names of the groups that elect a keeper, as far as the cluster shows them to this client.
 	QueueGroups(ctx context.Context) ([]string, error)
@@ -60,7 +61,7 @@ type Group struct {
 	Members      int
 	Offers       [][]byte // of the members; each is empty during a rebalance
 	Offsets      stream.Offsets
-	// Metadata has that of each offset, also where the offset is -1, which Offsets leaves out.
+	// Metadata holds the metadata of each offset, including offsets of -1, which Offsets leaves out.
 	Metadata map[stream.TopicPartition]string
 }
 

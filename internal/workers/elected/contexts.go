@@ -17,14 +17,14 @@ func within(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// leaveTimeout limits a request that only saves the others from waiting for a timeout.
+// leaveTimeout limits a request whose only purpose is to save other instances from waiting for a timeout.
 const leaveTimeout = time.Second
 
 func leaveContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), leaveTimeout)
 }
 
-// closeProducer is for a producer on whose last records nothing depends.
+// closeProducer closes a producer within leaveTimeout, and ignores errors. Nothing may depend on the producer's last records.
 func closeProducer(p stream.Producer) {
 	ctx, cancel := leaveContext()
 	defer cancel()

@@ -96,7 +96,7 @@ func (f *feed) change(ctx context.Context, further []string, from stream.Offsets
 	return fn()
 }
 
-// dropTopics removes those from the mirror that the queue or the cluster has no more.
+// dropTopics removes the topics from the mirror that the queue no longer works on, or that the cluster has deleted.
 func (f *feed) dropTopics(ctx context.Context, wanted []string, found map[string]Topic) error {
 	t := f.term
 	for _, name := range t.mirror.Topics() {
@@ -114,7 +114,8 @@ func (f *feed) dropTopics(ctx context.Context, wanted []string, found map[string
 	return nil
 }
 
-// extend gives the mirror a topic's new partitions. Unless they are older than the queue, all their records are its jobs.
+// extend adds a topic's new partitions to the mirror. If they predate the queue, the copy begins at the offsets in from, or else
+// at the log starts. Otherwise it begins at 0, because all their records are the queue's jobs.
 func (f *feed) extend(ctx context.Context, name string, topic Topic, predatesQueue bool, from stream.Offsets) error {
 	t := f.term
 	id, known := t.mirror.Topic(name)
@@ -143,7 +144,8 @@ func (f *feed) extend(ctx context.Context, name string, topic Topic, predatesQue
 	return t.mirror.Extend(name, topic.ID, starts)
 }
 
-// fetch has a goroutine copy from each leader. It needs turn.
+// fetch starts one goroutine for each leader in the layout, which copies that leader's partitions. It does nothing if the layout
+// is already being fetched. The caller holds turn.
 func (f *feed) fetch(layout map[string]Topic) {
 	if reflect.DeepEqual(layout, f.layout) {
 		return
@@ -168,7 +170,7 @@ func (f *feed) fetch(layout map[string]Topic) {
 	}
 }
 
-// stopFetching needs turn.
+// stopFetching stops the goroutines of fetch, and waits for them. The caller holds turn.
 func (f *feed) stopFetching() {
 	f.stopFetches()
 	f.fetches.Wait()
@@ -205,7 +207,7 @@ func (f *feed) SetOffsets(ctx context.Context, q *queue.Queue, starts []ledger.P
 	})
 }
 
-// RemoveTopics needs no request, so it also works for a topic that the keeper may not look up any more.
+// RemoveTopics implements keeper.Feed. It sends no request, so it also works for a topic that the keeper may not look up any more.
 func (f *feed) RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error {
 	if err := q.AwaitAbsent(ctx, topics); err != nil {
 		return err

@@ -11,14 +11,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A record is a duplicate if Kafka has stored it while the job with its id was open, however late the keeper copies it. So before such
-// a job ends, the mirror learns how far the logs reach, and which transactions are open there. In doubt a record runs.
+// A record is a duplicate if Kafka has stored it while the job with its id was open, however late the keeper copies it. So before
+// a job with an id ends, the keeper makes a look: it asks Kafka how far the logs reach and which transactions are open, and tells
+// the mirror. In doubt, a record runs as a job.
 const (
-	// maxArrivalLook is how long the end of a job waits for that.
+	// maxArrivalLook is how long the end of a job waits for a look.
 	maxArrivalLook = time.Second
-	// arrivalPause follows a look that has failed, so that a partition without a leader does not slow down all others.
+	// arrivalPause is how long no look is made after one has failed, so that a partition without a leader does not slow down all others.
 	arrivalPause = 10 * time.Second
-	// heldBackPause is the least time between two looks that no end of a job waits for.
+	// heldBackPause is the least time between two looks of dateHeldBack, which no job waits for.
 	heldBackPause = 100 * time.Millisecond
 )
 
@@ -27,8 +28,8 @@ type arrivalLook struct {
 	looking  chans.Mutex
 	began    time.Time // the last look
 	failedAt time.Time
-	// txnsFailedAt is when the cluster last failed to name the open transactions; zero if it has named them since. That pauses only
-	// this question, since the last stable offsets are of use without it.
+	// txnsFailedAt is when the cluster last failed to list the open transactions; zero if it has listed them since. Such a
+	// failure pauses only the request for transactions, because the last stable offsets are useful without it.
 	txnsFailedAt time.Time
 
 	isHeldBack chan struct{} // signals that new records wait behind an open transaction
@@ -54,8 +55,9 @@ func (f *feed) NoteArrivals(ctx context.Context) {
 	}
 }
 
-// lookAtArrivals tells each partition of the mirror what has arrived. It asks for the last stable offsets after the log ends, so that
-// only an open transaction can keep them lower, and no record that comes in between.
+// lookAtArrivals tells each partition of the mirror what has arrived. It asks for the log ends first and for the last stable
+// offsets second. A last stable offset below the log end is then due to an open transaction, and not to a record that came in
+// between.
 func (f *feed) lookAtArrivals(ctx context.Context) error {
 	cluster := f.term.Cluster
 	partitions := f.term.mirror.All()

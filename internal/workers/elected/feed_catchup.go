@@ -21,7 +21,8 @@ type endsLook struct {
 	ends      stream.Offsets
 }
 
-// CatchUp goes beyond the last stable offset: a job whose produce has returned may lie behind an open transaction.
+// CatchUp implements keeper.Feed. It waits for the log ends, and not just the last stable offsets, because a job whose produce
+// has returned may lie after an open transaction.
 func (f *feed) CatchUp(ctx context.Context) error { return f.catchUp(ctx, &f.logEnds) }
 
 func (f *feed) catchUpToStable(ctx context.Context) error { return f.catchUp(ctx, &f.stableEnds) }
@@ -74,7 +75,7 @@ func (f *feed) Reach(ctx context.Context, record ledger.Place) error {
 	return f.await(ctx, record.TopicPartition, record.Offset+1)
 }
 
-// await waits until the copy of a partition has reached an offset, for as long as it moves.
+// await waits until the copy of a partition has reached the offset end. It fails if the copy makes no progress for Options.Timeout.
 func (f *feed) await(ctx context.Context, tp stream.TopicPartition, end int64) error {
 	p := f.term.mirror.Partition(tp)
 	if p == nil {

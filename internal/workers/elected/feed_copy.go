@@ -66,7 +66,7 @@ func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
 	if errors.Is(c.Err, kafka.ErrOffsetOutOfRange) {
 		f.returnToRange(ctx, c)
 	}
-	if c.LostFrom != nil { // the queue's tables can follow only while they are loaded
+	if c.LostFrom != nil { // the queue's tables can drop the lost jobs only at the next load
 		if err := errors.Join(p.MarkLost(*c.LostFrom), t.writer.Confirm(t.ctx)); err != nil {
 			return 0, err
 		}
@@ -95,7 +95,8 @@ func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
 	return p.Append(records, c.Offset, c.Epoch)
 }
 
-// returnToRange finds out at which end a log has lost the cursor's offset.
+// returnToRange handles a cursor whose offset is out of range. If the log now ends before the offset, it sets LostFrom. If the
+// log starts after the offset, it logs the removed records and moves the cursor to the log start.
 func (f *feed) returnToRange(ctx context.Context, c *Cursor) {
 	t := f.term
 	switch start, end, err := t.bounds(ctx, stream.ReadUncommitted, c.TopicPartition); {

@@ -17,11 +17,11 @@ const (
 	reclaimInterval = 5 * time.Minute
 )
 
-// awaitRoom leaves a backlog in Kafka while the cache has no room for it. A state that outgrew this disk would stop each successor
-// too.
+// awaitRoom blocks the copying while the cache has no room, which leaves the backlog in Kafka. A state that outgrew this disk
+// would stop each successor too.
 func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 	t := f.term
-	chans.Signal(t.historyGrew) // it has to give way to these records too
+	chans.Signal(t.historyGrew) // the history has to make room for these records too
 	var counted time.Time
 	for reclaimed := (time.Time{}); ctx.Err() == nil; chans.Sleep(ctx, roomInterval) {
 		if t.measureRoom().excess(feedLimit) <= 0 {

@@ -38,7 +38,7 @@ func (qs *Queues) Import(ctx context.Context, queue string, fill func(dst *meta.
 func (qs *Queues) CheckImport(ctx context.Context, queue string, checkCreate func(topic string) error) (exists bool, err error) {
 	s := qs.site(queue)
 	topics := []string{s.state, s.calls, s.replies}
-	// Has would not do. It takes a queue that the client may not see for none, and Import would then overwrite its state.
+	// Has would not do here: it reports false for a queue that the client may not see, and Import would then overwrite its state.
 	found, err := s.Cluster.Topics(ctx, topics)
 	if err != nil {
 		return false, err
@@ -65,7 +65,8 @@ func (qs *Queues) CheckImport(ctx context.Context, queue string, checkCreate fun
 	return false, nil
 }
 
-// importState leaves a log without a creation, which no keeper accepts before the end of its rewrite.
+// importState claims the state topic, fills the cache, and writes the cache to the topic as a rewrite. The log has no creation
+// record, so no keeper accepts it before the rewrite is complete.
 func (t *term) importState(fill func(*meta.Store) error) (err error) {
 	if err := t.openEngine(); err != nil {
 		return err
@@ -93,7 +94,8 @@ func (t *term) importState(fill func(*meta.Store) error) (err error) {
 	return t.writer.Rewrite()
 }
 
-// copyTopics precedes the loading of the queue, which would drop the jobs that have no copies yet.
+// copyTopics starts the feed, and copies the queue's topics up to their ends. Call it before loadQueue, which would drop the jobs
+// that have no copies yet.
 func (t *term) copyTopics() error {
 	if err := t.startFeed(); err != nil {
 		return err

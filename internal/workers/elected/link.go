@@ -71,7 +71,8 @@ func (l *link) noteTerm(t *term) {
 	})
 }
 
-// noteFailure is for the candidate.
+// noteFailure logs an error of the candidate, and passes it on to the calls that wait for a keeper. After an error that no retry
+// can cure, it dismisses a stand-in.
 func (l *link) noteFailure(err error) {
 	l.Logger.Error("cannot run the queue in this instance", "queue", l.queue, "error", err)
 	if errors.Is(err, kafka.ErrUnsupported) && l.hasOtherCandidates(l.ctx) { // one of them may be of a later release
@@ -86,13 +87,13 @@ func (l *link) noteFailure(err error) {
 	})
 }
 
-// hasOtherCandidates is for a client that is a candidate itself.
+// hasOtherCandidates reports whether the group has a member besides this client, which must be a candidate itself.
 func (s *site) hasOtherCandidates(ctx context.Context) bool {
 	g, _ := s.Cluster.Group(ctx, s.queue)
 	return g.Members > 1
 }
 
-// setFailure needs mu.
+// setFailure records why there is no keeper, for awaitRoute. The caller holds mu.
 func (l *link) setFailure(err error) {
 	l.mu.failure = kafka.Certain(err)
 	l.mu.failures++
@@ -142,7 +143,8 @@ func (l *link) currentRoute() keeper.Transport {
 	return nil
 }
 
-// awaitRoute waits for a keeper, or for a new failure at which givesUp. At the end of ctx it returns the last failure.
+// awaitRoute waits until there is a route to a keeper, or until a new failure occurs for which givesUp returns true. If ctx ends
+// first, it returns the last failure.
 func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper.Transport, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +189,7 @@ func (l *link) runCaller(c *caller) {
 	})
 }
 
-// connect returns when the connection has ended.
+// connect opens a connection to the keeper, standing in if the queue has none. It returns when the connection has ended.
 func (l *link) connect(c *caller) (err error) {
 	if err := l.checkExists(c.Ctx); err != nil {
 		return err
@@ -201,7 +203,7 @@ func (l *link) connect(c *caller) (err error) {
 	return c.run(l.producer, func() { l.update(func() { l.mu.failure = nil }) })
 }
 
-// checkExists returns the error that an engine has for a name that is no queue's.
+// checkExists returns nil if the queue exists, and otherwise the error that an engine would return for the name.
 func (l *link) checkExists(ctx context.Context) error {
 	exists, err := l.exists(ctx)
 	if err != nil {
@@ -251,7 +253,8 @@ func (l *link) stand() {
 	}
 }
 
-// role reports whether the client has a Queue value, without which its candidate only stands in, and mu.isWorker.
+// role reports whether the client has the queue open, and whether it runs the queue's jobs (mu.isWorker). If the queue is not
+// open, the client's candidate is only a stand-in.
 func (l *link) role() (isOpen, isWorker bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -278,7 +281,8 @@ func (l *link) dismissStandIn() bool {
 	return true
 }
 
-// handOver is dismissStandIn, and waits for the candidate. That serves on for a successor until ctx ends.
+// handOver dismisses a stand-in, and waits until the candidate has left. The candidate continues to serve until a successor takes
+// over, or ctx ends.
 func (l *link) handOver(ctx context.Context) {
 	l.dismissStandIn()
 	l.mu.Lock()

@@ -56,8 +56,8 @@ const defaultRewriteBytes = 16 << 20
 
 func (t Tuning) slowed(d time.Duration) time.Duration { return d * time.Duration(max(t.Slowdown, 1)) }
 
-// Apply tunes a *cluster.Options. Its client then takes any server for Kafka, also a Runnel.
+// Apply installs the tuning in a *cluster.Options. The client then treats any server as Kafka, even a Runnel server.
 func (t Tuning) Apply(options hidden.Holder[*Tuning]) { *hidden.Of(options) = &t }
 
-// retryBackoff follows a failed request. Most only say that a leader has moved.
+// retryBackoff is the delay before a failed request is retried. It starts short, because most failures only say that a leader has moved.
 var retryBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: time.Second}

@@ -84,10 +84,11 @@ func (o *output) commit(records []stream.Record, link func([]stream.Result) erro
 	return kafka.Certain(err)
 }
 
-// maxFences is how often a transaction is repeated because an earlier keeper, which was late, has ended it.
+// maxFences is how often a transaction is retried after being fenced, which an earlier keeper that is running late can cause.
 const maxFences = 3
 
-// isFenced includes ErrTxnAborted, since a producer cannot always tell a rival from a timeout.
+// isFenced reports whether another producer may have fenced this one. It includes ErrTxnAborted, since a producer cannot always
+// tell a rival from a timeout.
 func isFenced(err error) bool {
 	return errors.Is(err, kafka.ErrFenced) || errors.Is(err, kafka.ErrTxnAborted)
 }
@@ -192,7 +193,7 @@ func (o *output) prepareCopies(ctx context.Context, topic string) (partitions in
 	return int32(len(found[topic].Leaders)), o.term.writer.Confirm(ctx)
 }
 
-// close follows that of the engine.
+// close closes the producers. Call it after the engine has closed.
 func (o *output) close() {
 	for _, p := range []stream.Producer{o.transactional, o.deadLetters} {
 		if p != nil {

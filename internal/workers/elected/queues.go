@@ -48,7 +48,7 @@ func New(o Options) *Queues {
 
 func (qs *Queues) site(queue string) *site { return newSite(&qs.options, queue) }
 
-// use returns the link of a queue, and keeps that until release.
+// use returns the link of a queue, which it creates if necessary. The link stays open at least until release is called.
 func (qs *Queues) use(queue string) (*link, error) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -112,9 +112,11 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 	return reply, err
 }
 
-// Open precedes the opening of a worker with a valid configuration. It creates the queue's topics if it is new, makes the client
-// a candidate, and waits until the queue has a keeper, however long that reads. leave follows the worker's Close, once. If the
-// client is the keeper then, it serves until a successor has taken over or that context ends.
+// Open prepares the client for a worker, whose configuration must be valid. It creates the queue's topics if the queue is new,
+// makes the client a candidate, and waits until the queue has a keeper, however long the keeper takes to read its state.
+//
+// Call Open before opening the worker, and call leave once, after the worker's Close. If the client is the keeper then, it
+// continues to serve until a successor has taken over or leave's context ends.
 func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (leave func(context.Context), err error) {
 	l, err := qs.use(config.Group)
 	if err != nil {
@@ -155,8 +157,8 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 	return leave, nil
 }
 
-// NoteWorker says that the client runs jobs of a queue that it has opened. Open assumes so, unless the settings are deferred.
-// Such a client takes the queue over from one that does not.
+// NoteWorker records that the client runs jobs of a queue that it has opened. Open assumes this unless the settings are deferred.
+// A client that runs jobs takes the queue over from a keeper that runs none.
 func (qs *Queues) NoteWorker(queue string) {
 	l, err := qs.use(queue)
 	if err != nil {
@@ -222,7 +224,7 @@ func (qs *Queues) Has(ctx context.Context, queue string) (bool, error) {
 	return len(found) > 0, err
 }
 
-// Names returns those of the queues that the client may see, sorted.
+// Names returns the names of the queues that the client may see, sorted.
 func (qs *Queues) Names(ctx context.Context) ([]string, error) { return queueNames(ctx, &qs.options) }
 
 func queueNames(ctx context.Context, o *Options) (names []string, err error) {
@@ -236,8 +238,8 @@ func queueNames(ctx context.Context, o *Options) (names []string, err error) {
 	return names, err
 }
 
-// MayWorkOn reports whether it is worth asking a queue about a topic. It needs no keeper. A closed queue that has published no
-// report is not, since the caller would have to run it.
+// MayWorkOn reports whether it is worth asking a queue about a topic. It needs no keeper. It returns false for a closed queue
+// that has published no report, because the caller would have to run that queue to ask it.
 func (qs *Queues) MayWorkOn(ctx context.Context, queue, topic string) bool {
 	g, _ := qs.options.Cluster.Group(ctx, queue)
 	r := qs.site(queue).reportIn(g)

@@ -16,14 +16,14 @@ import (
 // report is what a keeper tells other queues and the tools: the queue's topics, and how far it has copied them. It has commas
 // between its entries, and is stored as the metadata of offsets in the queue's group. docs/dev/format.md has the form.
 //
-// Kafka shows an offset only to a client that may describe its topic. So the report stands at the queue's topic of calls, and again
-// at each topic of jobs, where the queues that share this topic can read it.
+// Kafka shows an offset only to a client that may describe its topic. So the report is committed at the queue's topic of calls,
+// and again at each topic of jobs, where the queues that share this topic can read it.
 type report string
 
 const (
 	// maxReport is the number of bytes that Kafka keeps with an offset, less the room for reportPrefix and a time.
 	maxReport = 4096 - len(reportPrefix) - len("9223372036854775807:")
-	// anyTopic stands for a list of topics that is longer.
+	// anyTopic replaces a list of topics that is longer than maxReport.
 	anyTopic = "*"
 	// reportPrefix tells a report at a topic of jobs from the metadata that a consumer group of the same name has left there.
 	reportPrefix = "runnel-queue:"
@@ -129,8 +129,8 @@ func (c *candidate) publishReport(ctx context.Context) {
 	}
 }
 
-// publishAtTopics commits a report at these topics, and at those that the queue has left. It moves no offset. Where the
-// group has none it commits -1, which clients take for none.
+// publishAtTopics commits a report at the given topics, and at the topics that the queue has left. It moves no offset. Where the
+// group has no offset it commits -1, which clients treat as none.
 func (c *candidate) publishAtTopics(ctx context.Context, r report, topics []string) error {
 	limited, cancel := context.WithTimeout(ctx, sessionTimeout/2) // no heartbeat is sent meanwhile
 	defer cancel()
@@ -167,8 +167,8 @@ func appendOfferedTopics(offer []byte, topics []string) []byte {
 	return append(offer, list...)
 }
 
-// offeredTopics returns the topics of an offer. That of an earlier release may have any. It returns "" for an instance that only
-// stands in, and during a rebalance, when Kafka shows no offers.
+// offeredTopics returns the topics of an offer, or anyTopic for the offer of an earlier release. It returns "" for a stand-in,
+// and during a rebalance, when Kafka shows no offers.
 func offeredTopics(offer []byte) report {
 	if len(offer) == 0 {
 		return ""

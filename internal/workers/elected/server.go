@@ -15,7 +15,7 @@ import (
 // Limits of what other instances can make a keeper hold.
 const (
 	maxConns = 10_000
-	// callMemory is for running calls and unsent replies, and once more for calls that have not arrived as a whole.
+	// callMemory limits the memory of running calls and unsent replies. The same limit applies separately to partly received calls.
 	callMemory = 512 << 20
 )
 
@@ -71,7 +71,7 @@ func (t *term) openServer() error {
 	return nil
 }
 
-// close tells the clients, which then look for the next keeper without waiting for maxSilence.
+// close drops all connections and tells their clients, which then look for the next keeper without waiting for maxSilence.
 func (s *server) close() {
 	s.mu.Lock()
 	for _, c := range s.mu.conns {
@@ -99,7 +99,8 @@ func (s *server) receive() error {
 	}
 }
 
-// handlePacket needs mu.
+// handlePacket processes one packet from the topic of calls: it opens or drops the packet's connection, or handles the messages
+// that the packet completes. The caller holds mu.
 func (s *server) handlePacket(next packet) {
 	c := s.mu.conns[next.conn]
 	if next.kind == packetClose && c != nil {
@@ -129,7 +130,7 @@ func (s *server) handlePacket(next packet) {
 	}
 }
 
-// accept needs mu.
+// accept registers a new connection, which is dropped after maxSilence without a packet. The caller holds mu.
 func (s *server) accept(id connID) *serverConn {
 	c := &serverConn{id: id}
 	c.ctx, c.cancel = context.WithCancel(s.term.ctx)
@@ -156,7 +157,7 @@ func (s *server) drop(c *serverConn) {
 	s.tellClosed(c.id)
 }
 
-// tellClosed needs mu.
+// tellClosed queues a packet that tells a client that its connection is closed. The caller holds mu.
 func (s *server) tellClosed(id connID) {
 	if len(s.mu.closed) < maxConns {
 		s.mu.closed[id] = struct{}{}
@@ -164,7 +165,7 @@ func (s *server) tellClosed(id connID) {
 	chans.Signal(s.sendNow)
 }
 
-// handleMessage needs mu.
+// handleMessage answers a hello or a ping, or begins or cancels a call. The caller holds mu.
 func (s *server) handleMessage(c *serverConn, m message) {
 	switch m.kind {
 	case messageHello:
@@ -179,7 +180,8 @@ func (s *server) handleMessage(c *serverConn, m message) {
 	}
 }
 
-// beginCall needs mu.
+// beginCall serves a call on a new goroutine. It replies with messageBusy if memory is short, or the call's id is in use. The
+// caller holds mu.
 func (s *server) beginCall(c *serverConn, call message) {
 	// Half of the memory is kept for short and small calls, so that leases are still renewed.
 	memory := min(keeper.Memory(len(call.body)), callMemory/4)
@@ -219,7 +221,7 @@ func (s *server) serve(ctx context.Context, from keeper.Peer, call message) mess
 	return message{messageCall, call.id, reply}
 }
 
-// reply needs mu.
+// reply queues a message for send. The caller holds mu.
 func (s *server) reply(c *serverConn, m message) {
 	c.out.add(m)
 	s.mu.memory += messageHeader + len(m.body)
@@ -255,7 +257,8 @@ func (s *server) send() error {
 	}
 }
 
-// checkSent ends the term unless only one partition may be at fault. Its clients notice the loss, and choose another.
+// checkSent ends the term if a reply could not be written, except after a timeout, which may concern only one partition. The
+// clients of that partition notice the loss, and choose another.
 func (s *server) checkSent(_ stream.Receipt, err error) {
 	if err != nil && !errors.Is(err, stream.ErrTimeout) {
 		s.term.end(fmt.Errorf("cannot write to %s: %w", s.term.replies, err))

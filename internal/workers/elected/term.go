@@ -69,7 +69,7 @@ func newTerm(ctx context.Context, s *site) *term {
 	return t
 }
 
-// run returns when the term has ended. close must follow.
+// run rebuilds the queue and serves it, until the term ends. The caller must call close afterwards.
 func (t *term) run(onServing func()) {
 	began := time.Now()
 	t.Logger.Info("reading the state of the queue, to run it in this instance", "queue", t.queue)
@@ -91,7 +91,7 @@ func (t *term) run(onServing func()) {
 	t.maintain()
 }
 
-// checkTopics also brings back a topic of replies that has been deleted, since that held nothing of value.
+// checkTopics checks the state topic. It also recreates a deleted topic of replies, which held nothing of value.
 func (t *term) checkTopics() error {
 	if err := t.checkState(t.ctx); err != nil {
 		return err
@@ -138,7 +138,8 @@ func (t *term) openEngine() (err error) {
 	return nil
 }
 
-// rebuild reads first and claims then, so that the last keeper can serve for most of the time.
+// rebuild fills the cache from the state topic, claims the topic, and starts the writer. It reads before it claims, so that the
+// previous keeper can serve for most of that time.
 func (t *term) rebuild() (err error) {
 	t.spawn(t.endHangingTxns)
 	reader := statelog.NewReader(t.log, t.store)
@@ -173,7 +174,7 @@ func (t *term) readUpToClaim(reader *statelog.Reader) (err error) {
 	return err
 }
 
-// withdraw ends a term that has not come to its claim.
+// withdraw ends the term, unless it has already begun its claim.
 func (t *term) withdraw() { t.claims.Do(func() { t.end(errResigned) }) }
 
 func (t *term) startQueue() (err error) {
@@ -205,7 +206,7 @@ func (t *term) startQueue() (err error) {
 // firstCatchUp is how long a new keeper copies before it serves.
 const firstCatchUp = 2 * time.Second
 
-// startFeed precedes loadQueue.
+// startFeed starts copying the queue's topics into the mirror. Call it before loadQueue.
 func (t *term) startFeed() error {
 	stored, err := t.store.Queues()
 	if err != nil {
@@ -233,7 +234,7 @@ func (t *term) loadQueue() error {
 
 func (t *term) coordinator() *queue.Coordinator { return internals.Broker(t.engine).Queues() }
 
-// topics returns those that the queue works on.
+// topics returns the topics that the queue works on.
 func (t *term) topics() []string {
 	q := t.coordinator().Queue(t.queue)
 	if q == nil {

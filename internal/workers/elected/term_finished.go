@@ -15,13 +15,14 @@ import (
 const (
 	// FinishedRetention is the retention.ms that stands for DeleteFinished. It is 100 years.
 	FinishedRetention = "3155760000000"
-	// keptForGroups is how long records stay all the same, since consumer groups may read them.
+	// keptForGroups is how long records are kept even though all queues have copied them, since consumer groups may read them.
 	keptForGroups = 7 * 24 * time.Hour
 	// weekRetention is Kafka's default, and stood for DeleteFinished in release 4.
 	weekRetention = "604800000"
 
 	deletionInterval = time.Hour
-	// firstRetry follows the first of several failed attempts. Queues that have started together have told their ends by then.
+	// firstRetry is the delay after the first failed attempt to delete. By then, queues that have started together have reported
+	// how far they have copied.
 	firstRetry = 2 * time.Minute
 )
 
@@ -63,8 +64,8 @@ func (t *term) deleteFinished() {
 	}
 }
 
-// applyRetention deletes a topic's old records if its retention asks for that. It says once in a term why the topic can lose jobs,
-// or keeps its records.
+// applyRetention deletes a topic's old records if its retention is FinishedRetention. If the topic can lose jobs, or its records
+// cannot be deleted, it logs a warning, which it does not repeat while the problem lasts.
 func (t *term) applyRetention(topic, retention string, ends []int64, last deletion) (d deletion) {
 	var warning string
 	var err error
@@ -74,7 +75,7 @@ func (t *term) applyRetention(topic, retention string, ends []int64, last deleti
 		warning = "the topic keeps records for 7 days, so jobs are lost if no instance runs for that long; set retention.ms=" +
 			FinishedRetention + " to have the queue delete them instead"
 	case retention == FinishedRetention && len(ends) > 0:
-		// The other queues are looked up even if no record is old yet. By the time that one is, Kafka has forgotten their groups.
+		// The other queues are looked up even if no record is old yet. By the time a record is old, Kafka has forgotten their groups.
 		var others []otherQueue
 		others, err = t.otherQueuesOf(topic)
 		d.awaitsQueue = hasAwaited(others)
@@ -123,7 +124,8 @@ func (t *term) confirmedEnds(topic string) (ends []int64) {
 	return ends
 }
 
-// deleteCopied deletes the old records of a topic that all its queues have copied. ends says how far this queue has, by partition.
+// deleteCopied deletes the old records of a topic that all its queues have copied. ends says how far this queue has copied each
+// partition.
 func (t *term) deleteCopied(topic string, ends []int64, others []otherQueue) error {
 	before, err := t.oldRecords(topic, ends)
 	if len(before) == 0 || err != nil {

@@ -24,7 +24,8 @@ func (t *term) readHistory() (statelog.Position, error) {
 	return whole, nil
 }
 
-// beginBackfill keeps all rewrites back until the cache has the history, since they would drop it for good.
+// beginBackfill reads the history into the cache in the background. It blocks all rewrites until that is done, because a rewrite
+// would drop the history for good.
 func (t *term) beginBackfill() {
 	t.rewriting.Lock()
 	t.spawn(func() {
@@ -53,7 +54,8 @@ func (t *term) writeExtracts() {
 	}
 }
 
-// surveyRecords is for statelog.Writer.Extract.
+// surveyRecords finds the copied records that the queue still needs, for statelog.Writer.Extract. It returns nil if the queue
+// keeps no history.
 func (t *term) surveyRecords() (meta.NeededRecords, error) {
 	q := t.coordinator().Queue(t.queue)
 	if q == nil {

@@ -54,7 +54,7 @@ func (t *term) isCut() bool {
 	return isCut
 }
 
-// rewriteIf reports whether it has rewritten the state. A failure ends the term.
+// rewriteIf rewrites the state topic if isNeeded returns true, and reports whether it has done so. A failure ends the term.
 func (t *term) rewriteIf(isNeeded func() bool) bool {
 	if t.rewriting.LockWithin(t.ctx) != nil {
 		return false
@@ -80,7 +80,8 @@ func (t *term) collect() error {
 	return nil
 }
 
-// mendBeforeLeaving keeps a keeper from discarding the only whole state.
+// mendBeforeLeaving rewrites the state topic if it has been cut. The cache of a keeper that leaves would otherwise be discarded
+// while it holds the only complete state.
 func (t *term) mendBeforeLeaving() {
 	if t.isServing() && t.enter() {
 		defer t.users.Done()

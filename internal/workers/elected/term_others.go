@@ -23,12 +23,12 @@ const minGroupRetention = 23 * time.Hour
 // otherQueue is a queue that works on a topic of this one, or may do so.
 type otherQueue struct {
 	*site
-	report    report // "": it has told nothing
+	report    report // "": it has reported nothing
 	isHidden  bool
 	isAwaited bool // it is hidden, and has to be seen running before it can cease to hold records back
 }
 
-// mayNeedError says that the queue has not told how far it has copied a topic, and what ends that.
+// mayNeedError returns the error for a queue that has not reported how far it has copied a topic. The text names the remedy.
 func (q otherQueue) mayNeedError() error {
 	if q.isHidden {
 		return fmt.Errorf("the queue %q may need them; run it with this release for a few minutes, and then delete it if it is "+
@@ -163,7 +163,8 @@ func (s *survey) addHidden(other *site) error {
 	return nil
 }
 
-// addWithoutGroup looks at a hidden queue whose group is gone. If the queue has run too lately for an expiry, it has been deleted.
+// addWithoutGroup looks at a hidden queue whose group is gone. If the queue has run too recently for its group to have expired,
+// the queue has been deleted.
 func (s *survey) addWithoutGroup(other *site) {
 	ranAt := time.UnixMilli(s.hidden[other.queue].RanAt)
 	if time.Since(ranAt) < cmp.Or(s.term.MinGroupRetention, minGroupRetention) {
@@ -172,7 +173,8 @@ func (s *survey) addWithoutGroup(other *site) {
 	s.addIfRemembered(other)
 }
 
-// addIfRemembered keeps a hidden queue that shows nothing now only if it has worked on the topic.
+// addIfRemembered handles a hidden queue about which the cluster now shows nothing. It adds the queue if the state remembers that
+// it has worked on the topic, and forgets the queue otherwise.
 func (s *survey) addIfRemembered(other *site) {
 	if !s.hidden[other.queue].WorksOnTopic {
 		delete(s.hidden, other.queue)

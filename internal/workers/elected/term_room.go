@@ -12,18 +12,18 @@ const (
 	// unflushedBytes is what the store may have in memory, and not yet on its disk.
 	unflushedBytes = 8 << 20
 
-	// These are shares of the room that the cache has. Above feedLimit no further records are copied, so that twice the store's
-	// size stays free for their jobs and for compactions. Results can take it further, up to historyLimit.
-	// Room is made from earlyLimit on, which can take minutes, so that the copying need not stop for it.
+	// These limits are fractions of the cache's capacity. Above feedLimit no further records are copied, so that twice the
+	// store's size stays free for their jobs and for compactions. The results of jobs can grow the store further, up to
+	// historyLimit. Reclaiming space can take minutes, so it begins at earlyLimit, and the copying need not stop for it.
 	earlyLimit   = 0.3
 	feedLimit    = 1.0 / 3
 	historyLimit = 0.4
-	// backfillLimit is the share that the last keeper's store may take. No history can give way before all of it has been read.
+	// backfillLimit is the fraction that the previous keeper's store may take. No history can be dropped before all of it has been read.
 	backfillLimit = 0.5
-	// shedTo is the part of a limit down to which the history gives way. Each time costs a rewrite, which must not come too often.
+	// shedTo is the fraction of a limit down to which history is dropped. Each shedding costs a rewrite, so it must not come too often.
 	shedTo = 0.8
 
-	// shedPause follows a shedding that has not made enough room.
+	// shedPause is how long boundHistory waits after a shedding that has not made enough room.
 	shedPause = 10 * time.Second
 )
 
@@ -33,7 +33,7 @@ type cacheRoom struct{ used, capacity float64 }
 // excess returns by how many bytes the store exceeds a share of its capacity.
 func (r cacheRoom) excess(share float64) float64 { return r.used - share*r.capacity }
 
-// measureRoom ends the term if it fails, and then reports no excess.
+// measureRoom returns the size and the capacity of the store. If that fails, it ends the term and returns a value without excess.
 func (t *term) measureRoom() cacheRoom {
 	used, free, err := t.store.Room()
 	if err != nil {
@@ -54,7 +54,8 @@ func (t *term) checkRoomFor(at statelog.Position) error {
 		t.CacheDir, at.StoreBytes()>>20)
 }
 
-// noteHistoryGrowth is queue.Options.HistoryGrew. Measuring waits for the disk, so that is left to boundHistory.
+// noteHistoryGrowth implements queue.Options.HistoryGrew. It wakes boundHistory, and reports whether history is being shed.
+// Measuring waits for the disk, so it is left to boundHistory.
 func (t *term) noteHistoryGrowth() (isShort bool) {
 	chans.Signal(t.historyGrew)
 	return t.isShedding.Load()
@@ -92,8 +93,8 @@ func (t *term) boundHistory() {
 	}
 }
 
-// reclaim frees the space of finished jobs, in this cache and in that of a successor. If the store still exceeds a limit, the
-// oldest history gives way.
+// reclaim frees the space of finished jobs, in this cache and, by a rewrite, in the cache of a successor. If the store still
+// exceeds the limit, the oldest history is dropped.
 func (t *term) reclaim(limit float64) {
 	isRewritten := t.rewriteIf(func() bool {
 		if err := t.shedHistory(limit); err != nil {

@@ -8,16 +8,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A transaction hangs if a partition has it open and its coordinator does not, which a broker's crash can bring about. No timeout ends
-// it. In the state topic it stops each takeover, and in a topic of the queue all later jobs.
+// A transaction hangs if it is open in a partition but not at its coordinator, which a broker's crash can cause. No timeout ends
+// it. In the state topic it blocks every takeover, and in a topic of the queue it blocks all later jobs.
 
-// How often a term looks for one: before it serves, and afterwards.
+// How often a term looks for hanging transactions: before it serves, and afterwards.
 const (
 	hangIntervalAtFirst = 2 * time.Second
 	hangInterval        = 15 * time.Second
 )
 
-// endHangingTxns aborts those of the queue's keepers and reports all others, until the term ends.
+// endHangingTxns aborts the hanging transactions of the queue's keepers, and logs all others. It runs until the term ends.
 func (t *term) endHangingTxns() {
 	reported := map[stream.ProducerInfo]bool{}
 	for pause := hangIntervalAtFirst; chans.Sleep(t.ctx, t.slowed(pause)); {

@@ -41,7 +41,8 @@ func newSite(o *Options, queue string) *site {
 	}
 }
 
-// escape leaves no dot, so a right on one queue's prefix covers no other queue. Kafka also takes "." and "_" for the same.
+// escape encodes a queue's name for use in the names of its topics. The result has no dot, so a right on one queue's prefix
+// covers no other queue. Kafka also treats "." and "_" as the same character.
 func escape(queue string) string {
 	var escaped []byte
 	for _, c := range []byte(queue) {
@@ -73,7 +74,8 @@ func (s *site) hasTopic(ctx context.Context, name string) (bool, error) {
 
 func (s *site) exists(ctx context.Context) (bool, error) { return s.hasTopic(ctx, s.calls) }
 
-// isCreated is exists, but false for topics that an operator has made ahead. It needs the rights of a keeper.
+// isCreated reports whether the queue exists. Unlike exists, it returns false for topics that an operator has created ahead and
+// no keeper has used. It needs the rights of a keeper.
 func (s *site) isCreated(ctx context.Context) (bool, error) {
 	found, err := s.Cluster.Topics(ctx, []string{s.state, s.calls, s.replies})
 	if found[s.calls].Leaders == nil || err != nil {
@@ -94,8 +96,9 @@ func (s *site) isMadeAhead(ctx context.Context) bool {
 	return isUnused
 }
 
-// isUnused reports whether the queue's topics, as far as they were found, have never had a keeper. Each writes to that of the replies,
-// so a queue whose state has been deleted is not taken for a new one. Its offset in the group tells that too, for a week.
+// isUnused reports whether the queue's topics, as far as they were found, have never had a keeper. Every keeper writes to the
+// topic of replies, so a queue whose state has been deleted is not mistaken for a new queue. The keeper's offset in the group
+// shows the same, for a week.
 func (s *site) isUnused(ctx context.Context, found map[string]Topic) (bool, error) {
 	for _, topic := range []string{s.state, s.replies} { // a client that only calls may have tried
 		if found[topic].Leaders == nil {
@@ -118,7 +121,7 @@ func (s *site) confirmMissing(ctx context.Context, topic string, verdict error) 
 	return fmt.Errorf("%w: a broker does not show the topic %s, and not all agree", kafka.ErrTimeout, topic)
 }
 
-// checkName returns an error if a new queue cannot have the name. fromGroup is that of its configuration.
+// checkName returns an error if a new queue cannot have the name. fromGroup is the queue's QueueConfig.FromGroup.
 func (s *site) checkName(ctx context.Context, fromGroup string) error {
 	if kafka.CheckTopicName(s.replies) != nil {
 		return fmt.Errorf("%w: the queue's name is too long for its topic %s", kafka.ErrInvalidGroup, s.replies)
@@ -179,7 +182,8 @@ func (s *site) ensure(ctx context.Context, fromGroup string) error {
 // keepsAll has the settings without which Kafka would remove parts of the state.
 var keepsAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 
-// createState creates the state topic, or checks one that is there. A leader that has been out of sync would take the queue back in time.
+// createState creates the state topic, or checks the settings of an existing one. It disables unclean leader elections by
+// default, because a leader that has been out of sync would take the queue back in time.
 func (s *site) createState(ctx context.Context) error {
 	settings := s.unlessGiven(map[string]string{
 		"segment.bytes": "67108864", "segment.ms": "86400000", "unclean.leader.election.enable": "false",
@@ -191,7 +195,7 @@ func (s *site) createState(ctx context.Context) error {
 	return s.createTopic(ctx, s.state, 1, settings)
 }
 
-// publish follows the writing of a state, and makes the queue exist.
+// publish creates the topics of replies and of calls, which makes the queue exist. The state must have been written before.
 func (s *site) publish(ctx context.Context) error {
 	if err := s.createTransient(ctx, s.replies, replyPartitions); err != nil {
 		return err
@@ -205,7 +209,8 @@ func (s *site) createTransient(ctx context.Context, name string, partitions int)
 	return s.createTopic(ctx, name, partitions, settings)
 }
 
-// unlessGiven lets the program's defaults win, since a policy of the cluster may demand them. -1 is the client's own default.
+// unlessGiven removes the settings for which the program has given TopicDefaults, since a policy of the cluster may demand the
+// program's values. -1 is the client's own default, and does not count as given.
 func (s *site) unlessGiven(settings map[string]string) map[string]string {
 	for name := range settings {
 		if given := s.TopicDefaults[name]; given != "" && given != "-1" {
@@ -271,7 +276,7 @@ func (s *site) unknown(hasState bool) error {
 	return err
 }
 
-// stateError adds the topic, and the way out, to an error in reading the state.
+// stateError adds the topic's name, and any remedy, to an error in reading the state.
 func (s *site) stateError(err error) error {
 	if errors.Is(err, statelog.ErrIncomplete) {
 		err = fmt.Errorf("%w; Admin.DeleteGroup starts the queue over, which runs all records of its topics again", err)

@@ -33,7 +33,7 @@ type view struct {
 	ready chan struct{} // closed when it answers; the term's own serving is never closed
 }
 
-// viewer is the part of a link that tells looking from using.
+// viewer is the part of a link that holds its view, and tracks the calls that do more than look.
 type viewer struct {
 	mu struct {
 		sync.Mutex
@@ -81,7 +81,7 @@ func (v *viewer) idleTime() time.Duration {
 	return idleTime
 }
 
-// callOrLook is call, unless a view can answer.
+// callOrLook answers a request from a view if the request only looks and the queue has no keeper. Otherwise it calls the keeper.
 func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 	if !backend.IsOnlyLooking(ctx) || !keeper.OnlyReads(request) {
 		defer l.viewer.use()()
@@ -100,7 +100,8 @@ func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 	return v.call(ctx, request)
 }
 
-// hasNoCandidate reports whether the queue exists, and no instance stands for its keeper. The connection reports any error.
+// hasNoCandidate reports whether the queue exists, and no instance is a candidate for its keeper. It returns false after an
+// error, which the connection then reports.
 func (l *link) hasNoCandidate(ctx context.Context) bool {
 	l.mu.Lock()
 	mayBeServed := l.currentRoute() != nil || l.mu.candidate != nil
@@ -115,7 +116,7 @@ func (l *link) hasNoCandidate(ctx context.Context) bool {
 	return exists && !l.isMadeAhead(ctx)
 }
 
-// openView returns nil if the link is closed.
+// openView returns the link's view, which it starts if there is none. It returns nil if the link is closed and has no view.
 func (l *link) openView() *view {
 	l.mu.Lock() // close waits for what was started before it
 	defer l.mu.Unlock()
@@ -149,7 +150,7 @@ func (v *view) run() {
 	<-v.ctx.Done()
 }
 
-// backfillOnDemand waits for the first call that needs the history. A monitor never makes one.
+// backfillOnDemand reads the history, but only once a call needs it. A monitor never makes such a call.
 func (v *view) backfillOnDemand() {
 	select {
 	case <-v.coordinator().HistoryWanted():
@@ -191,7 +192,8 @@ func (v *view) awaitKeeper(later *tail) error {
 	return errKeeperCame
 }
 
-// call waits for the view however long that reads, as a call does for a keeper that works on it.
+// call serves a request from the view. It waits for the view to read the state, however long that takes, just as a call that a
+// keeper is working on has no time limit.
 func (v *view) call(ctx context.Context, request []byte) ([]byte, error) {
 	select {
 	case <-v.ready:
@@ -209,7 +211,8 @@ func (v *view) call(ctx context.Context, request []byte) ([]byte, error) {
 	return reply, err
 }
 
-// endError is for the calls of a view that has ended. They are repeated, unless the next view would end in the same way.
+// endError returns the error for a call on a view that has ended. It matches keeper.ErrAway, so that the call is retried, unless
+// the next view would end in the same way.
 func (v *view) endError() error {
 	if cause := context.Cause(v.ctx); needsOperator(cause) || errors.Is(cause, kafka.ErrStorage) {
 		return cause

@@ -15,7 +15,7 @@ import (
 //	request: kind, the queue's name, arguments
 //	reply:   error, results
 //
-// Results are sent with an error too, unless the keeper does not know the kind.
+// The reply has results even with an error, unless the keeper does not know the kind of the call.
 type call interface {
 	arguments(c *codec)
 	results(c *codec)
@@ -23,14 +23,14 @@ type call interface {
 	serve(ctx context.Context, in *incoming) error
 }
 
-// refinement is a call that adds to an older one. A keeper that refuses it gets the older one, whose results it shares. On Kafka
-// any call may reach another keeper than the last, so a client keeps no version in mind.
+// refinement is a call that extends an older call, and shares its results. If a keeper refuses the refinement, the client sends
+// the older call instead. The client does not remember the refusal, because on Kafka each call may reach a different keeper.
 type refinement interface {
 	call
 	older() call
 }
 
-// calls has the type of each kind. Their positions are sent, so new ones go at the end.
+// calls lists the type of each kind of call. A kind is sent as its index in this list, so new calls go at the end.
 var calls = []reflect.Type{
 	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](), reflect.TypeFor[adoptCall](),
 	reflect.TypeFor[takeCall](), reflect.TypeFor[renewCall](), reflect.TypeFor[ackCall](),

@@ -15,7 +15,7 @@ import (
 
 // The calls in this file are the methods of stream.Delivery.
 
-// statusError returns the error of a call that needs a lease which holds, and whose job is not cancelled.
+// statusError returns the error for a call that requires a valid lease on a job that is not cancelled. It is nil for lease.Held.
 func statusError(id lease.ID, status lease.Status) error {
 	switch status {
 	case lease.Held:
@@ -44,7 +44,7 @@ func (in *incoming) delivery(id lease.ID) (*stream.Delivery, error) {
 	return in.host.DeliveryOf(lease), nil
 }
 
-// settle waits for what earlier calls have begun with a lease, until it is durable. It returns the lease's status after that.
+// settle waits until whatever earlier calls have begun with a lease is finished and durable. It returns the lease's status afterwards.
 func (in *incoming) settle(ctx context.Context, id lease.ID) (lease.Status, error) {
 	q, err := in.queue()
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *saveCall) serve(ctx context.Context, in *incoming) error {
 	return s.serveAs(ctx, in, client.Note{})
 }
 
-// serveAs completes the note.
+// serveAs serves the call with the given note, after filling in the note's name and value.
 func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) error {
 	note.Name, note.Value = s.name, s.value
 	return in.exclusively(ctx, exclusiveKey{s.lease, s.name}, func(ctx context.Context) error {

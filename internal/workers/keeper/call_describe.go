@@ -17,7 +17,7 @@ func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupI
 	return d.group(queue), nil
 }
 
-// group returns the results.
+// group converts the results to a GroupInfo.
 func (d *describeCall) group(queue string) stream.GroupInfo {
 	_ = applySettings(&d.info, d.settings) // those of a later release cannot be shown
 	d.info.Partitions = map[stream.TopicPartition]stream.QueueStats{}

@@ -24,14 +24,14 @@ func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (backend.I
 	return intake{c, queue}, c.checkLately(ctx, queue, topic, &checkTopicCall{topic: topic})
 }
 
-// checkAge is how long a client relies on the keeper's word that a record may be produced. It goes on doing so if the keeper
-// takes longer than recheckTime to repeat it.
+// checkAge is how long a client relies on the keeper's confirmation that a record may be produced. The client then asks again,
+// but keeps relying on the old confirmation if the keeper takes longer than recheckTime to answer.
 const (
 	checkAge    = 5 * time.Second
 	recheckTime = 250 * time.Millisecond
 )
 
-// checkLately returns the error of a call, unless that has just succeeded for the same subject.
+// checkLately sends the call check and returns its error, unless a check of the same subject has succeeded within checkAge.
 func (c *Client) checkLately(ctx context.Context, queue, subject string, check call) error {
 	key := [2]string{queue, subject}
 	at, wasChecked := c.checked.Load(key)
@@ -145,7 +145,7 @@ func (t *ticketCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// ReadReplacements spares the round trip if the queue had one partition at the last look.
+// ReadReplacements skips the round trip if the queue had only one partition at the last Announce.
 func (in intake) ReadReplacements(ctx context.Context) error {
 	if hasOne, _ := in.client.onePartition.Load(in.queue); hasOne == true {
 		return nil
@@ -165,7 +165,7 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 	return q.Intake.ReadReplacements(ctx)
 }
 
-// Announce ignores the refusal of a keeper of release 4, which finds the record by itself, in time.
+// Announce implements backend.Intake. It ignores the refusal of a keeper of release 4, which eventually finds the record by itself.
 func (in intake) Announce(ctx context.Context, id string, record ledger.Place) {
 	c := in.client
 	request := announceCall{id: id, record: record}

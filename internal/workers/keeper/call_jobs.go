@@ -121,7 +121,7 @@ func (d *countDeadCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// ChangeJobs implements backend.Backend. A second copy could select other jobs, so a call without a reply is not repeated.
+// ChangeJobs implements backend.Backend. A call without a reply is not retried, because the retry could select other jobs.
 func (c *Client) ChangeJobs(
 	ctx context.Context, queue string, change backend.Change, f stream.JobFilter, at time.Time,
 ) (int, error) {
@@ -158,7 +158,8 @@ func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// wideChangeCall has a change or a filter that a keeper of release 4 lacks. It is no refinement, since that would change other jobs.
+// wideChangeCall is a changeCall with a change or a filter that a keeper of release 4 lacks. It is not a refinement, because
+// falling back to the older call would change other jobs.
 type wideChangeCall struct{ changeCall }
 
 func (h *wideChangeCall) arguments(c *codec) {
@@ -182,7 +183,7 @@ func (p *pauseCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.PauseJobs(ctx, in.queueName, p.paused)
 }
 
-// SignalJob is stream.Jobs.Signal. A second copy could reach the next job with this id.
+// SignalJob is stream.Jobs.Signal. A call without a reply is not retried, because the retry could reach the next job with this id.
 func (c *Client) SignalJob(ctx context.Context, queue, id, name string, value []byte) error {
 	return c.write(ctx, queue, &signalCall{id: id, name: name, value: value}, c.unlessSent)
 }
@@ -250,7 +251,7 @@ func (n *notesCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// FindOpenJobAt is backend.Finder for one keeper. Where each queue has its own, it asks that of the queue keeperOf.
+// FindOpenJobAt implements backend.Finder for one keeper. Where each queue has its own keeper, it asks the keeper of the queue keeperOf.
 func (c *Client) FindOpenJobAt(ctx context.Context, keeperOf, topic, id string) (queue, state string, err error) {
 	find := findOpenCall{topic: topic, id: id}
 	err = c.read(ctx, keeperOf, &find)

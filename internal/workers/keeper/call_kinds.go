@@ -15,7 +15,7 @@ import (
 // maxKinds limits what a worker can make the keeper remember. A worker with more kinds names none, and so gets all jobs.
 const maxKinds = 10_000
 
-// declaration is the kinds that a worker runs. Calls overtake each other, so the highest version counts.
+// declaration lists the kinds that a worker runs. Calls can overtake each other, so the highest version wins.
 type declaration struct {
 	version int64
 	kinds   []kinds.Kind
@@ -40,7 +40,7 @@ func (s *session) declare(d declaration) {
 	}
 }
 
-// declare is that of backend.Opening.
+// declare stores the kinds that the worker runs, and has them sent to the keeper. It is the function that backend.Opening.Opened gets.
 func (w *Worker) declare(list []kinds.Kind) {
 	if len(list) > maxKinds {
 		list = nil
@@ -51,7 +51,8 @@ func (w *Worker) declare(list []kinds.Kind) {
 	chans.Signal(w.declareNow)
 }
 
-// sendKinds returns once the session has the worker's kinds. A keeper of release 4 gives all jobs to all workers.
+// sendKinds sends the worker's kinds to its session, unless the keeper has confirmed them already. A keeper of release 4 refuses
+// the call, which is not an error: it gives all jobs to all workers.
 func (w *Worker) sendKinds(ctx context.Context) error {
 	w.mu.Lock()
 	request := declareCall{worker: w.id, declared: w.mu.declared}
@@ -96,7 +97,7 @@ func (w *Worker) rejoinCall() call {
 	return &openWithKindsCall{*w.openCall(true), w.mu.declared}
 }
 
-// openWithKindsCall leaves no moment at which a take would find the session without its kinds.
+// openWithKindsCall opens a session and declares its kinds in one call, so that no take finds the session without its kinds.
 type openWithKindsCall struct {
 	openCall
 	declared declaration

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// takeTime is how long a take waits before its last look. It is short, because the worker adds the wait to the lease,
-	// by a clock that may run at another speed.
+	// takeTime is how long a take waits for jobs before it checks for the last time. It is short, because the worker adds the
+	// wait to the lease, by a clock that may run at another speed.
 	takeTime = time.Minute
 	// maxReplyBytes is the size of records at which a reply takes no further job.
 	maxReplyBytes = 1 << 20
@@ -77,7 +77,7 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// take returns the lease of each job.
+// take acquires jobs and sets the call's results. It returns the lease of each job.
 func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Lease, _ error) {
 	session, err := in.session(t.worker)
 	if err != nil {
@@ -113,8 +113,9 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 	return leases, nil
 }
 
-// grantFor returns the time that the worker may count on. A standby knows only of the attempts that the remote store has.
-// Waiting for the object store would slow down every job, so a worker that renews gets a lease that ends before any takeover.
+// grantFor returns the lease time that the worker may rely on. A standby knows only of the attempts that have reached the object
+// store. Waiting for the object store would slow down every job, so a worker that renews its leases gets a shorter lease instead,
+// which ends before any takeover.
 func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Time) (time.Duration, error) {
 	remote := in.broker.Remote
 	grant := deadline.Sub(in.arrived)
@@ -125,7 +126,7 @@ func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Tim
 	return min(grant, time.Since(in.arrived)+remote.Writer().AssuranceLeft()), nil
 }
 
-// statuses describes the results of a call with reports.
+// statuses reads or writes the status of each report, as the results of a call.
 func (c *codec) statuses(reports []lease.Report) {
 	for i := range reports {
 		number(c, &reports[i].Status)
@@ -161,7 +162,7 @@ func (r *renewCall) serve(ctx context.Context, in *incoming) error {
 		return err
 	}
 	if r.grant, err = session.member.RenewNumbered(r.reports, r.allOrNone); err != nil {
-		return fmt.Errorf("%w: %v", ErrAway, err) // it is closing or fenced, so another keeper may follow
+		return fmt.Errorf("%w: %v", ErrAway, err) // it is closing or fenced, so another keeper may take over
 	}
 	for _, report := range r.reports {
 		if report.Status == lease.Held {
@@ -235,7 +236,7 @@ func (a *ackCall) serve(ctx context.Context, in *incoming) error {
 	return errors.Join(copyErr, err)
 }
 
-// detailedAckCall has the rest of the lease.Ack of each report.
+// detailedAckCall is an ackCall that also carries the remaining fields of each report's lease.Ack.
 type detailedAckCall struct{ ackCall }
 
 func (a *detailedAckCall) older() call { return &a.ackCall }
@@ -249,7 +250,7 @@ func (a *detailedAckCall) arguments(c *codec) {
 	}
 }
 
-// simplest returns the call that any keeper knows, if that can say the same.
+// simplest returns the plain ackCall, which every keeper knows, unless a report needs the additional fields.
 func (a *detailedAckCall) simplest() call {
 	if slices.ContainsFunc(a.reports, func(r lease.Report) bool { return r.Extends || r.IsOrderly || r.IsAbortion }) {
 		return a

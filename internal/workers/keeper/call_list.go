@@ -63,7 +63,7 @@ func (c *Client) list(ctx context.Context, queue string, request listCall, yield
 	}
 }
 
-// closesCursor stands in place of the serial of a page.
+// closesCursor, as the serial of a listCall, closes the cursor instead of requesting a page.
 const closesCursor = -1
 
 // listCall returns a page of jobs, or of a job's children. The first page opens the cursor.
@@ -76,10 +76,10 @@ type listCall struct {
 	page page
 }
 
-// prefixListCall has the rest of the filter.
+// prefixListCall is a listCall that also carries the filter's IDPrefix.
 type prefixListCall listCall
 
-// withPrefix returns the call that has all of the filter.
+// withPrefix returns l as a prefixListCall if the filter has an IDPrefix, and otherwise l itself.
 func (l *listCall) withPrefix() call {
 	if l.filter.IDPrefix == "" {
 		return l

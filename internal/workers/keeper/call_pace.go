@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// MeasureQueue is PeekQueue with the figures that a description lacks. Those are nil if the keeper is of release 4.
+// MeasureQueue is PeekQueue, and also returns the queue's Pace. The Pace is nil if the keeper is of release 4.
 func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *backend.Pace, error) {
 	var request paceCall
 	if err := c.read(ctx, queue, &request); err != nil {
@@ -17,7 +17,7 @@ func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueIn
 	return *request.group(queue).Queue, request.pace, nil
 }
 
-// paceCall also describes the queue, since a second call to a busy keeper could make a scrape late.
+// paceCall returns a queue's Pace together with its description, since a second call to a busy keeper could make a scrape late.
 type paceCall struct {
 	describeWithKindsCall
 	pace *backend.Pace
@@ -34,7 +34,7 @@ func (p *paceCall) results(c *codec) {
 	})
 }
 
-// readAheadTime is how long a paceCall has a queue read its new records. The next call goes on from there.
+// readAheadTime is how long a paceCall lets a queue read its new records. The next call continues from there.
 const readAheadTime = time.Second
 
 func (p *paceCall) serve(ctx context.Context, in *incoming) error {

@@ -45,7 +45,7 @@ func settingsOf[T settingsHolder](holder T) (settings []setting) {
 	return settings
 }
 
-// applySettings sets those that this release knows, and returns an error if there is another.
+// applySettings sets the settings that this release knows, and returns an error if any setting is unknown.
 func applySettings[T settingsHolder](holder T, settings []setting) (err error) {
 	for _, value := range settings {
 		i := slices.IndexFunc(meta.QueueSettings, func(s meta.Setting) bool { return s.Name == value.name })
@@ -64,8 +64,8 @@ const (
 	maxTopics   = 1000
 )
 
-// newWorkerID returns one by which an operator finds the process. A keeper on Kafka knows no addresses. The random part
-// comes first, since a timeline keeps only the beginning.
+// newWorkerID returns an id that includes the process id and the host name, so that an operator can find the process. A keeper on
+// Kafka knows no addresses. The random part comes first, since a timeline keeps only the beginning.
 func newWorkerID() string {
 	host, _ := os.Hostname() // the random part is enough to tell workers apart
 	return fmt.Sprintf("%.13s-%d@%.36s", rand.Text(), os.Getpid(), host)
@@ -124,7 +124,7 @@ func (o *openCall) open(ctx context.Context, in *incoming, declared declaration)
 	return in.addSession(sessionKey{in.queueName, o.worker}, member, declared)
 }
 
-// adoptCall makes a session's deferred settings the queue's. A take would do so too, but its reply may never come.
+// adoptCall applies a session's deferred settings to the queue. A take would apply them too, but its reply may never come.
 type adoptCall struct {
 	worker string
 	noResults

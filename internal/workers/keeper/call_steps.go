@@ -27,7 +27,7 @@ func (in *incoming) attempt(id lease.ID) (internals.Attempt, error) {
 	return internals.AttemptOf(d)
 }
 
-// stepNote is the rest of the client.Note of a workflow's call. A call may come twice, so it lacks IsFirst.
+// stepNote reads or writes the fields of client.Note that a workflow's call adds. It leaves out IsFirst, because a call may arrive twice.
 func (c *codec) stepNote(n *client.Note) {
 	number(c, &n.Position)
 	c.flag(&n.SettlesDoubt)
@@ -52,8 +52,8 @@ func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
 	return s.serveAs(ctx, in, s.note)
 }
 
-// saveWithCall saves a note that takes a message, or whose records are undos. It is no refinement, since an older keeper would leave
-// the message, and produce the records at once. The queue knows a second copy by the note.
+// saveWithCall saves a note that takes a message, or whose records are undos. It is not a refinement, because an older keeper
+// would leave the message in its mailbox, and produce the records at once. The queue recognizes a repeated call by the note.
 type saveWithCall struct {
 	saveCall
 	note client.Note
@@ -114,7 +114,8 @@ func (c *codec) memory(m *client.Memory) {
 	c.flag(&m.WasInterrupted)
 }
 
-// takeWithMemoryCall also brings what the handlers of package job would ask for first, and how long the keeper has had the call.
+// takeWithMemoryCall is a takeCall that also returns each job's client.Memory, which the handlers of package job would ask for
+// first, and the time that the call has spent in the keeper.
 type takeWithMemoryCall struct{ takeCall }
 
 func (t *takeWithMemoryCall) older() call { return &t.takeCall }

@@ -29,7 +29,7 @@ func (c *Client) WaitForJob(ctx context.Context, queue string, t wait.Ticket) (s
 	return wait.job, err
 }
 
-// isJobOf reports whether a job can be that of a ticket, or its successor.
+// isJobOf reports whether job can be the job that the ticket names, or a successor of that job.
 func isJobOf(t *wait.Ticket, job *stream.Job) bool {
 	if sabotage.On(sabotage.TicketUnchecked) {
 		return true
@@ -54,7 +54,7 @@ func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// waitForTicketCall has the rest of a ticket, and the lease of the handler that waits.
+// waitForTicketCall is a waitCall that also carries the rest of the ticket, and the lease of the handler that waits.
 type waitForTicketCall struct {
 	waitCall
 	timestamp, checksum int64

@@ -49,7 +49,7 @@ func (s *sendCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.SendMessage(ctx, in.queueName, s.letter)
 }
 
-// sendOrStartCall sends a letter with a start. It is no refinement, since an older keeper could drop the message.
+// sendOrStartCall sends a letter with a start. It is not a refinement, because an older keeper could drop the message.
 type sendOrStartCall struct{ sendCall }
 
 func (s *sendOrStartCall) arguments(c *codec) {
@@ -66,7 +66,8 @@ func (s *sendOrStartCall) arguments(c *codec) {
 	list(c, &r.Headers, (*codec).header)
 }
 
-// RepairJob implements backend.Backend. A second copy could drop the steps that the first has repeated.
+// RepairJob implements backend.Backend. A repair without a reply is not retried, because the retry could drop the steps that have
+// run again since the first call.
 func (c *Client) RepairJob(ctx context.Context, queue string, r operator.Repair) (repeated []string, err error) {
 	request := repairCall{repair: r}
 	if r.IsDryRun {

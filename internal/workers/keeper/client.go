@@ -24,13 +24,13 @@ type Client struct {
 	onePartition sync.Map // from a queue to the bool of its last announceCall
 }
 
-// NewClient returns a client whose calls give up with kafka.ErrTimeout once the keeper has been away for timeout. A call
-// that the keeper is working on has no limit.
+// NewClient returns a client whose calls fail with kafka.ErrTimeout once the keeper has been unreachable for timeout. A call that
+// the keeper is working on has no time limit.
 func NewClient(transport Transport, logger *slog.Logger, timeout time.Duration) *Client {
 	return &Client{transport: transport, logger: logger, timeout: timeout}
 }
 
-// retryBackoff is short, since each pause adds to the gap of a restart.
+// retryBackoff is short, because each pause lengthens the outage that a restart of the keeper causes.
 var retryBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: 500 * time.Millisecond}
 
 // try sends a call once, and sets its results.
@@ -59,7 +59,7 @@ type stall struct {
 	mayHaveRun bool
 }
 
-// patience says whether a call is sent again.
+// patience is a retry policy: it reports whether to send a stalled call again.
 type patience func(stall) bool
 
 func forEver(stall) bool { return true }
@@ -68,8 +68,8 @@ func (c *Client) isBrief(s stall) bool { return time.Since(s.since) < c.timeout 
 
 func (c *Client) unlessSent(s stall) bool { return !s.mayHaveRun && c.isBrief(s) }
 
-// repeat sends a call until the keeper has served it. mayHaveRun says that a copy may have had an effect of which the results
-// say nothing. The error matches kafka.ErrOutcomeUnknown only if the keeper's does.
+// repeat sends a call until the keeper has served it, or goesOn returns false. mayHaveRun says that one of the sends may have had
+// an effect that the results do not show. The error matches kafka.ErrOutcomeUnknown only if the keeper's own error does.
 func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn patience) (mayHaveRun bool, err error) {
 	var s stall
 	for failures := 1; ; failures++ {
@@ -91,13 +91,14 @@ func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn 
 	}
 }
 
-// read is repeat for a call that changes nothing.
+// read sends a call that changes nothing, and retries it for up to the client's timeout.
 func (c *Client) read(ctx context.Context, queue string, request call) error {
 	_, err := c.repeat(ctx, queue, request, c.isBrief)
 	return err
 }
 
-// write is repeat for a call that changes something.
+// write sends a call that changes something, and retries it as goesOn allows. If the call fails but may have run, the error
+// matches kafka.ErrOutcomeUnknown.
 func (c *Client) write(ctx context.Context, queue string, request call, goesOn patience) error {
 	return withDoubt(c.repeat(ctx, queue, request, goesOn))
 }
@@ -109,5 +110,5 @@ func withDoubt(mayHaveRun bool, err error) error {
 	return err
 }
 
-// randomNumber is positive. A counter would repeat itself after a restore, or in another worker.
+// randomNumber returns a random positive number. A counter would repeat itself after a restore, or in another worker.
 func randomNumber() int64 { return 1 + rand.Int64N(math.MaxInt64) }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// codec writes or reads the fields that it is shown, so one function describes both directions of a message. Numbers are
-// signed varints. Texts, bytes and lists follow their lengths. After a failure it reads only zeros.
+// codec writes or reads the fields that are passed to it, so one function describes both directions of a message. Numbers are
+// signed varints. Texts, bytes and lists are prefixed with their lengths. After a failure it reads only zeros.
 type codec struct {
 	isReading bool
 	buf       []byte // what has been written, or is left to read
@@ -69,7 +69,7 @@ func (c *codec) float(v *float64) {
 	}
 }
 
-// bytes keeps nil apart from empty. What it reads shares the message's memory.
+// bytes reads or writes a byte slice, and distinguishes nil from empty. A slice that it reads shares the message's memory.
 func (c *codec) bytes(v *[]byte) {
 	n := len(*v)
 	if *v == nil {
@@ -114,7 +114,7 @@ func (c *codec) time(v *time.Time) {
 	}
 }
 
-// list takes memory only for the elements that really follow.
+// list reads or writes a slice. It allocates only for the elements that the message really contains, whatever length is stated.
 func list[T any](c *codec, v *[]T, element func(*codec, *T)) {
 	n := len(*v)
 	number(c, &n)

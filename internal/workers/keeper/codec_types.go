@@ -43,7 +43,7 @@ func (c *codec) record(r *stream.Record) {
 	list(c, &r.Headers, (*codec).header)
 }
 
-// looksForgotten stands in for stream.Job.ResultForgotten, for which a job of release 4 has no room.
+// looksForgotten derives stream.Job.ResultForgotten from the other fields, because release 4's encoding of a job has no room for it.
 func looksForgotten(j *stream.Job) bool {
 	return j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
 }
@@ -102,7 +102,7 @@ func (c *codec) stats(s *stream.QueueStats) {
 	c.time(&s.NextDue)
 }
 
-// errorKinds are the errors that still match after a call. Their positions are sent, so new ones go at the end.
+// errorKinds lists the errors that errors.Is still matches after a call. They are sent by their index, so new ones go at the end.
 var errorKinds = []error{
 	kafka.ErrOutcomeUnknown, kafka.ErrClosed, kafka.ErrReadOnly, kafka.ErrUnsupported, kafka.ErrTimeout,
 	kafka.ErrInvalidConfig, kafka.ErrInvalidGroup, kafka.ErrInvalidTopic, kafka.ErrInvalidRecord, kafka.ErrRecordTooLarge,

@@ -13,7 +13,7 @@ import (
 const (
 	maxCursors   = 128
 	maxPageItems = 256
-	// cursorTimeout is how long the body of a loop may take for the jobs of one page.
+	// cursorTimeout is how long a cursor stays open without a request, and so how long the caller's loop may take for one page.
 	cursorTimeout = 10 * time.Minute
 )
 
@@ -43,7 +43,7 @@ type cursor struct {
 var errNoCursor = fmt.Errorf("%w: the server has restarted during the list, or the loop has paused for %v; list again",
 	kafka.ErrTimeout, cursorTimeout)
 
-// open does nothing if the cursor is open.
+// open opens a cursor and starts its goroutine. It does nothing if the cursor is open already.
 func (cs *cursors) open(id int64, items source) error {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

@@ -1,11 +1,12 @@
-// Package keeper lets programs on many machines work on the queues of one process, the keeper. The keeper runs
-// internal/queue, so there is one set of rules. A worker is a stream.Queue value in another process.
+// Package keeper lets programs on many machines work on the queues of one process, the keeper. The keeper is the Runnel server
+// or, on Kafka, the elected instance. It runs internal/queue, so there is one set of rules. A worker is a stream.Queue value in
+// another process. A take is the call with which a worker asks for jobs.
 //
 // Server is the keeper's end, and Client the other. Both exchange calls as bytes, and know no network: stream/wire and
 // stream/cluster carry the calls (transport.go), or on Kafka package elected. Either way many calls share a connection (mux.go).
 // Each call is one type, which describes its bytes and serves itself (call_*.go).
 //
-// # A job's way
+// # The life of a job
 //
 //  1. A worker opens a session, which is its membership of the queue. It opens it again whenever the keeper has lost it.
 //  2. It takes as many jobs as it has free handlers, under a random number. The keeper stores that with the attempts, and

@@ -18,13 +18,13 @@ import (
 type Feed interface {
 	// Follow begins to copy the topics of a configuration, and calls join, which makes them the queue's.
 	Follow(ctx context.Context, config stream.QueueConfig, join func() error) error
-	// CatchUp waits until the queue can see all records that were stored before the call, and Reach until it can see one.
-	// Errors: kafka.ErrTimeout if the copy stands still.
+	// CatchUp waits until the queue can see all records that were stored before the call. Reach waits until it can see the given
+	// record. Errors: kafka.ErrTimeout if the copy makes no progress.
 	CatchUp(ctx context.Context) error
 	Reach(ctx context.Context, record ledger.Place) error
 	// NoteArrivals tells the queue how far the logs reach, without waiting for their records. It gives up after a moment.
 	NoteArrivals(ctx context.Context)
-	// SetOffsets and RemoveTopics are those of queue.Queue.
+	// SetOffsets and RemoveTopics call the methods of queue.Queue with these names.
 	SetOffsets(ctx context.Context, q *queue.Queue, starts []ledger.Place) error
 	RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error
 }
@@ -38,10 +38,10 @@ func NewFedServer(engine *stream.Engine, feed Feed, slowed func(time.Duration) t
 	return s
 }
 
-// briefCatchUp is how long a call waits for the feed if it can do without. Figures are needed most during an outage.
+// briefCatchUp is how long a call waits for the feed if it can also answer without it. Figures are needed most during an outage.
 const briefCatchUp = time.Second
 
-// serve has the feed, if there is one, bring the records that a call has to cover.
+// serve serves a call. If there is a feed, serve first has it copy the records that the call must see.
 func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	if in.feed == nil {
 		return request.serve(ctx, in)
@@ -96,7 +96,8 @@ func (in *incoming) catchUpFor(ctx context.Context, change backend.Change) error
 	return in.feed.CatchUp(ctx)
 }
 
-// precedeEnds lets the queue know which records have arrived, if one of the acknowledgements may free an id.
+// precedeEnds tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has an
+// id, and so free the id. Call it before applying the acknowledgements.
 func (in *incoming) precedeEnds(ctx context.Context, reports ...lease.Report) {
 	q, err := in.queue()
 	if err != nil {
@@ -113,8 +114,9 @@ func (in *incoming) precedeEnds(ctx context.Context, reports ...lease.Report) {
 	}
 }
 
-// awaitReplacements precedes the Finish of a job that enqueues its own id. That record would replace one that has replaced the
-// job, if the queue could not see it yet. As in an engine, a partition that cannot be read does not end the chain.
+// awaitReplacements waits for the feed to catch up, if the records of a Finish include one with the job's own id. Call it before
+// the Finish. If the queue had not yet seen a record that has replaced the job, the job's own record would replace that record in
+// turn. An error is ignored: as in an engine, a partition that cannot be read does not end the chain of jobs.
 func (in *incoming) awaitReplacements(ctx context.Context, id string, next []stream.Record) {
 	if in.feed == nil || id == "" {
 		return
@@ -143,7 +145,7 @@ func (c *Client) RemoveQueueTopics(ctx context.Context, name string, topics []st
 	return c.write(ctx, name, &offsetsCall{removed: topics}, c.isBrief)
 }
 
-// offsetsCall sets offsets, or else removes topics. A Runnel has Kafka's requests for both.
+// offsetsCall sets offsets, or else removes topics. A Runnel server does not need it, since it serves Kafka's requests for both.
 type offsetsCall struct {
 	starts  []ledger.Place
 	removed []string

@@ -22,7 +22,7 @@ type heldJob struct {
 	attempt     int
 	leaderEpoch int32
 	isTrial     bool
-	lacksMemory bool             // the reply of its take had no room for that
+	lacksMemory bool             // the reply to its take had no room for its memory
 	delivery    *stream.Delivery // until takeDelivery
 	handler     client.HandlerContext
 	// The keeper's wall clock showed wall at some moment from repliedAfter to takenAt, by this process's clock.
@@ -39,12 +39,13 @@ type heldJob struct {
 	ack       *lease.Ack              // nil unless the worker's goroutine has to send it
 	isSaving  bool                    // a Save with records runs
 	ending    int                     // running calls that end it
-	memory    *client.Memory          // that has come with it; nil once it has been used or is outdated
+	memory    *client.Memory          // that came with the take; nil once it has been used or is outdated
 	steps     map[string]*time.Timer  // see BeginStep
 	ended     bool                    // the keeper no longer has it
 }
 
-// addLeases follows a take that was sent at the given time. It needs mu.
+// addLeases creates and registers a heldJob for each job in the reply to a take, and sets the alarms for their renewal and
+// expiry. sent is when the take was sent. The caller holds mu.
 func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	now := time.Now()
 	repliedAfter := now.Add(-w.travelTime(take, now.Sub(sent)))
@@ -69,7 +70,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	return leases
 }
 
-// travelTime returns the part of a take's whole time that the call and its reply have been under way.
+// travelTime returns how much of a take's whole duration the call and its reply have spent in transit.
 func (w *Worker) travelTime(take *takeCall, whole time.Duration) time.Duration {
 	waited := whole
 	switch {
@@ -128,7 +129,7 @@ func (l *heldJob) isInTime() bool {
 	return time.Now().Before(l.until)
 }
 
-// whileInTime is the patience of a call that needs the lease.
+// whileInTime is the retry policy of a call that needs the lease: it retries until the lease may have run out.
 func (l *heldJob) whileInTime(stall) bool { return l.isInTime() }
 
 // stopHandler ends the context of the handler, also of one that starts later. It needs mu.
@@ -151,7 +152,8 @@ func (l *heldJob) end() {
 	l.worker.mu.changed.Broadcast()
 }
 
-// beginEnding keeps a renewal from taking the lease for lost while a call ends it. It reports whether no other call does.
+// beginEnding registers a call that is about to end the lease, so that a concurrent renewal does not treat the lease as lost. It
+// reports whether no other such call is running.
 func (l *heldJob) beginEnding() (isFirst bool) {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
@@ -197,7 +199,7 @@ func (l *heldJob) Finish(ctx context.Context, result []byte, next []stream.Recor
 	return err
 }
 
-// sendLast is send for a call that ends the lease. hadEnded is the result which says that the call has found its work done.
+// sendLast sends a call that ends the lease. hadEnded points to the call's result which says that the keeper found the work already done.
 func (l *heldJob) sendLast(ctx context.Context, request call, hadEnded *bool) error {
 	isFirst := l.beginEnding()
 	mayHaveRun, err := l.send(ctx, request, l.whileInTime)
@@ -234,7 +236,8 @@ func (l *heldJob) Save(ctx context.Context, note client.Note, next []stream.Reco
 	return withDoubt(l.send(ctx, request, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
 }
 
-// tryBeginSave lets calls with records take turns, or the keeper would take one for a copy of another. It needs mu.
+// tryBeginSave claims the right to run a Save with records, and reports whether it was free. Such calls must run one at a time,
+// or the keeper would mistake one for a retry of another. The caller holds mu.
 func (l *heldJob) tryBeginSave() bool {
 	wasSaving := l.isSaving
 	l.isSaving = true
@@ -254,7 +257,7 @@ func (l *heldJob) Saved(name string) (value []byte, ok bool, err error) {
 	return saved.value, saved.ok, err
 }
 
-// Now follows the keeper's clock, which decides when a suspended job wakes.
+// Now estimates the keeper's clock, which decides when a suspended job wakes. It returns a lower and an upper bound.
 func (l *heldJob) Now() (earliest, latest time.Time) {
 	now := time.Now()
 	return l.wall.Add(now.Sub(l.takenAt)).Truncate(time.Millisecond), l.wall.Add(now.Sub(l.repliedAfter)).Truncate(time.Millisecond)

@@ -17,7 +17,7 @@ import (
 
 // This file has the methods of a heldJob for package job.
 
-// olderKeeperError marks the refusal of a call for which a workflow can wait.
+// olderKeeperError turns the refusal of an unknown call into client.ErrOlderKeeper, on which a workflow waits for an upgrade.
 func olderKeeperError(err error) error {
 	if errors.Is(err, kafka.ErrUnsupported) {
 		return fmt.Errorf("%w: %v", client.ErrOlderKeeper, err)
@@ -25,7 +25,7 @@ func olderKeeperError(err error) error {
 	return err
 }
 
-// ask is send for a call that changes nothing.
+// ask sends a call that changes nothing, and retries it while the lease holds.
 func (l *heldJob) ask(request call) error {
 	_, err := l.send(l.worker.ctx, request, l.whileInTime)
 	return err
@@ -38,13 +38,14 @@ func (l *heldJob) Continue(ctx context.Context, round jobtable.Round) error {
 
 var errRoundUnknown = fmt.Errorf("%w: the job has continued, and that keeper has only its first round", client.ErrOlderKeeper)
 
-// hasUnknownRound reports whether the memory is that of a job which an older keeper has delivered with the wrong value. Only such a keeper
-// counts the rounds as notes.
+// hasUnknownRound reports whether an older keeper has delivered a job that has continued, and so has sent the value of the wrong
+// round. Only such a keeper includes the rounds in the count of notes.
 func hasUnknownRound(memory *client.Memory) bool {
 	return memory != nil && memory.Count >= jobtable.RoundUnit
 }
 
-// awaitsNewerKeeper reports whether no handler may get the job. It takes mu.
+// awaitsNewerKeeper reports whether the job must be kept from its handler until the keeper is upgraded; see hasUnknownRound. It
+// fetches the job's memory if the take has not brought it. It takes mu.
 func (l *heldJob) awaitsNewerKeeper() bool {
 	if l.lacksMemory {
 		if memory, err := l.recall(""); err == nil { // or else the handler asks, and gets the error
@@ -83,13 +84,14 @@ func (l *heldJob) recall(from string) (client.Memory, error) {
 	return recall.memory, err
 }
 
-// recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
+// recallFromOlderKeeper builds the memory from the job's notes, for a keeper without recallCall. It has to assume that each
+// attempt after the first comes after a crash.
 func (l *heldJob) recallFromOlderKeeper(from string) (client.Memory, error) {
 	all := notesCall{jobArguments: jobArguments{at: &l.id.Place}}
 	if err := l.ask(&all); err != nil {
 		return client.Memory{}, err
 	}
-	// That call knows no lease, and a job that has been finished meanwhile has no notes.
+	// notesCall does not check the lease, and a job that has been finished meanwhile has no notes. So check the lease now.
 	if _, _, err := l.Saved(callnote.Progress); err != nil {
 		return client.Memory{}, err
 	}
@@ -139,7 +141,7 @@ func (l *heldJob) Children(names []string) ([]stream.ChildJob, error) {
 	return []stream.ChildJob{one.child}, nil
 }
 
-// longStep is the time after which a step is worth a call. A shorter one is over before a page has shown it.
+// longStep is how long a step must run before the keeper is told of it. A shorter step is over before a web page could show it.
 const longStep = time.Second
 
 func (l *heldJob) BeginStep(step client.RunningStep) {
@@ -158,7 +160,8 @@ func (l *heldJob) BeginStep(step client.RunningStep) {
 	})
 }
 
-// noteSave precedes the saving of a note. It takes mu.
+// noteSave discards the cached memory, which the saving of a note makes outdated, and stops the timer of BeginStep for the note's
+// step. Call it before saving the note. It takes mu.
 func (l *heldJob) noteSave(name string) {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()

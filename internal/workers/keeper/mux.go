@@ -68,7 +68,7 @@ func (c *Caller) Call(ctx context.Context, request []byte) ([]byte, error) {
 	}
 }
 
-// Answer gives a call its results, if it still waits.
+// Answer delivers the results of a call, if the call is still waiting for them.
 func (c *Caller) Answer(id int32, reply []byte, err error) {
 	if answers := c.forget(id); answers != nil {
 		answers <- answer{reply, err}
@@ -110,7 +110,8 @@ type Callee struct {
 	cancels sync.Map // from an id to its *context.CancelFunc
 }
 
-// Begin returns the context of a call, which ends with that of the connection or at Cancel. end follows the call.
+// Begin registers a call and returns its context, which ends with the connection's context or at Cancel. Call end when the call
+// has finished.
 func (c *Callee) Begin(connection context.Context, id int64) (ctx context.Context, end func()) {
 	ctx, cancel := context.WithCancel(connection)
 	c.cancels.Store(id, &cancel)
@@ -120,7 +121,7 @@ func (c *Callee) Begin(connection context.Context, id int64) (ctx context.Contex
 	}
 }
 
-// Cancel ends the context of a call, if that runs.
+// Cancel ends the context of a call, if the call is running.
 func (c *Callee) Cancel(id int64) {
 	if cancel, ok := c.cancels.Load(id); ok {
 		(*cancel.(*context.CancelFunc))()

@@ -56,19 +56,19 @@ type Peer struct {
 	Drops          *slog.Logger // see backend.Opening; nil for another process
 }
 
-// incoming is the surroundings of a call that is being served.
+// incoming holds the server and the details of one call that is being served.
 type incoming struct {
 	*Server
 	Peer
 	queueName string
 	arrived   time.Time
-	lagging   error // why the feed has not caught up, for a call that goes on all the same
+	lagging   error // why the feed has not caught up, for a call that is served anyway
 }
 
 func (in *incoming) queue() (*queue.Queue, error) { return in.broker.QueueAdmin.Queue(in.queueName) }
 
-// Serve does a call, which may wait until ctx ends, and returns the reply. It keeps the request. An error says that the
-// request is none of a worker.
+// Serve runs a call, which may wait until ctx ends, and returns the reply. It retains request. An error means that the request is
+// not a well-formed call of a worker.
 func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []byte, err error) {
 	name, decoded, err := decodeRequest(request)
 	if errors.Is(err, kafka.ErrUnsupported) {
@@ -82,7 +82,7 @@ func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []
 	return encodeReply(decoded, err), nil
 }
 
-// Close ends the sessions, but not their leases. No call of Serve may run or follow.
+// Close ends the sessions, but not their leases. Serve must not be running, and must not be called afterwards.
 func (s *Server) Close() {
 	s.cursors.closeAll()
 	s.mu.Lock()
@@ -100,7 +100,7 @@ type sessionKey struct{ queue, worker string }
 type session struct {
 	member *queue.Member
 	expiry *time.Timer
-	// interrupted signals that a job of the worker has been cancelled, and interrupt is what its leases call for that.
+	// interrupted signals that a job of the worker has been cancelled. The worker's leases call interrupt to send the signal.
 	interrupted chan struct{}
 	interrupt   context.CancelCauseFunc
 
@@ -115,7 +115,8 @@ func (s *session) end() {
 	s.member.Leave()
 }
 
-// addSession takes over the member.
+// addSession registers a session for the member, and takes ownership of the member. If the session exists already, or there are
+// too many sessions, the member leaves.
 func (s *Server) addSession(key sessionKey, member *queue.Member, declared declaration) error {
 	added := &session{member: member, interrupted: make(chan struct{}, 1)}
 	added.declare(declared) // before a take can find the session

@@ -15,7 +15,7 @@ const (
 	NewestVersion int16 = 1
 )
 
-// SharedVersion returns the version for a peer that has these. Errors: kafka.ErrUnsupported.
+// SharedVersion returns the newest version that both this release and a peer with the given range speak. Errors: kafka.ErrUnsupported.
 func SharedVersion(oldest, newest int16) (int16, error) {
 	version := min(newest, NewestVersion)
 	if version < max(oldest, OldestVersion) {

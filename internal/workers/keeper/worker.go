@@ -41,7 +41,7 @@ type Worker struct {
 	sendNow    chan struct{}
 	declareNow chan struct{}
 	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
-	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
+	isFailing  atomic.Bool    // a failure has been logged, and no recovery yet
 	rejoins    atomic.Int64   // how often it has opened its session again
 
 	defersSettings atomic.Bool // see backend.Opening
@@ -57,7 +57,7 @@ type Worker struct {
 		changed     chans.Change          // see awaitState
 		interrupts  int                   // counts the keeper's notices of cancelled jobs
 		declared    declaration
-		keeperHas   int64 // the last version of that which a keeper has confirmed
+		keeperHas   int64 // the last version of declared that a keeper has confirmed
 		renewal     alarm
 		expiry      alarm
 	}
@@ -101,7 +101,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	return w, nil
 }
 
-// DrainTimeout returns that of the configuration, or its default.
+// DrainTimeout returns the configured DrainTimeout, or its default.
 func (w *Worker) DrainTimeout() time.Duration { return w.config.DrainTimeout }
 
 func (w *Worker) openCall(rejoins bool) *openCall {
@@ -110,7 +110,7 @@ func (w *Worker) openCall(rejoins bool) *openCall {
 	}
 }
 
-// inSession runs a call that needs the session, and opens that again if the keeper has lost it.
+// inSession runs a call that needs the session. If the keeper has lost the session, it reopens the session and repeats the call.
 func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
 		return err
@@ -171,7 +171,7 @@ func (w *Worker) noteRecovery() {
 	}
 }
 
-// whenSignalled has step succeed once after each signal, until the worker stops.
+// whenSignalled calls step after each signal, and retries it until it succeeds. It returns when the worker stops.
 func (w *Worker) whenSignalled(signals chan struct{}, step func() error) {
 	for {
 		select {
@@ -228,7 +228,7 @@ func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*heldJ
 	return nil, kafka.ContextError(ctx)
 }
 
-// count changes a field of mu, which it takes.
+// count adds change to a field of w.mu, and wakes awaitState. It takes mu.
 func (w *Worker) count(field *int, change int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -305,7 +305,8 @@ func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
 	return nil
 }
 
-// leaveTime is how long Close tries to return jobs and to end the session after its context has ended. Both would expire.
+// leaveTime is how long Close still tries to return jobs and to end the session after its context has ended. If that fails, the
+// leases and the session expire by themselves.
 const leaveTime = time.Second
 
 // Close implements stream.Queue.

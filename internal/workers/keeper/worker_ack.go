@@ -33,7 +33,7 @@ func (w *Worker) Reject(ctx context.Context, reason error, deliveries ...*stream
 	return w.acknowledge(ctx, lease.Ack{Type: lease.Reject, Reason: clip(kafka.Reject(reason).Error())}, deliveries)
 }
 
-// clip drops the part of a reason that the keeper would drop, but lets it see that there was more.
+// clip shortens a reason to one byte more than the keeper stores, so that the keeper can still see that it was too long.
 func clip(reason string) string { return reason[:min(len(reason), rules.MaxReason+1)] }
 
 // acknowledge gives all deliveries the same acknowledgement, and waits until it is durable.
@@ -166,7 +166,8 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	return nil
 }
 
-// followAck tells the interceptors or the log what has become of an accept.
+// followAck reports the keeper's answer to an accept. It queues the interceptors' OnCommit if the accept was applied, and logs a
+// warning if not. It ignores other acknowledgements, and cancelled jobs.
 func (l *heldJob) followAck(status lease.Status) {
 	w := l.worker
 	isApplied := status == lease.Held || status == lease.Finished && l.isResent && l.isInTime()
@@ -184,7 +185,7 @@ func (l *heldJob) followAck(status lease.Status) {
 	}
 }
 
-// drain returns the jobs of the chosen leases that have no acknowledgement, and waits until all acknowledgements so far are
+// drain gives back the jobs of the chosen leases that have no acknowledgement, and waits until all acknowledgements so far are
 // durable. It gives up after the client's timeout, so that an outage cannot keep a program from stopping.
 func (w *Worker) drain(ctx context.Context, chosen func(*heldJob) bool) error {
 	var leases []*heldJob

@@ -13,10 +13,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// renewalsPerLease lets two renewals fail.
+// renewalsPerLease is how often a lease is renewed within its time. With three, two renewals may fail.
 const renewalsPerLease = 3
 
-// provisionalTime is how long a job runs before it is worth a wait for the remote store; see takeCall.grantFor.
+// provisionalTime is how long a job with a provisional lease runs before the lease is renewed, which waits for the object store;
+// see takeCall.grantFor.
 const provisionalTime = time.Second
 
 // alarm is one timer for the earliest of many deadlines. Worker.mu guards it.
@@ -42,7 +43,7 @@ func (a *alarm) clear() {
 	}
 }
 
-// setAlarms has the lease renewed, and ended if that fails. It needs mu.
+// setAlarms schedules the renewal of the lease, and its expiry in case the renewal fails. The caller holds mu.
 func (l *heldJob) setAlarms(now time.Time) {
 	w := l.worker
 	if l.cause == nil {
@@ -109,7 +110,7 @@ func (w *Worker) leasesToRenew() (leases []*heldJob) {
 	return leases
 }
 
-// renewalReports also logs the handlers that have not heeded MaxRunTime.
+// renewalReports builds the reports of a renewCall. It also logs the handlers that have overrun MaxRunTime.
 func (w *Worker) renewalReports(leases []*heldJob) []lease.Report {
 	reports := make([]lease.Report, len(leases))
 	var overruns []*heldJob
@@ -135,7 +136,8 @@ func (w *Worker) renewalReports(leases []*heldJob) []lease.Report {
 	return reports
 }
 
-// noteRenewal needs mu.
+// noteRenewal applies the keeper's answer to a renewal. It extends a lease that holds, and stops the handler if the lease has
+// ended or the job is cancelled. The caller holds mu.
 func (l *heldJob) noteRenewal(status lease.Status, until time.Time) {
 	switch {
 	case l.ended:

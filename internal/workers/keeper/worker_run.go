@@ -26,7 +26,7 @@ type run struct {
 	ready chan *heldJob // has room for a job for each handler
 }
 
-// unbegun returns a job that no handler has got.
+// unbegun is the acknowledgement that gives back a job which no handler has begun.
 var unbegun = lease.Ack{Type: lease.Return, IsOrderly: true}
 
 // Run implements stream.Queue.
@@ -82,8 +82,8 @@ func (r *run) takeJobs() error {
 
 const maxTrialWait = 30 * time.Second
 
-// awaitAlone lets the other jobs end before a trial. No job starts meanwhile, so it does not wait for long ones. The keeper
-// blames no job that has had company.
+// awaitAlone waits for the worker's other jobs to end before a trial (see lease.Lease.IsTrial). No job starts meanwhile, so it
+// gives up after maxTrialWait. The keeper does not blame a crash on a job that has run together with others.
 func (r *run) awaitAlone(trial *heldJob) {
 	ctx, cancel := context.WithTimeout(r.taking, maxTrialWait)
 	defer cancel()
@@ -165,7 +165,8 @@ func (r *run) Acquire(context.Context) (*heldJob, error) {
 	return nil, kafka.ErrClosed
 }
 
-// mayStart asks the clock itself, since the timers of a process that was frozen are late. It takes mu.
+// mayStart reports whether the lease still holds and its handler has not been told to stop. It reads the clock itself, because
+// the timers of a process that was frozen fire late. It takes mu.
 func (l *heldJob) mayStart() bool {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()

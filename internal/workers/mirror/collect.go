@@ -101,7 +101,8 @@ func (m *Mirror) Survey(ctx context.Context, q *queue.Queue) (meta.NeededRecords
 	return needed, q.Flush(ctx)
 }
 
-// commitUnlessRestarted keeps the copies of jobs that SetOffsets has brought back meanwhile.
+// commitUnlessRestarted commits a batch of removals, unless the partition has been removed or restarted since. That keeps the
+// copies of jobs that SetOffsets has brought back meanwhile.
 func (p *Partition) commitUnlessRestarted(b *meta.Batch, restarts int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

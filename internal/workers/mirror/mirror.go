@@ -6,7 +6,7 @@
 //
 //   - A copy has the topic id, the partition and the offset of its record.
 //   - The store has a copy before the queue can see it. So each state of the store has the records of all its jobs.
-//   - A copy goes only after the store has the end of its job.
+//   - A copy is removed only after the store has recorded the end of its job.
 //   - The end of a log goes back only before the queue is loaded, or under the queue's lock.
 //
 // Locks: the queue's, then Mirror.mu or Partition.mu, then the store's.
@@ -69,7 +69,8 @@ func HasLoss(store *meta.Store) (bool, error) {
 	return false, err
 }
 
-// MarkOpened precedes the loading of the queue. That dates the records so far by their timestamps, as an engine does after a restart.
+// MarkOpened records the present end of each partition as the offset at which the queue is opened. Call it before loading the
+// queue. The queue dates the earlier records by their timestamps, as an engine does after a restart.
 func (m *Mirror) MarkOpened() {
 	for _, p := range m.All() {
 		p.mu.Lock()
@@ -86,7 +87,7 @@ func (m *Mirror) All() (partitions []*Partition) {
 	return partitions
 }
 
-// Uncopied returns how many of the queue's ready jobs are those of Partition.NoteBacklog.
+// Uncopied returns how many records the queue counts as ready although they are not copied yet; see Partition.NoteBacklog.
 func (m *Mirror) Uncopied() (records int64) {
 	for _, p := range m.All() {
 		p.mu.Lock()
@@ -112,14 +113,14 @@ func (m *Mirror) Topics() []string {
 	return slices.Sorted(maps.Keys(m.mu.topics))
 }
 
-// Partitions returns those of a topic. The list must not be changed.
+// Partitions returns the partitions of a topic. The caller must not change the list.
 func (m *Mirror) Partitions(topic string) []*Partition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.topics[topic]
 }
 
-// Partition returns nil if there is none.
+// Partition returns a partition of the mirror, or nil if there is none.
 func (m *Mirror) Partition(tp kafka.TopicPartition) *Partition {
 	return numbered(m.Partitions(tp.Topic), tp.Partition)
 }
@@ -162,7 +163,7 @@ func (m *Mirror) Extend(topic string, id meta.TopicID, starts []int64) error {
 	return nil
 }
 
-// Remove drops one of Topics with its copies and its jobs.
+// Remove drops a topic with its copies and its jobs. The mirror must have the topic.
 func (m *Mirror) Remove(topic string) error {
 	m.mu.Lock()
 	partitions := m.mu.topics[topic]

@@ -69,7 +69,8 @@ func emptyAt(offset int64) meta.MirrorPosition {
 	return meta.MirrorPosition{Start: offset, End: offset, Epoch: -1}
 }
 
-// load precedes all other calls.
+// load reads the partition's position from the store, and drops the records that MarkLost has marked. It must be called before
+// any other method.
 func (p *Partition) load() (err error) {
 	if p.mu.at, err = p.store.MirrorPosition(p.id); err == nil && p.mu.at.LostFrom != nil {
 		err = p.truncate(*p.mu.at.LostFrom)
@@ -103,7 +104,7 @@ func (p *Partition) truncate(end int64) error {
 	return p.moveTo(b, meta.MirrorPosition{Start: min(p.mu.at.Start, end), End: end, Epoch: -1})
 }
 
-// End returns the offset at which copying goes on, and the leader epoch before that, or -1.
+// End returns the next offset to copy, and the leader epoch of the batch before it, or -1.
 func (p *Partition) End() (offset int64, epoch int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,8 +118,8 @@ func (p *Partition) HasArrived(end int64) bool {
 	return end <= max(p.mu.arrived, p.mu.at.End)
 }
 
-// NoteArrived says that the cluster has all records below an offset, which may lie beyond End. Those of the open transactions have
-// not arrived yet. It keeps the list.
+// NoteArrived records that the cluster has all records below the offset end, which may lie beyond End. The records of the open
+// transactions do not count as arrived yet. NoteArrived retains the list.
 func (p *Partition) NoteArrived(end int64, open []jobtable.OpenTxn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -131,7 +132,8 @@ func (p *Partition) NoteArrived(end int64, open []jobtable.OpenTxn) {
 	}
 }
 
-// Behind returns nil if the copy has reached an offset, or has been removed. Otherwise the channel is closed at its next step.
+// Behind returns a channel that is closed when the copy next advances. It returns nil if the copy has reached the offset end, or
+// has been removed.
 func (p *Partition) Behind(end int64) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,7 +146,7 @@ func (p *Partition) Behind(end int64) <-chan struct{} {
 	return p.mu.moved
 }
 
-// Append copies all committed records between End and a new end, and returns their size. It keeps none of them.
+// Append copies all committed records between End and a new end, and returns their size. It does not retain the records.
 func (p *Partition) Append(records []Record, end int64, epoch int32) (bytes int, err error) {
 	b := p.store.NewBatch()
 	p.addCopies(b, records)
@@ -212,7 +214,7 @@ func (p *Partition) moveTo(b *meta.Batch, at meta.MirrorPosition) error {
 	return nil
 }
 
-// check needs mu.
+// check returns kafka.ErrUnknownTopic if the partition has been removed. The caller holds mu.
 func (p *Partition) check() error {
 	if p.mu.isRemoved {
 		return fmt.Errorf("%w: %s has been deleted", kafka.ErrUnknownTopic, p.TopicPartition)
@@ -220,7 +222,7 @@ func (p *Partition) check() error {
 	return nil
 }
 
-// notify needs mu.
+// notify wakes the queue's reader, and the callers that wait on Behind. The caller holds mu.
 func (p *Partition) notify() {
 	if p.mu.watcher != nil {
 		p.mu.watcher.wake()

@@ -23,7 +23,8 @@ func (r *reader) Release()                             {}
 func (r *reader) Sync(int64) error                     { return nil }
 func (r *reader) Precede(int64) (meta.Condition, bool) { return nil, false }
 
-// OpenTxns returns those of NoteArrived that the copy has not reached. It reaches a transaction only once that has ended.
+// OpenTxns returns the transactions of NoteArrived that the copy has not reached. The copy reaches a transaction only after the
+// transaction has ended.
 func (r *reader) OpenTxns() (open []jobtable.OpenTxn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,10 +75,11 @@ func (r *reader) Watch(on bool) {
 	}
 }
 
-// maxCounted is the number of steps of copiesPerStep after which Count takes each offset for a record.
+// maxCounted limits how many steps of copiesPerStep Count reads. Beyond that, it counts one record for each offset.
 const maxCounted = 4
 
-// Count takes each offset of NoteBacklog for a record, which is no older than the last copy.
+// Count returns the number of records in a range, and the timestamp of the first. It counts one record for each offset of
+// NoteBacklog, and assumes that these records are no older than the last copy.
 func (r *reader) Count(from, to int64) (records, first int64, err error) {
 	r.mu.Lock()
 	end, lastTime := r.mu.at.End, r.mu.lastTime

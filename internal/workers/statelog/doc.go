@@ -1,15 +1,18 @@
 // Package statelog keeps the metadata store of a queue in one partition of a Kafka topic. A Reader fills an empty store from it,
 // and a Writer appends the store's changes. docs/dev/format.md has the bytes.
 //
-// A writer first appends a claim, whose offset is its term. All its records name that term, and readers ignore those that follow
-// a later claim. A writer whose records get higher offsets than it expects reads the gap, and stops if it finds a claim, or
-// if its own last record is gone.
+// A writer first appends a claim, whose offset is its term. All its records name that term, and readers ignore any of them that
+// lie after a later claim. If a writer's records get higher offsets than it expects, it reads the gap, and stops if it finds a
+// claim there, or if its own last record is gone.
 //
-// Changes take effect in the store at once, and the log follows. So a caller that acts on the store's contents calls Writer.Confirm
-// first. The log is kept short by rewrites, which repeat the whole state in pieces between the changes, and then trim the rest.
+// Changes take effect in the store at once, and reach the log later. So a caller that acts on the store's contents calls
+// Writer.Confirm first. Rewrites keep the log short: a rewrite appends the whole state again, in pieces between the ongoing
+// changes, and then the earlier records are trimmed. A decision is a change of the store that is appended within a transaction;
+// see Writer.Decide.
 //
-// Most of a state can be its history, which no job needs. So the writer also appends extracts, which are rewrites without the history,
-// and each entry names the last one. A reader begins there, and ReadHistory adds the rest while the next writer is at work.
+// Most of a state can be its history of finished jobs, which no open job needs. So the writer also appends extracts, which are
+// rewrites without the history, and each entry names the latest extract. A reader begins at that extract, and ReadHistory adds
+// the history while the next writer is already at work.
 //
 // # Invariants
 //

@@ -20,7 +20,8 @@ type extract struct {
 // ExtractDue signals that Extract may have work to do.
 func (w *Writer) ExtractDue() <-chan struct{} { return w.extractDue }
 
-// needsExtract needs mu. A short log is read quickly enough as a whole.
+// needsExtract reports whether a new extract is due. A short log needs none, because it is read quickly enough as a whole. The
+// caller holds mu.
 func (w *Writer) needsExtract() bool {
 	b, last := w.mu.base, w.mu.extract
 	if last == (extract{}) {
@@ -30,7 +31,7 @@ func (w *Writer) needsExtract() bool {
 }
 
 // Extract appends the state without its history, if the last extract is far behind or will not survive Trim. Changes and a
-// rewrite go on meanwhile. survey returns nil if the queue has no history. An error stops the writer.
+// rewrite can continue meanwhile. survey returns nil if the queue has no history. An error stops the writer.
 func (w *Writer) Extract(survey func() (meta.NeededRecords, error)) error {
 	if err := w.extracting.LockWithin(w.ctx); err != nil {
 		return context.Cause(w.ctx)
@@ -43,7 +44,7 @@ func (w *Writer) Extract(survey func() (meta.NeededRecords, error)) error {
 		return nil
 	}
 
-	// The survey comes first, so each job that is open at the begin has been open then, or had not been read.
+	// The survey comes first. So each job that is open when the extract begins was either open during the survey, or not yet read.
 	needed, err := survey()
 	var written extract
 	var size int64
@@ -55,12 +56,12 @@ func (w *Writer) Extract(survey func() (meta.NeededRecords, error)) error {
 		return err
 	}
 
-	// Its pieces do not count as changes. Each rewrite is followed by an extract, which would then call for the next rewrite.
+	// The extract's pieces do not count as changes. Otherwise the extract after each rewrite would trigger the next rewrite.
 	w.mu.Lock()
 	w.mu.extract = written
 	w.mu.untilExtract = max(2*size, w.minBytes/4)
 	w.mu.Unlock()
-	return w.Confirm(w.ctx) // readers find it by the records that follow
+	return w.Confirm(w.ctx) // readers find the extract through later records, which name it
 }
 
 func (w *Writer) appendExtract(needed meta.NeededRecords) (_ extract, size int64, err error) {
@@ -68,8 +69,9 @@ func (w *Writer) appendExtract(needed meta.NeededRecords) (_ extract, size int64
 	if err != nil {
 		return extract{}, 0, err
 	}
-	// A backfill shows each earlier state for a moment. Before a range was deleted, those could contradict the present one, as
-	// the copies do that SetOffsets has dropped.
+	// A backfill replays the log, and so shows each earlier state for a moment. A state from before the deletion of a range could
+	// contradict the present state, as the copies that SetOffsets has dropped would. So such a deletion bars extracts until the
+	// next rewrite.
 	w.mu.Lock()
 	from := w.mu.base.offset
 	isBarred := w.mu.lastDrop > from
@@ -90,7 +92,7 @@ func (w *Writer) appendExtract(needed meta.NeededRecords) (_ extract, size int64
 	return extract{offset: begin, base: from, storeBytes: storeBytes}, size, w.await(w.ctx, w.add(kindExtractEnd, nil))
 }
 
-// measureStore returns extract.storeBytes. The last figure holds until the store has the history.
+// measureStore returns the value for extract.storeBytes. Until the store has the history, the previous figure is the minimum.
 func (w *Writer) measureStore() (int64, error) {
 	w.mu.Lock()
 	least := w.mu.expectedBytes
@@ -102,7 +104,7 @@ func (w *Writer) measureStore() (int64, error) {
 // maxSearch is how many records at the end of a log are searched for an entry. Only claims and decisions lie after the last.
 const maxSearch = 4096
 
-// findExtract returns the one that the last entry before an offset names. It is a hint, which the reader checks.
+// findExtract returns the extract that the last entry before the offset end names. It is only a hint, which the reader checks.
 func findExtract(ctx context.Context, log Log, start, end int64) (found extract, _ error) {
 	for window := int64(4); window <= maxSearch && end > start; window *= 4 {
 		from := max(end-window, start)
@@ -128,14 +130,14 @@ func findExtract(ctx context.Context, log Log, start, end int64) (found extract,
 	return found, nil
 }
 
-// LacksHistory reports whether the reader has begun at an extract. ReadHistory must follow then.
+// LacksHistory reports whether the reader has begun at an extract. If so, the store is complete only after ReadHistory.
 func (p Position) LacksHistory() bool { return p.extract != extract{} }
 
 // StoreBytes returns about what the store will take on its disk after ReadHistory, or 0 if that is not known or not needed.
 func (p Position) StoreBytes() int64 { return p.extract.storeBytes }
 
-// ReadHistory gives a store what its reader has left out, while the store is in use. log must not be the writer's. It returns the
-// position of a reader that has read all, and has the errors of Reader.Finish.
+// ReadHistory adds the history that a reader has skipped to a store, while the store is in use. log must not be the writer's. It
+// returns the position that a reader of the whole log would have. Its errors are the same as for Reader.Finish.
 func ReadHistory(ctx context.Context, log Log, store *meta.Store, term Term, at Position) (Position, error) {
 	defer store.EndBackfill()
 	r := NewReader(log, store)
@@ -148,10 +150,10 @@ func ReadHistory(ctx context.Context, log Log, store *meta.Store, term Term, at 
 	return r.at, r.checkWhole()
 }
 
-// baseOf stands in for the base of an extract until ReadHistory has measured it.
+// baseOf returns a provisional base for an extract, which is used until ReadHistory has measured the real one.
 func baseOf(e extract) base { return base{offset: e.base, time: time.Now()} }
 
-// NoteHistory takes the result of ReadHistory. No rewrite may come before it.
+// NoteHistory updates the writer with the position that ReadHistory has returned. No rewrite may run before this call.
 func (w *Writer) NoteHistory(whole Position) {
 	w.mu.Lock()
 	whole.base.changeBytes += w.mu.base.changeBytes

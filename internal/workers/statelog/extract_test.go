@@ -258,7 +258,7 @@ func TestWrongHintOfAnExtract(t *testing.T) {
 	kit.Eq(t, "copies", takeOverQuickly(t, log).copies(0), allCopies)
 }
 
-// Whatever changes precede an extract, the backfill refuses them or leaves the needed copies as they are.
+// Whatever changes come before an extract, the backfill refuses them or leaves the needed copies as they are.
 func FuzzBackfill(f *testing.F) {
 	f.Add([]byte("\x01\x02\x08a\x02{}"))
 	f.Add([]byte("\x0f\x01\x08\x01\x0e\x00\x1d\x0d0123456789012345678901234567"))

@@ -34,7 +34,7 @@ type Position struct {
 	lastDrop int64   // the offset of the last entry that deletes a range of keys
 }
 
-// scope is the part of the state that a reader brings.
+// scope is the part of the state that a reader loads.
 type scope int8
 
 const (
@@ -57,7 +57,8 @@ type Reader struct {
 	isWhole     bool  // the store has all of the scope
 	rewrite     *base // that has begun in this term, and has not ended; withoutHistory, the extract stands for it
 
-	// orphans has the first entry of each writer that has not fitted. That is normal for its last append, and damage otherwise.
+	// orphans holds, for each term, the serial of the first entry that did not fit the entries before it. Such an entry is normal
+	// in a writer's last append, and means damage otherwise.
 	orphans         map[Term]int64
 	entry, decision assembly
 	unapplied       []byte
@@ -71,7 +72,8 @@ func NewReader(log Log, store *meta.Store) *Reader {
 // SkipHistory lets CatchUp begin at an extract, if the log has one. See Position.LacksHistory.
 func (r *Reader) SkipHistory() { r.maySkip = true }
 
-// A writer that is still at work keeps a reader from ever reaching the end. What is left is read while the queue stands still.
+// These limit CatchUp, which would never reach the end while the previous writer is still appending. Finish reads the rest, while
+// the queue stands still.
 const (
 	shortPass = 200 * time.Millisecond
 	maxPasses = 8
@@ -134,10 +136,11 @@ func (r *Reader) beginAt(start int64, e extract) error {
 	return nil
 }
 
-// Position returns how far CatchUp has come. Only that of Finish will do for a writer.
+// Position returns how far CatchUp has read. A writer needs the position that Finish returns instead.
 func (r *Reader) Position() Position { return r.at }
 
-// Finish reads up to the claim of a term. It follows a successful CatchUp, and has its errors.
+// Finish reads the rest of the log, up to the claim of the given term, and returns the position for Writer.Start. CatchUp must
+// have succeeded before. Finish has the same errors.
 func (r *Reader) Finish(ctx context.Context, term Term) (Position, error) {
 	if term.Number < r.next {
 		return Position{}, errEndLost
@@ -195,7 +198,7 @@ func (r *Reader) apply() error {
 	return r.store.Replay(bytes.NewReader(r.unapplied))
 }
 
-// isBegin reports whether all of the scope follows an entry.
+// isBegin reports whether an entry begins a rewrite or an extract from which the reader's whole scope can be read.
 func (r *Reader) isBegin(h *header, offset int64) bool {
 	if r.scope == withoutHistory {
 		return h.kind == kindExtractBegin && offset == r.at.extract.offset
@@ -249,8 +252,9 @@ func (r *Reader) add(record *stream.Record) error {
 	return nil
 }
 
-// addOrphan passes over a record whose append has failed in its middle, or has followed a loss of the log's end. Its writer has
-// stopped there. If that has gone on instead, the log has lost records in its middle.
+// addOrphan skips a record whose append has failed halfway, or was made after the log had lost its end. The record's writer must
+// have stopped there. If the writer has continued instead, the log has lost records in its middle, and addOrphan returns
+// ErrIncomplete.
 func (r *Reader) addOrphan(h *header, offset int64) error {
 	switch first, ok := r.orphans[h.term]; {
 	case h.kind == kindDecision:

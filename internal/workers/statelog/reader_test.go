@@ -210,7 +210,7 @@ func TestLaterFormat(t *testing.T) {
 	kit.Says(t, err, kafka.ErrUnsupported, "later Runnel")
 }
 
-// Whatever record follows a state, a reader either refuses the log, or leaves one that the next reader agrees on.
+// Whatever record comes after a state, a reader either refuses the log, or leaves one that the next reader agrees on.
 func FuzzRecord(f *testing.F) {
 	for k := range kindExtractEnd + 2 {
 		f.Add((&header{kind: k, term: Term{1, 2}, serial: 1, parts: 1}).encode(), []byte("\x01\x02\x08a\x02{}"))

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Log is the partition. Only Bounds and Trim run at the same time as other calls.
+// Log is the partition that holds the state. Only Bounds and Trim are called concurrently with other methods.
 type Log interface {
 	// Append returns the offsets once the replicas have the records. After an error, any of them may be there.
 	Append(ctx context.Context, records []stream.Record) (offsets []int64, err error)
@@ -45,7 +45,8 @@ const (
 	kindBegin   kind = 5 // of a rewrite
 	kindPiece   kind = 6
 	kindEnd     kind = 7
-	// Release 4 knows no further kind. So a key has these as kindChanges, and their numbers in a field that it does not read.
+	// Release 4 knows no further kind. So a key stores these as kindChanges, and has their real numbers in a field that release 4
+	// does not read.
 	kindExtractBegin kind = 8
 	kindExtractEnd   kind = 9
 )
@@ -74,7 +75,7 @@ func (h *header) fields() [7]*int64 {
 	return [...]*int64{(*int64)(&h.kind), &h.term.Number, &h.term.writer, &h.serial, &h.part, &h.parts, &h.confirmed}
 }
 
-// laterFields follow the others, unless the key ends there.
+// laterFields returns the optional fields of a key, which are encoded after those of fields. A key may end before them.
 func (h *header) laterFields(laterKind *kind) [3]*int64 {
 	return [...]*int64{(*int64)(laterKind), &h.extract.offset, &h.extract.base}
 }

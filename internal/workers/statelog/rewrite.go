@@ -31,8 +31,8 @@ func (w *Writer) noteGrowth(changeBytes, pieceBytes int64) {
 // Grown signals that NeedsRewrite may have become true.
 func (w *Writer) Grown() <-chan struct{} { return w.grown }
 
-// NeedsRewrite reports whether the log has twice the size of the state, has not been rewritten for a day, or can get no
-// extract without that.
+// NeedsRewrite reports whether the log has twice the size of the state, has not been rewritten for a day, or needs a rewrite
+// before it can get another extract.
 func (w *Writer) NeedsRewrite() bool {
 	b := w.base()
 	return b.changeBytes > max(b.stateBytes, w.minBytes) || time.Since(b.time) > maxBaseAge || b.barsExtracts
@@ -44,16 +44,16 @@ func (w *Writer) base() base {
 	return w.mu.base
 }
 
-// IsCut reports whether the log is known to have lost records that a reader would need. Rewrite mends that.
+// IsCut reports whether the log is known to have lost records that a reader would need. Rewrite repairs such a log.
 func (w *Writer) IsCut() bool {
 	start, _, err := w.log.Bounds(w.ctx, stream.ReadUncommitted)
 	return err == nil && start > w.base().offset && w.Confirm(w.ctx) == nil
 }
 
-// Rewrite appends the whole state, while changes go on. Only one may run at a time. An error stops the writer.
+// Rewrite appends the whole state, while changes continue. Only one rewrite may run at a time. An error stops the writer.
 //
-// Each piece has the values of the moment of its place in the log. So a reader that begins here with an empty store has a part of
-// the true state at each step, and all of it at the end.
+// Each piece holds the values that its keys have at the piece's place in the log. So a reader that begins at the rewrite with an
+// empty store has a part of the true state at each step, and all of it at the end.
 func (w *Writer) Rewrite() error {
 	begin, err := w.appendBegin(kindBegin)
 	if err != nil {
@@ -78,7 +78,7 @@ func (w *Writer) Rewrite() error {
 	return nil
 }
 
-// appendBegin returns the offset of the entry.
+// appendBegin appends the entry that begins a rewrite or an extract, and returns its offset.
 func (w *Writer) appendBegin(k kind) (offset int64, _ error) {
 	w.deciding <- struct{}{}
 	defer func() { <-w.deciding }()
@@ -89,7 +89,7 @@ func (w *Writer) appendBegin(k kind) (offset int64, _ error) {
 	return begin.beginOffset, nil
 }
 
-// appendPieces leaves out the history unless needed is nil.
+// appendPieces appends the store's contents in pieces, and returns their size. It leaves out the history unless needed is nil.
 func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error) {
 	var from []byte
 	for {
@@ -107,7 +107,8 @@ func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error)
 	}
 }
 
-// Trim removes the records before the last rewrite. Extract should precede it. The writer goes on after an error.
+// Trim removes the records before the last rewrite. Call Extract first, since Trim may remove what the last extract relies on. An
+// error does not stop the writer.
 func (w *Writer) Trim() error {
 	before := w.base().offset
 	if before <= 1 { // release 4 cannot read the rewrite of a move without the claim before it

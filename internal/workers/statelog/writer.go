@@ -92,7 +92,8 @@ func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBy
 	}
 }
 
-// Start follows Claim and Reader.Finish. Run must follow.
+// Start makes the writer record the store's changes from now on. term is the result of Claim, and at is the result of
+// Reader.Finish. The caller must then call Run, which appends the changes.
 func (w *Writer) Start(store *meta.Store, term Term, at Position) {
 	w.store = store
 	w.term = term
@@ -118,7 +119,7 @@ func (w *Writer) Record(changes []byte, _ bool) {
 // Invalidate implements meta.Recorder.
 func (w *Writer) Invalidate() { w.stop(errStoreFailed) }
 
-// add copies a payload into the next commit, and returns that.
+// add copies a payload into the next commit, and returns that commit.
 func (w *Writer) add(k kind, payload []byte) *commit {
 	w.mu.Lock()
 	defer w.mu.Unlock()

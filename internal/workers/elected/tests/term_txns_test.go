@@ -51,7 +51,7 @@ func TestReplacedKeeperAbortsNothing(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		kit.Eq(r, "aborts of the keeper", aborts.Load(), 1)
 
-		claim := r.read(stateTopic)[1] // it follows the creation
+		claim := r.read(stateTopic)[1] // the record after the creation
 		r.produce(stream.Record{Topic: stateTopic, Key: claim.Key, Value: claim.Value})
 		hanging <- txn
 		time.Sleep(time.Second)
