@@ -171,7 +171,7 @@ func (j *job) advance(n int64) {
 	}
 }
 
-// throttle keeps the rate after n bytes, and returns an error once the backup is cancelled.
+// throttle waits as the rate limit requires after n bytes. It returns an error once the backup is cancelled.
 func (j *job) throttle(n int) error { return errors.Join(j.limiter.Wait(j.ctx, n), j.ctx.Err()) }
 
 // findReserve decides how much space the backup leaves. On the engine's file system, it must fail before appends do.

@@ -63,7 +63,8 @@ func (j *job) capture() (*meta.Snapshot, error) {
 	return snap, nil
 }
 
-// takeImages keeps retention and compaction away from the logs that have no image yet, and reports whether it could.
+// takeImages pins the logs that have no image yet, which keeps retention and compaction away from them. It reports whether it
+// could pin them all.
 func (j *job) takeImages(logs iter.Seq[Log], wait bool) bool {
 	for l := range logs {
 		if j.logs[l.ID()] != nil {
@@ -78,7 +79,8 @@ func (j *job) takeImages(logs iter.Seq[Log], wait bool) bool {
 	return true
 }
 
-// tryCapture pauses appends. It returns no snapshot and no error where it would have to wait for a lock.
+// tryCapture pauses appends, takes a snapshot of the store, and captures the logs. If it would have to wait for a lock, it
+// returns no snapshot and no error.
 func (j *job) tryCapture() (snap *meta.Snapshot, err error) {
 	j.src.TryPause(func(logs iter.Seq[Log]) {
 		if !j.takeImages(logs, false) { // some may have been opened just now
@@ -92,7 +94,7 @@ func (j *job) tryCapture() (snap *meta.Snapshot, err error) {
 	return snap, err
 }
 
-// pinLogs lists the files of the captured logs, and lets each log go on once its files cannot vanish.
+// pinLogs lists the files of the captured logs, and releases each log once its files cannot vanish.
 func (j *job) pinLogs() {
 	j.removePins()
 	canPin := j.src.Dir.FS.Mkdir(j.pinDir()) == nil

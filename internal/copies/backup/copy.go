@@ -185,7 +185,7 @@ func (f *stagedFile) writeOwnFile() (err error) {
 	return nil
 }
 
-// add takes note of the next bytes of the file, and keeps the pace.
+// add adds the next bytes of the file to its size and checksum, reports the progress, and applies the rate limit.
 func (f *stagedFile) add(chunk []byte) error {
 	f.entry.crc = crc32.Update(f.entry.crc, crc32.IEEETable, chunk)
 	f.entry.size += int64(len(chunk))
@@ -225,7 +225,7 @@ func (f *stagedFile) copyRest(dst vfs.File) error {
 	return err
 }
 
-// list enters the staged file in the backup's list. If the source is a backup, the file has to be what that lists.
+// list enters the staged file in the backup's list. If the source is itself a backup, the file must match the source's list.
 func (f *stagedFile) list() error {
 	j := f.job
 	if f.Path != "" && !j.matchesSourceList(f.name, f.entry) {

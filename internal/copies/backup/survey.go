@@ -31,14 +31,14 @@ type Survey struct {
 	Dir datadir.Dir
 
 	list   *fileList
-	longer []string // files that go on after their listed size
+	longer []string // files that are longer than their listed size
 }
 
 // Depth says how much Inspect reads.
 type Depth int8
 
 const (
-	// ReadLittle takes a segment or an index for intact if it has its listed size.
+	// ReadLittle assumes that a segment or an index is intact if it has its listed size.
 	ReadLittle Depth = iota
 	// ReadAll compares the checksum of every file.
 	ReadAll
@@ -105,7 +105,7 @@ func wasOpenedSince(dir datadir.Dir, list *fileList) bool {
 	return generation > list.store || len(generation) > len(list.store)
 }
 
-// compare holds one file against its entry in the list.
+// compare checks one file against its entry in the list, and records any difference in the survey.
 func (s *Survey) compare(ctx context.Context, name string, size int64, found bool, depth Depth) error {
 	want := s.list.files[name]
 	var problem error

@@ -81,7 +81,7 @@ func (f *stagedFile) hasOnlyGrown(older olderFile) bool {
 	return f.equals(older, max(older.size-growthCheck, 0), func([]byte) error { return nil })
 }
 
-// trust takes the older file's bytes for the start of this one, without reading them.
+// trust accepts the older file's bytes as the start of this file, without reading them.
 func (f *stagedFile) trust(older olderFile) {
 	f.entry.size, f.entry.crc = older.size, older.crc
 	if older.size < f.Size || older.end == f.End { // else a segment after it is missing

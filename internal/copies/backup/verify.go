@@ -78,7 +78,7 @@ func (j *job) verifyChanges(c *capturedLog, pace func(n int)) bool {
 	return end == c.image.End()
 }
 
-// verifyError names the source's file, because the staged one is about to be removed.
+// verifyError returns the error for a failed verification. It names the source's file, because the staged file is about to be removed.
 func (j *job) verifyError(damage *kafka.CorruptError, err error) error {
 	if damage == nil {
 		return fmt.Errorf("verify the copy: %w", err)
@@ -128,8 +128,8 @@ func (j *job) checkSourceList() error {
 	return nil
 }
 
-// checkLabelIsWhole refuses to restore a backup whose BACKUP a copy has cut off before the list begins. It would pass for
-// the backup of an older version, with all files that lie in it.
+// checkLabelIsWhole refuses to restore a backup whose file BACKUP was cut off, in copying, before the list begins. It would
+// otherwise be taken for the backup of an older version, which has no list, and all files in the directory would be restored.
 func (j *job) checkLabelIsWhole() error {
 	if !j.options.Restore {
 		return nil

@@ -62,8 +62,8 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 	if previous.Number > 0 && !previous.Released && !isOwn {
 		w.tookOverAt = time.Now()
 	}
-	// The copy has the directory's metadata if that came from it, or has not changed since it went there. A store that is
-	// open already has changed.
+	// The copy has the directory's metadata if the metadata was downloaded from the copy, or has not changed since it was
+	// uploaded. A store that is already open has changed.
 	isReleasedByOwn := previous.Released && previous.Version == w.local.lineage.Prepared && w.local.unchanged
 	if (isDownload || isReleasedByOwn) && w.src == nil && previous.Version != (meta.Version{}) && c.damage == nil {
 		w.changes.restart()
@@ -234,8 +234,8 @@ func (w *Writer) heartbeat(interval time.Duration) error {
 	})
 }
 
-// fenceIfTaken fences the writer if an increment after its head exists. 0 stands for the next one. It fails only once the writer has
-// ended.
+// fenceIfTaken fences the writer if the increment with this number lies after its head and exists. The number 0 means the next
+// increment. It fails only once the writer has ended.
 func (w *Writer) fenceIfTaken(number int64) error {
 	return w.withTurn(func(d *draft) error {
 		number = cmp.Or(number, d.Number)
@@ -313,9 +313,9 @@ func (w *Writer) append(d *draft) (err error) {
 
 // createIncrement reports whether the object store has these bytes under the name. It tries until it knows, or the writer ends.
 //
-// The timeouts of its attempts grow, since the link may be slow. But an attempt that an outage has swallowed must not keep
-// the writer silent while a standby reaches the object store again. So short attempts run beside the long ones, if they can be
-// done in time.
+// The timeouts of its attempts grow, since the link may be slow. But a long attempt that was lost in an outage must not keep the
+// writer silent once a standby can reach the object store again. So short attempts run alongside the long ones, if the object is
+// small enough for them.
 func (w *Writer) createIncrement(name string, object []byte) (won bool, err error) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
@@ -356,7 +356,7 @@ func (w *Writer) createIncrement(name string, object []byte) (won bool, err erro
 	return <-decisions, nil
 }
 
-// asStored returns the draft as a reader will see it. So no increment that a reader would refuse reaches the object store.
+// asStored decodes and checks the draft as a reader will, so that no increment that a reader would refuse reaches the object store.
 func (d *draft) asStored(object []byte) (*increment, error) {
 	inc, err := decodeIncrement(d.Number, object)
 	if err == nil && d.changes != nil {
@@ -385,7 +385,7 @@ func (w *Writer) advanceHead(inc *increment, sent instant) error {
 
 	w.health.set(storeFault, nil)
 	if inc.Released {
-		w.cancel(nil) // no heartbeat may follow
+		w.cancel(nil) // no heartbeat may be sent after a release
 		return nil
 	}
 	w.assurance.renew(sent, inc.takeoverDelay())

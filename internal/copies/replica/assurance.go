@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// assurance says whether a writer can be sure that no standby has taken over. A standby waits for an increment's whole lease from when it
-// sees that. The writer counts from when it first sent it, and leaves a fifth for clocks that differ in speed.
+// assurance tracks whether a writer can be sure that no standby has taken over. A standby waits for an increment's whole lease,
+// counted from when it sees the increment. The writer counts from when it first sent the increment, and leaves a fifth of the
+// lease for clocks that differ in speed.
 type assurance struct {
 	asleep func() time.Duration
 

@@ -23,8 +23,8 @@ const (
 	auditInterval = time.Hour
 	// sampleBytes is how much an audit reads of the increments, and again of the data objects. A request counts as incrementWeight.
 	sampleBytes = 8 << 20
-	// frequentAuditTime is for how long each quick check leads to an audit, after a pointer has vanished or an object has followed it. A tool
-	// that empties a prefix begins with the pointers, and takes minutes.
+	// frequentAuditTime is how long every quick check triggers an audit, after a pointer has vanished, or an object has been lost
+	// since. A tool that empties a prefix begins with the pointers, and takes minutes.
 	frequentAuditTime = 10 * time.Minute
 )
 
@@ -37,7 +37,7 @@ type audit struct {
 
 	// Only the maintenance uses these.
 	dueAt time.Time
-	lost  map[objectID]bool // those that are still needed
+	lost  map[objectID]bool // lost objects that are still needed
 	cause error             // about one of them
 	tiers tierChecks
 
@@ -50,7 +50,7 @@ type audit struct {
 	}
 }
 
-// alarm has the maintenance list the copy at once, and read the suspects.
+// alarm makes the maintenance audit the copy at once, and read the suspect objects.
 func (a *audit) alarm(suspects ...objectID) {
 	a.mu.Lock()
 	a.mu.alarms++
@@ -59,7 +59,8 @@ func (a *audit) alarm(suspects ...objectID) {
 	chans.Signal(a.w.appended)
 }
 
-// alarmOfLoss is alarm for a copy of which nothing can be restored. No write counts as stored until a step has found it whole.
+// alarmOfLoss raises an alarm for a copy of which nothing can be restored. No write counts as stored until an audit has found the
+// copy whole.
 func (a *audit) alarmOfLoss(cause error) {
 	a.mu.Lock()
 	a.mu.alarms++
@@ -69,7 +70,7 @@ func (a *audit) alarmOfLoss(cause error) {
 	chans.Signal(a.w.appended)
 }
 
-// isPending reports whether the copy is in doubt, or is being mended.
+// isPending reports whether an alarm has not been handled yet, or the copy awaits a base that repairs it.
 func (a *audit) isPending() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,7 +113,7 @@ func (a *audit) step() error {
 	return err
 }
 
-// conclude ends a step that has dealt with so many alarms and suspects.
+// conclude ends a step that has handled the given numbers of alarms and suspects, and updates the writer's health.
 func (a *audit) conclude(alarms int64, suspects int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -132,7 +133,7 @@ func (a *audit) conclude(alarms int64, suspects int) {
 	}
 }
 
-// noteBase follows a new base. The deletion that it has made up for may still go on.
+// noteBase audits the copy again after a new base, if objects had been lost. Whatever has deleted them may still be deleting.
 func (a *audit) noteBase() error {
 	if !a.needsBase.Load() && len(a.lost) == 0 {
 		return nil
@@ -180,7 +181,7 @@ func (a *audit) setSeenPointer(number int64) {
 	a.mu.pointer = number
 }
 
-// neededObjects returns those that a restore of the head reads.
+// neededObjects returns the objects that a restore of the head reads.
 func (w *Writer) neededObjects() map[objectID]bool {
 	c := &w.state
 	c.Lock()
@@ -198,8 +199,8 @@ func (w *Writer) neededObjects() map[objectID]bool {
 	return needed
 }
 
-// list notes the needed objects that listings do not show as readable, and returns the sizes of the others, and those of them
-// that are in doubt.
+// list lists the copy, and notes the needed objects that are missing or archived as lost. It returns the sizes of the other
+// needed objects, and which of them may be archived although the listing does not show it.
 func (a *audit) list(needed map[objectID]bool) (sizes map[objectID]int64, inDoubt doubts, _ error) {
 	var found object.Doubts
 	ctx := object.WithDoubts(a.w.working, &found)
@@ -239,7 +240,7 @@ func (a *audit) list(needed map[objectID]bool) (sizes map[objectID]int64, inDoub
 	return sizes, inDoubt, nil
 }
 
-// splitByKind cuts sorted ids.
+// splitByKind splits sorted ids into increments and data objects.
 func splitByKind(ids []objectID) (increments, data []objectID) {
 	first, _ := slices.BinarySearchFunc(ids, objectID{Term: 1}, objectID.compare)
 	return ids[:first], ids[first:]

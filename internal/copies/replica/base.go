@@ -11,7 +11,7 @@ import (
 
 var errBaseOutdated = errors.New("a capture has replaced all metadata while the base was built")
 
-// base is a base that is being built while captures go on.
+// base is a base that is being built while captures continue.
 type base struct {
 	w       *Writer
 	isPurge bool

@@ -32,7 +32,7 @@ type capture struct {
 	present  map[meta.PartitionID]Log // all open logs; valid until the next capture
 	changed  map[Log]*capturedLog
 	pins     pins
-	// reopenings is that of the metadata store before the instant.
+	// reopenings is the metadata store's Reopenings before the instant.
 	reopenings int64
 }
 
@@ -69,8 +69,8 @@ func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	return sent, nil
 }
 
-// hasChanges also reports true for a metadata store that has failed, so that the capture reports that. A failed log shows
-// as a change, since each attempt to reopen it raises the leader epoch.
+// hasChanges reports whether the engine differs from the copy. It also reports true for a metadata store that has failed, so that
+// the capture reports the failure. A failed log shows as a change, since each attempt to reopen it raises the leader epoch.
 func (w *Writer) hasChanges() bool {
 	if _, changed := w.changes.state(); changed || w.confirmed.Load() == 0 || w.src.Store().Err() != nil {
 		return true
@@ -95,7 +95,7 @@ func (c *capture) send(closeLogs func() error) (err error) {
 	defer func() {
 		c.release()
 		if err != nil && c.snapshot != nil {
-			w.changes.Invalidate() // its changes follow a snapshot that the copy lacks
+			w.changes.Invalidate() // the recorded changes build on a snapshot that the copy lacks
 		}
 	}()
 	if err := c.fixInstant(); err != nil {
@@ -209,8 +209,8 @@ func (c *capture) pause() error {
 	return nil
 }
 
-// prepareMetadata takes a snapshot if the recorded changes do not lead from the copy to the store. Changes only set and
-// delete keys, so it does no harm that the snapshot has some of those that follow it.
+// prepareMetadata takes a snapshot if the recorded changes do not lead from the copy to the store. Changes only set and delete
+// keys, so it does no harm if the snapshot already has some of the changes that are replayed after it.
 func (c *capture) prepareMetadata() (err error) {
 	if valid, _ := c.w.changes.state(); valid {
 		return nil
@@ -225,8 +225,8 @@ func (c *capture) prepareMetadata() (err error) {
 	return err
 }
 
-// tryFix runs while appends pause. It notes the metadata first and the logs after it, so the logs have every record that the
-// metadata refers to. It reports false where it would have to wait.
+// tryFix captures the metadata and the logs, while appends are paused. It notes the metadata first and the logs second, so the
+// logs have every record that the metadata refers to. It reports false if it would have to wait.
 func (c *capture) tryFix(open []Log) bool {
 	for pinnedMore := true; pinnedMore; {
 		var valid bool

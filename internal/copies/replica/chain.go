@@ -10,8 +10,9 @@ type chain struct {
 	head     header // zero if the object store is empty
 	digest   string // of the head
 	manifest *manifest
-	// damage is why the increments before the head cannot be read; nil: they can. Such a chain is broken until its next base. Its
-	// manifest is an earlier one, and it begins without a digest, so that no reader takes a change of that manifest for one of its own.
+	// damage is why the increments before the head cannot be read; nil: they can. A chain with damage is broken until its next
+	// base. It has an earlier manifest, and begins without a digest, so that no reader applies changes of that manifest to its
+	// own.
 	damage   error
 	listings []objectID // the data objects that hold listings of the increments from the base on
 
@@ -22,7 +23,7 @@ type chain struct {
 	resets             int         // of the metadata stream
 }
 
-// A reader pays for each request and each extent as for so many bytes.
+// These weights express what a request and an extent cost a reader, in bytes.
 const (
 	incrementWeight = 64 << 10
 	extentWeight    = 1 << 10
@@ -31,7 +32,7 @@ const (
 // clockTolerance is how far clocks may differ, or go back, before that counts as a step.
 const clockTolerance = 10 * time.Second
 
-// isStepBack compares two readings of a clock, in ms.
+// isStepBack reports whether a clock has gone back by more than clockTolerance between two readings, in ms.
 func isStepBack(first, second int64) bool { return second < first-clockTolerance.Milliseconds() }
 
 // extend makes a loaded increment the head. After an error the chain has no manifest.

@@ -24,7 +24,7 @@ type changeLog struct {
 		sync.Mutex
 		valid  bool     // the copy's metadata and the chunks together are the store's contents
 		chunks []*chunk // oldest first
-		open   *chunk   // follows them; nil: none
+		open   *chunk   // comes after chunks; nil: none
 		bytes  int
 	}
 }
@@ -115,7 +115,7 @@ func (l *changeLog) pending() (chunks []*chunk, ok bool) {
 	return l.mu.chunks, l.mu.valid
 }
 
-// drop forgets the result of pending, now that the copy has it.
+// drop forgets the chunks that pending has returned, now that the copy has them.
 func (l *changeLog) drop(chunks []*chunk) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// client calls an object store. It counts, limits and repeats the calls.
+// client calls an object store. It counts, limits and retries the calls.
 type client struct {
 	objects  remote.Store
 	up, down link
@@ -31,13 +31,13 @@ type client struct {
 	abandoned                     atomic.Int64 // calls that still run, and that no caller waits for
 }
 
-// retryPolicy says how a request is repeated.
+// retryPolicy says how a request is retried.
 type retryPolicy struct {
 	timeout  time.Duration // of the first attempt; it doubles after each that reaches it, since the link may be slow
 	patience time.Duration // how long after the first failure the last attempt begins; 0: until the context ends
 	maxPause time.Duration
-	// failed is told of each failure, also of a permanent one, which is then repeated: the rights may be corrected. It ends
-	// the request by returning an error. It may be nil.
+	// failed is called with each failure. If it is set, even a permanent failure is retried, since the rights may be corrected.
+	// It ends the request by returning an error. It may be nil.
 	failed func(error) error
 
 	// A large transfer gets further time for its bytes, and waits for room on its link unless it is urgent.
@@ -46,7 +46,7 @@ type retryPolicy struct {
 	isUrgent bool
 }
 
-// carrying returns the policy for a request with so many bytes.
+// carrying returns the policy for a request that transfers size bytes over a link.
 func (p retryPolicy) carrying(l *link, size int64) retryPolicy {
 	if size >= largeObject {
 		p.link = l
@@ -55,7 +55,7 @@ func (p retryPolicy) carrying(l *link, size int64) retryPolicy {
 	return p
 }
 
-// once is for a request that is not repeated.
+// once returns the policy for a request that is not retried.
 func once(timeout time.Duration) retryPolicy {
 	return retryPolicy{timeout: timeout, failed: func(err error) error { return err }}
 }
@@ -63,8 +63,8 @@ func once(timeout time.Duration) retryPolicy {
 const (
 	firstPause = 50 * time.Millisecond
 	maxTimeout = 5 * time.Minute
-	// refusalPatience is for how long an object store has to refuse a request until that counts. Some give a passing fault, such as
-	// a contest for a name, the code of a bad request.
+	// refusalPatience is how long an object store must keep refusing a request before the refusal is believed. Some stores answer
+	// a transient fault, such as a contest for a name, with the code for a bad request.
 	refusalPatience = 2 * time.Second
 )
 
@@ -75,7 +75,7 @@ var (
 	longRetries = retryPolicy{timeout: 30 * time.Second, patience: time.Minute, maxPause: 2 * time.Second}
 )
 
-// isPermanent reports whether repeating a request is of no use until someone acts. One refusal does not show that.
+// isPermanent reports whether retrying a request is useless until someone acts. A single refusal does not prove that.
 func isPermanent(err error) bool {
 	if isRefusal(err) {
 		return false
@@ -84,7 +84,8 @@ func isPermanent(err error) bool {
 	return slices.ContainsFunc(permanent, func(kind error) bool { return errors.Is(err, kind) })
 }
 
-// isRefusal reports whether the object store has refused a setting. That keeps an instance from starting, but ends none that runs.
+// isRefusal reports whether the object store has refused a setting. A refusal keeps an instance from starting, but does not stop
+// a running one.
 func isRefusal(err error) bool {
 	_, ok := errors.AsType[*object.RefusalError](err)
 	return ok
@@ -106,7 +107,7 @@ func isOutage(err error) bool {
 	return ok
 }
 
-// do repeats a request until it succeeds, or returns the error expected, which may be nil.
+// do retries a request according to the policy, until it succeeds or fails with the error expected, which may be nil.
 func (c *client) do(ctx context.Context, p retryPolicy, what string, expected error, call func(context.Context) error) error {
 	pauses := kafka.Backoff{First: min(firstPause, p.maxPause), Longest: p.maxPause}
 	var firstFailure time.Time
@@ -159,7 +160,8 @@ func (e timeoutError) Error() string {
 	return fmt.Sprintf("no answer within %v", e.timeout.Round(time.Millisecond))
 }
 
-// attemptOnLink is attempt with the time and the room that the request's bytes need.
+// attemptOnLink makes one attempt. For a large transfer it adds time for the bytes, and waits for room on the link unless the
+// request is urgent.
 func (c *client) attemptOnLink(ctx context.Context, p retryPolicy, call func(context.Context) error) error {
 	timeout := p.timeout
 	if p.link != nil {
@@ -187,10 +189,10 @@ func (c *client) answers(ctx context.Context, l *link) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// cancelGrace is how long a call of the object store may go on after its context has ended.
+// cancelGrace is how long attempt waits for a call of the object store after the call's context has ended.
 const cancelGrace = time.Second
 
-// maxAbandoned is the number of abandoned calls from which no more are begun. Each may hold a thread and an object.
+// maxAbandoned limits the abandoned calls: at this number, no new call is begun. Each may hold a thread and an object.
 const maxAbandoned = 32
 
 // attempt makes one call. An object store may be the application's code: its panic must not end the process, and if it ignores its
@@ -233,7 +235,7 @@ func (c *client) attempt(
 	return true, limited.Err()
 }
 
-// tryCreate returns fs.ErrExist if the name is taken, be it by an earlier attempt of this call.
+// tryCreate creates an object. It returns fs.ErrExist if the name is taken, even if by an earlier attempt of this call.
 func (c *client) tryCreate(ctx context.Context, p retryPolicy, name string, object []byte) error {
 	return c.do(ctx, p.carrying(&c.up, int64(len(object))), "create "+name, fs.ErrExist, func(ctx context.Context) error {
 		return c.createObject(ctx, name, object)
@@ -286,7 +288,7 @@ func (c *client) compete(ctx context.Context, p retryPolicy, name string, object
 	}
 }
 
-// get returns fs.ErrNotExist for a missing object.
+// get returns an object's contents, or fs.ErrNotExist if it is missing.
 func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, error) {
 	var found atomic.Pointer[[]byte] // an abandoned attempt may still set it, to the same bytes
 	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) error {
@@ -331,7 +333,7 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 			return err
 		}
 		found = append(found, o)
-		after = o.Name // the next attempt goes on here
+		after = o.Name // the next attempt continues here
 		return nil
 	}
 	position := func() string {

@@ -56,13 +56,13 @@ func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
 		return !isPointer && !isNote || o.Name >= beforeBase(bases[oldest].number)
 	})
 	err = w.collectBefore(ctx, bases[oldest], older, horizon)
-	if errors.Is(err, kafka.ErrCorrupt) && oldest+1 < len(bases) { // the base that has made up for it will be the oldest next
+	if errors.Is(err, kafka.ErrCorrupt) && oldest+1 < len(bases) { // the base that has repaired the damage will be the oldest next
 		err = nil
 	}
 	return pause, err
 }
 
-// addMissingPointer completes the last base, if its writer has not got that far.
+// addMissingPointer creates the pointer to the last base, if the base's writer has not got that far.
 func (w *Writer) addMissingPointer(ctx context.Context, bases []basePointer) error {
 	w.state.Lock()
 	last := w.state.base
@@ -92,7 +92,8 @@ func (w *Writer) storeTime(ctx context.Context) (time.Time, error) {
 	return found[0].Time, err
 }
 
-// collectBefore makes a base the oldest. older has the pointers and the notes before it.
+// collectBefore makes a base the oldest, by deleting all that only earlier times need. older has the pointers and the notes
+// before the base.
 func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []remote.Object, horizon time.Time) error {
 	r := reader{client: w.client}
 	base, err := r.loadBase(ctx, oldest.number)
@@ -168,7 +169,8 @@ func (w *Writer) findDead(ctx context.Context, base *increment, horizon time.Tim
 	return dead, nil
 }
 
-// isDead decides about an object that is older than the oldest base. One with a name that no writer gives is not Runnel's.
+// isDead reports whether an object that is older than the oldest base can be deleted. An object with a name that no writer would
+// use is not Runnel's, and stays.
 func isDead(prefix string, o remote.Object, needed map[objectID]bool, horizon time.Time) bool {
 	switch prefix {
 	case prefixHandovers:

@@ -68,7 +68,8 @@ func (l local) hasAllOf(head *header) bool {
 	return l.engine == head.Engine && l.lineage.Contains(head.Version)
 }
 
-// check refuses a copy of another service, and a directory whose data must neither replace a copy with this head, nor be replaced by it.
+// check returns an error for a copy of another service, and for a directory whose data must neither replace a copy with this
+// head, nor be replaced by that copy.
 func (l local) check(head *header, s *Settings) error {
 	const advice = "to keep the directory, give it an empty prefix, and set Remote.Move; to use the remote copy, give that an empty directory"
 	switch {
@@ -114,7 +115,7 @@ func (l local) descendsFrom(head *header) bool {
 // uncopiedParts are the parts of a directory that a download does not replace.
 var uncopiedParts = append([]string{datadir.Quarantine}, datadir.JournalFiles[:]...)
 
-// hasUncopiedParts also reports true if it cannot tell.
+// hasUncopiedParts reports whether the directory has any of uncopiedParts. It also reports true if it cannot tell.
 func hasUncopiedParts(dir datadir.Dir) bool {
 	return slices.ContainsFunc(uncopiedParts, func(name string) bool {
 		_, err := dir.FS.Stat(dir.Join(name))
@@ -122,7 +123,7 @@ func hasUncopiedParts(dir datadir.Dir) bool {
 	})
 }
 
-// supersede moves the data of a directory to superseded/, which is missing. There it can be opened as a directory of its own.
+// supersede moves the data of a directory to superseded/, which must not exist. There the data can be opened as a directory of its own.
 func supersede(dir datadir.Dir) error {
 	text, err := datadir.ReadText(dir.FS, dir.Join(datadir.FileRunnel))
 	if err != nil {

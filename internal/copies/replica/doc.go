@@ -27,7 +27,7 @@
 // The writer (writer.go) repeats these steps, at most once in each interval:
 //
 //  1. Pin the logs that have changed, pause appends, and note the end of the metadata changes and of each log (capture.go).
-//  2. Copy small tails into memory, link other files, and let the logs go on (pins.go).
+//  2. Copy small tails into memory, link other files, and unpin the logs (pins.go).
 //  3. Wait until the logs are durable.
 //  4. Upload the bytes that the manifest lacks (upload.go, packer.go).
 //  5. Store the directory's lineage with a sync, which makes the metadata durable.
@@ -37,16 +37,17 @@
 // (maintenance.go, base.go, rewrite.go). Once a base is older than Keep, all that only earlier times need is deleted
 // (collect.go).
 //
-// One listing in each takeover delay shows that the newest base is still there, and the notes of the standbys (notes.go). Each hour,
-// an audit looks for all objects that the newest state needs, and a base then replaces the lost ones (audit.go, tiers.go). The
-// time that a transfer gets follows the rate of the link (link.go). A copy in Google's store outlives a refusal of its KMS key (key.go).
+// One listing in each takeover delay shows that the newest base is still there, and finds the notes of the standbys (notes.go).
+// Each hour, an audit looks for all objects that the newest state needs, and a base then replaces the lost ones (audit.go,
+// tiers.go). The timeout of a transfer depends on the measured rate of the link (link.go). A copy in Google's store continues if
+// its KMS key is refused (key.go).
 //
 // # Opening
 //
-// Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what that
-// lacks (download.go, reuse.go). Data that the copy has left behind stays until all of that has been read (replace.go, tails.go). It follows the
-// chain until the writer has released it or has been silent for its takeover delay, and then claims it. After a handover that delay
-// is short for a while (probation.go).
+// Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what the
+// directory lacks (download.go, reuse.go). An outdated directory keeps its data until all that it lacks has been read
+// (replace.go, tails.go). Acquire then follows the chain until the writer has released it or has been silent for its takeover
+// delay, and claims it. After a handover, the new writer's takeover delay is short for a while (probation.go).
 //
-// Not guaranteed: without Options.Sync, a writer that cannot reach the object store goes on, also after another has taken over.
+// Not guaranteed: without Options.Sync, a writer that cannot reach the object store keeps running, even after another has taken over.
 package replica

@@ -49,7 +49,8 @@ func (d *download) resume(ctx context.Context) error {
 	return d.start(matches)
 }
 
-// start aims at the follower's head. Of the directory's data it keeps only the matching bytes of the logs.
+// start prepares the directory for a download of the follower's head. Of the directory's data it keeps only the matching bytes of
+// the logs.
 func (d *download) start(matches fileSizes) error {
 	// An earlier attempt may have filled the disk, so nothing is written before its files are gone.
 	if text, _ := datadir.ReadText(d.dir.FS, d.dir.Join(datadir.FileRunnel)); text != datadir.RunnelUnfinished {
@@ -89,8 +90,9 @@ func (d *download) start(matches fileSizes) error {
 	return nil
 }
 
-// createTopics keeps other users from the records of a copy, which may be encrypted. A directory that its owner has made keeps its
-// permissions, and so decides alone if it keeps anyone out.
+// createTopics creates the directory of the topics. For a download, it restricts the permissions, so that other users cannot read
+// records that may have been encrypted in the copy. A data directory that its owner has created keeps its permissions, and if
+// they already keep anyone out, nothing is restricted further.
 func (d *download) createTopics() error {
 	fsys, topics := d.dir.FS, d.dir.Join(datadir.Topics)
 	if info, err := fsys.Stat(topics); err == nil && info.Dir {
@@ -153,7 +155,8 @@ func (d *download) prepareFor(inc *increment) error {
 	return nil
 }
 
-// removeLog, like removeFiles, touches only what the download has created. So the names need no check.
+// removeLog removes a log's files and directory. Like removeFiles, it touches only what the download has created, so the names
+// need no check.
 func (d *download) removeLog(dir string) error {
 	delete(d.stale, dir)
 	files, exists := d.sizes[dir]
@@ -270,7 +273,7 @@ func (d *download) checkSpace(need int64) error {
 	return err
 }
 
-// writeFiles gets each object once, whatever number of files it serves.
+// writeFiles downloads the objects, and writes their extents into the files. It gets each object once, however many files it serves.
 func (d *download) writeFiles(ctx context.Context, byObject map[objectID][]placement, total int64) error {
 	objects := slices.SortedFunc(maps.Keys(byObject), objectID.compare)
 	var done int64

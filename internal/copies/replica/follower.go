@@ -16,7 +16,7 @@ type follower struct {
 	chain
 	pointers []basePointer // the bases when it began
 	start    int64         // the base at which it has begun
-	// until is the last header.AsOf that it accepts; 0: any. stopped says that it has met a later one.
+	// until is the latest header.AsOf that the follower accepts; 0: any. stopped says that it has met a later one.
 	until       int64
 	stopped     bool
 	stopsAtStep bool // an increment also counts as later if the writer's clock has gone back
@@ -113,10 +113,10 @@ func (f *follower) listNext(ctx context.Context) (next []listedIncrement, hasMor
 	return next, len(next) >= listedIncrements, err
 }
 
-// sequentialReads is how many increments poll asks for one by one, before it takes itself to be far behind.
+// sequentialReads is how many increments poll requests one by one, before it assumes that it is far behind and uses a listing.
 const sequentialReads = 16
 
-// poll reads the increments that follow the head without a gap.
+// poll reads any new increments after the head.
 func (f *follower) poll(ctx context.Context) error {
 	policy := shortRetries
 	policy.failed = func(err error) error {
@@ -198,7 +198,7 @@ func (f *follower) openForWriting(ctx context.Context, canReplace func(*header) 
 		return damage
 	}
 
-	// Any earlier manifest spares most of the upload.
+	// Any earlier manifest saves most of the upload.
 	m := f.manifest
 	if m == nil && len(f.pointers) > 1 {
 		earlier := &follower{reader: reader{client: f.client}}
@@ -216,7 +216,8 @@ func (f *follower) openForWriting(ctx context.Context, canReplace func(*header) 
 	return nil
 }
 
-// readLastHeader returns nil if there is none. If only the last increment is unreadable, it may be anyone's claim.
+// readLastHeader returns the header of the last increment, or nil if there is none. If only that increment is unreadable, it may
+// be anyone's claim, so the result is the header before it, without its writer.
 func (f *follower) readLastHeader(ctx context.Context) (*header, error) {
 	last, err := f.lastListed(ctx, max(f.start-1, 0))
 	if err != nil || last == 0 {

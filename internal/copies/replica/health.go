@@ -79,7 +79,7 @@ func (h *health) duration(f fault) time.Duration {
 // storeErr returns why the object store does not take requests, or nil.
 func (h *health) storeErr() error { return cmp.Or(h.get(storeFault), h.get(uploadFault)) }
 
-// isWorking reports whether the writer can do its work, which includes mending the copy.
+// isWorking reports whether the writer can do its work, which includes repairing the copy.
 func (h *health) isWorking() bool {
 	return h.storeErr() == nil && h.canCapture() && h.get(baseFault) == nil
 }

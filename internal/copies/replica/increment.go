@@ -85,7 +85,7 @@ type increment struct {
 	manifest *manifest
 }
 
-// extents returns those of the files and of the metadata that a loaded increment names.
+// extents returns the extents of files and of metadata that a loaded increment names.
 func (inc *increment) extents() []extent {
 	switch {
 	case inc.manifest != nil:

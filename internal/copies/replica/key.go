@@ -16,12 +16,13 @@ import (
 const (
 	// keyRetryInterval is the time between two uploads that name a KMS key which the object store has refused.
 	keyRetryInterval = time.Minute
-	// keyLapseReport is how long a lapse of a key that has worked is reported at least. The alert RunnelRemoteFailing needs that long.
+	// keyLapseReport is the least time for which the refusal of a key that has worked before is reported. The alert
+	// RunnelRemoteFailing needs that long.
 	keyLapseReport = 15 * time.Minute
 )
 
-// kmsKey decides whether uploads name the KMS key of an object store that can do without; see object.KeyedError. A copy that exists
-// goes on without a key that is refused, and a new one does not begin.
+// kmsKey decides whether uploads name the KMS key, for an object store that also accepts uploads without it; see
+// object.KeyedError. If the key is refused, an existing copy continues without it, but a new copy does not begin.
 type kmsKey struct {
 	logger  *slog.Logger
 	hasCopy atomic.Bool
@@ -53,7 +54,7 @@ func (k *kmsKey) isRefused() bool {
 	return k.mu.refusal != nil
 }
 
-// isDue reports whether the caller's upload names the key. While that is refused, one upload in each interval does.
+// isDue reports whether the caller's upload should name the key. While the key is refused, one upload in each keyRetryInterval does.
 func (k *kmsKey) isDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,8 +124,9 @@ func isKeyed(err error) bool {
 	return ok
 }
 
-// findRefusalOfKey follows an upload that has failed with the key. A missing right gives the same error, and may have been granted
-// since. So the key is the cause only if a probe works without it, and a later one is refused with it. Otherwise the result is nil.
+// findRefusalOfKey tests whether the KMS key is the reason why an upload has failed. It returns the refusal if so, and nil
+// otherwise. A missing right causes the same error, and may have been granted since. So the key is the cause only if a probe
+// without it succeeds, and a later probe with it is refused.
 func (c *client) findRefusalOfKey(ctx context.Context) error {
 	if c.sendProbe(object.WithoutKey(ctx)) != nil {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
-// A store says nothing about a transfer until that has ended. So the time that one may take, and the number that run together,
-// follow the rate of those before. Rates are in bytes a second.
+// A store says nothing about a transfer until the transfer has ended. So the timeout of a transfer, and the number of transfers
+// that run together, are derived from the rate of earlier ones. Rates are in bytes a second.
 const (
 	firstRate = 64 << 10 // until a transfer has shown more
 	leastRate = 1 << 10
@@ -22,7 +22,7 @@ const (
 	linkWindow = 10 * time.Second
 )
 
-// link is one direction of the way to the object store. It is safe for concurrent use.
+// link is one direction of the connection to the object store. It is safe for concurrent use.
 type link struct {
 	mu struct {
 		sync.Mutex
@@ -32,7 +32,7 @@ type link struct {
 	}
 }
 
-// estimatedRate needs mu.
+// estimatedRate returns the measured rate, or firstRate before the first measurement. The caller holds mu.
 func (l *link) estimatedRate() float64 {
 	if l.mu.rate == 0 {
 		return firstRate
@@ -40,7 +40,7 @@ func (l *link) estimatedRate() float64 {
 	return l.mu.rate
 }
 
-// carries returns how many bytes pass in so much time.
+// carries returns how many bytes the link is expected to transfer in the time d.
 func (l *link) carries(d time.Duration) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,8 +88,8 @@ func (l *link) noteTransfer(size int, took time.Duration) {
 	}
 }
 
-// noteTimeout learns from a transfer that was too slow. The next one gets at least four times as long. It reports false if no
-// link that works is as slow as that.
+// noteTimeout lowers the estimated rate after a transfer has timed out, so that the next one gets at least four times as long. It
+// reports false if the rate has reached leastRate, since no working link is that slow.
 func (l *link) noteTimeout(size int64, timeout time.Duration) bool {
 	rate := min(float64(size)/timeout.Seconds()/2, firstRate)
 	l.mu.Lock()

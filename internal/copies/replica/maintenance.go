@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// A base is due when the increments since the last outweigh both that and minBaseWeight.
+	// A base is due when the increments since the last base weigh at least as much as both that base and minBaseWeight.
 	minBaseWeight = 64 << 20
 	// purgeInterval is the time between two purges: bases that name no object with deleted bytes. It leaves an hour for
 	// the work, so that those bytes are gone after Keep and a day.
@@ -109,7 +109,7 @@ func (m *maintenance) collect() error {
 	return nil
 }
 
-// baseIsDue lets the increments weigh factor times as much as they should.
+// baseIsDue reports whether a new base should be built. factor multiplies the weight of increments at which a base is due.
 func (m *maintenance) baseIsDue(factor int64) bool {
 	if m.purgeIsDue() || m.audit.needsBase.Load() {
 		return true
@@ -128,8 +128,8 @@ func (m *maintenance) purgeIsDue() bool {
 	return now-c.manifest.Purged >= purgeInterval.Milliseconds() || isStepBack(c.manifest.Purged, now)
 }
 
-// finishOverdue waits for work that earlier runs have left, or a program that only runs briefly would never get it done. It
-// gives up after timeout, and does not keep a successor waiting.
+// finishOverdue waits for the maintenance that earlier runs have left undone, which a program that only runs briefly would
+// otherwise never finish. It gives up after timeout, and does not keep a successor waiting.
 func (m *maintenance) finishOverdue(timeout time.Duration) {
 	w := m.w
 	if !w.isClaimed() {

@@ -31,7 +31,8 @@ func lengthOf(extents []extent) (bytes int64) {
 	return bytes
 }
 
-// adoptExtents checks extents that the increment with this number has brought, and lets those in it name it.
+// adoptExtents checks the extents of the increment with this number. An extent without an object id lies in the increment itself,
+// and gets the increment's number.
 func adoptExtents(extents []extent, number int64) error {
 	for i := range extents {
 		e := &extents[i]
@@ -55,8 +56,8 @@ type file struct {
 	ID      uint64   `json:"id,omitempty"`      // vfs.Info.ID in the writer's directory
 }
 
-// extentsAfter yields the extents that a file of so many bytes lacks, the last first, and their positions. A base may have joined
-// extents, so one of them can repeat bytes that the file has.
+// extentsAfter yields the extents that a file with its first have bytes still lacks, and their positions, the last first. A base
+// may have joined extents, so one of them can repeat bytes that the file has.
 func (f file) extentsAfter(have int64) iter.Seq2[int64, extent] {
 	return func(yield func(int64, extent) bool) {
 		end := f.Size
@@ -190,7 +191,7 @@ func (c *changes) adopt(number int64) error {
 	return adoptExtents(c.Metadata, number)
 }
 
-// adoptFiles refuses all names but those of a log, so that a download writes nothing elsewhere.
+// adoptFiles checks the files of a log. It refuses any name that is not valid for a log, so that a download writes nothing elsewhere.
 func adoptFiles(dir string, files map[string]file, number int64) error {
 	if !isLogDir(dir) {
 		return fmt.Errorf("%s is not the name of a partition", kafka.Printable(dir))

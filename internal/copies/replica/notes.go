@@ -14,8 +14,9 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// note is what a standby tells the writer, once in each takeover delay. Its name has the increment that the standby has reached, and
-// lies among the pointers to bases. So the writer's quick check shows it, and passes few names that have been deleted.
+// note is what a standby tells the writer, once in each takeover delay. Its name contains the number of the increment that the
+// standby has reached, and sorts among the pointers to bases. So the listing of the writer's quick check finds it, and passes few
+// deleted names on the way.
 type note struct {
 	Host string `json:"host,omitempty"`
 	Rank int64  `json:"rank,omitempty"`
@@ -53,7 +54,7 @@ func (s *standby) leaveNote(ctx context.Context, damaged objectID) error {
 	return nil
 }
 
-// removeNote makes one short attempt. A collection removes what it leaves.
+// removeNote makes one short attempt to delete a note. If that fails, a collection removes the note later.
 func (c *client) removeNote(ctx context.Context, name string) {
 	if name != "" && c.abandoned.Load() == 0 {
 		_ = c.delete(ctx, once(time.Second), name)
@@ -119,7 +120,7 @@ func (w *Writer) HasStandby() bool {
 	return w.standbys.mu.areThere
 }
 
-// Standbys returns those that have been heard within the last hour, the most recent first.
+// Standbys returns the standbys that have been heard from within the last hour, the most recent first.
 func (w *Writer) Standbys() (all []Standby) {
 	w.standbys.mu.Lock()
 	defer w.standbys.mu.Unlock()
@@ -186,8 +187,8 @@ func (w *Writer) readNotes(listed []remote.Object) {
 	}
 }
 
-// readNote falls back on the standby's previous note, or on an empty one. The standby may have replaced it since the listing, or have a
-// newer key.
+// readNote reads a standby's note, and raises an alarm if the note reports damage. If the note cannot be read, it falls back on
+// the standby's previous note, or on an empty one: the standby may have replaced the note since the listing, or have a newer key.
 func (w *Writer) readNote(name string, number int64, previous note) seenNote {
 	seen := seenNote{note: previous, number: number, seenAt: time.Now()}
 	if object, err := w.client.get(w.working, shortRetries, name); err == nil {

@@ -24,7 +24,7 @@ const (
 	prefixProbes     = "probes/"
 )
 
-// collectingName is that of an object which exists while a collection is unfinished. It lies among the pointers to bases, so
+// collectingName is the name of an object that exists while a collection is unfinished. It sorts among the pointers to bases, so
 // that one listing shows both.
 const collectingName = prefixBases + "collecting"
 

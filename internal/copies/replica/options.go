@@ -24,8 +24,8 @@ type Settings struct {
 	AutoRank              bool
 	MustExist, Move       bool
 	Progress              func(done, total int64) // bytes of a download; it may be nil
-	// IsWriterKilled has Acquire claim the copy without the takeover delay. It is for streamtest, which has killed the last writer
-	// itself. The claim fences that as any other does.
+	// IsWriterKilled has Acquire claim the copy without the takeover delay. It is for streamtest, which has killed the last
+	// writer itself. The claim fences that writer like any other.
 	IsWriterKilled bool
 	// Rewinds has a directory that was restored from the copy replace its newest state, and fences the writer at once. The copy keeps
 	// its name and its rank.
@@ -58,7 +58,7 @@ type Source interface {
 	// CheckLogs opens the logs that may have records. It returns an error if a log or a topic is in a state that no kill
 	// could have left.
 	CheckLogs(ctx context.Context) error
-	// Logs, BeginCapture and TryPause are those of backup.Engine.
+	// Logs, BeginCapture and TryPause are as in backup.Engine.
 	Logs() iter.Seq[Log]
 	BeginCapture() (end func())
 	TryPause(fn func(logs iter.Seq[Log]))
@@ -70,7 +70,7 @@ type Log interface {
 	Stamp() log.Stamp
 	// Deleted reports whether the topic has been deleted.
 	Deleted() bool
-	// Stage and WaitDurable are those of log.Log.
+	// Stage and WaitDurable are as in log.Log.
 	Stage(upto int64) bool
 	WaitDurable(ctx context.Context, upto int64) error
 	// FindDamage reads the whole log, and returns the first damage of its records that has not been skipped.

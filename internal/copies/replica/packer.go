@@ -202,8 +202,8 @@ func (p *packer) flush() error {
 	return context.Cause(p.ctx)
 }
 
-// flushOrInline is flush, but leaves out each kind of object whose bytes all fit within limit. It returns those bytes, to begin
-// the body of an increment. On a slow link the limit is lower, since no heartbeat can overtake an increment.
+// flushOrInline is like flush, but does not upload a kind of object whose bytes all fit within limit. It returns these bytes
+// instead, to begin the body of an increment. On a slow link the limit is lower, since no heartbeat can overtake an increment.
 func (p *packer) flushOrInline(limit int) (inline []byte, err error) {
 	limit = int(min(int64(limit), p.w.client.up.carries(p.w.lease()/retriesPerLease/2)))
 	for _, f := range []*filling{&p.temporary, &p.lasting} {

@@ -29,7 +29,8 @@ func (c *client) pointersToBases(ctx context.Context) ([]basePointer, error) {
 	return bases, nil
 }
 
-// searchBase finds the newest base of an object store without pointers. Its first writer has not got that far, or they are lost.
+// searchBase finds the newest base in an object store without pointers. Either the first writer has not created its pointer yet,
+// or the pointers are lost.
 func (c *client) searchBase(ctx context.Context) ([]basePointer, error) {
 	data, err := c.listIDs(ctx, prefixData, "", "") // first, since a new writer creates them last
 	if err != nil {
@@ -58,8 +59,9 @@ func (c *client) searchBase(ctx context.Context) ([]basePointer, error) {
 
 // baseFor returns the index of the base from which a reader reaches a time, or -1 if the time lies before all.
 //
-// A writer builds a base when its clock has gone back, so times rise from one base to the next. The object store's clock tells for how
-// long. If the writer's has shown the time twice, the first counts, and isBeforeStep is set.
+// A writer builds a base when its clock has gone back, so between two bases the times only rise. The object store's clock tells
+// how long each such stretch has lasted. If the writer's clock has shown the wanted time twice, the first occurrence counts, and
+// isBeforeStep is set.
 func baseFor(bases []basePointer, wanted int64) (index int, isBeforeStep bool) {
 	index = -1
 	for i, base := range bases {
@@ -136,8 +138,8 @@ func (f *follower) explainObject(ctx context.Context, damage error) error {
 	return damage
 }
 
-// isOvertaken reports whether err may only mean that the objects which the follower needs have been collected. It can start
-// again then.
+// isOvertaken reports whether err may only mean that the objects which the follower needs have been collected. If so, the
+// follower can start again from a newer base.
 func (f *follower) isOvertaken(ctx context.Context, err error) bool {
 	if !errors.Is(err, kafka.ErrCorrupt) || f.start == 0 {
 		return false

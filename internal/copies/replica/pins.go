@@ -40,18 +40,18 @@ type capturedFile struct {
 	link     string // a second name of Path; "": none
 	tail     []byte // its bytes from tailFrom on; nil: they are on the disk
 	tailFrom int64
-	uploaded []extent // follow kept, and are from before this capture
-	blob     blob     // follows uploaded
+	uploaded []extent // come after kept, and were uploaded before this capture
+	blob     blob     // comes after uploaded
 }
 
-// pins keeps the captured bytes while their logs go on.
+// pins keeps the captured bytes readable while their logs continue to change.
 type pins struct {
 	copied int64 // bytes
 	mu     sync.Mutex
 	links  []string
 }
 
-// secureFiles decides which files may differ from the copy, keeps their bytes, and lets each log go on.
+// secureFiles decides which files may differ from the copy, secures their bytes, and unpins each log.
 func (c *capture) secureFiles() error {
 	for _, l := range c.changed {
 		if err := c.listFiles(l); err != nil {
@@ -264,7 +264,8 @@ func RemovePins(dir datadir.Dir) { _ = vfs.RemoveTree(dir.FS, dir.Join(datadir.R
 
 var errPinsTakeSpace = errors.New("the disk is nearly full, and files that wait for the remote store take space")
 
-// mayGoOn ends an upload that keeps the engine from mending its metadata store, or from freeing space that it needs.
+// mayGoOn returns an error, which ends the upload, if the upload keeps the engine from repairing its metadata store, or from
+// freeing space that it needs.
 func (c *capture) mayGoOn() error {
 	if err := c.w.src.Store().Err(); err != nil {
 		return err

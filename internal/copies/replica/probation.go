@@ -6,17 +6,18 @@ import (
 	"time"
 )
 
-// A writer that has got the copy by a handover is on probation for a while, since a new release may crash at its start. It then has a
-// short lease, and its rank lets lower ones go first. A rank that has lost the copy again waits ever longer before it asks.
+// A writer that has got the copy by a handover is on probation for a while, since a new release may crash at its start. On
+// probation its lease is short, and if it ends, standbys of lower rank may claim the copy first. A rank that keeps losing the
+// copy waits longer each time before it asks for a handover again.
 const (
 	probationTime  = time.Minute
 	probationLease = 5 * time.Second
-	// probationRoundTrips lengthens that lease on a slow object store.
+	// probationRoundTrips is the least number of round trips in that lease, which lengthens it on a slow object store.
 	probationRoundTrips = 5
 	// releaseGrace is how long the other standbys get to notice that a writer on probation has closed.
 	releaseGrace = 3 * time.Second
 
-	// A term has failed if a lower rank has followed it within failedTerm.
+	// A term has failed if a lower rank has claimed the copy within failedTerm of the term's beginning.
 	failedTerm = 10 * time.Minute
 	// Each failure multiplies the wait by four.
 	firstWait   = 2 * time.Minute
@@ -56,7 +57,7 @@ type penalty struct {
 	latest time.Time
 }
 
-// mayAsk reports whether this rank has sat out its failures.
+// mayAsk reports whether this rank's penalty for its failed terms is over, so that it may ask for a handover.
 func (s *standby) mayAsk(ctx context.Context) (bool, error) {
 	head := &s.follower.head
 	if s.penalty.term != head.Term {

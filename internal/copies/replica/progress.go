@@ -16,7 +16,7 @@ type Barrier int64
 type Progress struct {
 	begun  atomic.Int64  // the serial of the last capture that has begun
 	sent   atomic.Int64  // the serial of the last capture that the object store has got
-	stored atomic.Int64  // that of the last one which it could restore
+	stored atomic.Int64  // the serial of the last capture that could also be restored
 	wanted chan struct{} // signals that a caller waits
 
 	mu struct {
@@ -42,7 +42,7 @@ func (p *Progress) Covers(t Barrier) bool { return p.stored.Load() >= int64(t) }
 // another has taken over.
 func (p *Progress) Wait(ctx context.Context, t Barrier) error { return p.waitFor(ctx, &p.stored, t) }
 
-// awaitSent is Wait for the work that mends a lost copy.
+// awaitSent is like Wait, but does not require that the copy can be restored. It is for the work that repairs a lost copy.
 func (p *Progress) awaitSent(ctx context.Context, t Barrier) error { return p.waitFor(ctx, &p.sent, t) }
 
 func (p *Progress) waitFor(ctx context.Context, serial *atomic.Int64, t Barrier) error {
@@ -78,7 +78,7 @@ func (p *Progress) advance(t Barrier) (isStored bool) {
 	return !p.mu.isLost
 }
 
-// setLost holds back all waits, or lets them go on.
+// setLost records whether the copy is lost. While it is, Wait blocks for all writes that are not covered yet.
 func (p *Progress) setLost(isLost bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +86,7 @@ func (p *Progress) setLost(isLost bool) {
 	p.publish()
 }
 
-// publish needs mu.
+// publish advances stored to sent, unless the copy is lost, and wakes all waits. The caller holds mu.
 func (p *Progress) publish() {
 	if !p.mu.isLost {
 		p.stored.Store(p.sent.Load())

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// parallelData is how many objects of up to 8 MiB are on their way at a time, and parallelIncrements how many
-	// increments, most of which are small.
+	// parallelData is how many objects of up to 8 MiB are in flight at a time, and parallelIncrements how many increments, most
+	// of which are small.
 	parallelData       = 4
 	parallelIncrements = 16
 
@@ -130,7 +130,7 @@ func (r *reader) decompress(frames io.Reader, use func(io.Reader) error) error {
 	return use(damageOnError{r.decoder})
 }
 
-// damageOnError takes each error of a decoder for damage.
+// damageOnError turns each error of a decoder into kafka.ErrCorrupt.
 type damageOnError struct{ io.Reader }
 
 func (d damageOnError) Read(p []byte) (int, error) {

@@ -50,8 +50,8 @@ func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
 	return fmt.Errorf("the remote copy may lack the last changes: %w", err)
 }
 
-// canSendLater reports whether the next writer is likely to have this directory, and so what the copy lacks. A run that has begun with
-// a download may have no disk that lasts.
+// canSendLater reports whether the next writer is likely to have this directory, and so can send what the copy lacks. A run that
+// has begun with a download may have no persistent disk.
 func (w *Writer) canSendLater() bool {
 	if !w.isClaimed() {
 		return true
@@ -76,8 +76,8 @@ func (w *Writer) giveUpInAnOutage() {
 	}
 }
 
-// noteEnd decides how the directory opens while the object store is down: not at all if it has a successor, and at once if no other
-// instance has been invited to go on.
+// noteEnd records in the lineage how the directory may open while the object store is down: not at all if the writer has a
+// successor, and at once if the writer has left the copy unreleased for its own next start.
 func (w *Writer) noteEnd() {
 	switch {
 	case w.IsReplaced():

@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// replaceData starts the download into a directory that the copy has left behind. It changes nothing until it has read all that the
-// directory lacks, and knows that there is room. Unless the copy has gone on from all of the data, that is set aside: whole if there
-// is room for both, and otherwise only the records that the copy lacks.
+// replaceData starts the download into a directory that the copy has moved past. It changes nothing until it has read all that
+// the directory lacks, and knows that there is room. If the directory may hold data that the copy lacks, its data is set aside:
+// all of it if there is room for both, and otherwise only the records that the copy lacks.
 func (s *standby) replaceData(ctx context.Context, d *download) error {
 	dir, m := s.o.Dir, s.follower.manifest
 	next, err := s.successorsClaim(ctx)
@@ -76,7 +76,7 @@ func (s *standby) replaceData(ctx context.Context, d *download) error {
 
 func (s *standby) forgetData() { s.local = local{place: s.local.place, hasFollowed: true} }
 
-// successorsClaim returns the claim after that of the directory's last run, or a zero header if that is not known.
+// successorsClaim returns the claim that came after the claim of the directory's last run, or a zero header if it is not known.
 func (s *standby) successorsClaim(ctx context.Context) (header, error) {
 	claims := s.follower.manifest.Claims
 	own := slices.Index(claims, s.local.lineage.Term)
@@ -139,8 +139,8 @@ func (d *download) rehearse(ctx context.Context, have fileSizes, need int64) err
 	return d.from.explainObject(ctx, err)
 }
 
-// spool keeps bodies of objects in the place of the writer's links, which no standby uses, and which each Open removes. What it fails
-// to keep is fetched again.
+// spool keeps the bodies of objects on the disk, in the directory of the writer's links, which no standby uses and each Open
+// removes. An object that it fails to keep is fetched again.
 type spool struct{ dir datadir.Dir }
 
 func (s *spool) pathOf(id objectID) string {
@@ -155,7 +155,7 @@ func (s *spool) put(id objectID, body []byte) {
 	}
 }
 
-// get returns nil if it lacks a body. It also works on a nil spool.
+// get returns the body of an object, or nil if the spool lacks it or is nil.
 func (s *spool) get(id objectID) []byte {
 	if s == nil {
 		return nil

@@ -52,7 +52,7 @@ func matchFiles(ctx context.Context, d datadir.Dir, m *manifest, isClosed bool) 
 	return matches, kafka.ContextError(ctx)
 }
 
-// matchFile returns the length of the first extents that a file has. What it cannot read is downloaded.
+// matchFile returns how many bytes at the start of a file match the extents of f. What it cannot read is downloaded.
 func matchFile(ctx context.Context, fsys vfs.FS, name string, f file, buf *[]byte) (size int64) {
 	in, err := fsys.OpenRead(name)
 	if err != nil {

@@ -23,8 +23,8 @@ type rewrite struct {
 	blob      blob
 }
 
-// lifetime tells bytes that are likely to die at different times. Those do not share an object, since a purge sends all the
-// rest of an object again once a part of it is dead.
+// lifetime classifies bytes by when they are likely to be deleted. Bytes of different lifetimes do not share an object, since a
+// purge uploads the rest of an object again once a part of it is dead.
 type lifetime int
 
 const (
@@ -75,7 +75,7 @@ func (b *base) rewriteFiles(p *packer) error {
 // fileSet has names of files by the directory of their log.
 type fileSet map[string][]string
 
-// namesIn also works on nil.
+// namesIn returns the names in the set that belong to a log. s may be nil.
 func (s *fileSet) namesIn(l Log) []string {
 	if s == nil {
 		return nil
@@ -101,7 +101,8 @@ func (b *base) send(p *packer, r *rewrite, source *rewriteSource) error {
 	return nil
 }
 
-// planRewrites returns the runs in the order of their files, which keeps those of a topic together.
+// planRewrites returns the runs that a base has to send again. They are in the order of their files, which keeps the runs of a
+// topic together.
 func planRewrites(m *manifest, isPurge bool, lost map[objectID]bool) (planned []*rewrite) {
 	rule := rewriteRule{isPurge: isPurge, lost: lost, settled: m.Settled, live: map[objectID]int64{}}
 	for e := range m.fileExtents() {
@@ -207,8 +208,8 @@ func (s *rewriteSource) read(r *rewrite, i int, position int64) ([]byte, error) 
 	return nil, nil
 }
 
-// readFile fills buf, and reports whether that has the extent's bytes. No file stays open during an upload, since on Windows
-// its log could not replace it.
+// readFile reads an extent from the local file into buf, and reports whether the bytes match. No file stays open during an
+// upload, since on Windows its log could not replace it.
 func (s *rewriteSource) readFile(r *rewrite, e extent, position int64) (isSame bool) {
 	dir := s.w.o.Dir
 	in, err := dir.FS.OpenRead(path.Join(dir.Path, datadir.Topics, r.dir, r.name))

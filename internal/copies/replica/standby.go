@@ -22,7 +22,7 @@ const (
 	handoverPoll = 100 * time.Millisecond
 	// progressInterval is the time between two lines in the log about a download.
 	progressInterval = 5 * time.Second
-	// rankOfRewind is that with which a rewind asks for the copy.
+	// rankOfRewind is the rank with which a rewind asks for the copy.
 	rankOfRewind = math.MaxInt64
 )
 
@@ -46,7 +46,7 @@ type standby struct {
 
 	id      string    // in the names of its notes
 	note    string    // the name of the last one, or ""
-	notedAt time.Time // when it has left that
+	notedAt time.Time // when it has left that note
 	penalty penalty
 }
 
@@ -123,7 +123,8 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 	}
 }
 
-// mayPass reports whether an error is worth waiting for. A refusal is only if the settings have worked.
+// mayPass reports whether an error may be transient, and so is worth waiting out. A refusal counts only if the settings have
+// worked before, or with OutlastsOutages.
 func (s *standby) mayPass(err error) bool {
 	return isOutage(err) || isRefusal(err) && (s.hasStoodBy || s.o.OutlastsOutages)
 }
@@ -134,14 +135,16 @@ func (s *standby) report(result error) {
 	}
 }
 
-// hasWaitedForTheStore reports whether the last writer's directory has given the object store time enough. A program with a LockTimeout
-// expects other instances, and one of them may be the writer by now. That is unlikely if the last run has seen none.
+// hasWaitedForTheStore reports whether the last writer's directory has waited long enough for the object store to open without
+// it. A program with a LockTimeout expects other instances, and one of them may be the writer by now. That is unlikely if the
+// last run has seen no standby.
 func (s *standby) hasWaitedForTheStore() bool {
 	isAlone := s.local.lineage.Alone && s.local.isInPlace()
 	return isAlone || s.hasTimedOut() || time.Since(s.began) >= outageLeases*s.o.Lease
 }
 
-// awaitMending tells the writer of damage, and reports whether a new base has followed. It waits only while the writer shows life.
+// awaitMending tells the writer of damage in the copy, and waits for a new base that repairs it. It reports whether such a base
+// has come. It waits only while the writer keeps appending increments.
 func (s *standby) awaitMending(ctx context.Context, damage error) bool {
 	f := s.follower
 	if !errors.Is(damage, kafka.ErrCorrupt) || f.head.Number == 0 || f.head.Incomplete {
@@ -345,8 +348,8 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// yieldsToSuccessor reports whether the writer has released the copy for a standby with a better right to it: one of a higher rank, or
-// any while this rank sits out its failures.
+// yieldsToSuccessor reports whether the writer has released the copy for a standby with a better right to it: one of a higher
+// rank, or one of a lower rank while this rank's penalty lasts (see mayAsk).
 func (s *standby) yieldsToSuccessor(ctx context.Context) (bool, error) {
 	successor := s.follower.head.Successor
 	if successor == nil || *successor >= s.o.Rank {
@@ -356,7 +359,8 @@ func (s *standby) yieldsToSuccessor(ctx context.Context) (bool, error) {
 	return !mayAsk, err
 }
 
-// wait asks a writer of lower rank to hand over. It gives up on any other that is alive when the time is over.
+// wait does what a standby has to do while the copy is not free: it asks a writer of lower rank to hand over, or leaves a note.
+// It returns kafka.ErrLocked if a writer of at least its own rank is alive after LockTimeout.
 func (s *standby) wait(ctx context.Context) error {
 	head := &s.follower.head
 	if s.toldOf != head.Term {
@@ -443,8 +447,8 @@ func (s *standby) takeOver(ctx context.Context) (*Writer, error) {
 	return w, nil
 }
 
-// adopt gives a rewind the rank of the copy, and a clock that is not behind that of its writer. So the last time before the rewind can
-// be restored.
+// adopt gives a rewind the rank of the copy, and a clock that is not behind the previous writer's clock. So the last time before
+// the rewind can be restored.
 func (s *standby) adopt(previous *header) {
 	s.o.Rank = previous.Rank
 	now := s.o.Now
@@ -462,7 +466,7 @@ func (s *standby) checkHead(ctx context.Context) error {
 var errIncomplete = fmt.Errorf("%w: its first upload was never finished; open the directory that began it, or use an "+
 	"empty prefix", kafka.ErrCorrupt)
 
-// finishDownload completes the directory after a claim that follows previous.
+// finishDownload completes the directory after the claim. previous is the head before the claim.
 func (s *standby) finishDownload(w *Writer, previous *header) (err error) {
 	how := meta.Download{
 		Outdated:           !previous.Released && previous.Version != meta.Version{},

@@ -32,8 +32,8 @@ type tail struct {
 // sealMargin allows for a file system whose times differ from those of the engine's clock.
 const sealMargin = time.Minute
 
-// findTails searches all segments of the directory. copiedAt is a time whose state the copy has had: it may have deleted the segments
-// that were sealed by then, but has not missed them.
+// findTails searches all segments of the directory for records that the copy lacks. copiedAt is a time whose state the copy has
+// had. Segments that were sealed by then are skipped: the copy may have deleted them since, but has not missed them.
 func (s *standby) findTails(matches fileSizes, copiedAt time.Time) (found tails, err error) {
 	found.view.Path = s.o.Dir.Path
 	if found.view.FS, err = s.o.View(); err != nil {
@@ -75,8 +75,8 @@ func (t *tail) pathIn(dir datadir.Dir) string {
 	return path.Join(dir.Path, datadir.Topics, t.dir, t.name)
 }
 
-// measure finds the batches that do not lie within the first bytes of the segment. They end at the zeros that an active segment has
-// reserved. After damage it cannot tell, and takes all the rest.
+// measure sets the tail to the batches that do not lie within the first shared bytes of the segment. The batches end at the zeros
+// that an active segment has reserved. After damage it cannot find their end, and takes the whole rest of the file.
 func (t *tail) measure(dir datadir.Dir, shared int64) error {
 	f, err := dir.FS.OpenRead(t.pathIn(dir))
 	if err != nil {

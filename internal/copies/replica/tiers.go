@@ -10,19 +10,20 @@ import (
 	"github.com/runnelmq/runnel/internal/base/object"
 )
 
-// A listing does not show the archive tiers of Amazon's Intelligent-Tiering. It only tells which objects are in doubt, and each of
-// those takes a request. So they take turns, by the clock, which a restart does not set back.
+// A listing does not show the archive tiers of Amazon's Intelligent-Tiering. It only tells which objects may be archived, and
+// checking each of them takes a request. So these objects are checked in turns. The turns go by the wall clock, which a restart
+// does not reset.
 const (
-	// checksPerAudit is the number of objects in doubt up to which each audit asks for all.
+	// checksPerAudit is the number of objects in doubt up to which each audit checks them all.
 	checksPerAudit = 100
-	// maxTurns is the number of audits in which each object is asked for once, however many there are.
+	// maxTurns is the most audits that it takes to check each object once, however many there are.
 	maxTurns = 24
 )
 
 // doubts has the check of each needed object that may be archived although a listing does not show it.
 type doubts map[objectID]object.ArchiveCheck
 
-// inTurn returns those whose turn lies after one hour, and at most at another.
+// inTurn returns the objects whose turn comes after the hour after, and no later than the hour upTo.
 func (d doubts) inTurn(after, upTo int64) doubts {
 	turns := int64(min((len(d)+checksPerAudit-1)/checksPerAudit, maxTurns))
 	due := doubts{}
@@ -44,7 +45,7 @@ type tierChecks struct {
 
 func (t *tierChecks) areOwed() bool { return t.isTurnOwed || t.areAllOwed }
 
-// checkTiers makes the checks that are owed. After an error they still are.
+// checkTiers makes the checks that are due. After an error they remain due.
 func (a *audit) checkTiers(all doubts) error {
 	t := &a.tiers
 	if t.isTurnOwed {

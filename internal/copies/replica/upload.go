@@ -78,7 +78,7 @@ func (w *Writer) UploadAhead(ctx context.Context, f log.ImageFile) (done func())
 	return func() { w.setUpload(f.Segment, &upload{extents: extents, first: first, until: w.Barrier()}) }
 }
 
-// keepUploads lets the next capture reuse what one that has failed has stored of its segments.
+// keepUploads lets the next capture reuse the parts of segments that this capture has uploaded, if this capture has failed.
 func (c *capture) keepUploads(p *packer, failure *error) {
 	if *failure == nil {
 		return

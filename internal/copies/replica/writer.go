@@ -60,7 +60,7 @@ type Writer struct {
 	// Set by the claim.
 	claimed    chan struct{}
 	term       int64
-	previous   header // the head that the claim has followed
+	previous   header // the head before the claim
 	claimedAt  time.Time
 	tookOverAt time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
 	lastSerial atomic.Int64 // of the data objects
@@ -165,7 +165,8 @@ func (w *Writer) HasJustTakenOver() bool {
 	return w.isClaimed() && !w.tookOverAt.IsZero() && time.Since(w.tookOverAt) < w.o.Lease
 }
 
-// AwaitPredecessor returns once the writer before a rewind has ended or has stopped its jobs, and the last time of its state.
+// AwaitPredecessor waits until the writer before a rewind has ended or has stopped its jobs. It returns the last time of that
+// writer's state.
 func (w *Writer) AwaitPredecessor(ctx context.Context) (asOf time.Time) {
 	if !w.previous.Released {
 		chans.Sleep(ctx, w.previous.takeoverDelay()-time.Since(w.claimedAt))
@@ -175,7 +176,7 @@ func (w *Writer) AwaitPredecessor(ctx context.Context) (asOf time.Time) {
 
 func (w *Writer) isClaimed() bool { return chans.IsClosed(w.claimed) }
 
-// awaitClaim reports false if the work ends before the copy is claimed.
+// awaitClaim waits until the copy is claimed. It reports false if the work ends first.
 func (w *Writer) awaitClaim() bool {
 	select {
 	case <-w.claimed:
@@ -185,8 +186,8 @@ func (w *Writer) awaitClaim() bool {
 	}
 }
 
-// captureAll captures the engine once in each interval. A waiting caller need not sit out an interval in which nothing
-// was sent.
+// captureAll captures the engine once in each interval. After a capture that has sent nothing, a caller that waits for a barrier
+// starts the next capture at once.
 func (w *Writer) captureAll() {
 	if !w.isClaimed() && w.reconnect(w.working, w.o.Lease/retriesPerLease) != nil {
 		return
@@ -218,7 +219,7 @@ func (w *Writer) captureAll() {
 	}
 }
 
-// isEngineFault reports whether a capture has failed, and neither by the object store nor by a deletion that has overtaken it.
+// isEngineFault reports whether a capture has failed because of the engine, and not because of the object store or a concurrent deletion.
 func isEngineFault(err error) bool {
 	return err != nil && !isOutage(err) && !errors.Is(err, errFileGone) && !errors.Is(err, kafka.ErrUnknownTopic)
 }
@@ -234,7 +235,7 @@ func (w *Writer) compressChanges() {
 	}
 }
 
-// sendHeartbeats keeps the assurance while no other increment does.
+// sendHeartbeats appends a heartbeat whenever no other increment has renewed the assurance for a while, until the writer ends.
 func (w *Writer) sendHeartbeats() {
 	for w.ctx.Err() == nil {
 		interval := w.lease() / heartbeatsPerLease
@@ -288,7 +289,7 @@ const catchUpTime = 10 * time.Second
 func (w *Writer) catchUp() bool {
 	for isFirst := true; ; isFirst = false {
 		if w.o.Sync && !w.health.canCapture() {
-			return true // the copy has all that was acknowledged, and only the successor can go on
+			return true // the copy has all that was acknowledged, and only the successor can continue
 		}
 		barrier := w.Barrier()
 		chans.Signal(w.hurry)
@@ -353,7 +354,7 @@ func (w *Writer) changeLineage(change func(*meta.Lineage)) error {
 	return w.src.Store().SetLineage(lineage)
 }
 
-// noteInLineage is changeLineage for what only an Open during an outage needs to know.
+// noteInLineage is changeLineage for facts that only an Open during an outage needs. It logs a failure instead of returning it.
 func (w *Writer) noteInLineage(what string, change func(*meta.Lineage)) {
 	if err := w.changeLineage(change); err != nil {
 		w.o.Logger.Warn("cannot note in the directory "+what, "error", err)

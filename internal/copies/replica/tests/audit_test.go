@@ -153,7 +153,7 @@ func eachHarm(t *testing.T, test func(t *testing.T, m *machine, store *memstore.
 	}
 }
 
-// A running writer mends any one object at its next audit, and goes on meanwhile. (R9)
+// A running writer repairs any one object at its next audit, and keeps running meanwhile. (R9)
 func TestRunningWriterMendsEachObject(t *testing.T) {
 	eachHarm(t, func(t *testing.T, m *machine, store *memstore.Store, harm func()) {
 		harm()
@@ -182,7 +182,7 @@ func TestWriterStartsOnEachDamage(t *testing.T) {
 	})
 }
 
-// A writer that has opened during an outage mends the copy too. A directory that lacks a part of it is still refused. (R7, R9)
+// A writer that has opened during an outage repairs the copy too. A directory that lacks a part of it is still refused. (R7, R9)
 func TestDamagedChainAndOtherDirectories(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		view := store.View()
@@ -252,7 +252,7 @@ func TestLostIndex(t *testing.T) {
 	})
 }
 
-// An instance that meets damage tells the writer, and gets the copy once that has mended it. (R9)
+// An instance that meets damage tells the writer, and gets the copy once the writer has repaired it. (R9)
 func TestStandbyReportsDamage(t *testing.T) {
 	for _, prefix := range []string{"data/", "increments/"} {
 		runWithStore(t, prefix, func(t *testing.T, store *memstore.Store) {
