@@ -16,7 +16,7 @@ import (
 
 // subject is what a handler is called for: a record, a window or a timer.
 type subject interface {
-	// String names it for people. No two subjects that wait have the same name.
+	// String names the subject for people. No two pending subjects have the same name.
 	String() string
 	// remove takes it out of the state, whether it is then handled or set aside.
 	remove(c *Call)
@@ -26,8 +26,8 @@ type subject interface {
 	place() []stream.Header
 }
 
-// attempt calls a subject's handler, or sets the subject aside. It reports false if the subject is stuck, or the term must end. now and
-// closed are those of the Call.
+// attempt calls a subject's handler, or sets the subject aside as a dead letter. It reports false if the subject is stuck, or the
+// term must end. now and closed become the fields of the Call with these names.
 func (t *term) attempt(ctx context.Context, s subject, now, closed int64) (isDone bool, _ error) {
 	past := t.stuckOn(s)
 	omitsContent := past != nil && past.omitsContent
@@ -50,7 +50,7 @@ func (t *term) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 		return true, nil
 	case errors.Is(failure, cache.ErrEnded):
 		return false, failure
-	case ctx.Err() != nil: // that may be why it has failed
+	case ctx.Err() != nil: // the end of ctx may be why it has failed
 		return false, nil
 	}
 	t.noteFailure(s, failure)
@@ -64,7 +64,7 @@ func isFaultOfState(err error) bool {
 
 var errPanic = errors.New("panic")
 
-// callHandler keeps the call's changes if it returns nil.
+// callHandler calls a subject's handler, and turns a panic into an error. It keeps the call's changes only if it returns nil.
 func (t *term) callHandler(ctx context.Context, s subject, now, closed int64, omitsContent bool) (err error) {
 	c := t.beginCall(now, closed)
 	defer c.end()

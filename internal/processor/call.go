@@ -87,7 +87,7 @@ func (c *Call) end() {
 // Now is state.Tx.Now.
 func (c *Call) Now() time.Time { return timeOf(c.now) }
 
-// Scratch returns an empty buffer for a codec. Each call returns the same.
+// Scratch returns an empty buffer for a codec. It is the same buffer each time.
 func (c *Call) Scratch() []byte {
 	if c.Reading.isEnded {
 		return nil
@@ -142,7 +142,7 @@ func (c *Call) Delete(kind form.Kind, name, key string) {
 	}
 }
 
-// put stores an entry, and sees to its listing.
+// put stores an entry, and updates its listing.
 func (c *Call) put(key string, entry form.Entry) {
 	if len(entry.Value) > MaxValue {
 		name, _, _ := form.SplitKey(key)

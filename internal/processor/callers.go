@@ -24,7 +24,8 @@ func (p *Processor) markAsCall(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callKey{p}, true)
 }
 
-// checkCaller refuses a handler, which would wait for its own commit, or see the state without its own changes.
+// checkCaller refuses a call from inside a handler or an Update, which would wait for its own commit, or see the state without
+// its own changes.
 func (p *Processor) checkCaller(ctx context.Context, method string) error {
 	if ctx.Value(callKey{p}) != nil {
 		return fmt.Errorf("%w: a handler or an Update cannot call %s; use its Tx", stream.ErrUnsupported, method)
@@ -96,7 +97,8 @@ type view struct {
 	snapshots []cache.Snapshot
 }
 
-// open reports false if a cache is not ready. It needs Processor.mu, so that no cache is hidden meanwhile.
+// open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds Processor.mu, so that no cache
+// is hidden meanwhile.
 func (v *view) open(r *run, s *status) bool {
 	caches := []cache.Cache{s.state}
 	if r.lookups != nil {
@@ -105,7 +107,7 @@ func (v *view) open(r *run, s *status) bool {
 	for _, c := range caches {
 		var snapshot cache.Snapshot
 		if c != nil {
-			snapshot, _ = c.Snapshot() // the goroutine of Run sees to a cache that has failed
+			snapshot, _ = c.Snapshot() // the goroutine of Run handles a cache that has failed
 		}
 		if snapshot == nil {
 			v.closeSnapshots()
@@ -222,7 +224,7 @@ func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 type update struct {
 	result    error
 	hasEffect bool
-	batch     *batch // that has its changes, or the last of those that it has seen; nil: all is committed
+	batch     *batch // holds its changes, or the last changes that it has seen; nil: all is committed
 }
 
 // update calls fn on the caller's goroutine, so a panic is the caller's too.
@@ -301,7 +303,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	})
 }
 
-// position returns the offset up to which views see a partition's records. One that was stored before a move is not known.
+// position returns the offset up to which views see a partition's records. A position that was stored before a move of the topic
+// counts as unknown.
 func (s *status) position(tp stream.TopicPartition) (offset int64, isKnown bool) {
 	if s.state == nil {
 		return 0, false

@@ -16,13 +16,13 @@ func millisUpOf(t time.Time) int64 { return min(max(kafka.MillisUp(t), -farthest
 
 func timeOf(millis int64) time.Time { return time.UnixMilli(millis).UTC() }
 
-// clock is the stored clock, with the rules by which it goes on without records. term.mu guards it.
+// clock is the stored clock, with the rules by which it advances while no records arrive. term.mu guards it.
 type clock struct {
 	form.Clock
 	hasInputs bool
-	idle      int64 // in ms; negative: it does not go on
-	// watching is the wall time since which this owner has been able to see records. An outage is no idle time, because the producers may
-	// have been down as well, and need a moment to send what they have kept.
+	idle      int64 // in ms; negative: it never advances by itself
+	// watching is the wall time since which this owner has been able to see records. An outage does not count as idle time,
+	// because the producers may have been down as well, and need a moment to send what they have kept.
 	watching int64
 }
 
@@ -33,7 +33,8 @@ func (c *clock) followsWall() bool { return !c.hasInputs || c.LastRecord == form
 // records can still be the first.
 func (c *clock) awaitsFirstRecord() bool { return c.hasInputs && c.LastRecord == form.None }
 
-// byWall returns how far the clock has gone on by itself, if no record has come up to a wall time. It may be form.None.
+// byWall returns the time to which the clock has advanced by itself, if no record has come up to the given wall time. It returns
+// form.None if the clock does not advance by itself yet.
 func (c *clock) byWall(wall int64) int64 {
 	switch {
 	case c.followsWall():
@@ -44,8 +45,9 @@ func (c *clock) byWall(wall int64) int64 {
 	return wall - c.delay()
 }
 
-// delay is how far the clock stays behind the wall clock while it goes on by itself. That lets an import of old records pause. But a timer
-// that an Update has set is meant for the wall clock, and must not wait for as long as the last record once did.
+// delay returns how far the clock stays behind the wall clock while it advances by itself. The delay lets an import of old
+// records pause. It is 0 after an Update has set a timer: such a timer is meant for the wall clock, and must not be as late as
+// the last record was.
 func (c *clock) delay() int64 {
 	if c.LastTimer > c.NowAtLastRecord {
 		return 0
@@ -70,8 +72,8 @@ func (c *clock) closeThrough(at int64) {
 	c.Now = max(c.Now, at)
 }
 
-// noteRecord stops the clock from going on by itself. A record that is older than an earlier one does not, or one device with a slow clock
-// would keep the last windows open.
+// noteRecord restarts the idle time after a record, which stops the clock from advancing by itself. It ignores a record that is
+// older than an earlier one, or a single device with a slow clock would keep the last windows open.
 func (c *clock) noteRecord(countsAt, wall int64) {
 	if countsAt < c.Newest {
 		return

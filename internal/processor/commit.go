@@ -55,12 +55,13 @@ func newBatch(limit int) *batch {
 	return &batch{limit: limit, sealed: make(chan struct{}), done: make(chan struct{})}
 }
 
-// isBatchFull needs mu.
+// isBatchFull reports whether the open batch has reached its limit of calls or of bytes. The caller holds mu.
 func (t *term) isBatchFull() bool {
 	return t.open.calls >= t.open.limit || t.open.outputBytes+t.work.changedBytes >= maxBatchBytes
 }
 
-// commitAll is the committer. Its context outlasts the term's, for the last batch.
+// commitAll is the committer: it seals and commits one batch after the other, until the term ends. Its context outlasts the
+// term's, for the last batch.
 func (t *term) commitAll(ctx context.Context) {
 	defer t.dropOpenBatch()
 	limit := t.batchLimit
@@ -89,7 +90,8 @@ func (t *term) awaitWork() bool {
 	}
 }
 
-// seal returns the open batch with all that its transaction needs, and opens one with a limit. It returns nil if there is no work.
+// seal completes the open batch with all that its transaction needs, returns it, and opens a new batch of at most limit calls. It
+// returns nil if there is no work.
 func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -141,7 +143,7 @@ func (t *term) commit(ctx context.Context, b *batch) error {
 		return err
 	}
 
-	// The callers go on while the cache takes the changes. A view waits for that.
+	// The callers continue while the cache applies the changes. A view waits until they are applied.
 	t.hasCommitted = true
 	t.publish(func(s *status) {
 		s.committed = b.checkpoint.Number
@@ -158,7 +160,7 @@ func (t *term) releaseCallers(b *batch) {
 	close(b.done)
 }
 
-// transact sets the batch's outcome, and returns the offset of its checkpoint.
+// transact runs a batch's transaction, and sets the batch's outcome. It returns the offset of the batch's checkpoint.
 func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error) {
 	if err := t.createTopics(ctx, b); err != nil {
 		b.isRefused = isRefusal(err)
@@ -245,7 +247,7 @@ func (t *term) send(ctx context.Context, txn stream.Txn, b *batch) (int64, error
 // commitTries is how often a commit is tried while it is known not to have happened.
 const commitTries = 3
 
-// commitUntilKnown repeats a commit, which also resolves an unknown outcome.
+// commitUntilKnown commits a transaction, and retries after transient errors. A retry also resolves an unknown outcome.
 func commitUntilKnown(ctx context.Context, txn stream.Txn) (outcome stream.TxnOutcome, _ error) {
 	for tries := 1; ; tries++ {
 		err := txn.Commit(ctx)

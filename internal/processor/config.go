@@ -25,7 +25,7 @@ type Config struct {
 	Logger      *slog.Logger
 }
 
-// StateTopic is also the transactional id.
+// StateTopic returns the name of the state topic, which is also the transactional id.
 func (c *Config) StateTopic() string { return kafka.StateTopicPrefix + c.Name }
 
 func (c *Config) deadTopic() string { return c.Name + kafka.DeadTopicSuffix }

@@ -23,7 +23,7 @@ const (
 	lookupsSuffix = ".lookups"
 )
 
-// A new process waits for lockTimeout while the last one stops.
+// A new process waits up to lockTimeout for the previous process to release the directory.
 const (
 	lockTimeout  = 3 * stopTimeout
 	lockInterval = 10 * time.Millisecond

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// fire acts on a listing whose time has come. Unless the wall clock only stands in for the clock, that moves to the listing's time.
+// fire acts on a listing whose time has come, and moves the clock to the listing's time. With isStandIn the clock does not move,
+// because the wall clock only stands in for it.
 func (t *term) fire(ctx context.Context, l listing, wall int64, isStandIn bool) error {
 	now := wall
 	if !isStandIn {
@@ -34,7 +35,7 @@ func (t *term) fire(ctx context.Context, l listing, wall int64, isStandIn bool) 
 		return t.expireOrPutOff(key, entry, listed)
 	}
 
-	// A lower Grace can make windows overdue. Each then finds those open that close after it.
+	// A lower Grace can make windows overdue. The handler of each then still finds the windows open that close after its own.
 	closed := t.clock.Closed
 	if l.list.handler.kind == form.KindWindow {
 		closed = min(closed, l.at-1)
@@ -93,8 +94,8 @@ func (d *dueEntry) remove(c *Call) {
 
 	c.closing = d
 
-	// The names that fire before this one have had their turn, even without an open window. One that opened now would close after this
-	// one, and could not add to it.
+	// Close this window's name up to this time, and also the names that fire before it, even if they have no open window. A
+	// window of such a name that opened now would close after this one, and could not add to it.
 	closesAt := d.end + d.handler.window.Grace.Milliseconds()
 	for _, l := range c.term.dueList.handled {
 		c.noteClosed(l.handler.window, closesAt-l.handler.window.Grace.Milliseconds())

@@ -22,7 +22,7 @@ type list struct {
 	handler *dueHandler // nil for the tables, and for a name without one
 	grace   int64       // by which its entries are due later than they are listed, in ms
 
-	// ahead is sorted, and has each listing that precedes rest. It may also have some that are gone.
+	// ahead is sorted, and has every listing that sorts before rest. It may also have listings that have been removed.
 	ahead []string
 	rest  cache.Span
 
@@ -102,7 +102,7 @@ type dueList struct {
 	work      *workspace
 	byPrefix  map[string]*list
 	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
-	expiries  *list   // they come last, so that those handlers still find the keys
+	expiries  *list   // they come last, so that the other handlers still find the keys
 	unhandled []*list
 	// earliestAdded is the earliest time of the listings that have been added since the loop last reset it.
 	earliestAdded int64
@@ -172,7 +172,8 @@ func (a *dueList) relist(entryKey string, from, to int64) {
 	}
 }
 
-// next returns the earliest listing that has a handler, and the earliest with those of the tables. Windows count only if asked for.
+// next returns the earliest listing that has a handler as call, and the earliest listing including the tables' expiries as first.
+// Windows count only if withWindows is set.
 func (a *dueList) next(withWindows bool) (call, first listing, _ error) {
 	call.at = form.Never
 	for _, l := range a.handled {
@@ -205,7 +206,8 @@ func (a *dueList) mayHaveTimers() bool {
 	})
 }
 
-// findUnhandled returns the names without a handler that have something due by now, and when the next will have.
+// findUnhandled returns the names without a handler that have something due by now, and the next time at which another such name
+// will. It calls report once for each name.
 func (a *dueList) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
 	next = form.Never
 	for _, l := range a.unhandled {

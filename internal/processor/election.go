@@ -34,7 +34,7 @@ type election struct {
 	assigned chan struct{}
 }
 
-// joinElection returns at once. The membership outlasts ctx, for the owner's last commit.
+// joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
 func (r *run) joinElection(ctx context.Context) (*election, error) {
 	topics := slices.Sorted(maps.Keys(r.handlers.inputs))
 	if len(topics) == 0 {
@@ -82,7 +82,7 @@ func (e *election) poll() error {
 	return errNotOwner
 }
 
-// backOff pauses after an error that passes by itself, and reports whether it is one.
+// backOff pauses if an error is retriable. It reports whether the caller should retry.
 func (e *election) backOff(err error) bool {
 	return stream.IsRetriable(err) && chans.Sleep(e.ctx, retryBackoff.First)
 }

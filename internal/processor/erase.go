@@ -141,7 +141,7 @@ func isUnder(key string, keys map[string]bool) bool {
 	return true
 }
 
-// purgeAfterErasures rids the caches' files of old values after each erasure, on the owner and on the standbys alike.
+// purgeAfterErasures removes old values from the caches' files after each erasure, on the owner and on the standbys alike.
 func (r *run) purgeAfterErasures(ctx context.Context) {
 	for {
 		select {

@@ -15,11 +15,12 @@ import (
 
 const (
 	inputPoll = 2000 // records
-	// inputBytes is how much may wait for the records of other partitions. Beyond that, each partition gets only its share of as much
-	// again.
+	// inputBytes is how many bytes of records may wait for the records of other partitions. Beyond that, each partition may only
+	// buffer its share of another inputBytes.
 	inputBytes = 32 << 20
-	// patience is how long the records of other partitions wait for one that is behind its end and yields nothing. Then they go on,
-	// and that partition holds only the clock. It is above the time after which an engine syncs a record.
+	// patience is how long the records of other partitions wait for a partition that is behind its end and yields nothing. After
+	// that they are handled, and the slow partition holds only the clock. It is longer than the time after which an engine syncs
+	// a record.
 	patience = 2 * time.Second
 	// holdWarning is how long a partition holds the clock before that is logged.
 	holdWarning = 10 * time.Second
@@ -27,7 +28,7 @@ const (
 	sweepInterval = 500 * time.Millisecond
 )
 
-// demand is what the loop needs before it can go on.
+// demand is what the loop needs before it can continue.
 type demand struct {
 	// ends is what each partition without a record must have been checked for, if needsEnds is set.
 	ends      stamp
@@ -134,8 +135,9 @@ func (f *fetcher) until(wall int64) time.Duration {
 	return time.Duration(min(max(left, 1), longestWait.Milliseconds())) * time.Millisecond
 }
 
-// partitionsToCheck returns the holding partitions that are due for another try. If the demand needs the end of one that is empty, it also
-// returns all others without a goal, since each would need a request of its own when it runs empty.
+// partitionsToCheck returns the partitions whose ends should be fetched. retried has the holding partitions that are due for
+// another try. If the demand needs the end of an empty partition, others has all healthy partitions without a goal, since each
+// would otherwise need a request of its own when it runs empty.
 func (f *fetcher) partitionsToCheck(d demand) (retried, others []*partition) {
 	isNeeded := false
 	for _, p := range f.inputs.partitions {
@@ -158,7 +160,7 @@ func (f *fetcher) partitionsToCheck(d demand) (retried, others []*partition) {
 	return retried, others
 }
 
-// fetchEnds gives goals to the partitions that need them.
+// fetchEnds fetches the end offsets of the partitions that need them, and makes each end the partition's goal.
 func (f *fetcher) fetchEnds(ctx context.Context, d demand) (err error) {
 	retried, others := f.partitionsToCheck(d)
 	asked := append(retried, others...)
@@ -264,7 +266,7 @@ func (f *fetcher) updateFetched(p *partition) {
 	}
 }
 
-// pollWait is short while a position may move without a record.
+// pollWait returns how long the next poll may wait. The time is short while a position may move without a record.
 func (f *fetcher) pollWait(d demand) time.Duration {
 	wait := f.until(d.wakeAt)
 	if d.needsEnds {
@@ -353,7 +355,7 @@ func (f *fetcher) add(polled []stream.Record) error {
 	return nil
 }
 
-// outlive returns nil if the term can go on after an error of a poll.
+// outlive handles the error of a poll. It returns nil if the term can continue.
 func (f *fetcher) outlive(ctx context.Context, err error) error {
 	failed, isOfPartition := errors.AsType[*stream.PartitionError](err)
 	switch {

@@ -19,8 +19,9 @@ var errStale = errors.New("the cache is out of date")
 
 func stale(reason string) error { return fmt.Errorf("%w: %s", errStale, reason) }
 
-// maxBuilds is how often an owner builds its cache from nothing before a wrong result counts as damage. The first build may have lost a
-// race with the removal of tombstones. So may each build of a standby, since the owner goes on writing.
+// maxBuilds is how often an owner builds its cache from nothing before a wrong result counts as damage. The first build may have
+// lost a race with the removal of tombstones. A standby's builds do not count: each can lose that race, since the owner keeps
+// writing.
 const maxBuilds = 2
 
 // load brings the cache up to the end of the state topic.
@@ -42,8 +43,8 @@ func (r *run) standBy(outer context.Context) error {
 	})
 }
 
-// withFollower calls read, and again after each rebuild that it has found necessary. A follower outlives ctx, so that an instance
-// that is elected in the middle of a load goes on with it.
+// withFollower calls read with the follower. Whenever read finds the cache stale, it rebuilds the cache and calls read again. A
+// follower outlives ctx, so that an instance that is elected in the middle of a load continues that load.
 func (r *run) withFollower(ctx context.Context, read func(*follower) error) error {
 	for {
 		if r.follower == nil || r.store.cache.Context().Err() != nil {
@@ -80,8 +81,9 @@ func (r *run) withFollower(ctx context.Context, read func(*follower) error) erro
 
 // follower reads the state topic into the cache.
 //
-// While each checkpoint names the one before, and counts the records that have come since, the cache steps from one exact state to
-// the next. After a gap, as from compaction or in another history, the follower reads on to the end, and compares the digests there.
+// As long as each checkpoint names the previous one, and counts the records that have come since, the cache steps from one exact
+// state to the next. After a gap, as from compaction or in another history, the follower reads on to the end, and compares the
+// digests there.
 type follower struct {
 	store    *store
 	consumer stream.Consumer
@@ -93,12 +95,12 @@ type follower struct {
 
 	pending      []cache.Pair // not in the cache yet
 	pendingBytes int
-	whole        int // how many of pending precede last
+	whole        int // how many of pending come before last
 
 	isBuilding bool // the cache was empty, and has not caught up since
 	isProved   bool // the log has last; at first that is only the cache's claim
 	isExact    bool // the cache and the whole part of pending are the state at last
-	hasSpilled bool // the cache has records that follow last
+	hasSpilled bool // the cache has records that come after last
 	sawGap     bool
 }
 
@@ -141,7 +143,8 @@ func (r *run) closeFollower() {
 	}
 }
 
-// keepUp shows the cache whenever it has caught up. An empty state is not shown, since only the owner can tell that none is lost.
+// keepUp follows the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
+// the owner can tell that no state is lost.
 func (f *follower) keepUp(ctx context.Context) error {
 	for {
 		if err := f.catchUp(ctx); err != nil {
@@ -306,7 +309,8 @@ func (f *follower) takeCheckpoint(c form.Checkpoint, offset int64) {
 // maxPending is above the size of any transaction. More records than that without a checkpoint are a compacted part of the log.
 const maxPending = maxBatchBytes + MaxWrites + 2*pollBytes
 
-// apply gives the cache the whole transactions of pending, and the rest too if that is no transaction.
+// apply writes the complete transactions in pending to the cache. It also writes the remaining records if they are too large to
+// be one transaction.
 func (f *follower) apply() (err error) {
 	count := f.whole
 	if f.hasSpilled || f.pendingBytes > maxPending && f.records > 0 {
@@ -333,7 +337,7 @@ func (f *follower) apply() (err error) {
 // progressInterval is the time between two lines about a load.
 const progressInterval = 10 * time.Second
 
-// progress logs how a long load goes on.
+// progress logs the progress of a long load.
 type progress struct {
 	logger        *slog.Logger
 	began, logged time.Time

@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/gather"
 )
 
-// callers keeps the callers of Update in one transaction. Most come back at once, and would otherwise split into two groups that take
-// turns.
+// callers keeps the callers of Update together in one transaction. Most of them call again at once, and would otherwise split
+// into two groups that commit in turns.
 type callers struct {
 	waiter   gather.Waiter
 	arrived  atomic.Int64 // in the open batch
@@ -38,7 +38,7 @@ func (c *callers) noteOutcome() {
 	c.commitTime = time.Since(c.sealedAt)
 }
 
-// gather waits for the expected callers, as long as that pays.
+// gather waits for the expected callers, as long as the wait is worthwhile.
 func (c *callers) gather() {
 	expected := c.expected.Load()
 	c.waiter.Wait(gather.Callers{

@@ -24,8 +24,8 @@ type partition struct {
 	position form.Position
 	hasMoved bool // since the last seal
 
-	first, last *record // that wait; nil: none
-	bytes       int     // of those
+	first, last *record // the records that wait; nil: none
+	bytes       int     // of the records that wait
 	fetched     int64   // the consumer's position, as far as it is known
 	isPaused    bool
 
@@ -44,8 +44,9 @@ type partition struct {
 
 // inputs merges the records of all partitions by their times.
 //
-// A record may move the clock only if no other partition has an earlier one. For a partition that has no record waiting, that is known
-// once it has been read up to an end that was fetched after the record had arrived. Rounds stand for those moments.
+// A record may move the clock only if no other partition has an earlier record. For a partition with no record waiting, this is
+// known once the partition has been read up to an end that was fetched after the record had arrived. These moments are compared
+// by rounds, which count the polls.
 type inputs struct {
 	partitions []*partition
 	byName     map[stream.TopicPartition]*partition

@@ -28,10 +28,11 @@ type lookups struct {
 	asked atomic.Int64 // calls of ask
 }
 
-// lookupKey returns the key in that cache.
+// lookupKey returns the key under which the cache of the lookups stores a topic's key.
 func lookupKey(topic, key string) string { return form.Key(form.KindTable, topic, key) }
 
-// ask returns a number. When the status's lookupsServed has reached it, the cache has all that was committed before the call.
+// ask requests a catch-up, and returns the request's number. When the status's lookupsServed has reached that number, the cache
+// has all that was committed before the call.
 func (l *lookups) ask() int64 {
 	defer l.waker.interrupt()
 	return l.asked.Add(1)
@@ -169,7 +170,7 @@ func (l *lookupReader) catchUp(ctx context.Context) error {
 	}
 }
 
-// lowerEnds follows the partitions that have lost records which were not synced, and so end earlier now.
+// lowerEnds lowers the ends of the partitions that have lost unsynced records, and so end earlier now.
 func (l *lookupReader) lowerEnds(ctx context.Context, ends stream.Offsets) error {
 	present, err := l.run.admin.EndOffsets(ctx, slices.Collect(maps.Keys(ends))...)
 	for tp, end := range present {

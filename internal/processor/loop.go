@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// The loop gives Update and the committer a turn after so many steps, or so many ms.
+// The loop lets Update and the committer take a turn after turnSteps steps, or after turnMillis ms.
 const (
 	turnSteps  = 256
 	turnMillis = 2
@@ -18,8 +18,9 @@ const (
 
 // loopState is what only the loop uses.
 type loopState struct {
-	// feedback is the first batch in which a handler has produced to one of the inputs, since ends were last fetched after such a commit.
-	// It is nil if there is none. floor is the first round after that last commit.
+	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last
+	// waited for the commit of such a batch in order to fetch ends. It is nil if there is none. floor is the first round after
+	// that commit.
 	feedback  *batch
 	floor     int64
 	lastFired listing
@@ -28,7 +29,7 @@ type loopState struct {
 	unhandled []string
 }
 
-// runLoop handles records and what is due, until the term ends or cannot go on.
+// runLoop handles records and what is due, until the term ends or cannot continue.
 func (t *term) runLoop() error {
 	ctx := t.ctx
 	if !chans.Sleep(ctx, time.Until(t.resumeAt)) {
@@ -88,7 +89,7 @@ func (t *term) satisfy(ctx context.Context, f *fetcher, need demand) error {
 	return f.fetch(ctx, need)
 }
 
-// takeTurn makes some steps. It returns what the next one needs, or nil.
+// takeTurn holds the turn and makes a limited number of steps. It returns what the next step needs, or nil.
 func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 	if err := t.acquire(ctx, t.stuck != nil && t.stuck.isAlone); err != nil {
 		return nil, err
@@ -152,7 +153,8 @@ func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 		t.clock.closeThrough(reach)
 	}
 
-	// Keys may expire late while the clock is held. With feedback that would be for a whole backlog, so there they wait for one batch.
+	// Keys may expire late while the clock is held. With feedback the clock could be held for a whole backlog, so in that case
+	// expiries wait for only one batch.
 	if t.loop.feedback != nil && t.loop.feedback != t.open {
 		nextCall = first
 	}
@@ -184,10 +186,10 @@ func (t *term) reach(head *record, wall int64) int64 {
 	case t.clock.followsWall() || t.clock.byWall(wall) == form.None:
 		return head.countsAt
 	}
-	return max(head.countsAt, t.clock.byWall(min(t.inputs.earliestArrival(), wall))) // it has gone on until a record came
+	return max(head.countsAt, t.clock.byWall(min(t.inputs.earliestArrival(), wall))) // it has advanced by itself until a record came
 }
 
-// planWake reports what is due without a handler, and has the loop wake when more is.
+// planWake reports the names that are due without a handler, and makes the loop wake when the next such name is due.
 func (t *term) planWake(need *demand) error {
 	now := t.clock.Now
 	if t.inputs.earliest() == nil {

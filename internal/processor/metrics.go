@@ -53,13 +53,13 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	return m
 }
 
-// isLoading needs mu.
+// isLoading reports whether Run is still loading the state or the lookups. The caller holds mu.
 func (p *Processor) isLoading() bool {
 	r := p.mu.run
 	return r != nil && (p.mu.state == nil || r.lookups != nil && p.mu.lookups == nil)
 }
 
-// lag returns -1 if it is not known.
+// lag returns the number of offsets between the positions that views see and the ends of the inputs, or -1 if it is not known.
 func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
 	if s.state == nil {
 		return -1

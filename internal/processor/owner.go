@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// commitBackoff delays the input after a commit has failed through no fault of a call. Update goes on meanwhile.
+// commitBackoff delays the input after a commit has failed through no fault of a call. Calls of Update continue meanwhile.
 var commitBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 5 * time.Second}
 
 // owner is an instance that has won an election. It holds what lasts from one term to the next. Only the goroutine of Run changes it.
@@ -60,8 +60,9 @@ func (r *run) own(ctx context.Context, e *election) error {
 	return ctx.Err()
 }
 
-// confirmRefusal returns an ErrPosition only if this instance has known the last state. One that was replaced without noticing has
-// compared an old state with the next owner's offsets, or has looked for input that the next owner has finished.
+// confirmRefusal reloads the state after an ErrPosition, and returns that error only if this instance had the latest state.
+// Otherwise it returns errNotOwner: an instance that was replaced without noticing has compared an old state with the next
+// owner's offsets, or has looked for input that the next owner has finished.
 func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 	known := o.store.mark.Checkpoint.ID
 	if err := o.load(ctx); err != nil {

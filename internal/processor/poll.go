@@ -23,7 +23,7 @@ const (
 	pollBytes = 4 << 20
 )
 
-// readerConfig configures a consumer without a group, whose polls only their contexts end.
+// readerConfig configures a consumer without a group. Its MaxWait is long, so that a poll is ended by its context.
 func readerConfig() stream.ConsumerConfig {
 	return stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: longestWait, MaxBytes: pollBytes}
 }
@@ -52,7 +52,8 @@ func nextWait(last time.Duration, records int) time.Duration {
 	return min(2*last, longestCheck)
 }
 
-// interrupter lets other goroutines end the wait of one. An interrupt between two waits ends the second. The zero value is ready.
+// interrupter lets other goroutines end the wait of one goroutine. An interrupt between two waits ends the second. The zero value
+// is ready.
 type interrupter struct {
 	mu        sync.Mutex
 	isPending bool
@@ -68,7 +69,7 @@ func (i *interrupter) interrupt() {
 	}
 }
 
-// during calls wait with a context that interrupt ends. That is no error.
+// during calls wait with a context that interrupt ends. An interrupted wait returns nil.
 func (i *interrupter) during(ctx context.Context, wait func(context.Context) error) error {
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -27,7 +27,7 @@ func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Positio
 	return &position, err
 }
 
-// findPositions returns the partitions of all inputs, with the offsets at which they go on.
+// findPositions returns the partitions of all inputs, with the offsets at which reading continues.
 func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ error) {
 	topics, err := o.describeInputs(ctx)
 	if err != nil {
@@ -78,8 +78,9 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 	return partitions, nil
 }
 
-// start compares the two records of how far a partition has been read. They are written together, and the state's is the truth. The
-// group's offset counts where an operator or a move has changed it.
+// start chooses the offset at which a partition continues, from the position in the state and the group's committed offset. The
+// two are written together, and the state's position is authoritative. The group's offset counts only if an operator or a move
+// has changed it.
 type start struct {
 	*owner
 	tp        stream.TopicPartition
@@ -161,7 +162,7 @@ func (p *Processor) resetAdvice(tp stream.TopicPartition, to string) string {
 		tool, p.config.Name, tp.Topic, tp.Partition, to)
 }
 
-// errOutOfRange explains why a partition does not have the offset at which it should go on.
+// errOutOfRange explains why a partition does not have the offset at which reading should continue.
 func (p *Processor) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offset int64) error {
 	starts, err := p.admin.StartOffsets(ctx, tp)
 	if err != nil {

@@ -35,7 +35,7 @@ type Processor struct {
 		handlers handlers
 		mistakes []error
 		run      *run  // nil: Run is not running
-		ended    error // that Run has returned
+		ended    error // the error that Run has returned
 		status
 	}
 }
@@ -178,7 +178,7 @@ func (r *run) run(outer context.Context) (err error) {
 	return context.Cause(ctx)
 }
 
-// stand takes part in one election, until the instance has lost its place in the group or cannot go on as the owner.
+// stand takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
 func (r *run) stand(outer context.Context) error {
 	if err := r.prepareTopics(outer); err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 // ErrUndecodable is state.ErrUndecodable.
 var ErrUndecodable = errors.New("a stored value does not decode")
 
-// Reading is the means of a view or a call to read. Its methods return no errors. It keeps the first, which fails the view or the call,
-// and from then on finds nothing and changes nothing. The values that it returns must not be changed.
+// Reading is what a view or a call reads through. Its methods return no errors. It keeps the first error, which fails the view or
+// the call, and from then on it finds nothing and changes nothing. The values that it returns must not be changed.
 type Reading struct {
 	run     *run
 	state   cache.Reader
@@ -63,8 +63,8 @@ func (r *Reading) canUse(kind form.Kind, name string) bool {
 	return r.err == nil
 }
 
-// outcome returns the error of a view or a call whose function has returned err. The function may have gone on with what it did not find,
-// so its own error counts only if it wraps the first one.
+// outcome returns the error of a view or a call whose function has returned err. After a failed read the function may have
+// continued as if the key were missing, so its own error counts only if it wraps the Reading's first error.
 func (r *Reading) outcome(err error) error {
 	if r.err != nil && !errors.Is(err, r.err) {
 		return r.err
@@ -86,7 +86,7 @@ func (r *Reading) entry(key string) (form.Entry, bool) {
 	return r.parse(key, stored)
 }
 
-// parse returns an entry without times if stored is nil.
+// parse decodes a stored entry. If stored is nil or does not decode, it returns false and an entry without times.
 func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
 	if stored != nil {
 		entry, err := form.ParseEntry(stored)
@@ -101,7 +101,7 @@ func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
 // Under returns the span of a key, and of the keys that have further parts.
 func Under(key string) cache.Span { return cache.Span{From: key, To: key + "\x01"} }
 
-// spanOf returns the span of the keys that continue a prefix with a key of keys, whose empty To is no bound.
+// spanOf returns the span of the keys that consist of prefix and a key in the span keys. An empty keys.To means no upper bound.
 func spanOf(prefix string, keys cache.Span) cache.Span {
 	span := cache.Span{From: prefix + keys.From, To: prefix + keys.To, IsBackward: keys.IsBackward}
 	if keys.To == "" {

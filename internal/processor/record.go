@@ -55,7 +55,7 @@ func (r *record) decode(wall int64) {
 	}
 }
 
-// callDecoder takes a panic for bad input, because the same bytes would cause it again.
+// callDecoder decodes the record, and returns its own time. It treats a panic as bad input, because the same bytes would cause it again.
 func (r *record) callDecoder() (at time.Time, err error) {
 	defer func() {
 		if v := recover(); v != nil {

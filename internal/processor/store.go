@@ -123,7 +123,7 @@ func (s *store) spill(changes []cache.Pair) error {
 	return s.cache.Apply(append(changes, cache.Pair{Key: markKey}))
 }
 
-// digest reads the whole cache.
+// digest computes the digest of the state by reading the whole cache.
 func (s *store) digest(ctx context.Context) (d form.Digest, _ error) {
 	err := cache.Each(s.cache, stateKeys, func(p cache.Pair) bool {
 		d.Add(p.Key, p.Value)

@@ -21,9 +21,9 @@ type stuck struct {
 	cause    error
 	retryAt  time.Time
 
-	isGivenUp    bool // it has had its MaxAttempts
-	isAlone      bool // a record of it was refused, so it gets transactions of its own
-	omitsContent bool // that record may have been its copy
+	isGivenUp    bool // it has used up MaxAttempts
+	isAlone      bool // a record that it produced was refused, so it gets transactions of its own
+	omitsContent bool // the refused record may have been its late or dead copy
 }
 
 // stuckReport is what the metrics show.
@@ -34,7 +34,7 @@ type stuckReport struct {
 	cause  error
 }
 
-// recordPlace is zero for a window or a timer.
+// recordPlace locates an input record. It is zero for a window or a timer.
 type recordPlace struct {
 	tp     stream.TopicPartition
 	offset int64
@@ -94,7 +94,8 @@ func (o *owner) noteRefusal(b *batch) {
 	o.noteFailure(b.subject, b.err)
 }
 
-// noteHandled ends the failures of a subject, or does so after its commit if that is what has failed.
+// noteHandled clears the stuck state after a subject has been handled. If it was the subject's commit that had failed, the state
+// is cleared only after the next commit succeeds; see awaitTrial.
 func (t *term) noteHandled(s subject) {
 	if _, isDue := s.(*dueEntry); isDue {
 		t.open.fired++

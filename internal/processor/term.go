@@ -30,7 +30,7 @@ type term struct {
 	looked cache.Cache            // of the lookups; nil if there are none
 	reader client.ProcessorReader // of the inputs
 
-	// turn is held by the loop or an Update, also while that waits for room in a batch. So they get their turns in order.
+	// turn is held by the loop or by an Update, even while the holder waits for room in a batch. So they get their turns in order.
 	turn chans.Mutex
 	// mu guards the fields up to the next blank line. The committer takes it without turn.
 	mu         chans.Mutex
@@ -48,7 +48,7 @@ type term struct {
 
 	waker           interrupter   // of the loop
 	hasWork         chan struct{} // tells the committer that the open batch has something to commit
-	commitRequested chan struct{} // and that it should not wait for more
+	commitRequested chan struct{} // tells the committer not to wait for more calls
 	callers         callers
 	loop            loopState
 	watch           watchdog
@@ -158,8 +158,8 @@ func (t *term) endAtChanges() {
 	}
 }
 
-// acquire waits until the caller may make calls, and release must follow. With isAlone, the next call gets a transaction of its own.
-// Errors: errTermEnded, and that of ctx.
+// acquire waits until the caller may make calls, and takes turn and mu. After success the caller must call release. With isAlone,
+// the next call gets a transaction of its own. Errors: errTermEnded; ctx's.
 func (t *term) acquire(ctx context.Context, isAlone bool) error {
 	if err := t.turn.LockWithin(ctx); err != nil {
 		return err
@@ -206,10 +206,11 @@ func (t *term) noteWork() {
 	}
 }
 
-// requestCommit has the open batch committed as soon as the one before is.
+// requestCommit asks for the open batch to be committed as soon as the previous batch is.
 func (t *term) requestCommit() { chans.Signal(t.commitRequested) }
 
-// newestBatch returns the batch after whose commit all that calls have seen is committed, or nil. It needs mu.
+// newestBatch returns the latest batch with work, or nil. Once it has committed, all that calls have seen so far is committed.
+// The caller holds mu.
 func (t *term) newestBatch() *batch {
 	if t.open.hasWork {
 		return t.open
@@ -217,7 +218,7 @@ func (t *term) newestBatch() *batch {
 	return t.sealed
 }
 
-// awaitBatch waits until a batch, which may be nil, has committed. Errors: errTermEnded, and that of ctx.
+// awaitBatch waits until a batch, which may be nil, has committed. Errors: errTermEnded; ctx's.
 func (t *term) awaitBatch(ctx context.Context, b *batch) error {
 	if b == nil {
 		return nil

@@ -54,7 +54,7 @@ func (r *run) createStateTopic(ctx context.Context) error {
 	return nil
 }
 
-// createIfMissing leaves a topic that exists as it is, since an operator may have tuned it.
+// createIfMissing creates a topic unless it exists. It leaves an existing topic as it is, since an operator may have tuned it.
 func (p *Processor) createIfMissing(ctx context.Context, topic string, config stream.TopicConfig) error {
 	_, err := p.admin.Topics(ctx, topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
@@ -63,7 +63,7 @@ func (p *Processor) createIfMissing(ctx context.Context, topic string, config st
 	return err
 }
 
-// describeStateTopic refuses a topic that could lose state.
+// describeStateTopic describes the state topic, and refuses one whose settings could lose state.
 func (r *run) describeStateTopic(ctx context.Context) (stream.TopicInfo, error) {
 	infos, err := r.admin.Topics(ctx, r.config.StateTopic())
 	if err != nil {

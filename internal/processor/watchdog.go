@@ -21,7 +21,7 @@ func (anUpdate) String() string { return "an Update" }
 type watchdog struct {
 	timer *time.Timer
 	mu    sync.Mutex
-	// subject is that of the running call, or nil.
+	// subject is the subject of the running call, or nil.
 	subject fmt.Stringer
 	// replaced is what the status has shown before the report, or nil if there is no report.
 	replaced *stuckReport

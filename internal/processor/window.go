@@ -19,7 +19,7 @@ type windowKind struct {
 	shapeKey, shape string
 }
 
-// windowKind returns nil if the window is not valid, which fails the call.
+// windowKind validates a window, and returns its cached windowKind. If the window is not valid, it fails the call and returns nil.
 func (c *Call) windowKind(w Window) *windowKind {
 	if known := c.term.windows[w.Name]; known != nil && known.Window == w {
 		return known
@@ -45,7 +45,8 @@ func (t *term) checkShapes() error {
 	return c.Reading.err
 }
 
-// latestClosed returns form.Shape.Closed. It stores the window's shape, unless windows of another are open, which fails the call.
+// latestClosed returns the latest end of a closed window of this name (form.Shape.Closed). It also stores the window's shape if
+// that has changed, and fails the call if windows of the old shape are still open.
 func (c *Call) latestClosed(k *windowKind) int64 {
 	stored, err := c.term.work.Get(k.shapeKey)
 	c.Reading.Fail(err)
@@ -178,7 +179,7 @@ func startOf(stateKey string) int64 {
 	return start
 }
 
-// putWindow reports whether the call goes on.
+// putWindow computes a window's new value with update, and stores it. It reports false if the call has failed.
 func (c *Call) putWindow(stateKey string, end int64, old [][]byte, update Updater) bool {
 	if c.Reading.err != nil {
 		return false
@@ -212,7 +213,7 @@ func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
 	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(w.describeEntry(key[len(prefix):], e)) })
 }
 
-// describeEntry returns a stored window. rest is that of form.SplitKey.
+// describeEntry converts a stored window to a Due. rest is the part of its key that form.SplitKey returns as rest.
 func (w Window) describeEntry(rest string, e form.Entry) Due {
 	key, start, _ := form.SplitWindowKey(rest)
 	due := Due{Key: key, Start: timeOf(start), End: timeOf(e.Due), Value: e.Value}

@@ -31,11 +31,11 @@ type slot struct {
 	isCandidate bool   // it is in workspace.candidates
 }
 
-// workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, which
-// spares busy keys the cache's slower reads. term.mu guards it.
+// workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, so
+// that busy keys avoid the cache's slower reads. term.mu guards it.
 type workspace struct {
 	cache cache.Cache
-	// snapshot serves the reads of the cache until rest is called, which is cheaper than to begin each anew. It may be nil.
+	// snapshot serves the reads of the cache until rest is called, which is cheaper than starting each read anew. It may be nil.
 	snapshot cache.Snapshot
 	digest   form.Digest
 
@@ -126,7 +126,8 @@ func (w *workspace) takeSnapshot() (err error) {
 	return err
 }
 
-// rest must be called before term.mu is released. A snapshot would miss the next batch, and keep the cache's old files.
+// rest closes the snapshot. It must be called before term.mu is released, because the snapshot would miss the next batch, and
+// keep the cache's old files.
 func (w *workspace) rest() {
 	if w.snapshot != nil {
 		w.snapshot.Close()
@@ -189,7 +190,7 @@ func (w *workspace) evict(s *slot) bool {
 	return true
 }
 
-// set gives a key a value, which it keeps, or none.
+// set gives a key a value, or deletes the key if value is nil. It retains value.
 func (w *workspace) set(key string, value []byte) error {
 	s, err := w.find(key)
 	if err == nil {
@@ -261,7 +262,7 @@ func (w *workspace) rollBack() {
 	w.begin()
 }
 
-// seal returns the changes of the open batch, and opens the next. The cache must have those of the batch before.
+// seal returns the changes of the open batch, and opens the next. The cache must already have the changes of the previous batch.
 func (w *workspace) seal() []cache.Pair {
 	changes := make([]cache.Pair, 0, len(w.changed)+1) // with room for the mark
 	for _, s := range w.changed {
@@ -301,7 +302,7 @@ func (w *workspace) sorted(kind form.Kind) sortedKeys {
 	return o.keys
 }
 
-// Scan is that of cache.Reader, for a span within one kind. The caller must not change the values.
+// Scan implements cache.Reader, for a span within one kind. The caller must not change the values.
 func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest cache.Span, _ error) {
 	if err := w.takeSnapshot(); err != nil {
 		return nil, rest, err

@@ -37,7 +37,7 @@ var (
 type Reader interface {
 	// Get returns nil if the key has no value. An empty value is not nil.
 	Get(key string) ([]byte, error)
-	// Scan returns the first pairs of a span, up to limit, and the rest of the span. The caller goes on until that is empty.
+	// Scan returns the first pairs of a span, up to limit, and the rest of the span. The caller continues until the rest is empty.
 	Scan(s Span, limit int) (pairs []Pair, rest Span, err error)
 }
 
@@ -148,8 +148,8 @@ func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pe
 	return o
 }
 
-// Failure returns the error for a failure of the file system. It keeps no kind of the cause but a full disk, because the others would be
-// mistaken for those of the log.
+// Failure returns the error for a failure of the file system. Of the cause's kinds it keeps only a full disk, because the others
+// would be mistaken for errors of the log.
 func Failure(cause error) error {
 	if vfs.IsNoSpace(cause) {
 		return fmt.Errorf("%w: %w: %v", ErrEnded, kafka.ErrDiskFull, cause)

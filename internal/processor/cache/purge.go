@@ -56,7 +56,7 @@ func (c *pebbleCache) compactAll() error {
 	}
 }
 
-// withoutLiveTables returns those of the names that are table files, still exist, and are not part of the database.
+// withoutLiveTables filters names down to the table files that still exist, and are no longer part of the database.
 func (c *pebbleCache) withoutLiveTables(names []string) ([]string, error) {
 	levels, err := c.db.SSTables()
 	if err != nil {

@@ -62,8 +62,8 @@ func scan(iterator *pebble.Iterator, s Span, limit int) (pairs []Pair, rest Span
 	return pairs, Span{}, iterator.Error()
 }
 
-// snapshot is an iterator, which keeps its files. One of pebble's snapshots would make compactions copy old values into new files, where
-// Purge could not tell them from others.
+// snapshot implements Snapshot with a pebble iterator, which keeps its files. A real pebble snapshot would make compactions copy
+// old values into new files, where Purge could not tell them from live values.
 type snapshot struct {
 	cache    *pebbleCache
 	iterator *pebble.Iterator

@@ -97,7 +97,7 @@ func ParseCheckpoint(encoded []byte) (c Checkpoint, _ error) {
 
 // Position says how far a partition has been read. It is stored in JSON.
 type Position struct {
-	// Offset is that of the next record.
+	// Offset is the offset of the next record to read.
 	Offset int64 `json:"offset"`
 	// TopicID says which topic the offset is about. A move changes both.
 	TopicID string `json:"topic_id"`

@@ -16,8 +16,8 @@ const (
 type Entry struct {
 	// Due is when the key expires, the window ends or the timer fires, or Never. A window's grace is not stored, so that it can change.
 	Due int64
-	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is put off keeps its
-	// listing until that time has come, which spares a busy key two records for each write.
+	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is postponed
+	// keeps its listing until that time has come, which saves a busy key two records for each write.
 	Listed int64
 	// Value is the result of the application's codec.
 	Value []byte

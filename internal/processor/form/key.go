@@ -71,7 +71,7 @@ func WindowKey(name, key string, start int64) string {
 	return Key(KindWindow, name, Escape(key)+Separator+sortable(start))
 }
 
-// SplitWindowKey returns the application's key and the start. rest is that of SplitKey.
+// SplitWindowKey returns the application's key and the start of a window. Its argument is the rest that SplitKey returns.
 func SplitWindowKey(rest string) (key string, start int64, ok bool) {
 	escaped, after, _ := strings.Cut(rest, Separator)
 	if len(after) != timeBytes {
@@ -93,8 +93,8 @@ func UserKey(key string) (string, bool) {
 	return userKey, ok
 }
 
-// ListOf returns what the listing of an entry begins with. Each name of windows or timers has a list of its own, so that those without a
-// handler are in the way of no others. All tables share one list. It returns "" if the key is not that of an entry.
+// ListOf returns the prefix of an entry's listing, or "" if the key does not belong to an entry. Each name of windows or timers
+// has a list of its own, so that a name without a handler does not block the others. All tables share one list.
 func ListOf(key string) string {
 	_, rest, ok := SplitKey(key)
 	switch kind := KindOf(key); {
