@@ -15,11 +15,11 @@ import (
 
 var errAbsentHolder = errors.New("a worker that is not connected may still run a job of the queue")
 
-// absencePause is the time between two looks at the leases of absent holders.
+// absencePause is how long changeWhenIdle sleeps before it checks the leases of absent holders again.
 const absencePause = 250 * time.Millisecond
 
-// changeWhenIdle is change, which it repeats while fn returns errAbsentHolder. A refusal would not do: each new process
-// restarts the leases of a dead worker, so a command that opens the queue for one call would never succeed.
+// changeWhenIdle calls change, and retries for as long as fn returns errAbsentHolder. It waits instead of failing because each new
+// process restarts the leases of a dead worker, so a command that opens the queue for one call would never succeed.
 func (c *Coordinator) changeWhenIdle(ctx context.Context, name string, fn func() error) error {
 	err := c.change(ctx, fn)
 	if err == errAbsentHolder {
@@ -34,7 +34,8 @@ func (c *Coordinator) changeWhenIdle(ctx context.Context, name string, fn func()
 	return err
 }
 
-// AwaitAbsent does the waiting of SetOffsets and RemoveTopics, for a caller that keeps holders from joining during those.
+// AwaitAbsent waits until no absent holder has a lease in the topics. SetOffsets and RemoveTopics wait for the same thing, but a caller
+// that keeps holders from joining during those calls has to wait beforehand.
 func (q *Queue) AwaitAbsent(ctx context.Context, topics []string) error {
 	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
 		if err := q.ledger.Lock(); err != nil {
@@ -42,13 +43,13 @@ func (q *Queue) AwaitAbsent(ctx context.Context, topics []string) error {
 		}
 		defer q.ledger.UnlockAndSave()
 		if q.members.CheckNotOpenOn(topics) != nil {
-			return nil // the change itself says so
+			return nil // SetOffsets or RemoveTopics will return this error
 		}
 		return q.checkNoHolder(topics)
 	})
 }
 
-// checkDeletable takes the lock.
+// checkDeletable returns an error if the queue has stopped, is open, or has a lease of an absent holder. It takes the lock.
 func (q *Queue) checkDeletable() error {
 	if err := q.ledger.Lock(); err != nil {
 		return err
@@ -57,7 +58,7 @@ func (q *Queue) checkDeletable() error {
 	return q.checkIdle()
 }
 
-// warnOfForgottenUndos logs the undos that go with a queue which is about to be deleted. It takes the lock.
+// warnOfForgottenUndos warns that the undos of a queue will not run, because the queue is about to be deleted. It takes the lock.
 func (q *Queue) warnOfForgottenUndos() {
 	if q.ledger.Lock() != nil {
 		return
@@ -77,7 +78,8 @@ func (q *Queue) checkIdle() error {
 	return q.checkNoHolder(q.ledger.Settings.Topics)
 }
 
-// checkNoHolder returns errAbsentHolder if a numbered lease holds in one of the topics, on which no member works.
+// checkNoHolder returns errAbsentHolder if a numbered lease is still valid in one of the topics. The caller has checked that no member
+// works on them.
 func (q *Queue) checkNoHolder(topics []string) error {
 	if q.leases.HasNumberedIn(topics) {
 		return errAbsentHolder

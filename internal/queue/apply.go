@@ -113,8 +113,8 @@ func (p *partition) trackCandidate(job *jobtable.Job) {
 	}
 }
 
-// followEnd follows any change of a job, and acts if that has ended it. It tells the history, the callers of Wait and the job's
-// parent without a read, so that an acknowledgement needs none.
+// followEnd tells the history, the callers of Wait and the job's parent if a change has ended the job. It reads nothing, so that an
+// acknowledgement needs no read.
 func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
 	outcome := rules.OutcomeOf(old, job, e)

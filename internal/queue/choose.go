@@ -9,13 +9,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// rotation has the partitions of a topic take turns.
+// rotation is the round-robin order in which the partitions of a topic deliver jobs.
 type rotation struct {
 	active      []*partition // those that may have a record to deliver, in the order of their turns
 	undecidedIn int64        // the turn in which a partition was last undecided
 }
 
-// assign creates leases for the waiting requests, and reports whether any has got some.
+// assign creates leases for the waiting requests, and reports whether any request got a lease.
 func (q *Queue) assign() (hasAttempts bool) {
 	if !q.members.HasRequests() || q.poison.IsAlone || q.ledger.Settings.Paused || !q.ledger.MayCommitAttempts() {
 		return false
@@ -25,7 +25,7 @@ func (q *Queue) assign() (hasAttempts bool) {
 	return q.members.Serve(q.leaseFrom)
 }
 
-// leaseFrom is a member.Chooser. It parks the partitions that have no job.
+// leaseFrom leases the next job of a topic to the request, and parks the partitions that have no job. It is a member.Chooser.
 func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUndecided bool) {
 	t := q.rotations[topic]
 	for {
@@ -55,7 +55,8 @@ func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUnde
 			return true, false
 		}
 		p.start(r, &c, false)
-		// With many large batches, each would be read again for its next job.
+		// In a crowded cache, a partition keeps its turn until its batch is used up. Otherwise, with many large batches, each batch would
+		// be read again for its next job.
 		keepsTurn := c.record.Offset < c.record.Batch.LastOffset() && c.span.State == jobtable.Fresh && q.coordinator.cache.IsCrowded()
 		if len(t.active) > 1 && !keepsTurn {
 			t.active = append(t.active[1:], p)
@@ -64,7 +65,7 @@ func (q *Queue) leaseFrom(r *member.Request, topic *ledger.Topic) (found, isUnde
 	}
 }
 
-// refusal is a worker for which a partition had no job in a turn, although some wait for other workers.
+// refusal records that, in one turn, a partition had no job for a worker with these kinds, although it has jobs for other workers.
 type refusal struct {
 	turn  int64
 	kinds *kinds.Set
@@ -72,7 +73,8 @@ type refusal struct {
 
 func (p *partition) hasNothingFor(of *kinds.Set) bool { return p.refusal == refusal{p.Queue.Turn, of} }
 
-// stayForOthers follows park. Nothing wakes a partition when a worker of other kinds asks, so it keeps its turns while jobs wait.
+// stayForOthers reactivates a partition that has just been parked, if it has jobs that the worker with these kinds does not run. Nothing
+// would wake the partition when a worker of other kinds asks, so it has to keep its turns.
 func (p *partition) stayForOthers(of *kinds.Set) {
 	if of == nil || p.active || !p.IsRecovered || p.Table.Spans(jobtable.Ready.Index())+p.Table.Spans(jobtable.Fresh.Index()) == 0 {
 		return
@@ -81,7 +83,8 @@ func (p *partition) stayForOthers(of *kinds.Set) {
 	p.refusal = refusal{p.Queue.Turn, of}
 }
 
-// endRefusal follows a change that may give a job to the worker that the partition has refused.
+// endRefusal lets the worker that the partition has refused in this turn try again. Call it after a change that may make a job available
+// to that worker.
 func (p *partition) endRefusal() {
 	if p.refusal.turn == p.Queue.Turn {
 		p.refusal = refusal{}
@@ -150,7 +153,7 @@ func (p *partition) startCandidate(r *member.Request, job jobtable.Job, alone bo
 		p.start(r, &c, alone)
 		return true
 	default:
-		p.queue.wake() // one that has got a slot is still a candidate
+		p.queue.wake() // a job that has only been given a slot is still a candidate
 	}
 	return false
 }

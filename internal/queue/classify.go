@@ -14,14 +14,15 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Due times, ids and keys are known only once a record has been read. Classifying reads it and gives it its first state.
-// An open queue does that as records arrive, and a call of Jobs does it for all that have arrived before the call.
+// Due times, ids and keys are known only once a record has been read. To classify a record is to read it and give its job a first state.
+// An open queue classifies records as they arrive, and a call of Jobs classifies all that arrived before the call.
 
 // needsClassifying has the next round classify the partition's new records.
 func (p *partition) needsClassifying() { ledger.Enlist(&p.queue.classifying, p, &p.classifying) }
 
-// classifyAll classifies what has arrived in an open queue, and reports whether the budget has ended it. A partition
-// stays in the list while it has records that are not durable. hurry makes those durable if that is cheap.
+// classifyAll classifies the records that have arrived in an open queue, and reports whether the budget ran out first. A partition stays
+// in Queue.classifying while it has records that are not durable. With hurry, such records are staged if that is cheap, so that they can
+// be classified at once.
 func (q *Queue) classifyAll(hurry bool) (more bool) {
 	for turns := len(q.classifying); turns > 0; turns-- {
 		if !q.ledger.HasBudget() {
@@ -46,8 +47,8 @@ func (q *Queue) classifyAll(hurry bool) (more bool) {
 	return more
 }
 
-// classify works towards the goal, and reports whether the budget has ended it. It makes a step even without a budget.
-// An error becomes the partition's failure.
+// classify classifies records up to the goal, and reports whether the budget ran out first. It makes one step even if no budget is left.
+// An error is recorded as the partition's failure.
 func (p *partition) classify(g *ledger.Goal) (more bool) {
 	defer p.reportRemoved()
 	if p.queue.notes.MayHaveLinksBelow(p.Partition, g.End) {
@@ -90,9 +91,9 @@ func (p *partition) classifyStep(g *ledger.Goal) (worked bool, err error) {
 // classifier gives neighbouring records their states.
 type classifier struct {
 	p *partition
-	// source is what is left of the span that has the records. It is the zero Job if they lie at Next.
+	// source is what is left of the span that contains the records. It is the zero Job if the records begin at the table's Next.
 	source jobtable.Job
-	// span is the last records, which the table does not have yet. Its state is Finished if there are none.
+	// span collects the latest records, which are not in the table yet. Its state is Finished if there are none.
 	span jobtable.Job
 	// spanIsPlain says that the next record joins the span if it is plain too, and has the same key.
 	spanIsPlain bool
@@ -100,8 +101,8 @@ type classifier struct {
 	lastHash    int64
 }
 
-// classifyRange classifies records of [from, to), as far as the budget lasts. It goes on to the next batch only to extend a
-// span of plain records, since producers that wait for each record write a batch for each.
+// classifyRange classifies records of [from, to), as far as the budget lasts. It continues into the next batch only to extend a span of
+// plain records, since a producer that waits for each record writes one batch per record.
 func (p *partition) classifyRange(g *ledger.Goal, source jobtable.Job, from, to int64) (worked bool, err error) {
 	c := classifier{p: p, source: source}
 	for {
@@ -167,8 +168,8 @@ func (p *partition) expectsStartSoon() bool {
 	return q.ledger.IsOpen && !q.ledger.Settings.Paused && waiting < shortBacklog
 }
 
-// noteGap counts the offsets [from, to) of a batch, which have no record. That is compaction's work. What it had removed
-// before the queue began was never the queue's.
+// noteGap counts the offsets [from, to) of a batch, whose records compaction has removed, in Removed. It leaves out what compaction had
+// removed before the queue began, since those records were never the queue's jobs.
 func (p *partition) noteGap(from, to int64) {
 	if from < to {
 		p.Removed += max(to-max(from, p.cleanedBefore, p.Log.GCWatermark()), 0)
@@ -276,7 +277,7 @@ func (c *classifier) store(job jobtable.Job) error {
 	return c.storeAfter(job, &rules.Event{Kind: rules.Classified})
 }
 
-// storeAfter puts the result of an event into the table. The offsets before it hold no job.
+// storeAfter puts a job into the table, in the state that the event e has given it. The remaining offsets before the job hold no job.
 func (c *classifier) storeAfter(job jobtable.Job, e *rules.Event) error {
 	p := c.p
 	var err error
@@ -324,8 +325,8 @@ func (c *classifier) replace(job jobtable.Job) error {
 	return nil
 }
 
-// passOver handles an error in reading at from, and reports whether classifying can go on. Damaged records are tried again
-// later, so they hold up no others.
+// passOver handles an error in reading at from, and reports whether classifying can continue. Damaged records are set aside for a later
+// retry, so that they do not hold up the others.
 func (c *classifier) passOver(from, to int64, err error) (worked bool, _ error) {
 	p := c.p
 	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.Refresh() && from < p.Bounds.Start {

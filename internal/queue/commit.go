@@ -9,10 +9,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// lazyCommitDelay is ledger.CommitDelay for classifying and maintenance. The next process would come to the same results.
+// lazyCommitDelay replaces ledger.CommitDelay for the changes that classifying and maintenance make. These can wait longer, because after
+// a crash the next process would come to the same results.
 const lazyCommitDelay = 100 * time.Millisecond
 
-// commit stores all changes in one synced batch. It releases the lock meanwhile. Only the dispatcher calls it while there is one.
+// commit stores all changes in one synced batch. It releases the lock meanwhile. While a dispatcher runs, only the dispatcher may call
+// it.
 func (q *Queue) commit() error { return q.ledger.Commit(q.write) }
 
 // write stores the changes, and releases the lock for the sync. After an error they are unsaved again.
@@ -44,7 +46,8 @@ type logEnd struct {
 	upTo      int64
 }
 
-// precede makes sure that the logs are durable no later than b.
+// precede makes sure that each log is durable up to its end no later than b is. A log shares the sync of b if it can, and is otherwise
+// synced at once.
 func precede(b *meta.Batch, ends []logEnd) error {
 	for _, end := range ends {
 		if condition, ok := end.partition.Log.Precede(end.upTo); ok {
@@ -120,7 +123,7 @@ func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {
 	b.SetQueueFloor(p.ID, q.ledger.Name, floor)
 }
 
-// saved follows a commit that has succeeded.
+// saved marks the staged changes as stored, after their commit has succeeded.
 func (s *stagedChanges) saved(q *Queue) {
 	q.removedTopics = q.removedTopics[s.removedTopics:]
 	for _, t := range s.topics {
@@ -133,7 +136,7 @@ func (s *stagedChanges) saved(q *Queue) {
 	}
 }
 
-// undo follows one that has failed, and marks its changes as unsaved again.
+// undo marks the staged changes as unsaved again, after their commit has failed.
 func (s *stagedChanges) undo(q *Queue) {
 	q.ledger.AreSettingsUnsaved = q.ledger.AreSettingsUnsaved || s.settings
 	for _, t := range s.topics {

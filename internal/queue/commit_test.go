@@ -59,7 +59,7 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 	})
 }
 
-// The store's keys follow the open records, not the finished ones.
+// The number of keys in the store grows with the open records, not with the finished ones.
 func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
 		var acks []lease.Ack

@@ -49,9 +49,9 @@ type Options struct {
 	Fence    ledger.Fence // it may be nil
 	// NowIsSteady, if set, reports whether Now keeps in step with package time for good, as it does in virtual time.
 	NowIsSteady func() bool
-	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.
+	// Removed, if set, is called with the number of unfinished records that have left a log. It runs with the queue locked.
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
-	// HistoryGrew, if set, has the host look at its room. It runs with the queue locked. See package history.
+	// HistoryGrew, if set, asks the host to check whether it is short of disk space. It runs with the queue locked. See package history.
 	HistoryGrew func() (isShort bool)
 }
 
@@ -87,14 +87,14 @@ func New(o Options) (*Coordinator, error) {
 	return c, c.loadQueues()
 }
 
-// Start follows the loading of the topics, and precedes the first append. A queue that may remember ids has to know when
-// records arrive, even if it is not open.
+// Start makes each queue with a DedupWindow watch its logs: a queue that may remember ids has to know when records arrive, even if it is
+// not open. Call it after the topics are loaded, and before the first append.
 func (c *Coordinator) Start() {
 	c.forEachWithWindow(func(q *Queue) { q.setWatch(true) })
 }
 
-// StartFilled is Start for a store that has been filled since New. No call may have come before it. If the store lacks
-// the history, NoteHistoryArrived must follow.
+// StartFilled loads the queues of a store that has been filled since New, and then calls Start. It must be the first call after New. With
+// lacksHistory, the caller must call NoteHistoryArrived once the store has the history.
 func (c *Coordinator) StartFilled(lacksHistory bool) error {
 	if lacksHistory {
 		c.historyArrived = make(chan struct{})
@@ -108,10 +108,11 @@ func (c *Coordinator) StartFilled(lacksHistory bool) error {
 	return nil
 }
 
-// HistoryWanted signals that a call waits for the history that the store has lacked at StartFilled.
+// HistoryWanted returns a channel that is signalled when a call waits for the history, which the store lacked at StartFilled.
 func (c *Coordinator) HistoryWanted() <-chan struct{} { return c.historyWanted }
 
-// NoteHistoryArrived says that the store has the history that it has lacked at StartFilled.
+// NoteHistoryArrived tells the queues that the store now has the history that it lacked at StartFilled, and unblocks the calls that wait
+// for it.
 func (c *Coordinator) NoteHistoryArrived() {
 	queues := c.Queues()
 	for _, q := range queues { // no turn may see both states
@@ -130,8 +131,8 @@ func (c *Coordinator) NoteHistoryArrived() {
 	}
 }
 
-// MarkArrivals follows Start if a transaction of the last process may still commit. After that commit, nothing would say
-// that its records have arrived in this process. It opens logs.
+// MarkArrivals records, in each queue with a DedupWindow, which records are already in the logs. Call it after Start if a transaction of
+// the last process may still commit: after that commit, nothing would show that its records arrived in this process. It opens logs.
 func (c *Coordinator) MarkArrivals() {
 	c.forEachWithWindow(func(q *Queue) {
 		q.ids.NoteArrivals()
@@ -141,7 +142,8 @@ func (c *Coordinator) MarkArrivals() {
 	})
 }
 
-// forEachWithWindow calls fn with the lock of each queue that has a DedupWindow and may store.
+// forEachWithWindow calls fn, with the queue locked, for each running queue that has a DedupWindow. It does nothing if the coordinator is
+// read-only.
 func (c *Coordinator) forEachWithWindow(fn func(*Queue)) {
 	for _, q := range c.Queues() {
 		if settings, _ := q.Use(); settings.DedupWindow > 0 && !c.options.ReadOnly && q.ledger.Lock() == nil {
@@ -151,7 +153,8 @@ func (c *Coordinator) forEachWithWindow(fn func(*Queue)) {
 	}
 }
 
-// SetUndoProducer precedes the first member of a queue; see unwind.Parts.Produce.
+// SetUndoProducer sets the function that commits the record of an undo; see unwind.Parts.Produce. Call it before a queue gets its first
+// member.
 func (c *Coordinator) SetUndoProducer(produce func(*unwind.Pin) error) { c.undos.Store(&produce) }
 
 func (c *Coordinator) produceUndo(pin *unwind.Pin) error {
@@ -161,7 +164,8 @@ func (c *Coordinator) produceUndo(pin *unwind.Pin) error {
 	return errors.Join(kafka.ErrUnsupported, pin.Resolve(false))
 }
 
-// SetStartProducer precedes the first member of a queue; see mail.NewStarter.
+// SetStartProducer sets the function that commits the record of a job that a message starts; see mail.NewStarter. Call it before a queue
+// gets its first member.
 func (c *Coordinator) SetStartProducer(produce func(*mail.Pin) error) { c.starts.Store(&produce) }
 
 func (c *Coordinator) produceStart(pin *mail.Pin) error {
@@ -171,10 +175,10 @@ func (c *Coordinator) produceStart(pin *mail.Pin) error {
 	return errors.Join(kafka.ErrUnsupported, pin.Resolve(false))
 }
 
-// Store is for tests that write a queue to it. Repaired then loads that queue.
+// Store returns the metadata store, for tests that write a queue to it directly. Repaired then loads that queue.
 func (c *Coordinator) Store() *meta.Store { return c.options.Store }
 
-// SetLimits is for tests. It must precede the first use of a queue.
+// SetLimits replaces the limits of all queues, for tests. Call it before the first use of a queue.
 func (c *Coordinator) SetLimits(limits ledger.Limits) {
 	c.mu.Lock()
 	c.mu.limits = limits
@@ -214,7 +218,7 @@ func (c *Coordinator) add(name string, settings meta.Queue) *Queue {
 	return q
 }
 
-// follow makes q learn of changes to the topics.
+// follow subscribes q to the notifications about the topics.
 func (c *Coordinator) follow(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -223,7 +227,7 @@ func (c *Coordinator) follow(q *Queue, topics []string) {
 	}
 }
 
-// unfollow ends follow.
+// unfollow unsubscribes q from the notifications about the topics.
 func (c *Coordinator) unfollow(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -318,7 +322,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 		q.warnOfForgottenUndos()
 		_ = q.stop(unknown) // a failed store fails the deletion too
 		if err := c.options.Store.DeleteQueue(name); err != nil {
-			_ = c.add(name, q.ledger.Settings).rewrite() // it goes on with the state that the store turns out to have
+			_ = c.add(name, q.ledger.Settings).rewrite() // continue with whatever state the store has
 			return err
 		}
 		c.remove(q)
@@ -326,7 +330,8 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 	})
 }
 
-// Repaired follows a repair of the store. Queues write again what they have in memory, and read the rest.
+// Repaired brings the queues in line with a store that has just been repaired. Each queue stores again what it has in memory, and reads
+// the rest from the store.
 func (c *Coordinator) Repaired(ctx context.Context) error {
 	return c.change(ctx, func() error {
 		errs := []error{c.loadQueues()}
@@ -337,7 +342,7 @@ func (c *Coordinator) Repaired(ctx context.Context) error {
 	})
 }
 
-// Close returns all leases and ends the goroutines. Save must follow.
+// Close gives back the leased jobs and stops the goroutines of all queues. The caller must then call Save.
 func (c *Coordinator) Close() {
 	c.admin.Lock()
 	defer c.admin.Unlock()

@@ -97,7 +97,8 @@ func (q *Queue) classifyAndAccept() (hasMore bool) {
 	return hasMore
 }
 
-// confirmAttempts follows the commit of attempts. It releases the lock meanwhile.
+// confirmAttempts asks the fence, if there is one, whether the attempts that have just been committed may start. It releases the lock
+// meanwhile.
 func (q *Queue) confirmAttempts() error {
 	fence := q.ledger.Fence
 	if fence == nil {

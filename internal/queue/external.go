@@ -16,7 +16,8 @@ import (
 // Workers in other processes come through these calls: Kafka clients as external members with sessions (package member), and Queue
 // values with numbered leases (package lease).
 
-// maxExternalTopics is the number of topics up to which external members may make a queue grow. All are stored in one value.
+// maxExternalTopics is the number of topics up to which external members may make a queue grow. The limit exists because all topic names
+// are stored in one value.
 const maxExternalTopics = 1000
 
 // ExternalJoin is what an external member joins with.
@@ -109,18 +110,18 @@ func (q *Queue) joinExternal(in ExternalJoin) (*Member, error) {
 	return &Member{m, q}, nil
 }
 
-// OpenSession is member.Set.OpenSession.
+// OpenSession opens a share session for an external member; see member.Set.OpenSession.
 func (q *Queue) OpenSession(memberID string) (*member.Session, error) {
 	return q.members.OpenSession(memberID)
 }
 
-// FindLease is lease.Set.Find.
+// FindLease looks up a numbered lease; see lease.Set.Find.
 func (q *Queue) FindLease(id lease.ID) (*lease.Lease, lease.Status, error) { return q.leases.Find(id) }
 
-// AcknowledgeNumbered is lease.Set.AcknowledgeNumbered.
+// AcknowledgeNumbered ends numbered leases; see lease.Set.AcknowledgeNumbered.
 func (q *Queue) AcknowledgeNumbered(reports []lease.Report, allOrNone bool) (*ledger.Commit, error) {
 	return q.leases.AcknowledgeNumbered(reports, allOrNone)
 }
 
-// ReturnNumbered is lease.Set.ReturnNumbered.
+// ReturnNumbered gives back jobs that never reached their worker; see lease.Set.ReturnNumbered.
 func (q *Queue) ReturnNumbered(numbers map[int64]bool) error { return q.leases.ReturnNumbered(numbers) }

@@ -17,7 +17,8 @@ func (q *Queue) CheckInvariants() error {
 	return q.checkInvariants(ledger.Never)
 }
 
-// checkInvariants checks partitions until they have that many spans together. It passes over those that it cannot read.
+// checkInvariants checks one partition after the other, and stops before their spans would exceed maxSpans in total. It skips the
+// partitions that it cannot read.
 func (q *Queue) checkInvariants(maxSpans int64) error {
 	openIDs := map[string]bool{}
 	for _, t := range q.ledger.Topics {

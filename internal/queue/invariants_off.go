@@ -2,5 +2,5 @@
 
 package queue
 
-// assertInvariants needs the build tag invariants.
+// assertInvariants does nothing in this build. The build tag invariants turns the checks on.
 func (q *Queue) assertInvariants() {}

@@ -33,7 +33,8 @@ func (c *Coordinator) Join(
 			return kafka.UnknownQueue(name)
 		}
 		if !c.Has(name) {
-			// join adds the topics, unless the queue has to be their reader from the moment at which it replaces a group.
+			// Normally join adds the topics. But a queue that replaces a consumer group gets them here, because it has to be their reader
+			// from the moment at which the group is gone.
 			first := settings
 			first.Topics = nil
 			if options.FromGroup != "" {
@@ -79,7 +80,7 @@ func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, erro
 	return &Member{m, q}, nil
 }
 
-// noteEntry follows the entry of a member or a session.
+// noteEntry resumes all partitions and asks for a round, because a member or a session has joined.
 func (q *Queue) noteEntry() {
 	q.updateWatch()
 	for _, p := range q.partitions() {
@@ -93,7 +94,8 @@ func (q *Queue) noteEntry() {
 	q.wake()
 }
 
-// noteExit follows its end.
+// noteExit asks for a round, because a member or a session has left. If the queue is no longer open, noteExit also drops the cached
+// batches and stops watching the wall clock.
 func (q *Queue) noteExit() {
 	q.updateWatch()
 	if !q.ledger.IsOpen {

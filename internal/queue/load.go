@@ -50,7 +50,7 @@ func (q *Queue) unload(t *ledger.Topic) {
 	}
 }
 
-// loadAllTables loads the partitions that may have records, as far as that is possible.
+// loadAllTables loads the partitions that may have records, and ignores errors.
 func (q *Queue) loadAllTables() {
 	if q.hasAllTables {
 		return
@@ -119,7 +119,7 @@ func (p *partition) openTable() error {
 	return nil
 }
 
-// continueFrom takes over what the last process has kept in a table's summary.
+// continueFrom restores the clocks and the counters that the last process stored in a table's summary.
 func (p *partition) continueFrom(summary *jobtable.Summary) {
 	q := p.queue
 	// A wall clock that was set back must not make a delay longer.
@@ -129,8 +129,8 @@ func (p *partition) continueFrom(summary *jobtable.Summary) {
 	q.ids.ContinueFrom(p.Partition, summary)
 }
 
-// attach opens the log, and fits the table to it. Without a stored floor the queue begins at the log start, or at 0 in a
-// partition that is younger than the queue: what has left that log was the queue's work.
+// attach opens the log, and makes the table consistent with it. Without a stored floor, the queue begins at the log start. In a partition
+// that is younger than the queue it begins at 0 instead, because any record that has left that log was one of the queue's jobs.
 func (p *partition) attach() error {
 	if p.IsAttached {
 		return nil
@@ -184,7 +184,7 @@ func (p *partition) attach() error {
 	return nil
 }
 
-// storedNext returns the offset up to which the store knows of the records now.
+// storedNext returns the offset after the last record that the store currently knows of.
 func (p *partition) storedNext() (next int64, _ error) {
 	floor, runs, err := p.Queue.Store.QueueState(p.ID, p.Queue.Name)
 	if floor != nil {
@@ -196,13 +196,14 @@ func (p *partition) storedNext() (next int64, _ error) {
 	return next, err
 }
 
-// cleanerPoint only refines the count of removed records, so the queue does without one that cannot be read.
+// cleanerPoint returns the offset below which compaction has seen all keys. It ignores an error, since the offset only refines the count
+// of removed records.
 func (p *partition) cleanerPoint() int64 {
 	known, _ := p.Queue.Store.Partition(p.ID)
 	return known.Cleaned
 }
 
-// dropJobsFrom forgets the jobs that have lost their records with the end of the log; see meta.Store.ClampQueues.
+// dropJobsFrom forgets the jobs from the offset end on, because the log has lost their records; see meta.Store.ClampQueues.
 func (p *partition) dropJobsFrom(end int64) error {
 	for {
 		spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: end}, p.Queue.Limits.Chunk)
@@ -237,7 +238,8 @@ func (p *partition) dropJobsFrom(end int64) error {
 	return err
 }
 
-// recoverLeases gives the jobs their next states that were in work when the last process ended.
+// recoverLeases deals with the jobs that were in work when the last process ended. It resumes the numbered leases, and treats the other
+// attempts as crashed.
 func (p *partition) recoverLeases() error {
 	if p.IsRecovered {
 		return nil
@@ -271,7 +273,8 @@ func (p *partition) recoverLeases() error {
 	return nil
 }
 
-// crashReason is the reason of a job that has crashed the process while it ran alone. That is alone in its queue.
+// crashReason returns the error text for a job that crashed the process while it ran alone. The job was alone only within its own queue,
+// so the text mentions other queues if there are any.
 func (q *Queue) crashReason() string {
 	if len(q.coordinator.Queues()) > 1 {
 		return "the process crashed during its last attempt; no other job of this queue was in work, but those of other " +

@@ -16,7 +16,7 @@ import (
 // task is one small step of the work that no caller asks for. It reports whether it had something to do.
 type task func(*ledger.Partition) (worked bool, err error)
 
-// listTasks makes the list for each value of query.Tasks.
+// listTasks fills q.tasks with the list of tasks for each value of query.Tasks.
 func (q *Queue) listTasks() {
 	ofGet := []task{
 		func(p *ledger.Partition) (bool, error) { return own(p).dropTrimmed() },
@@ -36,7 +36,7 @@ func (q *Queue) listTasks() {
 // needsMaintenance has the next round do the partition's tasks and set its timer.
 func (p *partition) needsMaintenance() { ledger.Enlist(&p.queue.maintaining, p, &p.maintaining) }
 
-// maintainAll maintains the partitions that need it. Those for which the budget does not last stay in the list.
+// maintainAll maintains the partitions that need it. If the budget runs out, the remaining partitions stay in the list.
 func (q *Queue) maintainAll() {
 	for turns := len(q.maintaining); turns > 0 && q.ledger.HasBudget(); turns-- {
 		p := q.maintaining[0]
@@ -49,8 +49,8 @@ func (q *Queue) maintainAll() {
 	}
 }
 
-// maintain does the tasks that are due, and sets the timer for the next. It reports whether the budget has ended it. The
-// tasks take turns, so that a long one delays no other.
+// maintain runs the tasks that are due, and sets the timer for the next. It reports whether the budget ran out first. The tasks take
+// turns, so that a long task does not delay the others.
 func (p *partition) maintain(set query.Tasks) (more bool) {
 	q := p.queue
 	p.maintainedIn = q.ledger.Turn
@@ -80,7 +80,8 @@ func (p *partition) maintain(set query.Tasks) (more bool) {
 	}
 }
 
-// arm sets the timer for the first thing that is due later. A queue that is not open does its tasks when it is asked.
+// arm sets the partition's timer for the next task that becomes due. A queue that is not open sets no timer, and runs its tasks only when
+// a call needs them.
 func (p *partition) arm() {
 	q := p.queue
 	if !q.ledger.IsOpen {
@@ -125,8 +126,9 @@ func (q *Queue) releaseRetry(p *ledger.Partition) (worked bool, err error) {
 	return q.release(p, jobtable.Retrying, p.Steady())
 }
 
-// While workers wait for a round, and have enoughReady jobs to choose from, a round releases only fewReleases more. The
-// rest is not worth delaying them for, and a job that starts soon after its release never gets keys as a ready one.
+// While workers wait for a round, and a partition has enoughReady jobs for them, the round releases at most fewReleases scheduled or
+// retrying jobs. Releasing more is not worth delaying the workers. Also, a job that starts soon after its release is never stored as a
+// ready job, which saves keys in the store.
 const (
 	enoughReady = 256
 	fewReleases = 32
@@ -138,11 +140,11 @@ type releaseLimit struct {
 	left int
 }
 
-// release ends the wait of the first span of a state, if its time has come.
+// release ends the wait of the first scheduled or retrying span, if that span is due at now.
 func (q *Queue) release(p *ledger.Partition, state jobtable.State, now int64) (worked bool, err error) {
 	isSpent := q.releases.turn == q.ledger.Turn && q.releases.left <= 0
 	if isSpent && p.Table.Count(jobtable.Ready.Index()) >= enoughReady {
-		return false, nil // its timer goes on with the rest
+		return false, nil // the partition's timer releases the rest
 	}
 	worked, err = p.ApplyToFirst(state, now, rules.TimeCame)
 	if worked {
@@ -151,7 +153,7 @@ func (q *Queue) release(p *ledger.Partition, state jobtable.State, now int64) (w
 	return worked, err
 }
 
-// expireDead removes the first dead jobs, if their time is over.
+// expireDead removes the oldest span of dead jobs, if they have been dead for KeepDead.
 func expireDead(p *ledger.Partition) (worked bool, err error) {
 	keep := p.Queue.Settings.KeepDead
 	if keep == 0 {
@@ -164,7 +166,7 @@ func expireDead(p *ledger.Partition) (worked bool, err error) {
 	return p.ApplyToFirst(jobtable.Dead, first.At, rules.Dismissed)
 }
 
-// indexKeys brings the table of an earlier version up to date.
+// indexKeys builds the next chunk of the key index, in a table that an earlier version wrote without one.
 func indexKeys(p *ledger.Partition) (worked bool, err error) {
 	if p.Table.HasKeyIndex() || p.Queue.IsReadOnly {
 		return false, nil

@@ -26,7 +26,7 @@ type finding int8
 const (
 	foundNone finding = iota
 	foundJob
-	// undecided says that the budget has ended the search. The next round goes on with it.
+	// undecided says that the budget ran out during the search. The next round continues the search.
 	undecided
 	// changedJob says that the search has given a job another state, and has to look again.
 	changedJob
@@ -57,7 +57,8 @@ func (p *partition) nextJob(of *kinds.Set) (candidate, finding) {
 	}
 }
 
-// setAside leaves a job for another worker. That takes room in the store, so on a full disk the asking worker soon waits instead.
+// setAside leaves a job for a worker of its kind. Setting a job aside takes space in the store. So on a full disk, once smallTable spans
+// are ready, the asking worker has to wait instead.
 func (p *partition) setAside(c *candidate) (finding, error) {
 	if q := p.Queue; p.Table.Spans(jobtable.Ready.Index()) >= smallTable && q.Space() != ledger.SpaceAmple {
 		p.WakeAt(q.Now.Elapsed + ledger.SpaceCheckInterval.Milliseconds())
@@ -66,7 +67,7 @@ func (p *partition) setAside(c *candidate) (finding, error) {
 	return changedJob, p.queue.kinds.SetAside(p.Partition, c.span, &c.record)
 }
 
-// isReady reports whether the partition can be used. Its tasks are done once in a turn.
+// isReady runs the partition's tasks, at most once in a turn, and reports whether the partition can deliver jobs.
 func (p *partition) isReady() bool {
 	if p.maintainedIn != p.Queue.Turn && p.maintain(query.AllTasks) {
 		p.needsMaintenance()
@@ -121,7 +122,7 @@ func (p *partition) findJob(of *kinds.Set) (_ candidate, _ finding, err error) {
 	return candidate{}, foundNone, nil
 }
 
-// classifyForWorker is classify for a worker that has no other job. In the disk's reserve it makes only one step.
+// classifyForWorker classifies records for a worker that has no other job. Once the disk is down to its reserve, it makes only one step.
 func (p *partition) classifyForWorker() (more bool) {
 	q := p.queue
 	p.classifiedIn = q.ledger.Turn
@@ -145,8 +146,8 @@ func (p *partition) classifyForWorker() (more bool) {
 // maxFreshInARow is how many fresh jobs may go before a ready one because their offsets are lower.
 const maxFreshInARow = 16
 
-// firstWaiting returns the span whose first job starts next. Jobs that have not waited go in the order of the log. Those
-// that have take turns with them, so that neither starve the others.
+// firstWaiting returns the span whose first job starts next. Fresh jobs go in the order of the log. Jobs that have had to wait alternate
+// with them, so that neither group starves the other.
 func (p *partition) firstWaiting(of *kinds.Set) (_ jobtable.Job, ok bool, err error) {
 	fresh, hasFresh, err := p.Table.First(jobtable.Fresh.Index())
 	if err != nil {
@@ -183,7 +184,8 @@ func (p *partition) start(r *member.Request, c *candidate, alone bool) {
 	}
 }
 
-// prepareStart reads the record of the first job of a span that waits for a worker, unless that cannot start as it is.
+// prepareStart checks that the first job of a span may start, and reads its record. If the job may not start, prepareStart usually gives
+// it another state, and returns changedJob.
 func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err error) {
 	q := p.queue
 	r := p.Rules()
@@ -249,7 +251,7 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	return candidate{rec, span}, foundJob, nil
 }
 
-// damageEvent notes damage, and returns the event that has its jobs wait, so that they hold up no others.
+// damageEvent records damage in the log, and returns the event that postpones the damaged jobs, so that they do not hold up the others.
 func (p *partition) damageEvent(err error) rules.Event {
 	p.damage.Note(err, p.Queue.Now.Elapsed)
 	return rules.Event{Kind: rules.FoundDamaged, RetryAt: p.damage.RetryAt + p.SteadyShift}
@@ -264,15 +266,15 @@ func (p *partition) awaitsSuccession(job *jobtable.Job) bool {
 	return job.ID != "" && (p.queue.ids.IsAnnounced(job.ID) || p.queue.leases.HasOverdue(job.ID))
 }
 
-// readAhead says how far a partition has been read for the jobs that wait for their replacements.
+// readAhead says how far a partition has been read in search of records that replace a job which is about to start.
 type readAhead struct {
 	asOf int64 // all records that were deliverable at this time of the wall clock are classified
-	// The reading that is under way goes up to end, which the log had reached at the time began.
+	// The reading that is under way began at the time began, and goes up to end, which was then the end of the deliverable records.
 	end, began int64
 }
 
-// readsAheadFor classifies some records that may replace a job before it starts, and reports whether it had to. Without
-// that, a queue with a backlog would run jobs that had been debounced in time.
+// readsAheadFor classifies further records before a job starts, if one of them may replace the job. It reports whether it classified any.
+// Without this, a queue with a backlog would run jobs that had been debounced in time.
 func (p *partition) readsAheadFor(job *jobtable.Job) bool {
 	if !job.Is(jobtable.Replaces) || job.Is(jobtable.Started) || job.NotBefore == 0 {
 		return false

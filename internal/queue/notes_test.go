@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// withChild runs a test with a parent in f.second, whose child is the only record of f.log. prepare, if set, precedes the
-// child's commit.
+// withChild runs a test with a parent in f.second, whose child is the only record of f.log. prepare, if set, is called before the child
+// is committed.
 func withChild(t *testing.T, prepare func(f *fixture), test func(f *fixture, parent *lease.Lease)) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.second.add(record{})

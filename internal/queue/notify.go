@@ -31,7 +31,7 @@ func (c *Coordinator) LogChanged(tp kafka.TopicPartition, compacted int64) {
 	}
 }
 
-// DropBatches has the queues read the records of a partition from its log again.
+// DropBatches drops the cached batches of a partition, so that the queues read its records from the log again.
 func (c *Coordinator) DropBatches(tp kafka.TopicPartition) {
 	for _, q := range c.QueuesOf(tp.Topic) {
 		q.ledger.Mu.Lock()
@@ -49,8 +49,8 @@ func (c *Coordinator) FenceChanged() {
 	}
 }
 
-// Throttle is called for records with an id or a due time that go to a topic, or that a transaction has just committed
-// there. It waits while an open queue of the topic is too far behind, but not after ctx has ended.
+// Throttle blocks a producer while an open queue of the topic is too far behind, or until ctx ends. Call it for records with an id or a
+// due time that are produced to the topic, or that a transaction has just committed there.
 func (c *Coordinator) Throttle(ctx context.Context, topic string, records int64) {
 	for _, q := range c.QueuesOf(topic) {
 		q.throttle.Take(ctx, records)
@@ -75,7 +75,7 @@ func (c *Coordinator) AwaitingRoom() []*Queue {
 	})
 }
 
-// GrantRoom lets a queue go on for which the host has done what it could; see history.History.GrantRoom.
+// GrantRoom lets a queue start jobs again, after the host has freed what disk space it could; see history.History.GrantRoom.
 func (q *Queue) GrantRoom() {
 	if q.ledger.Lock() != nil {
 		return

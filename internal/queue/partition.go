@@ -44,15 +44,15 @@ type partition struct {
 	// Records that leave the log; see removal.go.
 	trimAt    int64 // jobs below it have been checked against the log start
 	compacted int64 // if not 0, jobs below it may have lost their records
-	checkAt   int64 // the offset at which the search for those goes on
+	checkAt   int64 // the offset at which the search for such jobs continues
 
-	// Each of these says that it is in a list.
+	// Each flag says that the partition is in the list that its comment names.
 	active      bool // rotation.active
 	classifying bool // Queue.classifying
 	maintaining bool // Queue.maintaining
 }
 
-// newPartition returns nil if the topic has been deleted meanwhile.
+// newPartition returns a partition whose state is not loaded yet, or nil if the topic has been deleted meanwhile.
 func newPartition(q *Queue, t *ledger.Topic, tp kafka.TopicPartition) *partition {
 	p := &partition{queue: q, rotation: q.rotations[t]}
 	p.Partition = &ledger.Partition{
@@ -95,11 +95,12 @@ func (p *partition) resume() {
 // activate gives the partition turns to deliver.
 func (p *partition) activate() { ledger.Enlist(&p.rotation.active, p, &p.active) }
 
-// park ends the turns of a partition that had nothing to deliver.
+// park takes a partition that had nothing to deliver out of the rotation, and sets its timer. The partition stays active if new records
+// have arrived.
 func (p *partition) park() {
 	p.active = false
 	oldLimit := p.Limit
-	if !p.Refresh() { // what has come since the last look can still share this round
+	if !p.Refresh() { // records that have just arrived can still join this round
 		return
 	}
 	switch {
@@ -116,7 +117,7 @@ func (p *partition) park() {
 	}
 }
 
-// abandon ends a partition that is no longer the queue's. Its leases stay until they are acknowledged.
+// abandon shuts down a partition that no longer belongs to the queue. Its leases stay until they are acknowledged.
 func (p *partition) abandon() {
 	q := p.queue
 	p.IsDeleted = true
@@ -126,8 +127,8 @@ func (p *partition) abandon() {
 	q.Waits.Outdate()
 }
 
-// stageUnsynced gets at records that are only written, and reports whether it could. If they are few, they share the sync
-// of the next commit.
+// stageUnsynced makes the records that are written but not synced available for delivery, and reports whether it could. It can if they
+// are few enough to share the sync of the next commit.
 func (p *partition) stageUnsynced() bool {
 	if _, ok := p.Log.Precede(p.Bounds.Stable); !ok {
 		return false

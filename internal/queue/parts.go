@@ -66,7 +66,7 @@ func historyOf(p *ledger.Partition) *history.Partition   { return &own(p).parts.
 func copierOf(p *ledger.Partition) *deadletter.Partition { return &own(p).parts.copier }
 func intakeOf(p *ledger.Partition) *intake.Partition     { return &own(p).parts.intake }
 
-// own returns the partition that a ledger's belongs to, or nil for nil.
+// own returns the partition that embeds p, or nil if p is nil.
 func own(p *ledger.Partition) *partition {
 	if p == nil {
 		return nil
@@ -77,8 +77,8 @@ func own(p *ledger.Partition) *partition {
 // OfLease returns the queue of a lease.
 func OfLease(l *lease.Lease) *Queue { return own(l.Key().Partition).queue }
 
-// partitionCore implements ledger.PartitionCore. A partition embeds that interface, so if it implemented it itself, a missing
-// method would compile and call itself without end.
+// partitionCore implements ledger.PartitionCore. It is a separate type because partition embeds that interface. If partition implemented
+// the interface itself, a missing method would still compile, and would recurse forever.
 type partitionCore struct{ p *partition }
 
 func (c partitionCore) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error) {

@@ -21,9 +21,9 @@ type Start struct {
 // isIn reports whether the offset was found in this partition, which may be nil.
 func (s Start) isIn(p *partition) bool { return p != nil && p.ID.Topic == s.Topic }
 
-// SetOffsets makes a queue without members start again at these offsets, durably and atomically. It forgets all its jobs
-// in those partitions, and takes topics that it does not have yet. The logs must be durable up to the offsets.
-// Errors: kafka.ErrGroupNotEmpty, ErrUnknownTopic.
+// SetOffsets makes a queue without members start again at these offsets, durably and atomically. The queue forgets all its jobs in those
+// partitions, and adds the topics that it does not have yet. The logs must be durable up to the offsets. Errors: kafka.ErrGroupNotEmpty,
+// ErrUnknownTopic.
 func (q *Queue) SetOffsets(ctx context.Context, offsets map[kafka.TopicPartition]Start) error {
 	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
 		if err := q.restartPartitions(offsets); err != nil {
@@ -83,8 +83,8 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	return nil
 }
 
-// loadForRestart loads partitions on which restartAt is about to be called. It needs nothing of their stored state. After
-// an error, all are as they were.
+// loadForRestart loads partitions on which restartAt is about to be called, without reading their stored state. After an error, all
+// partitions are as they were.
 func (q *Queue) loadForRestart(partitions []*partition) (err error) {
 	var unloaded []*partition
 	unloadedTopics := map[*ledger.Topic]bool{}
@@ -140,7 +140,8 @@ func (p *partition) dropLostTable() error {
 	return err
 }
 
-// restart follows the clearing of the table.
+// restart resets what the partition and the parts keep in memory, and revokes the partition's leases. The caller has just cleared the
+// table.
 func (p *partition) restart() {
 	q := p.queue
 	p.Restarts++

@@ -21,7 +21,7 @@ func (l *fakeLog) addEach(rs ...record) {
 	}
 }
 
-// firstOffset returns that of the first job of a scan.
+// firstOffset returns the offset of the first job of a scan.
 func (f *fixture) firstOffset(filter query.Filter) int64 {
 	for job, err := range f.queue.Reader.Scan(f.Context(), query.Query{Filter: filter}) {
 		kit.Check(f, err)

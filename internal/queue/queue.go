@@ -52,7 +52,7 @@ type Queue struct {
 	totals   stats.Totals
 	throttle *intake.Throttle
 
-	hasJobLogger bool // ledger.Queue.Drops is that of package job
+	hasJobLogger bool // ledger.Queue.Drops is the logger of package job
 	hasAllTables bool // see loadAllTables
 	isWatching   bool // the logs wake the partitions; see updateWatch
 	wallWatch    clock.WallWatch
@@ -103,19 +103,19 @@ func (q *Queue) DeadLetterTopic() string { return q.ledger.DeadLetterTopic() }
 // Flush makes all changes so far durable; see ledger.Commit.Wait.
 func (q *Queue) Flush(ctx context.Context) error { return q.ledger.Flush(ctx) }
 
-// Hurry starts a commit at once, if it has not begun.
+// Hurry starts the commit c at once, if it has not begun.
 func (q *Queue) Hurry(c *ledger.Commit) { q.ledger.Hurry(c) }
 
-// Drain is Flush after the copier has had a turn for the records that need a copy now, and after the transactions
-// that acknowledgements wait for.
+// Drain waits for the transactions that hold back acknowledgements, lets the copier try the dead letters that are due, and then calls
+// Flush.
 func (q *Queue) Drain(ctx context.Context) error {
 	_ = q.leases.AwaitPendingAcks(ctx) // their outcomes are durable without this call
 	q.copier.CatchUp(ctx)
 	return q.Flush(ctx)
 }
 
-// AwaitCopies waits until the copier has tried the records of these acknowledgements that need a copy. It returns the error of
-// one that still lacks it.
+// AwaitCopies waits until the copier has tried to write the dead letters for these acknowledgements. If a dead letter is still missing,
+// it returns the reason.
 func (q *Queue) AwaitCopies(ctx context.Context, acks []lease.Ack) error {
 	jobs := make([]ledger.Key, len(acks))
 	for i, a := range acks {
@@ -177,7 +177,7 @@ func (q *Queue) rewrite() (err error) {
 	return err
 }
 
-// stop ends all members and goroutines, and stores the state. Later calls return why.
+// stop ends all members and goroutines, and stores the state. Later calls on the queue return the error why.
 func (q *Queue) stop(why error) error {
 	q.ledger.Mu.Lock()
 	q.ledger.Begin()

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Retention, DeleteRecords and compaction take records whatever their jobs' states. This file finishes those jobs.
+// Retention, DeleteRecords and compaction remove records whatever the states of their jobs. This file finishes those jobs.
 
 // dropTrimmed finishes the next jobs below the log start.
 func (p *partition) dropTrimmed() (worked bool, err error) {
@@ -42,7 +42,8 @@ func (p *partition) dropTrimmed() (worked bool, err error) {
 	return true, p.queue.ids.DropArrivals(p.Partition)
 }
 
-// noteCompaction has the jobs below an offset checked, since their records may have left the log. 0 says nothing.
+// noteCompaction schedules a check of the jobs below an offset, since compaction may have removed their records. It does nothing if below
+// is 0.
 func (p *partition) noteCompaction(below int64) {
 	if below > 0 {
 		p.compacted = max(p.compacted, below)
@@ -72,8 +73,8 @@ func (p *partition) checkCompacted() (worked bool, err error) {
 	return true, nil
 }
 
-// checkRecords moves checkAt through a span, as far as one change or the budget takes it. What it cannot read is found out
-// when the job starts.
+// checkRecords advances checkAt through a span, until it has finished one range of jobs without records or the budget runs out. It skips
+// a record that it cannot read, since the start of that job will read it again.
 func (p *partition) checkRecords(span jobtable.Job) error {
 	q := p.queue
 	p.checkAt = max(p.checkAt, span.Offset)
@@ -106,7 +107,7 @@ func (p *partition) checkRecords(span jobtable.Job) error {
 	return nil
 }
 
-// reportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
+// reportRemoved reports the unfinished records that have left the log to the counters, the logger and the application.
 func (p *partition) reportRemoved() {
 	q := p.queue
 	n := p.Removed

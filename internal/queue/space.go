@@ -22,7 +22,7 @@ func (p *partition) mayClassifyAhead() bool {
 		return true
 	}
 
-	// Jobs that are dead or wait for a time free nothing soon, so they must not keep the others from being read.
+	// Dead jobs and jobs that wait for a time will not free space soon, so they must not keep other records from being read.
 	if p.spanLimit == 0 || spans+smallTable < p.spanLimit {
 		p.spanLimit = spans + smallTable
 	}

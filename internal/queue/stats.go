@@ -27,18 +27,19 @@ type Stats struct {
 // say that some partitions are missing.
 func (q *Queue) Stats(source stats.Source) (Stats, error) {
 	if source == stats.FromLogs {
-		_, _ = q.Reader.CatchUpBriefly() // a partition's error is in its figures, and the queue's comes again
+		_, _ = q.Reader.CatchUpBriefly() // a partition's error is in its figures, and count returns the queue's error
 	}
 	return q.count(source)
 }
 
-// StatsAfterBacklog is Stats with stats.FromLogs for counts that a user sees. It may take seconds; see query.Reader.CatchUp.
+// StatsAfterBacklog is like Stats with stats.FromLogs, but first reads more of the backlog, so it suits counts that a user sees. It may
+// take seconds; see query.Reader.CatchUp.
 func (q *Queue) StatsAfterBacklog(ctx context.Context) (Stats, error) {
 	_ = q.Reader.CatchUp(ctx) // what it has not read counts as ready
 	return q.count(stats.FromLogs)
 }
 
-// count is Stats without the catching up.
+// count counts the jobs for Stats, without first reading the backlog.
 func (q *Queue) count(source stats.Source) (s Stats, err error) {
 	s, err = q.statsOfTables(source)
 	for i := range s.Partitions {
@@ -96,7 +97,7 @@ func (q *Queue) statsOfTables(source stats.Source) (s Stats, first error) {
 	return s, first
 }
 
-// stats is stats.Read with what the other parts know.
+// stats returns the figures of stats.Read, completed with what the other parts know.
 func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 	d, err := stats.Read(p.Partition, source, p.parts.holdEnds)
 	d.Regrouping = d.HasTable() && !p.parts.grouping.IsCurrent()
@@ -110,8 +111,8 @@ func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 	return d, err
 }
 
-// endDueWaits stands in for the timers of a queue that is not open, in the partitions that it has in memory. It reads no
-// log. Rounds do what the budget leaves.
+// endDueWaits releases the jobs that are due and removes the expired dead jobs, as timers would in an open queue. It covers only the
+// partitions that are in memory, and reads no log. If the budget runs out, later rounds do the rest.
 func (q *Queue) endDueWaits() {
 	waits := [...]task{q.releaseScheduled, q.releaseRetry, expireDead}
 	for _, p := range q.ledger.Partitions() {

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/unwind"
 )
 
-// partition returns nil if the queue has no such partition.
+// partition returns the partition tp, or nil if the queue has no such partition.
 func (q *Queue) partition(tp kafka.TopicPartition) *partition { return own(q.ledger.Partition(tp)) }
 
 // partitions returns all partitions, by topic and number.
@@ -23,14 +23,15 @@ func (q *Queue) partitions() []*partition {
 	return partitions
 }
 
-// resumeAll follows a change of the settings, since PerKey and the windows have their tasks.
+// resumeAll resumes all partitions. Call it when the settings have changed, since a new PerKey or a new window gives maintenance work to
+// do.
 func (q *Queue) resumeAll() {
 	for _, p := range q.partitions() {
 		p.resume()
 	}
 }
 
-// addTopics makes the topics the queue's, as far as they are not.
+// addTopics adds the topics that the queue does not have yet.
 func (q *Queue) addTopics(names []string) {
 	known := q.ledger.Settings.Topics
 	q.ledger.Settings.Topics = ledger.SortedSet(known, names)
@@ -48,8 +49,8 @@ func (q *Queue) addTopics(names []string) {
 	}
 }
 
-// resolveTopics follows the creation and deletion of topics and partitions. It opens no log. Topics that are not in known,
-// which is sorted, have just been added to the queue.
+// resolveTopics updates the queue's topics and partitions to match those that the host has now. It opens no log. known is sorted, and a
+// topic that is not in it has just been added to the queue.
 func (q *Queue) resolveTopics(known []string) {
 	for _, name := range q.ledger.Settings.Topics {
 		t := q.ledger.Topics[name]
@@ -83,7 +84,8 @@ func (q *Queue) resolveTopics(known []string) {
 	}
 }
 
-// replaceTopic gives a name to another topic, or to none. A commit that is running keeps the old one.
+// replaceTopic abandons the topic with this name, and puts t in its place. If t is nil, the name is removed. A commit that is running
+// keeps the old topic.
 func (q *Queue) replaceTopic(name string, t *ledger.Topic) {
 	old := q.ledger.Topics[name]
 	old.IsDropped = true
@@ -105,7 +107,8 @@ func (q *Queue) replaceTopic(name string, t *ledger.Topic) {
 	q.members.ReplaceTopic(old, t)
 }
 
-// noteLostChildren follows the loss of a partition's links.
+// noteLostChildren makes parents and endings check their children again. Call it when a partition has lost its links, since the children
+// there will never report their ends.
 func (q *Queue) noteLostChildren() {
 	q.notes.NoteLostChildren(q.ledger)
 	q.leases.NoteLostChildren()
@@ -114,7 +117,7 @@ func (q *Queue) noteLostChildren() {
 	}
 }
 
-// updateWatch has the logs wake the partitions while the queue is open, or has to date the records that arrive.
+// updateWatch turns notifications from the logs on or off. They are on while the queue is open, or has to record when records arrive.
 func (q *Queue) updateWatch() {
 	isOpen := q.ledger.IsOpen
 	q.throttle.SetOn(isOpen)
@@ -136,8 +139,8 @@ func (q *Queue) setWatch(on bool) {
 	}
 }
 
-// RemoveTopics durably takes topics out of the queue, with all their jobs. It passes over those that the queue does not
-// have. Errors: kafka.ErrGroupSubscribed if a member works on one.
+// RemoveTopics durably takes topics out of the queue, with all their jobs. It ignores topics that the queue does not have. Errors:
+// kafka.ErrGroupSubscribed if a member works on one of the topics.
 func (q *Queue) RemoveTopics(ctx context.Context, names []string) error {
 	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
 		if err := q.dropTopics(ledger.SortedSet(names)); err != nil {
@@ -160,7 +163,7 @@ func (q *Queue) dropTopics(names []string) error {
 		return err
 	}
 	q.members.EndSessions(names)
-	q.loadAllTables() // for the warning of their undos
+	q.loadAllTables() // so that replaceTopic can warn of their undos
 
 	for _, name := range names {
 		t := q.ledger.Topics[name]

@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// A queue that is not open can be carried over to copies of its topics. Only this engine knows when the records have arrived,
-// so the queue first reads them all here. It goes on as if a lookup had made it do so.
+// A queue that is not open can be carried over to copies of its topics. Only this engine knows when the records arrived, so the queue
+// first reads them all here. The effect on the queue is the same as if a lookup had made it read them.
 
 // Settle has the queue read all records, do the work that is due, try the dead letters that it owes, and store the result.
 func (q *Queue) Settle(ctx context.Context) error {
@@ -39,8 +39,8 @@ func (q *Queue) Translate(ctx context.Context, dst *meta.Store, copies map[meta.
 	return q.ledger.Store.TranslateQueue(ctx, dst, q.ledger.Name, copies)
 }
 
-// Edits returns a number that grows when a worker or another caller changes a job. It leaves out what a translated queue
-// does by itself too, such as making a job ready whose time has come.
+// Edits returns a counter that grows when a worker or another caller changes a job. It does not count changes that a translated queue
+// would also make by itself, such as making a job ready when it is due.
 func (q *Queue) Edits() int64 {
 	q.ledger.Mu.Lock()
 	defer q.ledger.Mu.Unlock()

@@ -1,5 +1,5 @@
-// Package callnote has the names and the JSON of the notes that the calls of package job leave. That package writes them, and the queue
-// and the tools read them, to say what a job has done and to repair it. docs/dev/format.md has the stored form.
+// Package callnote defines the names and the JSON of the notes that the calls of package job leave. Package job writes the notes. The
+// queue and the tools read them, to show what a job has done and to repair it. docs/dev/format.md describes the stored form.
 package callnote
 
 import (
@@ -50,7 +50,7 @@ func CallOf(note string) string {
 // Wait is the note of Sleep, Await, Receive and All.
 type Wait struct {
 	Until    time.Time `json:"until,omitzero"`
-	Outcome  string    `json:"outcome,omitzero"` // "" while it goes on
+	Outcome  string    `json:"outcome,omitzero"` // "" while the call is waiting
 	Children int       `json:"children,omitzero"`
 
 	// These are for Receive.
@@ -72,7 +72,7 @@ type Failures struct {
 	InDoubt  bool      `json:"in_doubt,omitzero"`
 	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
 	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
-	IsPassed bool      `json:"passed,omitzero"` // the handler has gone on to another call
+	IsPassed bool      `json:"passed,omitzero"` // the handler has made another call since
 	// IsLastCall is saved before the last attempt. If the step has no value in a replay, that call has never returned.
 	IsLastCall bool `json:"last_call,omitzero"`
 	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
@@ -81,16 +81,16 @@ type Failures struct {
 
 const hasFailed = " has failed in attempt "
 
-// FailureText returns how the text of a job.StepError begins. The reason of a dead job shows by it which step the job has died of, so
-// it never changes.
+// FailureText returns how the text of a job.StepError begins. The queue finds the step that a job has died of by this text in the job's
+// reason, so the format must never change.
 func FailureText(step string, attempts int) string {
 	return fmt.Sprintf("step %.100q%s%d: ", step, hasFailed, attempts)
 }
 
-// OtherDeath is the text of job.ErrDead. The reason of that other job follows it.
+// OtherDeath is the text of job.ErrDead. In a job's reason, the text after it is the reason of the other job that died.
 const OtherDeath = "the job is dead"
 
-// OwnPart returns as much of the reason of a job as is surely not that of another job, such as a child.
+// OwnPart returns the part of a job's reason that certainly does not come from another job, such as a child.
 func OwnPart(reason string) string {
 	own, _, _ := strings.Cut(reason, OtherDeath+": ")
 	return own
@@ -99,13 +99,13 @@ func OwnPart(reason string) string {
 // NamesFailure reports whether the reason of a job may have the FailureText of one of its steps.
 func NamesFailure(reason string) bool { return strings.Contains(OwnPart(reason), `"`+hasFailed) }
 
-// WentOn follows that text if the step is passed.
+// WentOn is added after the FailureText of a step that has Failures.IsPassed set.
 const WentOn = "the handler has gone on after that step, so RunNow does not call it again"
 
 // Undos is the note of Undo. The queue keeps the records elsewhere.
 type Undos struct {
 	Jobs int `json:"jobs"`
-	// Steps are those whose tokens the handler has asked for since its last Undo.
+	// Steps names the steps whose tokens the handler has asked for since its last Undo.
 	Steps []string `json:"steps,omitzero"`
 	// IsInBranch says that the call was not on the handler's own goroutine. Other goroutines may then have added to Steps, or taken
 	// from them.

@@ -20,8 +20,8 @@ type Clock struct {
 	wallIsSteady func() bool
 }
 
-// New returns a clock that begins now. wall returns ms since 1970. wallIsSteady reports whether that cannot step, so that nothing
-// has to watch it; nil: it can.
+// New returns a clock that begins now. wall returns ms since 1970. wallIsSteady reports whether the wall clock cannot step, so that
+// nothing has to watch it. If wallIsSteady is nil, the clock can step.
 func New(w *wheel.Wheel, wall func() int64, wallIsSteady func() bool) *Clock {
 	return &Clock{Began: time.Now(), wall: wall, wheel: w, wallIsSteady: wallIsSteady}
 }

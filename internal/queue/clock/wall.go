@@ -22,7 +22,7 @@ const (
 	wallTolerance     = 10 // ms
 )
 
-// Init precedes all other calls. onGain runs on a timer's goroutine.
+// Init prepares a watch that is stopped, and that will call onGain on a timer's goroutine. Call it before any other method.
 func (w *WallWatch) Init(c *Clock, onGain func()) {
 	w.clock = c
 	w.onGain = onGain
@@ -30,7 +30,7 @@ func (w *WallWatch) Init(c *Clock, onGain func()) {
 	w.timer.Stop()
 }
 
-// Start covers a timer that was set at that instant.
+// Start watches the wall clock for a timer that was set at the instant now. If the watch is already on, it covers that timer as well.
 func (w *WallWatch) Start(now Instant) {
 	if w.clock.wallIsSteady != nil && w.clock.wallIsSteady() {
 		return

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// AwaitCopies waits until the copier has tried those of the jobs that need a copy. It returns the error of one that
-// still lacks it. It takes the lock.
+// AwaitCopies waits until the copier has tried to copy those of the jobs that need a copy. If a copy is still missing, it returns the
+// reason. It takes the lock.
 func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
 	q := c.queue
 	q.Mu.Lock()

@@ -1,8 +1,8 @@
-// Package deadletter copies dead jobs to a queue's dead-letter topic. That has a goroutine of its own while jobs lack their
-// copies, so that deliveries do not wait for that topic.
+// Package deadletter copies dead jobs to a queue's dead-letter topic. The copier has a goroutine of its own while jobs lack their copies,
+// so that deliveries do not wait for that topic.
 //
-// The package records whether a job has its copy, and finishes one whose record has left the log. Its methods need the queue's
-// lock, unless they say otherwise.
+// The package records whether a job has its copy, and finishes a job whose record has left the log. Its methods need the queue's lock,
+// unless they say otherwise.
 package deadletter
 
 import (
@@ -61,8 +61,8 @@ func (c *Copier) CopyFrom(p *ledger.Partition) {
 
 func (c *Copier) enlist(p *ledger.Partition) { ledger.Enlist(&c.copying, p, &c.of(p).isListed) }
 
-// copyPause follows a step that has copied all there was. Without it, a steady trickle of dead records would keep the
-// disk busy with syncs, and slow down those of the deliveries.
+// copyPause is the pause after a step that has copied everything that was due. Without it, a steady trickle of dead records would keep
+// the disk busy with syncs, and slow down the syncs of deliveries.
 const copyPause = 20 * time.Millisecond
 
 // run is the copier's goroutine. It ends after a step that has found nothing to copy.
@@ -98,7 +98,7 @@ func (c *Copier) step() (more bool) {
 		q.CommitWithin(ledger.CommitDelay)
 	}
 
-	// Callers that wait for this step wake up after the next one has its channel, or nil says that none follows.
+	// Callers that wait for this step wake up only after stepDone is set: to the channel of the next step, or to nil if there is none.
 	more = len(jobs)+len(c.copying) > 0 && q.Stopped == nil
 	c.stepDone = nil
 	if more {
@@ -160,8 +160,7 @@ func (c *Copier) copyFailedEvent(p *ledger.Partition, err error) rules.Event {
 	return rules.Event{Kind: rules.CopyFailed, RetryAt: c.of(p).failure.RetryAt + p.SteadyShift}
 }
 
-// fail has the copier come back after a read of the table has failed, also if the queue is not open. It does nothing
-// without an error.
+// fail records an error in reading the table, and schedules a retry even if the queue is not open. It does nothing if err is nil.
 func fail(p *ledger.Partition, err error) {
 	if err != nil {
 		p.FailTable(err)
@@ -201,8 +200,8 @@ func (c *Copier) takeDueCopies() []deadJob {
 	return b.jobs
 }
 
-// addDue adds the first job of each span in a state, as far as its copy is due. One that failed in an earlier process is due
-// at once, since a restart is how most causes are mended.
+// addDue adds to b the first job of each span in a state, if its copy is due. A copy that failed in an earlier process is due at once,
+// since most causes are fixed with a restart.
 func (c *Copier) addDue(b *copyBatch, p *ledger.Partition, state jobtable.State) error {
 	spans, err := p.Table.Scan(state.Index(), jobtable.Start, maxCopyRecords)
 	for _, span := range spans {

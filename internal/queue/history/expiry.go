@@ -19,8 +19,8 @@ func ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
-// ForgetTimeline removes the oldest timeline, once the history has no job that had ended when that was stored. That of a job
-// which has never been in the history stays for KeepFinished while there is room.
+// ForgetTimeline removes the oldest timeline, once the history has no job left that had ended when the timeline was stored. The timeline
+// of a job that was never in the history stays for KeepFinished, as long as there is room.
 func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	if p.Queue.IsHistoryPending() {
 		return false, nil
@@ -43,7 +43,8 @@ func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	return true, nil
 }
 
-// oldestOf returns when the first job has ended that could leave the history now.
+// oldestOf returns when the oldest job of the history ended. ok is false if no job can be removed now, because the history is empty or
+// has not arrived.
 func oldestOf(p *ledger.Partition) (ended int64, ok bool, err error) {
 	if p.Queue.IsHistoryPending() {
 		return 0, false, nil

@@ -1,11 +1,11 @@
-// Package history lists a queue's finished jobs in its tables for KeepFinished, and has them give way when room is short.
-// Package query reads them.
+// Package history lists a queue's finished jobs in its tables for KeepFinished, and sheds them, that is, drops the oldest early, when
+// disk space is short. Package query reads the history.
 //
-// Only the host can measure the disk and free records, so it decides what gives way, and calls All.Shed. A queue tells the host
-// that its history grows, does not outrun it on a full disk, and reports what has gone.
+// Only the host can measure the disk and free records, so the host decides how much to shed, and calls All.Shed. A queue tells the host
+// when its history grows, waits for the host on a full disk, and logs what has been shed.
 //
-// The package owns the history in the tables, and changes no job. All takes the locks of the queues; the rest needs that of its
-// own.
+// The package owns the history in the tables, and changes no job. The methods of All take the locks of the queues. Everything else needs
+// the lock of its own queue.
 package history
 
 import (
@@ -23,19 +23,20 @@ import (
 const (
 	// growthPerLook is how many bytes the history may gain until the disk is looked at again.
 	growthPerLook = 64 << 10
-	// growthPerGrant is how many it may gain while room is short, until jobs wait for GrantRoom.
+	// growthPerGrant is how many bytes the history may gain while space is short, before jobs wait for GrantRoom.
 	growthPerGrant = 256 << 10
-	// GrantTimeout stands in for a grant as long as the disk is not exhausted, since the host may be busy with something else.
+	// GrantTimeout is how long a queue waits for GrantRoom before it continues anyway, since the host may be busy with something else. It
+	// does not apply while the disk is exhausted.
 	GrantTimeout = time.Second
 	// bytesPerEnd is about what the keys of a finished job take, besides its id, its reason and its result.
 	bytesPerEnd = 64
-	// bytesPerTimeline is about the size of a short one.
+	// bytesPerTimeline is about the size of a short timeline.
 	bytesPerTimeline = 512
 
 	shedWarningInterval = time.Minute
 )
 
-// History is that of one queue.
+// History is the history of one queue.
 type History struct {
 	queue  *ledger.Queue
 	onGrow func() (isShort bool)
@@ -46,19 +47,19 @@ type History struct {
 	lookedAt              int64 // by Clock.Elapsed
 	isOff                 bool  // it is empty, and stays so while the disk is exhausted
 
-	unreported int64 // jobs that have given way
+	unreported int64 // jobs that were shed since the last warning
 	isQuiet    bool  // warning is set, and none is logged before it fires
 	warning    wheel.Timer
 }
 
-// Partition is what has given way in one table since the store last compacted it.
+// Partition counts what has been shed from one table since the store last compacted it.
 type Partition struct {
 	shedBytes int64
 	shedUntil int64 // when the last of those jobs has ended
 }
 
-// New returns the history of a queue. onGrow, unless nil, has the host look at its room, and runs with the queue locked. of
-// returns the same value for each call with one partition.
+// New returns the history of a queue. onGrow, unless nil, asks the host whether it is short of disk space, and runs with the queue
+// locked. of returns the same value for each call with one partition.
 func New(q *ledger.Queue, onGrow func() (isShort bool), of func(*ledger.Partition) *Partition) *History {
 	return &History{queue: q, onGrow: onGrow, of: of}
 }
@@ -88,14 +89,15 @@ func (h *History) KeepsTimelines() bool {
 	return q.Settings.KeepFinished > 0 && q.Space() == ledger.SpaceAmple
 }
 
-// AddTimeline keeps that of a finished job for as long as the job.
+// AddTimeline stores the timeline of a finished job, which is kept for as long as the job.
 func (h *History) AddTimeline(p *ledger.Partition, offset int64, events []jobtable.Event) {
 	size := p.Table.KeepTimeline(jobtable.Timer{Time: max(p.Queue.Now.Wall, 0), Of: offset}, events)
 	p.MarkUnsaved()
 	h.grow(bytesPerEnd + size)
 }
 
-// grow follows the adding of so many bytes.
+// grow counts bytes that were added to the history. After growthPerLook bytes or ledger.SpaceCheckInterval, it asks the host whether
+// space is short.
 func (h *History) grow(bytes int) {
 	q := h.queue
 	h.sinceLook += bytes
@@ -145,15 +147,15 @@ func (h *History) CheckRoom() error {
 	return nil
 }
 
-// GrantRoom follows the host's doing what it could. If the disk is still exhausted, the host must have shed all history, and the
-// queue keeps none until there is room.
+// GrantRoom lets jobs start again, after the host has freed what space it could. If the disk is still exhausted, the host must have shed
+// all history, and the queue keeps none until there is room.
 func (h *History) GrantRoom() {
 	h.queue.OutdateSpace()
 	h.sinceGrant = 0
 	h.isOff = h.queue.Space() == ledger.SpaceExhausted && len(h.partitions()) == 0
 }
 
-// partitions returns those that have a history.
+// partitions returns the partitions that have a history.
 func (h *History) partitions() []*ledger.Partition {
 	q := h.queue
 	if q.Settings.KeepFinished > 0 {
@@ -168,7 +170,7 @@ func (h *History) partitions() []*ledger.Partition {
 	})
 }
 
-// reportShed logs that jobs have given way. Those that follow soon share the next warning.
+// reportShed logs that jobs have been shed. It logs at most once per shedWarningInterval, and adds up the jobs in between.
 func (h *History) reportShed(jobs int64) {
 	q := h.queue
 	h.unreported += jobs
@@ -186,7 +188,7 @@ func (h *History) reportShed(jobs int64) {
 	q.Clock.Schedule(&h.warning, shedWarningInterval)
 }
 
-// WarnOfShed logs the jobs that have given way since the last warning, if any.
+// WarnOfShed logs the number of jobs that have been shed since the last warning, if any.
 func (h *History) WarnOfShed() {
 	if h.unreported > 0 {
 		h.queue.Logger.Warn("the disk is short of room, so the oldest jobs have left the history before KeepFinished", "queue", h.queue.Name,

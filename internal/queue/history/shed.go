@@ -51,7 +51,7 @@ func Survey(store *meta.Store, histories []*History) *All {
 	return all
 }
 
-// add gives a partition its place, unless its history is empty. The lock of its queue is held.
+// add inserts a partition into all.parts by the age of its history, unless the history is empty. The lock of its queue is held.
 func (all *All) add(h *History, p *ledger.Partition) {
 	oldest, ok, _ := p.Table.OldestInHistory()
 	if !ok {
@@ -61,7 +61,7 @@ func (all *All) add(h *History, p *ledger.Partition) {
 	all.parts = slices.Insert(all.parts, i, part{h, p, oldest})
 }
 
-// Partitions returns those whose records the histories keep.
+// Partitions returns the partitions whose records the histories keep.
 func (all *All) Partitions() map[kafka.TopicPartition]bool {
 	partitions := map[kafka.TopicPartition]bool{}
 	for _, part := range all.parts {
@@ -77,8 +77,9 @@ const (
 	stepGrowth = 1.25
 )
 
-// Shed drops the oldest jobs in steps, until there is enough room or no history. reclaim comes before and after each step. It
-// frees what the queues do not need any more, and estimates which share of the whole history still has to go; 0 or less: none.
+// Shed drops the oldest jobs in steps, until there is enough room or no history. It calls reclaim before and after each step. reclaim
+// frees what the queues no longer need, and estimates the share of the whole history that still has to be dropped. A share of 0 or less
+// ends Shed.
 func (all *All) Shed(ctx context.Context, reclaim func() (share float64, err error)) error {
 	for factor := 1.0; ; factor *= stepGrowth {
 		share, err := reclaim()
@@ -92,7 +93,7 @@ func (all *All) Shed(ctx context.Context, reclaim func() (share float64, err err
 	}
 }
 
-// dropOldest durably drops so many chunks.
+// dropOldest durably drops the given number of chunks, the oldest first.
 func (all *All) dropOldest(ctx context.Context, chunks int64) error {
 	changed := map[*ledger.Partition]*History{}
 	for chunks > 0 && len(all.parts) > 0 {
@@ -162,7 +163,8 @@ func (all *All) dropFrom(h *History, p *ledger.Partition, limit int64) (dropped 
 	return dropped
 }
 
-// Compact has the store give back the room of the history that has been shed, if that is at least so many bytes.
+// Compact compacts the store to free the space of the history that has been shed. It does nothing if fewer than least bytes have been
+// shed.
 func (all *All) Compact(least int64) error {
 	var ranges []jobtable.KeyRange
 	var bytes int64
@@ -182,7 +184,7 @@ func (all *All) Compact(least int64) error {
 	return nil
 }
 
-// forEachShed calls fn, with the lock of its queue, for each partition in which something has given way.
+// forEachShed calls fn, with the queue locked, for each partition from which history has been shed.
 func (all *All) forEachShed(fn func(*ledger.Partition, *Partition)) {
 	for _, h := range all.histories {
 		h.queue.Mu.Lock()

@@ -49,8 +49,8 @@ func IsRowToken(text string) bool {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum sums up a record's key and value. It is never 0, which stands for an unknown one. It leaves out the headers, since
-// tracing adds some on the way to the log.
+// Checksum returns a checksum of a record's key and value. The result is never 0, which stands for an unknown checksum. The headers are
+// left out, since tracing adds some on the way to the log.
 func Checksum(key, value []byte) uint32 {
 	sum := crc32.Update(uint32(len(key)), castagnoli, key)
 	return max(crc32.Update(sum, castagnoli, value), 1)

@@ -8,12 +8,12 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// HeaderOrigin is on a record that a move has given another offset. Its value is two decimal numbers with a space between them:
-// the offset at which the record was first stored, and that of this copy. The second number makes the header void in any other
-// record, so a program may pass all headers of one record on to the next.
+// HeaderOrigin marks a record to which a move has given another offset. Its value is two decimal numbers with a space between them: the
+// offset at which the record was first stored, and the offset of this copy. The second number makes the header void in any other record,
+// so a program may pass all headers of one record on to the next.
 const HeaderOrigin = "runnel.origin"
 
-// Origin returns the header for the copy at an offset of a record that was first stored at another.
+// Origin returns the HeaderOrigin for a record that was first stored at the offset first, and is now copied to offset.
 func Origin(first, offset int64) kafka.Header {
 	value := strconv.AppendInt(nil, first, 10)
 	value = append(value, ' ')

@@ -11,9 +11,10 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// To judge a record that it reads late, the queue has to know whether it arrived before an id became free. So it marks
-// how far each log reaches: before a job with an id ends, and after each append while accepted ids are remembered. Marks
-// are stored in the tables, and go once their records are classified. A queue that keeps up has none.
+// To decide whether a record that it reads late is a duplicate, the queue has to know whether the record arrived before its id became
+// free. So the queue stores marks, each of which says how far a log reached at some time. It adds them before a job with an id ends, and
+// after each append while accepted ids are remembered. Marks are stored in the tables, and are removed once their records are classified.
+// A queue that keeps up has none.
 
 // noTime is before all times.
 const noTime = math.MinInt64
@@ -44,7 +45,7 @@ type arrival struct {
 	wall  int64 // ms
 }
 
-// seal returns the event for an id that becomes free now.
+// seal keeps the existing marks from growing, and returns the number of the last mark. Call it when an id becomes free.
 func (a *arrivals) seal() int64 {
 	a.sealed = a.event
 	return a.event
@@ -56,7 +57,7 @@ func (a *arrivals) nextEvent(wall int64) int64 {
 	return a.event
 }
 
-// SetWatching says whether NoteChange is called after each append.
+// SetWatching tells the registry whether the queue calls NoteChange after each append.
 func (r *Registry) SetWatching(on bool) {
 	r.arrivals.isWatching = on
 	r.arrivals.hasMarkedAll = false
@@ -67,7 +68,7 @@ func (r *Registry) NoteChange(p *ledger.Partition) {
 	ledger.Enlist(&r.arrivals.unmarked, p, &r.of(p).isUnmarked)
 }
 
-// NeedsWatching reports whether the records that arrive have to be dated from now on, even if the queue is not open.
+// NeedsWatching reports whether the queue has to keep marking the arrival of records, even if it is not open.
 func (r *Registry) NeedsWatching() bool { return r.arrivals.isWatching && r.remembersIDs() }
 
 // remembersIDs reports whether a record that arrives now may be a duplicate because of DedupWindow.
@@ -80,8 +81,8 @@ func (r *Registry) remembersIDs() bool {
 	return r.arrivals.lastAccept != noTime && q.IsKept(r.arrivals.lastAccept, q.Settings.DedupWindow)
 }
 
-// NoteArrivals has marks cover all records whose produce or commit has returned, and that are not classified. A partition
-// that cannot be read gets none, so its records may be taken for new ones.
+// NoteArrivals adds marks for all unclassified records whose produce or commit has returned. A partition that cannot be read gets no
+// mark, so its records may later be taken for new arrivals.
 func (r *Registry) NoteArrivals() {
 	q := r.queue
 	a := &r.arrivals
@@ -107,7 +108,7 @@ func (r *Registry) NoteArrivals() {
 	a.unmarked = a.unmarked[:0]
 }
 
-// noteFirstArrivals precedes the first use of ids. It has the records dated that the last process has left unmarked.
+// noteFirstArrivals marks the records that the last process left unmarked, unless that has been done. Call it before any use of ids.
 func (r *Registry) noteFirstArrivals() {
 	if !r.arrivals.hasMarkedAny {
 		r.NoteArrivals()
@@ -166,7 +167,8 @@ func (r *Registry) addMark(p *ledger.Partition, mark jobtable.Arrival) {
 	r.noteMarks(p)
 }
 
-// noteMarks follows a change of the partition's marks.
+// noteMarks updates whether a partition counts as marked, and invalidates the cached earliest arrival. Call it when the partition's marks
+// have changed.
 func (r *Registry) noteMarks(p *ledger.Partition) {
 	a := &r.arrivals
 	a.earliestIn = 0
@@ -200,7 +202,8 @@ func (r *Registry) DropArrivals(p *ledger.Partition) error {
 	}
 }
 
-// firstMark returns the entry of the partition's first mark, and its end. Only a copied log needs the mark's value for that.
+// firstMark returns the entry of the partition's first mark, and the mark's end. It reads the mark's value only for a copied log, since
+// otherwise the entry has the end.
 func firstMark(p *ledger.Partition) (_ jobtable.Entry, end int64, ok bool, _ error) {
 	first, ok, err := p.Table.FirstEntry(jobtable.Arrivals)
 	if _, isCopy := p.Log.(ledger.CopiedLog); !ok || !isCopy {
@@ -210,7 +213,8 @@ func firstMark(p *ledger.Partition) (_ jobtable.Entry, end int64, ok bool, _ err
 	return first, mark.End, ok, err
 }
 
-// resumeWaitingForArrivals follows the removal of marks.
+// resumeWaitingForArrivals schedules maintenance for the partitions that keep ids only because of marks. Call it when marks have been
+// removed.
 func (r *Registry) resumeWaitingForArrivals() {
 	a := &r.arrivals
 	for _, p := range a.waiting {
@@ -220,7 +224,7 @@ func (r *Registry) resumeWaitingForArrivals() {
 	a.waiting = a.waiting[:0]
 }
 
-// arrivalOf dates a record that is being classified.
+// arrivalOf returns when a record that is being classified arrived.
 func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
 	for from := jobtable.Start; ; {
 		mark, ok, err := p.Table.ArrivalFrom(from)
@@ -233,7 +237,8 @@ func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
 			continue
 		}
 
-		// A producer may set any timestamp. In doubt the record came late, so that it runs.
+		// A producer may set any timestamp, so it counts only if it lies within the mark's times. Otherwise assume the latest arrival, so
+		// that in doubt the job runs.
 		if mark.From <= rec.Timestamp && rec.Timestamp <= mark.To {
 			return arrival{mark.Event, rec.Timestamp}, nil
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A record is a duplicate if, when it arrived, a job with its id was open or had been accepted within DedupWindow. The
-// queue may read it much later. So an id outlives its job for as long as records that arrived before are unread, and
-// arrivals.go knows when those arrived.
+// A record is a duplicate if, when it arrived, a job with its id was open or had been accepted within DedupWindow. The queue may read the
+// record much later. So the queue remembers the id of a finished job for as long as records that arrived before the job's end are unread.
+// arrivals.go tracks when records arrived.
 
 // idOwner is the job that has an id, or has had it last.
 type idOwner struct {
@@ -39,7 +39,7 @@ func (r *Registry) ownersOf(id string) iter.Seq2[idOwner, error] {
 	}
 }
 
-// ownerIn returns an owner without a partition if the topic has none.
+// ownerIn returns the owner of an id in one topic. The result's partition is nil if the topic has no owner.
 func (r *Registry) ownerIn(t *ledger.Topic, id string) (idOwner, error) {
 	if err := r.queue.LoadTopic(t); err != nil {
 		return idOwner{}, err
@@ -58,8 +58,8 @@ func (r *Registry) ownerIn(t *ledger.Topic, id string) (idOwner, error) {
 	return r.ownerIn(t, id) // attaching may have ended the job
 }
 
-// IsDuplicate reports whether another job blocks the id of a record. rec is nil for a dead job that would come back now. If
-// it is no duplicate, and will be open, the id is free for it afterwards.
+// IsDuplicate reports whether another job blocks the id of a record. rec is nil if the question is about a dead job that would be revived
+// now. If the job is no duplicate and willBeOpen is set, IsDuplicate also frees the id for it.
 func (r *Registry) IsDuplicate(p *ledger.Partition, id string, rec *records.Record, willBeOpen bool) (bool, error) {
 	for owner, err := range r.ownersOf(id) {
 		if err != nil {
@@ -93,7 +93,7 @@ func (r *Registry) IsDuplicate(p *ledger.Partition, id string, rec *records.Reco
 	return isHeld, nil
 }
 
-// forget frees an id for its next job. It need not block earlier records any more, since that job does so.
+// forget frees an id for its next job. The old owner no longer needs to block earlier records, since the next job blocks them.
 func forget(p *ledger.Partition, id string, owner jobtable.Owner) error {
 	p.MarkUnsaved()
 	return p.Table.Forget(id, owner)
@@ -125,7 +125,8 @@ func (r *Registry) isBlockedBy(p, other *ledger.Partition, id string, owner *job
 	return at.event <= owner.Event || isInWindow, nil
 }
 
-// HasOpenJob checks the owner of an id. The partition may have been restarted, or its first records removed.
+// HasOpenJob reports whether the job at an offset is open and has the id. The table's owner of an id can be out of date, since the
+// partition may have been restarted, or its first records removed.
 func HasOpenJob(p *ledger.Partition, id string, offset int64) (bool, error) {
 	job, err := p.Table.GetSingle(offset)
 	if !job.IsOpen() || job.ID != id {
@@ -137,8 +138,8 @@ func HasOpenJob(p *ledger.Partition, id string, offset int64) (bool, error) {
 	return true, nil
 }
 
-// LogIfOtherKind follows the finding of a duplicate. A repeat of the same job is expected, but two kinds with one id are a
-// mistake.
+// LogIfOtherKind warns if a duplicate has another kind than the job that blocks its id. A repeat of the same job is expected, but two
+// kinds with one id are a mistake.
 func (r *Registry) LogIfOtherKind(id string, duplicate *records.Record) {
 	kind, _ := duplicate.Header(kafka.HeaderKind)
 	if len(kind) == 0 {
@@ -160,7 +161,8 @@ func (r *Registry) LogIfOtherKind(id string, duplicate *records.Record) {
 	}
 }
 
-// End follows the end of an open job with an id. The table has freed the id.
+// End remembers the id of an open job that has just ended, if the id can still make a record a duplicate. That is so within DedupWindow
+// after a success, and while records that arrived earlier are unread. The table has already freed the id.
 func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 	q := p.Queue
 	if sabotage.On(sabotage.IDForgotten) {

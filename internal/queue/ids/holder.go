@@ -31,7 +31,7 @@ func (r *Registry) OpenHolder(id string) (Holder, error) {
 	return Holder{}, nil
 }
 
-// DeadHolder returns the last dead job with an id that may come back.
+// DeadHolder returns the last dead job with an id that can still be revived.
 func (r *Registry) DeadHolder(id string) (Holder, error) {
 	versions, err := versionsOf(r.queue, id)
 	for _, v := range slices.Backward(versions) {
@@ -48,7 +48,7 @@ func (r *Registry) HasSuccessor(id string) bool {
 	return r.lines.Has(id)
 }
 
-// GoesOn follows the end of a job, and reports whether another job has its id or is about to. With orDead, a dead one counts too. It
+// GoesOn reports whether another job has, or is about to get, the id of a job that has just ended. With orDead, a dead job counts too. It
 // opens no log, so it may be called in the middle of any change.
 func (r *Registry) GoesOn(id string, orDead bool) (bool, error) {
 	if r.lines.Has(id) {

@@ -7,11 +7,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// An undo without a token may reverse the work of any job of its id. So those of a dead job may run only if no other job of the id has
-// succeeded since its death. The history forgets that, so the dead job has a note for it; see jobtable.Table.SetHasLaterSuccess.
+// An undo without a token may reverse the work of any job of its id. So such undos of a dead job may run only if no other job of the id
+// has succeeded since its death. The history forgets successes after a while, so the dead job keeps a note of them; see
+// jobtable.Table.SetHasLaterSuccess.
 
-// NoteOutcome keeps those notes right when a job has ended. It opens no log. A queue without undos, or without dead jobs, reads
-// nothing for a success.
+// NoteOutcome maintains the notes of later successes when a job has ended: a death adds the job's note, and a success sets the notes of
+// the id's dead jobs. It opens no log. A queue without undos, or without dead jobs, reads nothing for a success.
 func NoteOutcome(p *ledger.Partition, job *jobtable.Job, outcome jobtable.Outcome) {
 	q := p.Queue
 	switch {
@@ -54,11 +55,11 @@ func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error)
 	if hasLaterSuccess || err != nil {
 		return false, err
 	}
-	// If it has died under release 5, or before the queue's first undo, the history has to reach back to its death.
+	// A job has no note if it died under release 5, or before the queue's first undo. The history then has to reach back to its death.
 	if !isKnown && !q.IsKept(dead.Time, q.Settings.KeepFinished) {
 		return false, nil
 	}
-	// A keeper of release 5 may have run the queue in between, and changes no such note.
+	// A keeper of release 5 may have run the queue in between without updating the note, so check the history too.
 	hasSucceeded, err := r.hasSucceededSince(dead.ID, dead.Time)
 	return !hasSucceeded && err == nil, err
 }

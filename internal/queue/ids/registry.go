@@ -23,11 +23,11 @@ import (
 type Core interface {
 	// BeganAt returns when this process came to serve queues, by the wall clock in ms.
 	BeganAt() int64
-	// TakeWoken has NoteChange called for the partitions whose logs are known to have changed.
+	// TakeWoken calls NoteChange for the partitions whose logs are known to have changed.
 	TakeWoken()
-	// ReloadAllTables is LoadAllTables, also for the partitions that have had no records at its last call.
+	// ReloadAllTables is like LoadAllTables, but also loads the partitions that had no records at the last call.
 	ReloadAllTables()
-	// NoteDuplicate follows the finding that a record is a duplicate of another job.
+	// NoteDuplicate tells the queue that a record is a duplicate of the job blocker.
 	NoteDuplicate(id string, record, blocker ledger.Key)
 }
 
@@ -64,23 +64,24 @@ func New(q *ledger.Queue, core Core, of func(*ledger.Partition) *Partition) *Reg
 	return r
 }
 
-// NoteNewPartition follows the adding of a partition.
+// NoteNewPartition makes the registry visit all partitions again when it next loads successors or marks arrivals. Call it when a
+// partition has been added.
 func (r *Registry) NoteNewPartition() {
 	r.hasAllSuccessors = false
 	r.arrivals.hasMarkedAll = false
 }
 
-// ContinueFrom takes over what the last process has kept in a table's summary.
+// ContinueFrom continues the numbering of marks from the summary that the last process stored for a table.
 func (r *Registry) ContinueFrom(p *ledger.Partition, summary *jobtable.Summary) {
 	r.arrivals.event = max(r.arrivals.event, summary.Event)
 	r.arrivals.seal()
 	r.of(p).storedEvent = summary.Event
 }
 
-// Event returns the value for the summaries of the tables.
+// Event returns the number of the last mark, which is stored in the summaries of the tables.
 func (r *Registry) Event() int64 { return r.arrivals.event }
 
-// NoteLoaded follows the opening of a table and the replay of its deltas.
+// NoteLoaded registers the marks and the remembered ids of a table. Call it once the table is open and its deltas have been replayed.
 func (r *Registry) NoteLoaded(p *ledger.Partition) {
 	r.noteMarks(p)
 	a := &r.arrivals
@@ -89,8 +90,8 @@ func (r *Registry) NoteLoaded(p *ledger.Partition) {
 	}
 }
 
-// boundOfAccepts returns a time of the wall clock, from this one on, after which no remembered id was accepted. The last
-// commit is not such a time if the clock had been set back before it.
+// boundOfAccepts returns a time of the wall clock, not before from, after which no remembered id was accepted. The time of the last
+// commit would not do, since the clock may have been set back before that commit.
 func boundOfAccepts(p *ledger.Partition, from int64) int64 {
 	for step := int64(1); ; step *= 2 {
 		later, err := p.Table.Entries(jobtable.AcceptedIDs, jobtable.Entry{At: from + 1}, 1)
@@ -104,18 +105,18 @@ func boundOfAccepts(p *ledger.Partition, from int64) int64 {
 	}
 }
 
-// NoteClassified follows a step of classifying. It drops what was kept only for the records that have been read.
+// NoteClassified drops the marks and the successors whose records have all been read. Call it after a step of classifying.
 func (r *Registry) NoteClassified(p *ledger.Partition) error {
 	return cmp.Or(r.DropArrivals(p), r.dropReadSuccessors(p))
 }
 
-// Unload follows the closing of a table that has not been attached.
+// Unload forgets the successors and the marks of a table that was closed before it was attached.
 func (r *Registry) Unload(p *ledger.Partition) {
 	r.unloadSuccessors(p)
 	delete(r.arrivals.marked, p)
 }
 
-// Restart follows the clearing of a table, or the deletion of its partition.
+// Restart resets what the registry knows of a partition. Call it when the table has been cleared, or the partition deleted.
 func (r *Registry) Restart(p *ledger.Partition) {
 	own := r.of(p)
 	own.replacements = replaceSearch{}

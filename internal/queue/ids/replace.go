@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A record with kafka.HeaderReplace takes its id from the job that has it. That is decided when the record is classified,
-// so it holds for any producer, and one commit stores the end of the old job together with the new one.
+// A record with kafka.HeaderReplace takes its id from the job that has the id. The queue decides this when it classifies the record. So
+// replacing works for any producer, and one commit stores the end of the old job together with the new job.
 
 // Take frees the id for a job that replaces others, and gives the job what it inherits from them. isSuperseded says that the id
 // stays with a later record.
@@ -48,7 +48,7 @@ func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Rec
 	return isSuperseded, nil
 }
 
-// markIfLinked has the next round of a child report its end, as the child does.
+// markIfLinked sets the flag IsChild on the next round of a child, so that the round reports its end as the child does.
 func markIfLinked(p *ledger.Partition, round *jobtable.Job) error {
 	_, hasParent, err := p.Table.Link(round.Offset)
 	if hasParent {
@@ -57,7 +57,7 @@ func markIfLinked(p *ledger.Partition, round *jobtable.Job) error {
 	return err
 }
 
-// takeFrom is the part of Take for the owner in one topic.
+// takeFrom takes the id from its owner in one topic. See Take.
 func (r *Registry) takeFrom(
 	p *ledger.Partition, owner idOwner, job *jobtable.Job, rec *records.Record, isNextRound bool,
 ) (isSuperseded bool, err error) {
@@ -100,7 +100,7 @@ func (r *Registry) takeFrom(
 	return false, nil
 }
 
-// isReplacedBy reports whether an open job of the partition other is a later replacement than a record of p.
+// isReplacedBy reports whether open, a job in the partition other, is a later replacement than the record rec of p.
 func (r *Registry) isReplacedBy(p, other *ledger.Partition, open *jobtable.Job, rec *records.Record) bool {
 	if !open.Is(jobtable.Replaces) {
 		return false
@@ -109,7 +109,7 @@ func (r *Registry) isReplacedBy(p, other *ledger.Partition, open *jobtable.Job, 
 		return open.Offset > rec.Offset
 	}
 
-	// An open queue reads records as they come. Of those that came while it was closed, only the timestamps have the order.
+	// An open queue reads records as they arrive. For records that arrived while it was closed, only the timestamps show the order.
 	if !r.cameWhileClosed(p, rec.Offset) || !r.cameWhileClosed(other, open.Offset) {
 		return false
 	}
@@ -122,8 +122,8 @@ func (r *Registry) cameWhileClosed(p *ledger.Partition, offset int64) bool {
 	return unread.From <= offset && offset < unread.To
 }
 
-// NoteUnreadAtOpen remembers that the unread records of a partition have come while the queue was closed. It follows the joining of
-// the queue's first member.
+// NoteUnreadAtOpen remembers that the unread records of a partition arrived while the queue was closed. Call it when the queue's first
+// member has joined.
 func (r *Registry) NoteUnreadAtOpen(p *ledger.Partition) {
 	if p.IsDeleted || !p.IsUsable() {
 		return
@@ -136,7 +136,7 @@ func (r *Registry) NoteUnreadAtOpen(p *ledger.Partition) {
 	unread.To = p.Bounds.End
 }
 
-// NoteLookup is NoteUnreadAtOpen for a call that is about to read records, in case the queue is closed. So the call has the same
+// NoteLookup calls NoteUnreadAtOpen if the queue is closed. Call it before a lookup reads records, so that the lookup has the same
 // results as opening the queue would have.
 func (r *Registry) NoteLookup(p *ledger.Partition) {
 	if !r.queue.IsOpen {
@@ -151,7 +151,8 @@ type replaceSearch struct {
 	end  int64 // none of those from this offset on replaces a job
 }
 
-// SearchReplacements looks at the unread records below end, as far as the budget lasts. What it cannot read may replace.
+// SearchReplacements reports whether an unread record below end may replace a job. isKnown is false if the budget ran out before the
+// answer was found. A record that cannot be read counts as a possible replacement.
 func (r *Registry) SearchReplacements(p *ledger.Partition, end int64) (isKnown, mayReplace bool) {
 	unread, err := p.FirstUnclassified()
 	if err != nil || p.IsDeleted {

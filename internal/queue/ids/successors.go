@@ -15,8 +15,8 @@ func (r *Registry) IsAnnounced(id string) bool {
 	return r.lines.IsAnnounced(id)
 }
 
-// unreadHolder returns the place of a successor that has an id already, though the queue has not read it. It leaves out those in the
-// partition p, whose log has the order.
+// unreadHolder returns the place of a successor that already has an id, although the queue has not read it. It ignores the successors in
+// the partition p, since there the log determines the order.
 func (r *Registry) unreadHolder(p *ledger.Partition, id string) (_ ledger.Key, found bool) {
 	r.LoadSuccessors()
 	for store, s := range r.lines.Of(id) {
@@ -27,8 +27,9 @@ func (r *Registry) unreadHolder(p *ledger.Partition, id string) (_ ledger.Key, f
 	return ledger.Key{}, false
 }
 
-// willReplace reports whether the record of a successor is certain to replace the jobs of its id. It may be that of a start, or of a
-// transaction that is open or aborted. A next round is as durable as the end of the last one, but a power cut may take another record.
+// willReplace reports whether the record of a successor is certain to replace the jobs of its id. It is not if a message has started the
+// job, or if the record's transaction is open or aborted. The record must also be durable, since a power cut could take it. A next round
+// is exempt, because it is as durable as the end of the previous round.
 func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
 	if p.IsDeleted || !p.Look() || s.Offset < p.Bounds.Start || s.Offset >= p.Bounds.End {
 		return false
@@ -49,8 +50,8 @@ func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
 	return err == nil && job.ID == s.ID && job.Is(jobtable.Replaces)
 }
 
-// LoadSuccessors brings those of all partitions into memory, with the next rounds that only a voucher knows of. A partition that
-// cannot be read holds up no other, and is tried again at the next call.
+// LoadSuccessors loads the successors of all partitions, including the next rounds that only a voucher records. A partition that cannot
+// be read does not hold up the others, and is tried again at the next call.
 func (r *Registry) LoadSuccessors() {
 	if r.hasAllSuccessors {
 		return
@@ -67,7 +68,7 @@ func (r *Registry) LoadSuccessors() {
 	}
 }
 
-// LoadSuccessorsOf brings those of the partition into memory.
+// LoadSuccessorsOf loads the successors of one partition, unless they are in memory.
 func (r *Registry) LoadSuccessorsOf(p *ledger.Partition) error {
 	if r.of(p).successors != nil {
 		return nil
@@ -111,14 +112,15 @@ func (s successorStore) RemoveSuccessor(offset int64) {
 	s.p.MarkUnsaved()
 }
 
-// DropSuccessors forgets those at the offsets [from, to), whose records have been read or will never be.
+// DropSuccessors forgets the successors at the offsets [from, to), whose records have been read or never will be.
 func (r *Registry) DropSuccessors(p *ledger.Partition, from, to int64) {
 	if successors := r.of(p).successors; successors != nil {
 		successors.Remove(from, to)
 	}
 }
 
-// dropReadSuccessors follows the classifying. It removes those whose records were aborted, or have left the log.
+// dropReadSuccessors removes the successors that classifying has passed without seeing them, because their records were aborted or have
+// left the log.
 func (r *Registry) dropReadSuccessors(p *ledger.Partition) error {
 	successors := r.of(p).successors
 	if successors == nil || successors.IsEmpty() {
@@ -141,8 +143,8 @@ func (r *Registry) ExpectNextRound(p *ledger.Partition, offset int64, of *jobtab
 	return nil
 }
 
-// ExpectStart notes that the record at an offset is the job that a message starts. It is stored like a next round. But the record
-// replaces no job, and only DedupWindow does not apply to it.
+// ExpectStart notes that the record at an offset is the job that a message starts. It is stored like a next round, but the record
+// replaces no job. It differs from an ordinary record only in that DedupWindow does not apply to it.
 func (r *Registry) ExpectStart(p *ledger.Partition, offset int64, id string) error {
 	if err := r.LoadSuccessorsOf(p); err != nil {
 		return err
@@ -160,7 +162,8 @@ func (r *Registry) isStart(p *ledger.Partition, offset int64, id string) (bool, 
 	return expected.IsNextRound && !expected.IsSuperseded, nil
 }
 
-// Announce follows the producing of a record that replaces the job with an id. LoadSuccessorsOf must have succeeded.
+// Announce records that the record at an offset, which has just been produced, replaces the job with an id. It supersedes the id's
+// earlier successors. LoadSuccessorsOf must have succeeded.
 func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error {
 	job, err := p.Table.Get(offset)
 	if err != nil {
@@ -175,7 +178,7 @@ func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error 
 	switch {
 	case isPending && !successors.At(offset, id).IsSuperseded:
 		successors.SupersedeEarlier(id)
-	case !isPending && job.IsOpen(): // its reading has superseded the earlier next rounds, so one that is left is its own
+	case !isPending && job.IsOpen(): // reading it superseded the earlier next rounds; any that is left is its own
 		successors.SupersedeAnnounced(id)
 	}
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A dead job frees its id, so an id can have many dead jobs: its versions. They stay until they are dismissed, but only the last
-// may come back.
+// A dead job frees its id, so an id can have many dead jobs, which are called its versions. They stay until they are dismissed, but only
+// the last version may be revived.
 
 // version is a dead job with an id.
 type version struct {
@@ -37,7 +37,7 @@ func versionsOf(q *ledger.Queue, id string) (versions []version, err error) {
 	return versions, nil
 }
 
-// appendVersions appends those of a topic, the newest of a partition first.
+// appendVersions appends the versions of an id in one topic. Within a partition, the newest comes first.
 func appendVersions(t *ledger.Topic, versions []version, id string) ([]version, error) {
 	locations, err := t.Jobs.DeadWithID(id)
 	if err != nil {
@@ -74,7 +74,8 @@ func (v *version) supersede() error {
 	return err
 }
 
-// supersedeDead follows the reading of a record that replaces the jobs of its id.
+// supersedeDead supersedes the dead jobs of an id, because the queue has just read a record that replaces them. It leaves out the dead
+// jobs at later offsets of the same partition.
 func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
 	versions, err := versionsOf(p.Queue, replacement.ID)
 	for _, v := range versions {
@@ -85,7 +86,8 @@ func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
 	return err
 }
 
-// giveWay is supersede, except that it finishes a job that has undos. Those have to run before its replacement, or never.
+// giveWay marks a dead job as superseded. If the job has undos, giveWay finishes it as replaced instead, since the undos have to run
+// before the replacement, or never.
 func (v *version) giveWay() error {
 	if !v.job.Is(jobtable.HasNotes) {
 		return v.supersede()
@@ -101,9 +103,9 @@ func (v *version) giveWay() error {
 	return err
 }
 
-// SupersedeEarlierVersions precedes the return of a dead job with an id. Of the versions that the call selects, only the last may
-// come back. Nor may one that a dead replacement follows, which release 4 has not marked. It returns the selected ones that give way
-// to a later selected one, the newest first.
+// SupersedeEarlierVersions marks the dead jobs of an id that must not be revived. Call it before reviving job. Of the versions that
+// selects accepts, only the last may be revived. A version that is older than a dead replacement may not be revived either, and release 4
+// did not mark those. The result lists the selected versions that give way to a later selected version, the newest first.
 func SupersedeEarlierVersions(
 	q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,
 ) (earlier []ledger.Key, _ error) {

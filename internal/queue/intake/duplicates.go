@@ -14,7 +14,8 @@ type Watch struct {
 	blockers map[ledger.Place]ledger.Place // for each duplicate, the job that blocks its id
 }
 
-// WatchID precedes the producing of a record with an id. Close must follow.
+// WatchID returns a watch that collects the duplicates of an id. Call it before producing a record with that id, and Close the watch
+// afterwards.
 func (in *Intake) WatchID(id string) *Watch {
 	w := &Watch{intake: in, id: id, blockers: map[ledger.Place]ledger.Place{}}
 	in.queue.Mu.Lock()
@@ -50,8 +51,8 @@ func (w *Watch) JobOf(ctx context.Context, record ledger.Place) (job ledger.Plac
 	return job, w.intake.settle(ctx, record, job)
 }
 
-// settle makes it durable that a job blocks a record of another partition. After a crash the queue might read the two the other way
-// round, and run the one that it has called a duplicate.
+// settle flushes the queue if the job that blocks a record is in another partition. Otherwise, after a crash, the queue might read the
+// two in the opposite order, and run the record that it has reported as a duplicate.
 func (in *Intake) settle(ctx context.Context, record, job ledger.Place) error {
 	if job.TopicPartition == record.TopicPartition {
 		return nil
@@ -59,10 +60,11 @@ func (in *Intake) settle(ctx context.Context, record, job ledger.Place) error {
 	return in.queue.Flush(ctx)
 }
 
-// NoteAttached says that the queue classifies a partition from here on. It needs the lock.
+// NoteAttached records the offset from which this process classifies a partition, and so sees its duplicates. It needs the lock.
 func (in *Intake) NoteAttached(p *ledger.Partition) { in.of(p).duplicatesFrom = p.Table.Next() }
 
-// NoteDuplicate follows the classifying of a duplicate. It needs the lock.
+// NoteDuplicate tells the watches of an id that a record was classified as a duplicate of blocker, and remembers that for external
+// producers. It needs the lock.
 func (in *Intake) NoteDuplicate(id string, record, blocker ledger.Key) {
 	for _, w := range in.watches[id] {
 		w.blockers[record.Place()] = blocker.Place()
@@ -84,7 +86,7 @@ func (in *Intake) NoteDuplicate(id string, record, blocker ledger.Key) {
 // maxRecentDuplicates is far more than arrive while a producer in another process makes one round trip.
 const maxRecentDuplicates = 4096
 
-// recentDuplicates spares a producer in another process a call of WatchID before each record.
+// recentDuplicates remembers the latest duplicates, so that a producer in another process need not call WatchID before each record.
 type recentDuplicates struct {
 	isWanted bool         // set by ExpectExternalProducers
 	records  []ledger.Key // oldest first
@@ -106,8 +108,8 @@ func (in *Intake) ExpectExternalProducers() {
 	}
 }
 
-// JobOf is Watch.JobOf for a record with this id that has just been stored without a watch. If the queue has been restarted
-// since, and the id's job has left it, the error is kafka.ErrUnknownJob.
+// JobOf is like Watch.JobOf, for a record with this id that has just been stored without a watch. It returns kafka.ErrUnknownJob if the
+// queue has been restarted since, and no longer knows a job with the id.
 func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (job ledger.Place, err error) {
 	job = record
 	isKnown := false

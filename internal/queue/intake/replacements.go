@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// ReadReplacements precedes the producing of a record that replaces a job. The queue reads those that other partitions have, so
-// that none of them can be taken for a later one. It waits for no transaction, and passes over what it cannot read.
+// ReadReplacements makes the queue read the replacements that are already in its partitions. Call it before producing a record that
+// replaces a job, so that none of them can be mistaken for a later replacement. It waits for no transaction, and skips what it cannot
+// read.
 func (in *Intake) ReadReplacements(ctx context.Context) error {
 	if copying, ok := in.queue.Host.(ledger.CopyingHost); ok {
 		if err := copying.CatchUpToStable(ctx); err != nil {
@@ -20,7 +21,7 @@ func (in *Intake) ReadReplacements(ctx context.Context) error {
 	return in.reader.ReadReplacements(ctx)
 }
 
-// HasOnePartition reports whether the log alone has the order of all records, so that ReadReplacements is needless.
+// HasOnePartition reports whether the queue has a single partition. Its log then orders all records, and ReadReplacements is not needed.
 func (in *Intake) HasOnePartition() bool {
 	q := in.queue
 	if q.Lock() != nil {
@@ -30,8 +31,8 @@ func (in *Intake) HasOnePartition() bool {
 	return len(q.Settings.Topics) == 1 && len(q.Topics[q.Settings.Topics[0]].Partitions) == 1
 }
 
-// Announce follows the producing of a record that replaces the job with an id. No earlier record of the id starts from now on.
-// It waits for no backlog and no transaction, but until that is durable.
+// Announce tells the queue that a record which has just been produced replaces the job with an id. From then on, no earlier record of the
+// id starts. Announce waits until the announcement is durable, but not for a backlog or a transaction.
 func (in *Intake) Announce(ctx context.Context, id string, record ledger.Place) error {
 	q := in.queue
 	if q.IsReadOnly {

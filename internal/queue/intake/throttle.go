@@ -16,7 +16,7 @@ type Throttle struct {
 	isOn   atomic.Bool // the queue is open
 	credit atomic.Int64
 
-	classified int64 // such records since the last grant; the queue's lock guards it
+	classified int64 // records with an id or a due time since the last grant; the queue's lock guards it
 
 	mu      sync.Mutex // a leaf
 	granted *grant     // the next one; nil: no producer waits for it
@@ -29,9 +29,10 @@ type grant struct {
 }
 
 const (
-	// MaxThrottleWait ends a wait for a round. The caller may itself be what keeps the queue from making one.
+	// MaxThrottleWait limits how long a producer waits for one round, since the producer may itself be what keeps the queue from running
+	// a round.
 	MaxThrottleWait = 100 * time.Millisecond
-	// MinThrottleDeadline is the time that a producer keeps for itself. With less until its deadline, it does not wait.
+	// MinThrottleDeadline is the time that a producer keeps for its own work. If less is left until its deadline, it is not throttled.
 	MinThrottleDeadline = 30 * time.Second
 )
 
@@ -44,8 +45,8 @@ func NewThrottle(wake func(), limit func() int64) *Throttle {
 // SetOn says whether the queue is open.
 func (t *Throttle) SetOn(on bool) { t.isOn.Store(on) }
 
-// Take takes the credit for so many records. It waits while the queue is too far behind, but not after ctx has ended. The
-// caller must not have the queue's lock.
+// Take takes one credit for each record. It blocks while the queue is too far behind, or until ctx ends. The caller must not hold the
+// queue's lock.
 func (t *Throttle) Take(ctx context.Context, records int64) {
 	if !t.isOn.Load() {
 		return
@@ -55,8 +56,9 @@ func (t *Throttle) Take(ctx context.Context, records int64) {
 	}
 }
 
-// awaitCredit follows the overdrawing of the credit. Each grant forgives that, so that one producer's debt does not hold up
-// the others. A single record therefore waits for one round.
+// awaitCredit blocks a producer that has overdrawn the credit, until the queue has caught up or has granted enough credit for its
+// records. Each grant resets a negative credit, so that one producer's debt does not hold up the others. A single record therefore waits
+// for only one round.
 func (t *Throttle) awaitCredit(ctx context.Context, records int64) {
 	for owed := records; owed > 0 && t.isOn.Load(); {
 		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < MinThrottleDeadline {
@@ -106,7 +108,8 @@ func (t *Throttle) HasWaiters() bool {
 // NoteClassified counts a record with an id or a due time. It needs the queue's lock.
 func (t *Throttle) NoteClassified() { t.classified++ }
 
-// Grant follows the classifying of a round. A queue that is behind grants half of what it has done, so it catches up.
+// Grant gives the producers new credit, and wakes those that wait. Each round calls it after classifying. A queue that has caught up
+// grants the full limit. A queue that is behind grants half as many records as it has classified, so that it catches up.
 func (t *Throttle) Grant(limit int64, caughtUp bool) {
 	if !caughtUp && t.classified == 0 {
 		return

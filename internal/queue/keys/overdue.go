@@ -5,7 +5,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A held job that is overdue (see rules.Debounce) goes before those of its key that have become due later.
+// A held job that is overdue (see rules.Debounce) gets a slot before the jobs of its key that became due later.
 
 func overdueEntry(job *jobtable.Job) jobtable.OverdueEntry {
 	return jobtable.OverdueEntry{Key: job.Key, NotBefore: job.NotBefore, Offset: job.Offset}
@@ -25,8 +25,8 @@ func TrackOverdue(p *ledger.Partition, old, job *jobtable.Job) {
 	}
 }
 
-// nextInLine returns the held job that gets the next slot of a key. That is the first by offset, unless it has become due after
-// the limit of an overdue one had run out.
+// nextInLine returns the held job that gets the next slot of a key. That is normally the job with the lowest offset. An overdue job goes
+// first if its limit ran out before that job became due.
 func nextInLine(p *ledger.Partition, key int64) (jobtable.Job, error) {
 	first, _, err := p.Table.FirstHeld(key)
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// With a rate, the first start of a key opens a window, in which only a burst of its jobs may start; see rules.Rate. Once those have,
-// the key gets no slot, and jobs that have one give it back when their turn comes. The end of the window gives slots to the next
-// burst. So all but a few jobs of a key are held, where they are in no other job's way. Windows are stored, and so outlast a restart.
+// With a rate, the first start of a key opens a window, in which only a burst of its jobs may start; see rules.Rate. Once the burst has
+// started, the key gets no slot, and a job that has a slot gives it back when its turn comes. At the end of the window, the next burst
+// gets slots. So all but a few jobs of a key are held, where they do not delay other jobs. Windows are stored, and so survive a restart.
 
 func rateOf(q *ledger.Queue) rules.Rate { return rules.Rate(q.Settings.RatePerKey) }
 
-// timeLeft returns the ms until the end of a window, or 0 if it is over. So is one that ends later than a new one would, since the
-// clock has been set back or the rate raised.
+// timeLeft returns the ms until the end of a window, or 0 if the window is over. A window that ends later than a new window would also
+// counts as over, since the clock must have been set back or the rate raised.
 func timeLeft(q *ledger.Queue, end int64) int64 {
 	if left := end - max(q.Now.Wall, 0); left > 0 && left <= rateOf(q).Window() {
 		return left
@@ -34,7 +34,7 @@ func RateWait(p *ledger.Partition, key int64) (int64, error) {
 	return timeLeft(p.Queue, window.End), nil
 }
 
-// CountStart follows the start of a job of a key.
+// CountStart counts the start of a job in its key's window, and opens a new window if the last one is over.
 func CountStart(p *ledger.Partition, key int64) error {
 	q := p.Queue
 	if rateOf(q) <= 0 || key == 0 {

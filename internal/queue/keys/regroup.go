@@ -9,24 +9,25 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Grouping knows which settings the slots of a partition follow. When those change, all jobs ask for their slots
-// again.
+// Grouping tracks the settings under which the slots of a partition were given out. When the settings change, all jobs ask for their
+// slots again.
 type Grouping struct {
 	partition *ledger.Partition
 	perKey    int64 // see jobtable.Summary
 	to        int64 // the limit to which the slots are being brought
-	at        int64 // the offset at which that goes on
+	at        int64 // the offset at which Regroup continues
 }
 
-// regrouping stands for a limit while the slots follow none.
+// regrouping is the value of perKey while the slots match no limit, and the value of to while no regrouping is under way.
 const regrouping = -1
 
-// NewGrouping returns that of a partition whose table has just been opened, and whose slots follow a limit.
+// NewGrouping returns the grouping of a partition whose table has just been opened, and whose slots were given out under the limit
+// perKey.
 func NewGrouping(p *ledger.Partition, perKey int64) Grouping {
 	return Grouping{partition: p, perKey: perKey, to: regrouping}
 }
 
-// LimitOf returns the number that stands for a queue's settings in a grouping.
+// LimitOf encodes a queue's number of slots, and whether it has a rate, as the one number that a grouping compares.
 func LimitOf(q *ledger.Queue) int64 {
 	const hasRate = 1 << 32
 	if q.Settings.RatePerKey > 0 {
@@ -38,7 +39,7 @@ func LimitOf(q *ledger.Queue) int64 {
 // PerKey returns the value for the table's summary.
 func (g *Grouping) PerKey() int64 { return g.perKey }
 
-// IsCurrent reports whether the slots are known to follow the queue's setting.
+// IsCurrent reports whether the slots are known to match the queue's settings.
 func (g *Grouping) IsCurrent() bool { return g.perKey == LimitOf(g.partition.Queue) }
 
 // isUnderWay reports whether PerKey has changed, and not all jobs have asked for their slots again.
@@ -80,7 +81,7 @@ func (g *Grouping) Regroup() (worked bool, err error) {
 		p.Table.Touch()
 		p.MarkUnsaved()
 	}
-	// Each changes only its own span, so the rest of the list stays true.
+	// Each call changes only its own span, so the rest of the list stays valid.
 	for _, span := range spans {
 		if err := g.regroupSpan(span); err != nil || g.at < span.End() {
 			return err == nil, err
@@ -89,7 +90,7 @@ func (g *Grouping) Regroup() (worked bool, err error) {
 	return true, nil
 }
 
-// regroupSpan moves on through a span, as far as one change or the budget takes it.
+// regroupSpan advances g.at through a span, until it has made one change or the budget runs out.
 func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	p := g.partition
 	q := p.Queue

@@ -15,7 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Hash returns jobtable.Job.Key. Two keys with the same hash share their slots, which breaks neither order nor limit.
+// Hash returns the value of jobtable.Job.Key for a record's key. Two keys with the same hash share their slots, which breaks neither
+// order nor limit.
 func Hash(key []byte) int64 {
 	if key == nil {
 		return 0
@@ -69,7 +70,8 @@ func PassOnSlot(p *ledger.Partition) (worked bool, err error) {
 	return true, p.Table.FreeSlot(freed) // its key queue is loaded, so this cannot fail
 }
 
-// giveSlot gives a slot to the next held job of a key, if it may have one. So many of the slots that count as taken are free.
+// giveSlot gives a slot to the next held job of a key, if the limit and the rate allow it. freed is the number of slots that are free
+// although the table still counts them as taken.
 func giveSlot(p *ledger.Partition, key, freed int64) (isGiven bool, _ error) {
 	queue, err := p.Table.KeyQueue(key)
 	if err != nil || queue.Held == 0 || !hasFreeSlot(p.Queue, queue.Slots-freed) {
@@ -102,8 +104,8 @@ const (
 // MaxScheduledBefore is the number of a key's scheduled spans that are looked at for one start.
 const MaxScheduledBefore = 64
 
-// TurnOf checks a job that waits for a worker. Until its first attempt, it gives its slot to an earlier job of its key
-// that has become due.
+// TurnOf decides whether a job that waits for a worker may use its slot now. Until its first attempt, the job has to give its slot to an
+// earlier job of its key that has become due.
 func TurnOf(p *ledger.Partition, job *jobtable.Job) (Turn, error) {
 	r := p.Rules()
 	switch {

@@ -25,7 +25,7 @@ const Patience = time.Hour
 // Kind is what a worker says of one kind that it runs.
 type Kind struct {
 	Name        string
-	MaxAttempts int32 // 0: that of the queue
+	MaxAttempts int32 // 0: the queue's limit
 }
 
 // Set is the kinds of one worker. It does not change. nil stands for a worker that names none.
@@ -34,7 +34,7 @@ type Set struct {
 	lines  []int64
 }
 
-// NewSet returns nil for an empty list.
+// NewSet returns the set of these kinds, or nil for an empty list.
 func NewSet(list []Kind) *Set {
 	if len(list) == 0 {
 		return nil
@@ -47,7 +47,7 @@ func NewSet(list []Kind) *Set {
 	return s
 }
 
-// Names returns them sorted.
+// Names returns the names of the kinds, sorted.
 func (s *Set) Names() []string {
 	if s == nil {
 		return nil
@@ -55,7 +55,7 @@ func (s *Set) Names() []string {
 	return slices.Sorted(maps.Keys(s.byName))
 }
 
-// Registry knows the kinds of a queue's workers, and of those that it has had within Patience.
+// Registry knows the kinds that a queue's workers run, or have run within Patience.
 type Registry struct {
 	queue *ledger.Queue
 	of    func(*ledger.Partition) *Partition
@@ -63,7 +63,7 @@ type Registry struct {
 	claims  map[int64]*claim // by line
 	workers int              // that name kinds
 	since   int64            // when the first of them has come, by Clock.Elapsed
-	warned  map[int64]bool   // the lines without a worker that the log has told of
+	warned  map[int64]bool   // the lines without a worker for which a warning was logged
 }
 
 // claim is a kind that workers have named.
@@ -78,7 +78,7 @@ func New(q *ledger.Queue, of func(*ledger.Partition) *Partition) *Registry {
 	return &Registry{queue: q, of: of, claims: map[int64]*claim{}, warned: map[int64]bool{}}
 }
 
-// Change follows a change of a worker's kinds. old is nil when it comes, and new when it leaves.
+// Change replaces the kinds that one worker runs. old is nil when the worker joins, and new is nil when it leaves.
 func (r *Registry) Change(old, new *Set) {
 	if new != nil {
 		r.add(new)
@@ -119,8 +119,9 @@ func (r *Registry) hasWorker(line int64) bool {
 	return r.claims[line] != nil && r.claims[line].workers > 0
 }
 
-// endOfWait returns the earliest time at which a job of a line goes to any worker, by Clock.Elapsed. due is when it has become due, by
-// the wall clock. The time without any worker does not count, since the first to come may be one of the old release.
+// endOfWait returns the earliest time at which a job of a line may go to any worker, by Clock.Elapsed. due is when the job became due, by
+// the wall clock. Time during which the queue had no worker that names kinds does not count, since the first worker to join may still run
+// the program's old release.
 func (r *Registry) endOfWait(line, due int64) int64 {
 	now := r.queue.Now
 	began := r.since
@@ -141,7 +142,8 @@ func kindOf(rec *records.Record) []byte {
 	return kind
 }
 
-// WaitOf returns until when a job does not go to a worker with these kinds, by Clock.Elapsed; 0 if it does now.
+// WaitOf returns the time until which a job is withheld from a worker with these kinds, by Clock.Elapsed. It returns 0 if the worker may
+// have the job now.
 func (r *Registry) WaitOf(s *Set, job *jobtable.Job, rec *records.Record) int64 {
 	if s == nil {
 		return 0
@@ -175,7 +177,7 @@ func (r *Registry) MaxAttemptsAt(p *ledger.Partition, offset int64) int32 {
 // maxWarned bounds the memory for warnings, since producers choose the kinds.
 const maxWarned = 1000
 
-// warnIfUnclaimed tells the log once of a kind whose jobs wait without a worker.
+// warnIfUnclaimed logs one warning for a kind whose jobs wait without a worker.
 func (r *Registry) warnIfUnclaimed(kind []byte) {
 	line := rules.LineOf(kind)
 	if r.hasWorker(line) || r.warned[line] || len(r.warned) >= maxWarned {

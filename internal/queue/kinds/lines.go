@@ -9,13 +9,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own, and to a worker that
-// names no kinds, or to a keeper of release 4, their jobs are ready ones that go last.
+// A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own. A worker that names no
+// kinds, or a keeper of release 4, sees the jobs in lines as ready jobs that come last.
 
-// Partition is what memory has of a partition's lines. With the zero value, the next Sweep finds out whether there are any.
+// Partition is what is kept in memory about a partition's lines. With the zero value, the next Sweep finds out whether there are any.
 type Partition struct {
-	// from has an offset for the lines that workers have looked into, below which the line has no job. Without it each look would pass
-	// the tombstones of all jobs that have left the line.
+	// from maps each line that a worker has searched to an offset below which the line has no job. Without it, each search would have to
+	// skip the tombstones of all jobs that have left the line.
 	from map[int64]int64
 	// A sweep looks at the first job of each line, for those whose wait is over.
 	isSweeping bool
@@ -23,7 +23,7 @@ type Partition struct {
 	nextSweep  int64 // by Clock.Elapsed; ledger.Never: there is no line
 }
 
-// firstFrom returns the first span of a line from a position on, or else that of a later line.
+// firstFrom returns the first ready span at or after a position. If the position's line has no further job, the span is in a later line.
 func firstFrom(p *ledger.Partition, from jobtable.Entry) (_ jobtable.Job, ok bool, _ error) {
 	spans, err := p.Table.Scan(jobtable.Ready.Index(), from, 1)
 	if len(spans) == 0 {
@@ -62,7 +62,8 @@ func (r *Registry) First(p *ledger.Partition, s *Set) (first jobtable.Job, ok bo
 	return first, ok, nil
 }
 
-// SetAside puts the first job of a span, which has this record, into the line of its kind. The next jobs of that kind go with it.
+// SetAside puts the first job of a span into the line of its kind. rec is the job's record. The jobs of the same kind that come directly
+// after it in the span are set aside too.
 func (r *Registry) SetAside(p *ledger.Partition, span jobtable.Job, rec *records.Record) error {
 	kind := bytes.Clone(kindOf(rec))
 	r.warnIfUnclaimed(kind)
@@ -79,7 +80,7 @@ func (r *Registry) SetAside(p *ledger.Partition, span jobtable.Job, rec *records
 	return err
 }
 
-// Follow follows a change that leaves a job in a line.
+// Follow makes sure that searches and sweeps find a job that is in a line. Call it after each change that leaves a job in a line.
 func (r *Registry) Follow(p *ledger.Partition, job *jobtable.Job) {
 	lines := r.of(p)
 	if from, ok := lines.from[job.ReadyBatch]; ok {
@@ -91,7 +92,7 @@ func (r *Registry) Follow(p *ledger.Partition, job *jobtable.Job) {
 	}
 }
 
-// Sweep makes one step. It takes a job whose wait is over out of its line, so that any worker gets it.
+// Sweep checks the first job of the next line. If that job's wait is over, Sweep takes it out of the line, so that any worker gets it.
 func (r *Registry) Sweep(p *ledger.Partition) (worked bool, err error) {
 	q := r.queue
 	lines := r.of(p)
@@ -136,7 +137,8 @@ func (r *Registry) NextTask(p *ledger.Partition) int64 {
 // maxDescribed is how many lines Awaited looks at.
 const maxDescribed = 10
 
-// Awaited returns kinds whose jobs are set aside in a partition. It lists those that no worker runs in unclaimed.
+// Awaited returns some of the kinds whose jobs are set aside in a partition. claimed lists the kinds that a worker runs, and unclaimed
+// lists the others.
 func (r *Registry) Awaited(p *ledger.Partition) (claimed, unclaimed []string) {
 	from := jobtable.Entry{At: rules.FirstLine}
 	for range maxDescribed {

@@ -45,7 +45,7 @@ type Ack struct {
 	// IsAbortion says that a Reject cancels the job with its descendants.
 	IsAbortion bool
 
-	isSilent     bool          // it is the queue's own, for a holder that has said nothing
+	isSilent     bool          // the queue has made it, because the holder did not answer
 	kindAttempts int32         // with isSilent
 	given        time.Duration // since Clock.Began, if it is applied later; else 0
 	spared       bool          // a Release does not use up the last attempt
@@ -70,9 +70,9 @@ func AckOf(result client.Ack) Ack {
 	return a
 }
 
-// Acknowledge applies all acknowledgements or none, and returns the commit that will store them. The queue's Hurry starts that
-// at once. The commit is nil if an acknowledgement has to wait for the pins of its lease.
-// Errors: kafka.ErrLeaseLost, ErrClosed. It takes the lock.
+// Acknowledge applies all acknowledgements or none, and returns the commit that will store them. The queue's Hurry starts that commit at
+// once. The commit is nil if an acknowledgement has to wait for the pins of its lease. Errors: kafka.ErrLeaseLost, ErrClosed. It takes
+// the lock.
 func (s *Set) Acknowledge(h *Holder, acks ...Ack) (*ledger.Commit, error) {
 	q := s.queue
 	q.Mu.Lock()
@@ -93,7 +93,7 @@ func (s *Set) Acknowledge(h *Holder, acks ...Ack) (*ledger.Commit, error) {
 	return commit, nil
 }
 
-// ApplyAcks ends leases that hold, and returns the commit that will store that. It needs the lock.
+// ApplyAcks ends leases that the caller has checked, and returns the commit that will store the changes. It needs the lock.
 func (s *Set) ApplyAcks(acks []Ack) *ledger.Commit {
 	for _, a := range acks {
 		a.Lease.End(a)
@@ -101,7 +101,8 @@ func (s *Set) ApplyAcks(acks []Ack) *ledger.Commit {
 	return s.queue.CommitWithin(ledger.CommitDelay)
 }
 
-// LateAccept returns an acknowledgement for AddAccept that counts as given now. It needs no lock.
+// LateAccept returns an Accept for AddAccept. It carries the current time, so the delay until it is applied does not count as run time.
+// It needs no lock.
 func (l *Lease) LateAccept() Ack {
 	return Ack{Lease: l, Type: Accept, given: time.Since(l.queue().Clock.Began)}
 }
@@ -117,7 +118,7 @@ func (s *Set) AcceptsFreeIDs() bool {
 // HasAccepts reports whether ApplyAccepts has something to do.
 func (s *Set) HasAccepts() bool { return len(s.accepts) > 0 }
 
-// ApplyAccepts ends the leases of AddAccept.
+// ApplyAccepts ends the leases whose acknowledgements AddAccept has collected.
 func (s *Set) ApplyAccepts() {
 	for _, a := range s.accepts {
 		a.Lease.End(a)
@@ -125,8 +126,8 @@ func (s *Set) ApplyAccepts() {
 	s.accepts = slices.Delete(s.accepts, 0, len(s.accepts))
 }
 
-// giveBack returns the jobs of the chosen leases that have been handed out, in the order of their offsets. It fails the
-// attempt of one whose timer is about to do that.
+// giveBack returns the jobs of the chosen leases to the queue, in the order of their offsets, if they have been handed out. If a lease
+// has run out and its timer has not fired yet, giveBack fails the attempt instead.
 func (s *Set) giveBack(chosen func(*Lease) bool) {
 	s.ApplyAccepts()
 	for _, l := range s.handedOut(chosen) {
@@ -135,7 +136,8 @@ func (s *Set) giveBack(chosen func(*Lease) bool) {
 	}
 }
 
-// End ends the lease, if it has not ended, and gives the job its next state. For a pinned lease, that waits. It needs the lock.
+// End ends the lease, if it has not ended, and gives the job its next state. If the lease is pinned, the acknowledgement takes effect
+// only after its last pin is resolved. End needs the lock.
 func (l *Lease) End(a Ack) {
 	if l.ended {
 		return
@@ -223,8 +225,8 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 	return rules.DoubtStays
 }
 
-// withOverrun adds to the acknowledgement of a handler that has taken too long. Its success counts. It gets no attempt
-// back when its Run stops, or a job that always hangs would never be dead.
+// withOverrun adjusts the acknowledgement of a handler that has exceeded its time. An Accept still counts. A Release gets the overrun as
+// its reason. A Return, as when Run stops, becomes a Release, since otherwise a job that always hangs would never be dead.
 func (l *Lease) withOverrun(a Ack) Ack {
 	isLate := l.overrun || l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline)
 	if !isLate || a.Type == Accept {

@@ -12,19 +12,21 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Sweep is a running call of Cancel. Its scan covers the records that were there when it began. A selected job that finishes
-// meanwhile could produce a later one, such as its next round, which the scan would miss. So it is cancelled instead.
+// Sweep is a running call of Cancel. Its scan covers the records that existed when the call began. A selected job that finishes meanwhile
+// could produce another job, such as its next round, which the scan would miss. So the sweep cancels a selected job that tries to finish
+// with a transaction.
 type Sweep struct {
 	set       *Set
 	filter    func(*ledger.Partition, jobtable.Job) bool
 	order     rules.Order
 	cancelled int64
-	// pinned has the selected jobs whose handlers are committing a transaction, and whether no other call has selected them first.
+	// pinned holds the leases of the selected jobs whose handlers are committing a transaction. The value is true if this call was the
+	// first to select the job.
 	pinned map[*Lease]bool
 }
 
-// BeginSweep precedes the scan for the jobs that a filter selects. It takes the lock, with which it calls the filter. End must
-// follow.
+// BeginSweep registers a call of Cancel for the jobs that a filter selects. Call it before the scan for those jobs, and call End
+// afterwards. It takes the lock, and the filter is always called with the lock held.
 func (s *Set) BeginSweep(ctx context.Context, order rules.Order, filter func(*ledger.Partition, jobtable.Job) bool) (*Sweep, error) {
 	if err := s.queue.LockWithin(ctx); err != nil {
 		return nil, err
@@ -44,7 +46,8 @@ func (s *Set) BeginSweep(ctx context.Context, order rules.Order, filter func(*le
 	return sweep, nil
 }
 
-// End returns the number of jobs that were cancelled when their handlers were about to finish them. It takes the lock.
+// End unregisters the sweep, and returns the number of jobs that it cancelled when their handlers were about to finish them. It takes the
+// lock.
 func (s *Sweep) End() (cancelled int64) {
 	s.set.queue.Mu.Lock()
 	defer s.set.queue.Mu.Unlock()
@@ -52,7 +55,7 @@ func (s *Sweep) End() (cancelled int64) {
 	return s.cancelled
 }
 
-// Cancel cancels part of a span that the scan has found, and returns how many jobs that were. One whose lease is pinned is left
+// Cancel cancels part of a span that the scan has found, and returns the number of cancelled jobs. A job whose lease is pinned is left
 // for AwaitPinned. It needs the lock.
 func (s *Sweep) Cancel(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 	if l := s.set.byKey[p.Key(part.Offset)]; l != nil && l.isPinned() {
@@ -62,8 +65,8 @@ func (s *Sweep) Cancel(p *ledger.Partition, span, part jobtable.Job) (int64, err
 	return s.set.cancel(p, span, part, rules.Event{Kind: rules.Cancelled, Order: s.order})
 }
 
-// AwaitPinned follows a scan. It waits for the transactions of the selected jobs, and returns how many jobs have been cancelled
-// after those. hasEscaped says that one has finished with its transaction instead. It takes the lock.
+// AwaitPinned waits for the transactions of the pinned jobs that the scan has selected, and returns how many of those jobs were cancelled
+// afterwards. hasEscaped says that the transaction of some job finished it instead. Call it after each scan. It takes the lock.
 func (s *Sweep) AwaitPinned(ctx context.Context) (n int64, hasEscaped bool, _ error) {
 	if err := s.set.awaitPins(ctx, slices.Collect(maps.Keys(s.pinned)), (*Lease).isPinned); err != nil {
 		return 0, false, err
@@ -90,7 +93,8 @@ func (s *Sweep) selects(l *Lease) bool {
 	return s.filter(l.partition, job)
 }
 
-// cancelIfSwept precedes the transaction that finishes a job, and reports whether a running call of Cancel has prevented it.
+// cancelIfSwept cancels the job if a running call of Cancel selects it, and reports whether such a call does. It is called before the
+// transaction that would finish the job.
 func (l *Lease) cancelIfSwept() bool {
 	for _, s := range l.set.sweeps {
 		if s.selects(l) {
@@ -104,7 +108,7 @@ func (l *Lease) cancelIfSwept() bool {
 	return false
 }
 
-// withdraw cancels the job of a lease without pins. One that has been replaced only loses its right to finish.
+// withdraw cancels the job of a lease without pins. A job that has been replaced only loses its right to finish.
 func (l *Lease) withdraw(order rules.Order) {
 	switch {
 	case l.ended || l.partition.IsDeleted:

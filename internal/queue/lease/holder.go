@@ -9,9 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
-// A holder in another process fetches jobs in sets, ahead of its work. So if it leaves jobs without an acknowledgement, each
-// has used an attempt, though at most one is to blame. The last attempt is a trial, which the holder has alone. Only a job that
-// was alone dies of silence, and with a worker of Run only at the third.
+// A holder in another process fetches jobs in sets, ahead of its work. If it falls silent, that is, leaves them without an
+// acknowledgement, each job has used an attempt, although at most one is to blame. So the last attempt is a trial, during which the
+// holder has no other job. Silence makes a job dead only if the job was alone, and with a worker of Run only at the third silence.
 
 // Holder is what the leases of one member have in common. The queue's lock guards it.
 type Holder struct {
@@ -21,7 +21,7 @@ type Holder struct {
 
 	inWork   int    // its leases
 	silences uint32 // its leases that have ended without an acknowledgement
-	trial    *Lease // its last job that it had to hold alone
+	trial    *Lease // the last lease that it had to hold alone
 	renewal  renewal
 }
 
@@ -31,8 +31,9 @@ func (h *Holder) InWork() int { return h.inWork }
 // IsOnTrial reports whether it has a job that it must hold alone.
 func (h *Holder) IsOnTrial() bool { return h.trial != nil && !h.trial.ended && !h.trial.overrun }
 
-// NoteOrder follows Grant for a holder in another process. isStanding says that the holder waits for jobs at all times, so it may
-// have died before this one has reached it. It needs the lock.
+// NoteOrder decides whether a lease that Grant has just made for a holder in another process is a trial, and whether a silence will count
+// against the job. isStanding says that the holder waits for jobs at all times, so it may have died before this job reached it. It needs
+// the lock.
 func (l *Lease) NoteOrder(isStanding bool) {
 	if l.number == 0 { // a crash of this process must not count against the job
 		l.apply(rules.Event{Kind: rules.DrainBegan})
@@ -45,7 +46,8 @@ func (l *Lease) NoteOrder(isStanding bool) {
 	l.isBlameless = isStanding && !l.isTrial
 }
 
-// kindAttempts returns the limit of the job's kind, for rules.Rules.ForKind. A Kafka client knows only that of the queue.
+// kindAttempts returns the limit of attempts for the job's kind, for rules.Rules.ForKind. It returns 0 for a Kafka client, which knows
+// only the queue's limit.
 func (l *Lease) kindAttempts() int32 {
 	if l.number == 0 {
 		return 0
@@ -114,7 +116,7 @@ func (l *Lease) extendBy(now time.Time, d time.Duration) {
 	l.queue().Clock.Schedule(l.timer, d)
 }
 
-// expire runs on the lease's timer.
+// expire fails the attempt if the lease has run out. It runs on the lease's timer.
 func (l *Lease) expire() {
 	q := l.queue()
 	q.Mu.Lock()
@@ -160,8 +162,8 @@ func (l *Lease) endSilently(reason string) {
 	l.End(Ack{Type: Release, Reason: reason, spared: spared, isSilent: true, kindAttempts: l.kindAttempts()})
 }
 
-// sharesBlame reports whether another job of the holder may be why this one has no acknowledgement: one of the same set,
-// one that is still held, or one that has ended in silence while this one was waiting behind it.
+// sharesBlame reports whether another job of the holder may be the reason why this job has no acknowledgement. That may be a job of the
+// same set, a job that the holder still has, or a job that ended in silence while this job was waiting for its turn.
 func (l *Lease) sharesBlame() bool {
 	h := l.holder
 	return h.MayFallSilent && (l.isInSet || l.isBlameless || h.inWork > 1 || h.silences != l.silences)

@@ -80,7 +80,8 @@ type Terms struct {
 	Number int64     // see numbered.go; 0: none
 }
 
-// Grant puts the first job of a span into work, which has this record. HandOut follows once the attempt is durable, or else End.
+// Grant puts the first job of a span into work, and returns its lease. rec is the job's record. The caller must call HandOut once the
+// attempt is durable, or else End.
 func (s *Set) Grant(p *ledger.Partition, span *jobtable.Job, rec *records.Record, terms *Terms, isAlone bool) *Lease {
 	job := span.First()
 	if job.Is(jobtable.Undated) {
@@ -146,8 +147,8 @@ func (l *Lease) TakeRecord() *records.Record {
 	return record
 }
 
-// InterruptWith has *interrupt called with kafka.ErrJobCancelled if the job is cancelled before the lease ends, or has
-// been. It also gets the error of ledger.Fence.CheckAssurance.
+// InterruptWith registers the function that interrupts the handler. *interrupt is called with kafka.ErrJobCancelled if the job has been
+// cancelled, or is cancelled before the lease ends. It is also called with an error of ledger.Fence.CheckAssurance.
 func (l *Lease) InterruptWith(interrupt *context.CancelCauseFunc) {
 	l.interrupt.Store(interrupt)
 	if l.cancelled.Load() {
@@ -170,7 +171,7 @@ func (l *Lease) cancel() {
 // Job returns the job as the table has it, which must not be changed. It needs the lock.
 func (l *Lease) Job() *jobtable.Job { return &l.job }
 
-// HasEnded reports whether the job has left this lease. It needs the lock.
+// HasEnded reports whether the lease has ended. It needs the lock.
 func (l *Lease) HasEnded() bool { return l.ended }
 
 // MaySucceed reports whether the job can succeed even if it has the flag Cancelled. It needs the lock.
@@ -195,7 +196,7 @@ func (l *Lease) trackOverdue() {
 	}
 }
 
-// apply has an event happen to the lease's job, unless the queue has forgotten that. It returns the result.
+// apply applies an event to the lease's job, and returns the changed job. It does nothing if the queue has forgotten the job.
 func (l *Lease) apply(e rules.Event) (job jobtable.Job) {
 	if p := l.partition; !p.IsDeleted && !l.revoked {
 		job, _ = p.Apply(l.job, l.job, e) // a job in work needs no read
@@ -203,7 +204,7 @@ func (l *Lease) apply(e rules.Event) (job jobtable.Job) {
 	return job
 }
 
-// noteStart counts the wait of a lease that is handed out. Jobs have their times in ms.
+// noteStart records when a lease is handed out, and adds the time that its job waited to the statistics. The times of jobs are in ms.
 func (l *Lease) noteStart(now time.Time) {
 	q := l.queue()
 	l.started = now.Sub(q.Clock.Began)
@@ -218,7 +219,7 @@ func (l *Lease) noteStart(now time.Time) {
 	l.set.totals.Times.Wait.Observe(waited + now.Sub(q.Now.Time))
 }
 
-// noteEnd counts the run of a lease that was handed out.
+// noteEnd adds the run time of a lease that was handed out to the statistics.
 func (l *Lease) noteEnd(a Ack) {
 	q := l.queue()
 	ended := a.given

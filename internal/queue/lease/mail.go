@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A handler looks at a message, and then saves a note: one that takes the message, or one that says that it came too late. If the job
-// dies in between, it has died of the message. The handler need not say so, and that of release 5 does not.
+// A handler peeks at a message, and then saves a note that either takes the message or says that it came too late. If the job dies in
+// between, the message counts as the cause. The handler need not report that, and a handler of release 5 does not.
 
 // PeekMessage returns a copy of the oldest message in a box of the job. Errors: kafka.ErrLeaseLost, ErrClosed.
 func (l *Lease) PeekMessage(box string) (client.Arrival, error) {
@@ -42,7 +42,7 @@ func (l *Lease) settlePeek(n *client.Note) {
 	delete(l.peeked, wait.Box)
 }
 
-// blamePeeked has a job that has just died keep the messages that its handler could not take.
+// blamePeeked marks the messages that the handler peeked at, but did not take, as fatal. The job, which has just died, then keeps them.
 func (l *Lease) blamePeeked(job jobtable.Job) {
 	for box, number := range l.peeked {
 		_ = mail.NoteFatal(l.partition, &job, box, number) // after an error, the next job of the id dies of it and keeps it

@@ -37,7 +37,8 @@ func (l *Lease) lock() error {
 
 var errReplaced = errors.New("a later record has replaced the job")
 
-// lockForChange is lock for a call that needs the job to be open.
+// lockForChange is like lock, but also fails if the job is being finished, or has been cancelled, replaced or removed. It accepts an
+// overdue job, which has been replaced but may still succeed.
 func (l *Lease) lockForChange() error {
 	if err := l.lock(); err != nil {
 		return err
@@ -134,8 +135,8 @@ func (l *Lease) Note(name string) (value []byte, found bool, err error) {
 // maxRecalled is about how many bytes of notes or results one call returns.
 const maxRecalled = 1 << 20
 
-// Recall returns what a workflow has to know of its job, with copies of its handler's notes from a name on.
-// Errors: kafka.ErrLeaseLost, ErrClosed.
+// Recall returns what a workflow has to know of its job, with copies of the handler's notes, beginning at the name from. Errors:
+// kafka.ErrLeaseLost, ErrClosed.
 func (l *Lease) Recall(from string) (client.Memory, error) {
 	if err := l.lock(); err != nil {
 		return client.Memory{}, err
@@ -169,8 +170,8 @@ func (l *Lease) PeekSignal(name string) (signal client.Arrival, _ error) {
 	return signal, err
 }
 
-// Children returns the job's children with the first of these names, and at least one; see notes.Book.Child. One that it lacks has no
-// Name. Errors: kafka.ErrLeaseLost, ErrClosed.
+// Children returns the job's children with these names; see notes.Book.Child. It may answer only a prefix of the names, but at least the
+// first. If the job has no child with a name, that entry's Name is empty. Errors: kafka.ErrLeaseLost, ErrClosed.
 func (l *Lease) Children(names []string) (children []notes.Child, _ error) {
 	if err := l.lock(); err != nil {
 		return nil, err
@@ -226,7 +227,7 @@ func (l *Lease) changeSteps(name string, added *client.RunningStep) {
 	}
 }
 
-// Events returns those of the attempt and of its running steps. It needs the lock.
+// Events returns the timeline events of the running attempt and of its running steps. It needs the lock.
 func (l *Lease) Events() []jobtable.Event {
 	events := []jobtable.Event{{
 		Kind: jobtable.EventAttempt, Outcome: jobtable.OutcomeRunning, Time: l.startedAt, Count: int64(l.Attempt), Worker: l.holder.Name,

@@ -21,23 +21,23 @@ import (
 type ID struct {
 	ledger.Place
 	Number int64
-	// Started is when the attempt began, in ms of the wall clock. The store lacks it, so a resumed lease takes the holder's word.
+	// Started is when the attempt began, in ms of the wall clock. It is not stored, so a resumed lease relies on the holder's value.
 	Started int64
 }
 
-// Status says what an ID stands for. The numbers are sent to other processes.
+// Status is the state of the lease that an ID names. The numbers are sent to other processes.
 type Status int8
 
 const (
-	// Unreadable is in a partition whose state cannot be read for now.
+	// Unreadable means that the state of the lease's partition cannot be read for now.
 	Unreadable Status = 0
-	// Held holds.
+	// Held means that the lease is valid.
 	Held Status = 1
-	// Cancelled holds, but its job has been cancelled.
+	// Cancelled means that the lease is valid, but its job has been cancelled.
 	Cancelled Status = 2
-	// Ended has been acknowledged, has run out, or has never been stored.
+	// Ended means that the lease has been acknowledged, has run out, or was never stored.
 	Ended Status = 3
-	// Finished is Ended for a job that is known to be finished.
+	// Finished means that the lease has ended, and that its job is known to be finished.
 	Finished Status = 4
 )
 
@@ -47,7 +47,8 @@ func (s Status) Holds() bool { return s == Held || s == Cancelled }
 // HasEnded reports whether the lease is known not to hold.
 func (s Status) HasEnded() bool { return s == Ended || s == Finished }
 
-// Resume gives a job that the last process has handed out under a number a whole lease, in which its holder can come back.
+// Resume restores a numbered lease that the last process handed out. The lease gets its full length again, so that its holder has time to
+// reconnect.
 func (s *Set) Resume(p *ledger.Partition, job jobtable.Job) {
 	q := p.Queue
 	key := p.Key(job.Offset)
@@ -84,7 +85,8 @@ func (s *Set) Resume(p *ledger.Partition, job jobtable.Job) {
 	l.extendBy(q.Now.Time, max(q.Settings.Lease, s.storedLease))
 }
 
-// completeResumed finds out what only the history and the metrics need, and so does without a record that cannot be read.
+// completeResumed fills in the start time, the kind and the record's timestamp of a resumed lease. Only the history and the metrics need
+// them, so it ignores a record that cannot be read.
 func (l *Lease) completeResumed(startedAt int64) {
 	q := l.queue()
 	l.lacksFacts = false
@@ -101,8 +103,8 @@ func (l *Lease) completeResumed(startedAt int64) {
 	}
 }
 
-// resumeLeasesOf recovers the partitions that have numbered leases of the last process. It passes over those that cannot be
-// read, since a new start is the way out of such damage.
+// resumeLeasesOf recovers the partitions of a topic that have numbered leases of the last process. It skips partitions that cannot be
+// read, since restarting the queue at new offsets is the remedy for such damage.
 func (s *Set) resumeLeasesOf(t *ledger.Topic) {
 	for _, p := range s.queue.UsedPartitions(t) {
 		if p.IsRecovered || p.Load() != nil {
@@ -115,7 +117,8 @@ func (s *Set) resumeLeasesOf(t *ledger.Topic) {
 	}
 }
 
-// UpdateLongerLease precedes a commit. It has the settings say for how long the next process must resume leases.
+// UpdateLongerLease sets Settings.LongerLease, which tells the next process for how long it must resume leases if some have more time
+// left than Settings.Lease. Call it before each commit.
 func (s *Set) UpdateLongerLease() {
 	q := s.queue
 	if !q.AreSettingsUnsaved && q.Settings.LongerLease == 0 {
@@ -128,7 +131,7 @@ func (s *Set) UpdateLongerLease() {
 	}
 }
 
-// longestLease returns the most time that a numbered lease has left, even one that has not been resumed yet.
+// longestLease returns the most time that any numbered lease has left, including the leases that have not been resumed yet.
 func (s *Set) longestLease() (longest time.Duration) {
 	awaitsRecovery := func(p *ledger.Partition) bool { return !p.IsRecovered }
 	for _, name := range s.queue.Settings.Topics {
@@ -155,7 +158,8 @@ func (l *Lease) orphanKey() orphanKey {
 	return orphanKey{l.Place(), l.number}
 }
 
-// NoteOrphans follows the loss of a topic.
+// NoteOrphans indexes the numbered leases in deleted partitions, so that their holders can still find them. Call it when the queue has
+// lost a topic.
 func (s *Set) NoteOrphans() {
 	for _, l := range s.byKey {
 		if l.number != 0 && l.partition.IsDeleted {
@@ -164,7 +168,7 @@ func (s *Set) NoteOrphans() {
 	}
 }
 
-// find returns the lease if it has not ended, even if it waits for a transaction to do so.
+// find returns a numbered lease and its status. The lease is nil if it has ended, but not if its end only waits for a transaction.
 func (s *Set) find(id ID) (*Lease, Status) {
 	p := s.queue.Partition(id.TopicPartition)
 	if p != nil && !p.IsRecovered && !p.IsUsable() {
@@ -208,10 +212,10 @@ func (s *Set) Find(id ID) (*Lease, Status, error) {
 	return l, status, nil
 }
 
-// Report is a holder's word on a numbered lease.
+// Report is what a holder sends to renew or acknowledge a numbered lease.
 type Report struct {
 	ID
-	// Ack is for AcknowledgeNumbered. The queue sets its Lease.
+	// Ack is the acknowledgement that AcknowledgeNumbered applies. The queue sets its Lease.
 	Ack
 	// Overran is the holder's MaxRunTime if the handler has taken longer, and otherwise 0.
 	Overran time.Duration
@@ -219,7 +223,7 @@ type Report struct {
 	Status Status
 }
 
-// findAll completes the reports, and reports whether all their leases hold.
+// findAll sets Lease and Status in each report, records the overruns, and reports whether all the leases hold.
 func (s *Set) findAll(reports []Report) (allHold bool) {
 	allHold = true
 	for i := range reports {
@@ -234,9 +238,9 @@ func (s *Set) findAll(reports []Report) (allHold bool) {
 	return allHold
 }
 
-// RenewNumbered restarts the leases that hold, makes them the holder's, and returns their length. A cancelled job is renewed
-// too, since it keeps the slot of its key while its handler runs. With allOrNone, a cancelled job or an ended lease leaves
-// all as they are. Errors: kafka.ErrClosed; that of the fence. It takes the lock.
+// RenewNumbered restarts the leases that hold, assigns them to h, and returns their length. A cancelled job is renewed too, since it
+// keeps the slot of its key while its handler runs. With allOrNone, it renews nothing if any job is cancelled or any lease has ended.
+// Errors: kafka.ErrClosed; the fence's error. It takes the lock.
 func (s *Set) RenewNumbered(h *Holder, reports []Report, allOrNone bool) (time.Duration, error) {
 	q := s.queue
 	if err := q.Lock(); err != nil {

@@ -23,14 +23,14 @@ type RunLimit struct {
 	timerSet bool
 }
 
-// NewRunLimit returns a limit for handlers that may take that long. It needs no lock. Close must follow.
+// NewRunLimit returns a limit for handlers that may run for runTime. The caller must Close it. NewRunLimit needs no lock.
 func (s *Set) NewRunLimit(runTime time.Duration) *RunLimit {
 	limit := &RunLimit{set: s, runTime: min(runTime, clock.MaxDelay)}
 	limit.timer.Init(limit.reportOverruns)
 	return limit
 }
 
-// start gives a lease its deadline. That comes after all earlier ones, so one timer serves them all.
+// start sets the deadline of a lease. Each deadline is later than all earlier ones, so one timer serves all leases.
 func (limit *RunLimit) start(l *Lease, now time.Time) {
 	l.runTime = limit.runTime
 	l.deadline = now.Add(limit.runTime)
@@ -40,7 +40,8 @@ func (limit *RunLimit) start(l *Lease, now time.Time) {
 	}
 }
 
-// reportOverruns runs on the limit's timer.
+// reportOverruns marks the leases whose handlers have exceeded their time, and sets the timer for the next deadline. It runs on the
+// limit's timer.
 func (limit *RunLimit) reportOverruns() {
 	q := limit.set.queue
 	q.Mu.Lock()
@@ -76,7 +77,8 @@ func (l *Lease) markOverrun() {
 	l.overrun = true
 	l.set.totals.Counts.Overruns++
 
-	// It may never return, so no job waits for it to end: neither to run alone, nor because this one does.
+	// The handler may never return, so no job waits for it: neither a job that has to run alone, nor the jobs that this one excludes by
+	// running alone.
 	if l.job.Is(jobtable.Alone) {
 		l.apply(rules.Event{Kind: rules.Overran})
 		q.CommitWithin(0)
@@ -85,7 +87,8 @@ func (l *Lease) markOverrun() {
 	q.Wake()
 }
 
-// logOverrun runs on the timer of a lease whose handler has had time to notice the end of its context.
+// logOverrun warns of a handler that is still running after it has had time to notice the end of its context. It runs on the lease's
+// timer.
 func (l *Lease) logOverrun() {
 	q := l.queue()
 	q.Mu.Lock()
@@ -96,8 +99,8 @@ func (l *Lease) logOverrun() {
 	}
 }
 
-// Drain stores at once that a crash from now on counts against none of the running jobs: supervisors kill a process that takes
-// too long to stop.
+// Drain marks the running jobs so that a crash from now on does not count against them, and starts a commit at once. The reason is that
+// supervisors kill a process that takes too long to stop.
 func (limit *RunLimit) Drain() {
 	for _, l := range limit.set.byKey {
 		if l.limit == limit && !l.overrun {
@@ -107,7 +110,7 @@ func (limit *RunLimit) Drain() {
 	}
 }
 
-// Close returns the jobs that have no acknowledgement.
+// Close gives back the jobs that have no acknowledgement, and cancels the timer.
 func (limit *RunLimit) Close() {
 	limit.set.giveBack(func(l *Lease) bool { return l.limit == limit })
 	limit.set.queue.Clock.Cancel(&limit.timer)

@@ -21,7 +21,7 @@ import (
 // the transaction, in these steps:
 //
 //  1. PinFinish or PinSave. From then on the job stays in work: whatever would end the lease waits.
-//  2. The records are appended. Pin.Link follows if some are children or next rounds.
+//  2. The records are appended. If some are children or next rounds, the caller then calls Pin.Link.
 //  3. Pin.AddVoucher adds the effect on the job to the batch that commits the transaction. Only the dispatcher stores a job table,
 //     and only the transaction coordinator commits records, so this voucher joins the two.
 //  4. Pin.Resolve applies that effect in memory, and the next commit stores it and deletes the voucher. After a crash, ApplyVouchers
@@ -39,8 +39,8 @@ type Pin struct {
 	hasLinks bool
 }
 
-// Finish accepts the job with a result, and returns the commit that stores that, which starts at once. It copies the
-// result. It waits for the lease's pins. Errors: kafka.ErrLeaseLost, ErrClosed, ErrRecordTooLarge; ctx's.
+// Finish accepts the job with a result, and returns the commit that stores the change. The commit starts at once. Finish copies the
+// result, and waits for the lease's pins. Errors: kafka.ErrLeaseLost, ErrClosed, ErrRecordTooLarge; ctx's.
 func (l *Lease) Finish(ctx context.Context, result []byte) (*ledger.Commit, error) {
 	if err := l.lockToFinish(ctx, result); err != nil {
 		return nil, err
@@ -51,8 +51,8 @@ func (l *Lease) Finish(ctx context.Context, result []byte) (*ledger.Commit, erro
 	return q.CommitWithin(0), nil
 }
 
-// Continue ends the lease with the beginning of a further round, and returns the commit that stores that, which starts at once. It
-// copies the value. It waits for the lease's pins. Errors: those of Finish; kafka.ErrDiskFull.
+// Continue ends the lease and begins a further round of the job. It returns the commit that stores the change, which starts at once.
+// Continue copies the value, and waits for the lease's pins. Errors: those of Finish; kafka.ErrDiskFull.
 func (l *Lease) Continue(ctx context.Context, round jobtable.Round) (*ledger.Commit, error) {
 	if err := notes.CheckValue("the value for Continue", round.Value, notes.MaxStepValue); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (l *Lease) lockToFinish(ctx context.Context, result []byte) error {
 	return l.lockWithoutPins(ctx)
 }
 
-// lockWithoutPins is lockForChange once the lease has no pins.
+// lockWithoutPins waits until the lease has no pins, and takes the lock as lockForChange does.
 func (l *Lease) lockWithoutPins(ctx context.Context) error {
 	for {
 		if err := l.lockForChange(); err != nil || l.pins == 0 {
@@ -92,7 +92,7 @@ func (l *Lease) lockWithoutPins(ctx context.Context) error {
 	}
 }
 
-// PinFinish is Finish for a transaction. Resolve must follow.
+// PinFinish pins the lease for a transaction that finishes the job, as Finish would. The caller must call Resolve on the pin.
 func (l *Lease) PinFinish(ctx context.Context, result []byte) (*Pin, error) {
 	if err := l.lockToFinish(ctx, result); err != nil {
 		return nil, err
@@ -105,8 +105,8 @@ func (l *Lease) PinFinish(ctx context.Context, result []byte) (*Pin, error) {
 	return l.pin(jobtable.Voucher{Finishes: true, Value: result}), nil
 }
 
-// PinSave is Save for a transaction. Resolve must follow. Further errors: kafka.ErrInvalidConfig for a child in a topic
-// of another queue.
+// PinSave pins the lease for a transaction that sets a note, as Save would, and may add children. The caller must call Resolve on the
+// pin. Errors: those of Save; kafka.ErrInvalidConfig for a child in a topic of another queue.
 func (l *Lease) PinSave(n client.Note, children []notes.NewChild) (*Pin, error) {
 	if err := notes.Check("note", &n); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (l *Lease) pin(r jobtable.Voucher) *Pin {
 	return &Pin{lease: l, voucher: r}
 }
 
-// Link says where the children of PinSave are, or the next rounds of PinFinish. See also NeedsFlush.
+// Link records where the transaction has appended the children of PinSave, or the next rounds of PinFinish. See also NeedsFlush.
 func (pin *Pin) Link(places []ledger.Place) error {
 	l := pin.lease
 	q := l.queue()
@@ -180,14 +180,15 @@ func (pin *Pin) linkNextRound(round ledger.Key) error {
 	return l.set.notes.LinkNextRound(l.partition, new(l.job), round)
 }
 
-// NeedsFlush reports whether Flush must follow Link before the transaction is committed, so that no child ends without its link. It
-// needs no lock.
+// NeedsFlush reports whether the caller must call Flush between Link and the commit of the transaction, so that no child ends without its
+// link. It needs no lock.
 func (pin *Pin) NeedsFlush() bool { return pin.hasLinks }
 
 // Flush makes the queue's changes durable.
 func (pin *Pin) Flush(ctx context.Context) error { return pin.lease.queue().Flush(ctx) }
 
-// unlink follows the abort of a transaction. The links of children go when the queue passes their offsets.
+// unlink forgets the places that Link has recorded, because their transaction was aborted. The links of children stay in the tables until
+// the queue reads past their offsets.
 func (pin *Pin) unlink() {
 	for _, c := range pin.voucher.Children {
 		if p := pin.lease.queue().PartitionAt(&c.Place); pin.voucher.Finishes && p != nil {
@@ -257,7 +258,8 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 	return nil
 }
 
-// unpin does what has waited for the last pin.
+// unpin applies what was put off while the lease was pinned: a cancel, the announcement of the job's end, an acknowledgement and the
+// lease's expiry.
 func (l *Lease) unpin() {
 	l.isInDoubt = false
 	if l.pendingCancel != nil {
@@ -318,7 +320,7 @@ func (s *Set) AwaitPendingAcks(ctx context.Context) error {
 	return s.awaitPins(ctx, pending, func(l *Lease) bool { return l.isPinned() && !l.isInDoubt })
 }
 
-// applyFinish applies the voucher of an earlier process that finishes its job.
+// applyFinish finishes a job as the voucher of an earlier process says.
 func (s *Set) applyFinish(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher) error {
 	for _, next := range r.Children {
 		if other := p.Queue.PartitionAt(&next.Place); other != nil {

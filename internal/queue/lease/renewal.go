@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// MaxRunTime returns for how long an external member's heartbeats renew a lease. It is 0 for a queue that only external
-// members use, unless one has set it: they expect Kafka, where heartbeats renew nothing.
+// MaxRunTime returns for how long an external member's heartbeats renew a lease. For a queue that only external members use, it is 0
+// unless a member has set it, because those members expect Kafka's behaviour, where heartbeats renew nothing.
 func MaxRunTime(settings meta.Queue) time.Duration {
 	if settings.ExternalOnly || settings.MaxRunTime < 0 {
 		return max(settings.MaxRunTime, 0)
@@ -21,13 +21,12 @@ func MaxRunTime(settings meta.Queue) time.Duration {
 // renewal is what is known of the heartbeats and the progress of a Kafka client.
 type renewal struct {
 	until time.Time // see RenewUntil
-	// It has last acknowledged at lastAck, for a job that was handed out at lastAcked. Both are since
-	// Clock.Began.
+	// lastAck is when the client last acknowledged a job, and lastAcked is when that job was handed out. Both count from Clock.Began.
 	lastAck, lastAcked time.Duration
 }
 
-// RenewUntil has a heartbeat renew the holder's leases, also those that it gets later. Heartbeats go on while a worker hangs,
-// so they renew a lease only for MaxRunTime.
+// RenewUntil renews the holder's leases up to a time, for a heartbeat. It also covers leases that the holder gets later. Heartbeats
+// continue while a worker hangs, so they renew a lease only for MaxRunTime.
 func (h *Holder) RenewUntil(until time.Time) { h.renewal.until = until }
 
 // NoteAck records that the holder has got as far as this job. It needs the lock.
@@ -45,7 +44,7 @@ func (l *Lease) hasRunOut() bool {
 		return false
 	}
 
-	// A job that was fetched ahead does not run while the worker acknowledges those that came before it or with it.
+	// A prefetched job is not running yet while the worker acknowledges the jobs that came before it or with it.
 	r := &l.holder.renewal
 	began := l.started
 	if r.lastAcked <= l.started {

@@ -1,4 +1,4 @@
-// Package lease has the jobs that are in work, from their start to their acknowledgement. A job is in work exactly while it has a
+// Package lease tracks the jobs that are in work, from their start to their acknowledgement. A job is in work exactly while it has a
 // lease, and the lease has the job's status, so an acknowledgement needs no read.
 //
 //   - lease.go and ack.go have the life of a lease, and holder.go how it runs out. The lease of a handler in this process does not run
@@ -30,11 +30,11 @@ import (
 
 // Core is what the package needs of package queue, beyond the ledger.
 type Core interface {
-	// NoteLeaseEnd follows the end of a lease. mayUnblock says that a waiting request may get a job because of it.
+	// NoteLeaseEnd tells the queue that a lease has ended. mayUnblock says that a waiting request may get a job because of it.
 	NoteLeaseEnd(mayUnblock bool)
-	// NoteUnpinned follows the last transaction of a job's handler.
+	// NoteUnpinned tells the queue that a job's handler has no transaction under way any more.
 	NoteUnpinned(job ledger.Key)
-	// AnnounceEnd tells the callers of Wait of a job that has ended while it is still in work.
+	// AnnounceEnd tells the callers of Wait that a job has ended, although it is still in work.
 	AnnounceEnd(p *ledger.Partition, ended jobtable.Ended)
 }
 
@@ -71,7 +71,7 @@ type Set struct {
 	storedLease time.Duration        // the longest lease that the last process may have left behind
 }
 
-// Init precedes all other calls.
+// Init makes s an empty set for the queue. Call it before any other method.
 func (s *Set) Init(q *ledger.Queue, parts Parts) {
 	*s = Set{
 		queue: q, core: parts.Core, notes: parts.Notes, ids: parts.IDs, kinds: parts.Kinds, poison: parts.Poison, totals: parts.Totals,
@@ -103,7 +103,7 @@ func (s *Set) handedOut(chosen func(*Lease) bool) (leases []*Lease) {
 	return leases
 }
 
-// HasOneThatEnds reports whether there is a lease other than those of handlers that overrun.
+// HasOneThatEnds reports whether any lease can be expected to end, that is, whether its handler has not overrun its time.
 func (s *Set) HasOneThatEnds() bool {
 	for _, l := range s.byKey {
 		if !l.overrun {
@@ -116,7 +116,8 @@ func (s *Set) HasOneThatEnds() bool {
 // HasOverdue reports whether the job that had an id has been replaced, and may still succeed.
 func (s *Set) HasOverdue(id string) bool { return s.overdue[id] != nil }
 
-// Follow follows any change of a job that leaves it in work.
+// Follow updates the lease's copy of its job, and announces the job's end if the change has cancelled it. Call it after each change that
+// leaves a job in work.
 func (s *Set) Follow(p *ledger.Partition, job *jobtable.Job) {
 	if l := s.byKey[p.Key(job.Offset)]; l != nil {
 		l.job = *job
@@ -138,8 +139,8 @@ func (s *Set) IsPinned(job ledger.Key) bool {
 	return l != nil && l.isPinned()
 }
 
-// NoteLostChildren follows the loss of a partition's links. A handler may have asked for its children already, and be about to
-// suspend its job.
+// NoteLostChildren voids the next suspension of each job in work that has open children. Call it when a partition has lost its links: a
+// handler may already have asked for its children, and be about to suspend its job for a child that will never report.
 func (s *Set) NoteLostChildren() {
 	for _, l := range s.byKey {
 		if l.partition.IsDeleted {
@@ -170,7 +171,7 @@ func (s *Set) Revoke(p *ledger.Partition) {
 	}
 }
 
-// StopTimers follows the stop of the queue. Numbered leases stay in work.
+// StopTimers cancels the timers of all leases. Call it when the queue has stopped. The jobs of numbered leases stay in work.
 func (s *Set) StopTimers() {
 	for _, l := range s.byKey {
 		if l.timer != nil {

@@ -2,14 +2,14 @@ package ledger
 
 import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
-// Limits bound the memory of the queues, and how long one holds its lock. They change no result, only when it comes.
+// Limits bound the memory of the queues, and how long a queue's lock is held. They can delay a result, but never change it.
 type Limits struct {
 	Table jobtable.Limits
 	// Budget is the work that a holder of a queue's lock may do without handing out a job; see RecordCost.
 	Budget int
 	// Chunk is the number of spans that are read from a table at a time.
 	Chunk int
-	// CacheBytes is for the batches that all queues of an engine keep in memory.
+	// CacheBytes limits the batches that all queues of an engine keep in memory.
 	CacheBytes int
 	// Credit is the number of records with an id or a due time by which producers may be ahead of an open queue.
 	Credit int64
@@ -20,7 +20,7 @@ var DefaultLimits = Limits{
 	Table: jobtable.DefaultLimits, Budget: 1024 * JobCost, Chunk: 256, CacheBytes: 32 << 20, Credit: 2048,
 }
 
-// TinyLimits returns limits of about that size, for tests. A short history then goes the ways of a long backlog.
+// TinyLimits returns limits of about that size, for tests. A few records then exercise the same code as a long backlog.
 func TinyLimits(size int) Limits {
 	return Limits{
 		Table:  jobtable.Limits{HeadLength: size, YoungKeys: 4 * size, DeltaBytes: 64 * size},
@@ -44,5 +44,5 @@ func (q *Queue) HasBudget() bool { return q.budget > 0 }
 // RenewBudget gives the next step of a turn a whole budget.
 func (q *Queue) RenewBudget() { q.budget = q.Limits.Budget }
 
-// SetBudget takes the place of RenewBudget for a caller that has its own limit.
+// SetBudget sets the remaining budget, for a caller that has its own limit and so does not use RenewBudget.
 func (q *Queue) SetBudget(budget int) { q.budget = budget }

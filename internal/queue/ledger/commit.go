@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/clock"
 )
 
-// CommitDelay is how long a change that no caller waits for may wait to share the sync of the next attempt.
+// CommitDelay is how long the commit of a change is delayed if no caller waits for it, so that the change can share the sync of the next
+// attempt.
 const CommitDelay = 2 * time.Millisecond
 
 // Commit is one synced write of a queue's changes.
@@ -19,8 +20,8 @@ type Commit struct {
 	err  error
 }
 
-// Wait waits until the changes are durable. An error matches kafka.ErrOutcomeUnknown: the changes hold in this process,
-// and are stored as soon as that is possible.
+// Wait waits until the changes are durable. An error matches kafka.ErrOutcomeUnknown: the changes remain in effect in this process, and
+// are stored as soon as possible.
 func (c *Commit) Wait(ctx context.Context) error {
 	select {
 	case <-c.done:
@@ -37,7 +38,7 @@ func DoneCommit() *Commit {
 	return c
 }
 
-// Hurry starts a commit at once, if it has not begun. It takes Mu.
+// Hurry starts the commit c at once, if it has not begun. It takes Mu.
 func (q *Queue) Hurry(c *Commit) {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -55,8 +56,8 @@ func (q *Queue) Flush(ctx context.Context) error {
 	return commit.Wait(ctx)
 }
 
-// commitOfAllChanges returns the commit after which all changes so far are durable. Without one, they are durable
-// already, or the error says why they will not be.
+// commitOfAllChanges returns the commit after which all changes so far are durable. If it returns nil, the changes are already durable,
+// or the error says why they will not be.
 func (q *Queue) commitOfAllChanges() (*Commit, error) {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -80,7 +81,8 @@ func (q *Queue) MarkUnsaved(t *Topic) {
 	}
 }
 
-// TakeUnsaved returns the topics for a commit, without those that have been dropped. If that fails, MarkUnsaved must follow.
+// TakeUnsaved returns the topics that a commit has to store, without the dropped ones, and marks them as saved. If the commit fails, the
+// caller must call MarkUnsaved for each.
 func (q *Queue) TakeUnsaved() (topics []*Topic) {
 	for _, t := range q.unsaved {
 		t.isUnsaved = false
@@ -107,7 +109,7 @@ func (q *Queue) MayCommitAttempts() bool {
 	return !q.awaitsCommit && (q.StoreFailure.Err == nil || q.Store.Err() == nil)
 }
 
-// CommitWithin returns the next commit, and has it begin after d at the latest.
+// CommitWithin returns the next commit, and makes sure that it begins within d.
 func (q *Queue) CommitWithin(d time.Duration) *Commit {
 	if q.refusedCommit != nil {
 		return q.refusedCommit
@@ -129,7 +131,7 @@ func (q *Queue) CommitWithin(d time.Duration) *Commit {
 	return q.nextCommit
 }
 
-// EndCommits follows the last commit of a stopped queue. Calls that wait for another, now or later, get an error.
+// EndCommits fails the calls that wait for a further commit, now or later. Call it after the last commit of a stopped queue.
 func (q *Queue) EndCommits() {
 	c := q.nextCommit
 	if c == nil {
@@ -141,7 +143,8 @@ func (q *Queue) EndCommits() {
 	q.refusedCommit = c
 }
 
-// Commit has write store all changes, and tells those that wait for them. Only the dispatcher calls it while there is one.
+// Commit calls write to store all changes, and passes the result to the calls that wait for them. While a dispatcher runs, only the
+// dispatcher may call it.
 func (q *Queue) Commit(write func() error) (err error) {
 	c := q.nextCommit
 	if c == nil {
@@ -159,7 +162,7 @@ func (q *Queue) Commit(write func() error) (err error) {
 	q.runningCommit = nil
 	if err == nil {
 		if q.StoreFailure.Err != nil {
-			q.Wake() // the store may have recovered after this round had passed over the requests
+			q.Wake() // the store may have recovered only after this round skipped the requests
 		}
 		q.StoreFailure = clock.Fault{}
 		q.awaitsCommit = false

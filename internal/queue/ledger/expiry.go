@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// Dead jobs, remembered ids and the history expire by the wall clock: from then on no call sees them. But they are removed
-// only by the trusted time, which leaves out a jump of that clock. So they are all back once a wrong clock is corrected.
+// Dead jobs, remembered ids and the history expire by the wall clock, and no call sees them once they have expired. But they are removed
+// only by the trusted time, which ignores a jump of the wall clock. So they all reappear once a wrong clock is corrected.
 
-// ForgetSlack lets the ids that expire close together go with one commit.
+// ForgetSlack delays the removal of an expired id, so that ids that expire close together are removed in one commit.
 const ForgetSlack = time.Second
 
 // clockGuard knows how far a queue may trust the wall clock. Each queue has its own, since a keeper on Kafka inherits nothing but
@@ -50,7 +50,7 @@ func (q *Queue) resumeGuard() {
 	g.Resume(last, g.began)
 }
 
-// observeClock brings the guard up to this turn.
+// observeClock gives the guard the current turn's reading of the clock, and warns of a forward jump.
 func (q *Queue) observeClock() {
 	g := &q.guard
 	if g.observedIn == q.Turn {
@@ -73,12 +73,12 @@ func (q *Queue) TrustedNow() int64 {
 	return clockguard.TrustedNow(q.Now.Wall, q.guard.Ahead)
 }
 
-// IsKept reports whether something that is kept for a duration, from a time of the wall clock on, may not be removed yet.
+// IsKept reports whether something must still be kept, if it is kept for the duration keep from the wall-clock time since.
 func (q *Queue) IsKept(since int64, keep time.Duration) bool {
 	return keep > 0 && (kafka.Elapsed(since, q.Now.Wall) < keep || kafka.Elapsed(since, q.TrustedNow()) < keep)
 }
 
-// KeptUntil returns when IsKept may end, by Clock.Elapsed. That is in the future.
+// KeptUntil returns the earliest time at which IsKept may become false, by Clock.Elapsed. The result is always in the future.
 func (q *Queue) KeptUntil(since int64, keep time.Duration) int64 {
 	if q.guard.Ahead > 0 {
 		q.observeClock()
@@ -103,8 +103,8 @@ func (p *Partition) FirstKeptUntil(i jobtable.Index, keep time.Duration) int64 {
 // storedClockAge is how far the wall clock may move until a commit stores its reading again.
 const storedClockAge = time.Minute
 
-// UpdateStoredClock precedes a commit. The tables' summaries tell the next process the last reading, but not that it was
-// distrusted. So from the first jump on, the settings have the guard's state.
+// UpdateStoredClock copies the state of the clock guard into the settings, from the first jump of the clock on. Call it before each
+// commit. The tables' summaries tell the next process the last reading of the clock, but not that the reading was distrusted.
 func (q *Queue) UpdateStoredClock() {
 	g := &q.guard
 	if s := &q.Settings; s.KeepDead > 0 || s.DedupWindow > 0 || s.KeepFinished > 0 {
@@ -124,7 +124,8 @@ func (q *Queue) HasExpired(job *jobtable.Job) bool {
 	return job.State == jobtable.Dead && keep > 0 && kafka.Elapsed(job.Time, q.Now.Wall) >= keep
 }
 
-// IsInWindow reports whether an id that was accepted at one time of the wall clock is remembered at another.
+// IsInWindow reports whether an id that was accepted at the time accepted is still within DedupWindow at the time at. Both are times of
+// the wall clock.
 func (q *Queue) IsInWindow(accepted, at int64) bool {
 	window := q.Settings.DedupWindow
 	return window > 0 && kafka.Elapsed(accepted, at) < window

@@ -23,7 +23,7 @@ type Host interface {
 type CopyingHost interface {
 	// CatchUp waits until the logs have all records that were stored before the call.
 	CatchUp(ctx context.Context) error
-	// CatchUpToStable leaves out those behind an open transaction, and so waits for none.
+	// CatchUpToStable is like CatchUp, but leaves out the records after an open transaction, and so waits for no transaction.
 	CatchUpToStable(ctx context.Context) error
 }
 
@@ -49,19 +49,20 @@ type Log interface {
 	GCWatermark() int64
 	// NoteJobs says that the log has records with an id or a due time, for which the disk needs a larger reserve.
 	NoteJobs()
-	// Watch turns on or off that wake is called, under any lock, when the bounds move. It is idempotent.
+	// Watch turns notifications on or off. While they are on, the log calls wake, under any lock, when its bounds move. Watch is
+	// idempotent.
 	Watch(on bool)
 	// Sync waits until the log is durable up to the offset.
 	Sync(upTo int64) error
-	// Precede reports whether the log will be durable up to the offset no later than a batch that has the condition.
-	// Those records then keep their offsets, even if the log fails.
+	// Precede tries to let the records below upTo share the sync of a batch of the store. With ok, they are durable no later than a batch
+	// that is given the condition, and keep their offsets even if the log fails.
 	Precede(upTo int64) (condition meta.Condition, ok bool)
 	// Count returns the number of committed records in [from, to) and the first one's timestamp in ms. It leaves out
 	// those from the last stable offset on. With an error, the number is an upper bound.
 	Count(from, to int64) (records, first int64, err error)
 }
 
-// CopiedLog is a Log that holds copies of a partition's unfinished records, and lags behind that.
+// CopiedLog is a Log that holds copies of a partition's unfinished records, and lags behind the partition.
 type CopiedLog interface {
 	Log
 	// RestartAt drops the copies, and begins again at an offset.
@@ -72,8 +73,8 @@ type CopiedLog interface {
 type Fence interface {
 	// CheckAssurance returns why no job may run now, or nil. It may be called with a queue's lock.
 	CheckAssurance() error
-	// ConfirmAttempts is called after the commit of attempts, without a lock, and may wait. After an error their jobs do not
-	// start, and the queue tries again at the next queue.Coordinator.FenceChanged.
+	// ConfirmAttempts confirms that the attempts that have just been committed may start. It is called without a lock, and may wait.
+	// After an error their jobs do not start, and the queue tries again at the next queue.Coordinator.FenceChanged.
 	ConfirmAttempts() error
 }
 
@@ -98,7 +99,7 @@ const (
 	SpaceExhausted
 )
 
-// SpaceCheckInterval is how long an answer of Host.Space holds, unless OutdateSpace is called.
+// SpaceCheckInterval is how long the result of Host.Space is cached, unless OutdateSpace is called.
 const SpaceCheckInterval = 100 * time.Millisecond
 
 // Space says how full the disk is.

@@ -5,7 +5,7 @@ import "time"
 const (
 	// IdleAfter is how long a queue keeps its caches after it has last read or changed a job.
 	IdleAfter = 250 * time.Millisecond
-	// IdleYoungKeys is what an idle topic may keep young. Less is not worth a commit.
+	// IdleYoungKeys is how many young keys an idle topic may keep in memory. So few are not worth the commit of a checkpoint.
 	IdleYoungKeys = 256
 )
 
@@ -18,13 +18,13 @@ func (q *Queue) armIdleTimer() {
 	}
 }
 
-// StopIdleTimer follows the stop of the queue.
+// StopIdleTimer cancels the timer that drops the caches. Call it when the queue has stopped.
 func (q *Queue) StopIdleTimer() { q.Clock.Cancel(&q.idleTimer) }
 
-// HasIdleTimer is for tests.
+// HasIdleTimer reports whether the idle timer is set. It is for tests.
 func (q *Queue) HasIdleTimer() bool { return q.idleTimerIsSet }
 
-// dropCachesIfIdle runs on the idle timer.
+// dropCachesIfIdle drops the queue's caches if the queue has not been used since the idle timer was set. It runs on that timer.
 func (q *Queue) dropCachesIfIdle() {
 	q.Mu.Lock()
 	defer q.Unlock()

@@ -5,7 +5,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// ApplyToAll is Apply until all of part has had the event.
+// ApplyToAll applies an event to every job of part. It repeats Apply, which may change only the first job.
 func (p *Partition) ApplyToAll(old, part jobtable.Job, e rules.Event) error {
 	for {
 		job, err := p.Apply(old, part, e)
@@ -17,7 +17,7 @@ func (p *Partition) ApplyToAll(old, part jobtable.Job, e rules.Event) error {
 	}
 }
 
-// ApplyToFirst has an event happen to the first span of a state, if its position in that index is not after now.
+// ApplyToFirst applies an event to the first span in the index of a state, unless that span's time in the index is after now.
 func (p *Partition) ApplyToFirst(state jobtable.State, now int64, kind rules.EventKind) (worked bool, err error) {
 	first, ok, err := p.Table.FirstEntry(state.Index())
 	if !ok || first.At > now {
@@ -46,7 +46,8 @@ func (p *Partition) DropRecords(span jobtable.Job, from, to int64, isReported bo
 	return nil
 }
 
-// StillDead returns the span of a job that was dead when it was read, unless it has been finished or brought back since.
+// StillDead looks up a job that was dead when the caller read it, and returns its span. ok is false if the job has been finished or
+// revived since.
 func (p *Partition) StillDead(job *jobtable.Job) (span jobtable.Job, ok bool, err error) {
 	if p.IsDeleted {
 		return span, false, nil

@@ -18,25 +18,25 @@ import (
 
 // PartitionCore is what the parts of a queue may ask of package queue for one partition.
 type PartitionCore interface {
-	// Apply has an event happen to part, which lies in the span old of the table. It returns the result. That may be only the
-	// first job of part, since a slot is for one job. After an error nothing has changed. An event that ends an attempt needs
-	// no read, and cannot fail.
+	// Apply applies an event to part, which lies within the table's span old, and returns the changed jobs. The result may be only the
+	// first job of part, since a slot is for one job. After an error nothing has changed. An event that ends an attempt needs no read,
+	// and cannot fail.
 	Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error)
 
 	// A partition comes into memory in these three steps. Each can be repeated, also after an error.
 
 	// Load opens its table. That reads only the store, and is enough for metrics.
 	Load() error
-	// Attach loads it, opens its log, and fits the table to that.
+	// Attach loads the partition, opens its log, and makes the table consistent with the log.
 	Attach() error
-	// Recover follows Attach. It ends the attempts that were running when the last process ended, or resumes their leases.
+	// Recover ends the attempts that were running when the last process ended, or resumes their leases. Attach must have succeeded.
 	Recover() error
 
 	// Wake has the next round look at all that the partition may have to do. It needs no lock.
 	Wake()
 	// NeedsMaintenance has the next round do its tasks and set its timer.
 	NeedsMaintenance()
-	// ReportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
+	// ReportRemoved reports the unfinished records that have left the log to the counters, the logger and the application.
 	ReportRemoved()
 	// BlockingError returns an error that holds its jobs back, or nil.
 	BlockingError() error
@@ -65,17 +65,17 @@ type Partition struct {
 	Bounds   Bounds
 	Limit    int64 // the end of what may be delivered
 	Staged   int64 // if not 0, records below it are not durable yet, and become so with the next commit
-	lookedIn int64 // the turn in which that was
+	lookedIn int64 // the turn of the last ReadBounds
 
 	Failure      clock.Fault // the log or the stored state cannot be read
-	TableFailure clock.Fault // a job or its record cannot be read; it ends when that has not happened again
-	failedAt     int64       // the offset of Failure, which ends when that is read; -1: none can be read
+	TableFailure clock.Fault // a job or its record cannot be read; it expires unless the error recurs
+	failedAt     int64       // the offset of Failure, which ends when that offset is read; -1: no offset can be read
 
 	timer   wheel.Timer
 	timerAt atomic.Int64 // when the timer fires, by Clock.Elapsed; 0: it is not set
 }
 
-// Init follows the setting of the first fields, up to Log.
+// Init prepares the partition's record reader and its timer. The caller must have set the fields from PartitionCore to Log.
 func (p *Partition) Init() {
 	p.Records = p.Queue.Records.Open(p.Log)
 	p.timer.Init(func() {
@@ -84,7 +84,7 @@ func (p *Partition) Init() {
 	})
 }
 
-// Suspend drops all that only deliveries need.
+// Suspend stops watching the log, cancels the timer and drops the cached batches. Only deliveries need these.
 func (p *Partition) Suspend() {
 	p.Log.Watch(false)
 	p.Queue.Clock.Cancel(&p.timer)
@@ -103,7 +103,8 @@ func (p *Partition) Rules() rules.Rules {
 	}
 }
 
-// WakeAt has the partition woken by that time of Clock.Elapsed. It never puts the timer off, since another task may depend on it.
+// WakeAt makes sure that the partition is woken no later than at, by Clock.Elapsed. It never postpones the timer, since another task may
+// depend on it.
 func (p *Partition) WakeAt(at int64) {
 	if current := p.timerAt.Load(); current == 0 || at < current {
 		p.timerAt.Store(at)
@@ -111,7 +112,7 @@ func (p *Partition) WakeAt(at int64) {
 	}
 }
 
-// MarkUnsaved follows a change of the table.
+// MarkUnsaved makes the next commit store the partition's table. Call it after each change of the table.
 func (p *Partition) MarkUnsaved() {
 	p.Changes++
 	p.Queue.uses++
@@ -143,7 +144,7 @@ func (p *Partition) ReadBounds() error {
 // OutdateBounds has the next Look or IsUsable read the bounds again.
 func (p *Partition) OutdateBounds() { p.lookedIn = 0 }
 
-// Look is ReadBounds, once in a turn. It reports whether the bounds are known.
+// Look calls ReadBounds, unless the bounds have been read in this turn. It reports whether the bounds are known.
 func (p *Partition) Look() bool { return p.lookedIn == p.Queue.Turn || p.ReadBounds() == nil }
 
 // Refresh reads the log's bounds, and brings the state into memory if needed. It reports whether it could.
@@ -172,7 +173,8 @@ func (p *Partition) IsUsable() bool {
 	return (isFresh || p.Refresh()) && p.Queue.Now.Elapsed >= p.TableFailure.RetryAt
 }
 
-// Fail notes that the partition cannot be read at an offset for now; -1: not at all.
+// Fail records that the partition cannot be read at an offset for now, and schedules a retry if the queue is open. The offset -1 means
+// that nothing can be read.
 func (p *Partition) Fail(offset int64, err error) {
 	p.failedAt = offset
 	first := p.Failure.Note(err, p.Queue.Clock.Elapsed())
@@ -198,7 +200,7 @@ func (p *Partition) FailTable(err error) {
 	}
 }
 
-// EndFailure notes that the offsets [from, to) have been read.
+// EndFailure clears the partition's Failure if its offset lies in [from, to), which the caller has just read.
 func (p *Partition) EndFailure(from, to int64) {
 	if from <= p.failedAt && p.failedAt < to {
 		p.Failure = clock.Fault{}

@@ -13,7 +13,8 @@ type Place struct {
 	Offset int64
 }
 
-// Key is a Place in one partition of the ledger. The name of a topic can pass to another topic, but a key stays with its own.
+// Key is like a Place, but points to the partition instead of naming it. If a topic is deleted and its name is used again, a key still
+// refers to the old topic.
 type Key struct {
 	Partition *Partition
 	Offset    int64
@@ -33,7 +34,7 @@ func (p *Partition) StoredPlace(offset int64) jobtable.Place {
 	return jobtable.Place{Topic: p.ID.Topic, Location: jobtable.Location{Partition: p.TP.Partition, Offset: offset}}
 }
 
-// NamedPlace returns a stored place by the name of its topic. That is "" if the queue does not have the topic any more.
+// NamedPlace converts a stored place to a Place. The topic's name is "" if the queue no longer has the topic.
 func (q *Queue) NamedPlace(stored *jobtable.Place) (at Place) {
 	at.Partition = stored.Partition
 	at.Offset = stored.Offset

@@ -31,7 +31,7 @@ type QueueCore interface {
 	Update()
 	// LoadTopic opens the jobs of a topic.
 	LoadTopic(t *Topic) error
-	// LoadAllTables loads the partitions that may have records, as far as that is possible.
+	// LoadAllTables loads the partitions that may have records, and ignores errors.
 	LoadAllTables()
 }
 
@@ -46,9 +46,10 @@ type Config struct {
 	Logger     *slog.Logger
 	IsReadOnly bool
 	DueEpoch   int32 // see meta.Store.DueEpoch
-	// HistoryArrived is closed once the store has the whole history; nil: it has had that from the start. See pending.go.
+	// HistoryArrived is closed once the store has the whole history. It is nil if the store had the history from the start. See
+	// pending.go.
 	HistoryArrived <-chan struct{}
-	// HistoryWanted has the capacity 1, and is signalled by each call that waits for that.
+	// HistoryWanted has the capacity 1, and is signalled by each call that waits for the history.
 	HistoryWanted chan<- struct{}
 }
 
@@ -76,7 +77,7 @@ type Queue struct {
 
 	// Edits grows when a worker or another caller changes a job; see queue.Queue.Edits. A part raises it for a change that is no event.
 	Edits int64
-	// Drops is told, at a bounded rate, what a call drops although it succeeds.
+	// Drops is a rate-limited logger for what a call drops although it succeeds.
 	Drops *slog.Logger
 	// LastCommit is the wall clock in ms at the last commit of an earlier process, as far as the loaded tables know it.
 	LastCommit int64
@@ -101,8 +102,8 @@ type Queue struct {
 	commitAt      time.Time     // when to commit even without a new lease; zero: no need
 	commitDelay   time.Duration // with which commitAt was set
 	commitTimer   wheel.Timer
-	// awaitsCommit says that commits keep failing though the store works: a log that must precede them has failed.
-	// Only the timer tries again, since leases that are made and returned would wake the dispatcher without end.
+	// awaitsCommit says that commits keep failing although the store works, because a log that has to be durable first has failed. Only
+	// the timer then retries. Otherwise leases would be made and returned, and would wake the dispatcher without end.
 	awaitsCommit bool
 }
 
@@ -163,8 +164,8 @@ func (q *Queue) LockWithin(ctx context.Context) error {
 	return q.Lock()
 }
 
-// Begin follows the taking of Mu by code that reads or changes jobs, and starts its turn. All that is done in a turn has
-// one time, so a job that is not due for one step is not due for the next either.
+// Begin starts a turn: it reads the clock and renews the budget. Code that takes Mu itself must call it before it reads or changes jobs.
+// Everything in a turn sees the same time, so a job that is not due in one step is not due in the next either.
 func (q *Queue) Begin() {
 	q.Now = q.Clock.Now()
 	q.Turn++
@@ -179,8 +180,8 @@ func (q *Queue) Unlock() {
 	q.Mu.Unlock()
 }
 
-// UnlockAndSave is Unlock for a call that may have changed jobs on its way. A round stores them, and finds those that
-// are ready now.
+// UnlockAndSave unlocks, and schedules a commit if the caller has left unsaved changes. The round that stores them also finds the jobs
+// that have become ready.
 func (q *Queue) UnlockAndSave() {
 	if q.HasUnsaved() && !q.IsReadOnly {
 		q.CommitWithin(CommitDelay)
@@ -188,7 +189,8 @@ func (q *Queue) UnlockAndSave() {
 	q.Unlock()
 }
 
-// UnlockAndBound is UnlockAndSave for a call that changes many jobs of a topic. It keeps pace with the store.
+// UnlockAndBound calls UnlockAndSave, and then waits for a commit if the topic has too many changes in memory. This keeps a call that
+// changes many jobs from outrunning the store.
 func (q *Queue) UnlockAndBound(ctx context.Context, t *Topic) error {
 	isFull := t.Jobs != nil && t.Jobs.IsFull() && !q.IsReadOnly
 	q.UnlockAndSave()
@@ -205,12 +207,13 @@ func (q *Queue) ReadSettings() meta.Queue {
 	return q.Settings
 }
 
-// Slots is rules.Slots for the queue's settings.
+// Slots returns how many slots a key has under the queue's settings; see rules.Slots.
 func (q *Queue) Slots() int32 {
 	return rules.Slots(q.Settings.PerKey, rules.Rate(q.Settings.RatePerKey))
 }
 
-// CheckSettingsKnown returns an error if damage has taken the settings. Only the program can store them again.
+// CheckSettingsKnown returns an error if the settings have been lost to damage. Only the program that opens the queue can store them
+// again.
 func (q *Queue) CheckSettingsKnown() error {
 	if q.Settings.MaxAttempts == 0 {
 		return fmt.Errorf("%w: the settings of queue %q; open it to store them again", kafka.ErrCorrupt, q.Name)
@@ -236,7 +239,7 @@ func (q *Queue) Partitions() (partitions []*Partition) {
 	return partitions
 }
 
-// UsedPartitions returns those of a topic that may have records.
+// UsedPartitions returns the partitions of a topic that may have records.
 func (q *Queue) UsedPartitions(t *Topic) (used []*Partition) {
 	for _, n := range q.Host.Used(t.ID) {
 		if int(n) < len(t.Partitions) {
@@ -246,14 +249,14 @@ func (q *Queue) UsedPartitions(t *Topic) (used []*Partition) {
 	return used
 }
 
-// MayHaveUndos reports whether a job of the queue has ever noted an undo, or whether that cannot be read. A queue without any does none
-// of the work that they need.
+// MayHaveUndos reports whether a job of the queue has ever noted an undo. It also returns true if that cannot be read. A queue that has
+// never had an undo skips all the work that undos need.
 func (q *Queue) MayHaveUndos() bool {
 	t, err := q.FindTopic((*jobtable.Topic).HasHadUndos)
 	return t != nil || err != nil
 }
 
-// FindTopic returns the first topic whose jobs match, or nil. It loads them, and passes over topics that do not exist.
+// FindTopic returns the first topic whose jobs match, or nil. It loads the topics that it tests, and skips those that do not exist.
 func (q *Queue) FindTopic(matches func(*jobtable.Topic) (bool, error)) (*Topic, error) {
 	for _, name := range q.Settings.Topics {
 		t := q.Topics[name]
@@ -273,7 +276,7 @@ func (q *Queue) FindTopic(matches func(*jobtable.Topic) (bool, error)) (*Topic, 
 	return nil, nil
 }
 
-// Partition returns nil if the queue has no such partition.
+// Partition returns the partition tp, or nil if the queue has no such partition.
 func (q *Queue) Partition(tp kafka.TopicPartition) *Partition {
 	t := q.Topics[tp.Topic]
 	if t == nil || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
@@ -282,7 +285,7 @@ func (q *Queue) Partition(tp kafka.TopicPartition) *Partition {
 	return t.Partitions[tp.Partition]
 }
 
-// PartitionAt returns nil if the queue has no such partition any more.
+// PartitionAt returns the partition of a stored place, or nil if the queue no longer has that partition.
 func (q *Queue) PartitionAt(at *jobtable.Place) *Partition {
 	for _, t := range q.Topics {
 		if t.ID == meta.TopicID(at.Topic) && int(at.Partition) < len(t.Partitions) {
@@ -292,10 +295,10 @@ func (q *Queue) PartitionAt(at *jobtable.Place) *Partition {
 	return nil
 }
 
-// ElapsedAt is ElapsedIn for a wait until a time of the wall clock, in ms.
+// ElapsedAt converts a time of the wall clock, in ms, to Clock.Elapsed. The result is always in the future.
 func (q *Queue) ElapsedAt(wall int64) int64 { return q.ElapsedIn(kafka.Elapsed(q.Now.Wall, wall)) }
 
-// ElapsedIn returns when a wait ends that begins now, by Clock.Elapsed. That is in the future.
+// ElapsedIn returns the value of Clock.Elapsed after a wait that begins now. The result is always in the future.
 func (q *Queue) ElapsedIn(wait time.Duration) int64 {
 	return q.Now.Elapsed + min(max(wait, time.Millisecond), clock.MaxDelay).Milliseconds()
 }

@@ -16,7 +16,8 @@ type Gap struct {
 	WasDamaged bool // they have been given up
 }
 
-// RecordAt reads the record of a job. Without ok it has left the log, as have the others in the gap.
+// RecordAt reads the record of a job. If ok is false and there is no error, the record has left the log, as have all others up to the end
+// of the gap.
 func (p *Partition) RecordAt(offset int64) (rec records.Record, ok bool, _ Gap, err error) {
 	b, missing, err := p.batchOfJob(offset)
 	if b == nil {
@@ -28,7 +29,8 @@ func (p *Partition) RecordAt(offset int64) (rec records.Record, ok bool, _ Gap, 
 	return p.recordIn(b, offset)
 }
 
-// KnownRecordAt is RecordAt for any offset, and for a caller that can do without the record.
+// KnownRecordAt returns the record at any offset, for a caller that can do without it. ok is false if the queue has not reached the
+// offset, or if the record is gone or cannot be read.
 func (p *Partition) KnownRecordAt(offset int64) (_ records.Record, ok bool) {
 	if offset >= p.Table.Next() {
 		return records.Record{}, false
@@ -37,7 +39,8 @@ func (p *Partition) KnownRecordAt(offset int64) (_ records.Record, ok bool) {
 	return rec, ok
 }
 
-// RecordToStart is RecordAt for the first job of a span, which is about to start.
+// RecordToStart reads the record of the first job of a span, which is about to start. It differs from RecordAt in what it keeps in the
+// cache.
 func (p *Partition) RecordToStart(span *jobtable.Job) (rec records.Record, ok bool, _ Gap, err error) {
 	b, missing, err := p.batchOfJob(span.Offset)
 	if b == nil {
@@ -54,8 +57,8 @@ func (p *Partition) RecordToStart(span *jobtable.Job) (rec records.Record, ok bo
 	return p.recordIn(b, span.Offset)
 }
 
-// AddRound completes the record of a job for a user; see records.Record.Contents. isLost says that the job has continued, and that a
-// repair has lost the value of its round.
+// AddRound sets rec.Round if the job has continued, so that a user sees the arguments of the current round; see records.Record.Contents.
+// isLost says that the job has continued, but a repair has lost the value of its round.
 func (p *Partition) AddRound(job *jobtable.Job, rec *records.Record) (isLost bool, _ error) {
 	if !job.Is(jobtable.HasNotes) {
 		return false, nil
@@ -71,7 +74,8 @@ func (p *Partition) AddRound(job *jobtable.Job, rec *records.Record) (isLost boo
 	return !found && err == nil, err
 }
 
-// upcomingStates are those of the jobs that start after a wait, and so in any order. The first start first.
+// upcomingStates are the states of jobs that start after a wait, and so not in the order of the log. The states whose jobs start soonest
+// come first.
 var upcomingStates = [...]jobtable.State{jobtable.Ready, jobtable.Retrying, jobtable.Scheduled}
 
 func (p *Partition) countUpcoming() (n int64) {
@@ -101,7 +105,7 @@ func (p *Partition) recordIn(b *records.Batch, offset int64) (rec records.Record
 	return rec, rec.Offset == offset, Gap{End: rec.Offset}, nil
 }
 
-// batchOfJob is BatchAt for an offset that has been classified. Without a batch, it returns the gap or an error.
+// batchOfJob returns the batch that holds a classified offset. If there is no such batch, it returns the gap or an error.
 func (p *Partition) batchOfJob(offset int64) (*records.Batch, Gap, error) {
 	if offset >= jobtable.NoRecord {
 		return nil, Gap{End: Never}, nil
@@ -116,16 +120,16 @@ func (p *Partition) batchOfJob(offset int64) (*records.Batch, Gap, error) {
 	return b, Gap{End: next, WasDamaged: true}, err
 }
 
-// BatchAt is records.Partition.BatchAt within the budget.
+// BatchAt calls records.Partition.BatchAt, and charges the read to the budget.
 func (p *Partition) BatchAt(offset int64) (b *records.Batch, next int64, err error) {
 	q := p.Queue
 	q.uses++
-	// What has a state was durable, even if a log that has just recovered does not know that yet.
+	// A record that has a state was durable, even if a log that has just recovered does not know that yet.
 	b, next, err = p.Records.BatchAt(offset, max(p.Limit, p.Table.Next(), offset+1))
 	switch {
 	case err != nil:
-		// A failed read uses no budget. If it used up the budget, the next round would begin at once, without the pause
-		// that has to follow a failure.
+		// A failed read uses no budget. If it used up the budget, the next round would begin at once, without the pause that a failure
+		// requires.
 	case b == nil:
 		q.Spend(RecordCost)
 	case !b.WasCached():
@@ -134,7 +138,7 @@ func (p *Partition) BatchAt(offset int64) (b *records.Batch, next int64, err err
 	return b, next, err
 }
 
-// JobOf is rules.JobOf for a record of this queue.
+// JobOf returns the unclassified job that a record of this queue describes; see rules.JobOf.
 func (q *Queue) JobOf(rec *records.Record) (jobtable.Job, error) {
 	return rules.JobOf(&rec.Record, rec.Batch.LeaderEpoch() < q.DueEpoch)
 }

@@ -11,15 +11,15 @@ import (
 // Goal says up to where a partition is classified.
 type Goal struct {
 	End int64
-	// A goal beyond the last stable offset has the transactions that were open once the log had reached End. Their
-	// records become Uncommitted, and the jobs behind them Deferred.
+	// A goal with passesTxns may lie beyond the last stable offset. OpenTxns then lists the transactions that were open when the log had
+	// reached End. Their records become Uncommitted, and the jobs after them Deferred.
 	passesTxns bool
 	OpenTxns   []jobtable.OpenTxn
 	// uncommittedFrom is the offset below which such a goal has looked at the Uncommitted spans.
 	uncommittedFrom int64
 }
 
-// GoalBehindTxns returns the goal for an offset that the log has reached.
+// GoalBehindTxns returns a goal that classifies up to end, even past open transactions. The log must have reached end.
 func (p *Partition) GoalBehindTxns(end int64) Goal {
 	g := Goal{End: end, passesTxns: true}
 	if p.Bounds.Stable < end {

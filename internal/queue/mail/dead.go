@@ -7,11 +7,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The mail of a dead job waits for its return, but the next job of its id may read it first. That job would die of the same message as
-// the last one, and so would each later one. So the dead job gets a note that names such a fatal message, and the message moves into
-// that note once another job has the id. Until then it is in its box, where a keeper of release 5 finds it too.
+// The mail of a dead job is kept in case the job is revived, but the next job of its id may read it first. If the dead job died of a
+// message, the next job would die of it too, and so would each later job. So the dead job gets a note that names the fatal message, and
+// the message moves into that note once another job has the id. Until then the message stays in its box, where a keeper of release 5
+// finds it too.
 
-// NoteFatal says that a job has just died while its handler could not take the message with this number out of a box.
+// NoteFatal records that a job has just died of the message with this number in a box, which its handler could not take.
 func NoteFatal(p *ledger.Partition, job *jobtable.Job, box string, number int64) error {
 	u, err := peekInBox(p.Queue, job.ID, box, number)
 	if u == nil {
@@ -42,8 +43,8 @@ func (m *mailbox) setDeadUpTo(q *ledger.Queue, number int64) {
 }
 
 // inherit passes a mailbox to a job that has just got its id, or got it back. The dead jobs of the id keep their fatal messages.
-// isUnexpected says that it is no next round, replacement or start. Such a job finds mail only after a death, which a keeper of
-// release 5 has not noted.
+// isUnexpected says that the new job is not a next round, a replacement or a start. Such a job can find mail only if an earlier job died,
+// and a keeper of release 5 did not record such deaths in the mailbox.
 func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool) error {
 	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil
@@ -65,7 +66,7 @@ func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool)
 	return nil
 }
 
-// moveFatalMessages takes those of a dead job out of the boxes of its id.
+// moveFatalMessages moves the fatal messages of a dead job from the boxes of its id into the job's notes.
 func moveFatalMessages(dead ledger.Key, id string) error {
 	p := dead.Partition
 	messages, err := p.Table.FatalMessages(dead.Offset)

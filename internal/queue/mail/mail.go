@@ -1,11 +1,11 @@
-// Package mail keeps the messages that are sent to an id. They belong to the id and not to a job, so a next round or a replacement
-// finds them without any move. They go when a job ends and no other takes its id.
-// A message of which a job has died is the exception: it stays with that job (dead.go).
-// A message may bring the record of a job, to be enqueued if no other job reads it (start.go, starter.go).
+// Package mail keeps the messages that are sent to an id. They belong to the id and not to a job, so a next round or a replacement finds
+// them without any move. They are dropped when a job ends and no other job takes its id. The exception is a fatal message, one of which a
+// job has died: it stays with that job (dead.go). A message may have a start, which is the record of a job to enqueue if no other job
+// reads the message (start.go, starter.go).
 //
-// The mail of an id is in one of the queue's topics: that of the job that had the id at the first message.
+// The mail of an id is stored in one of the queue's topics: the topic of the job that had the id when the first message came.
 //
-// The package owns the mailboxes, the starts and the keys of messages in the topics. Of a job it changes only that it has notes.
+// The package owns the mailboxes, the starts and the keys of messages in the topics. It changes a job only to mark that it has notes.
 // Everything in it needs the queue's lock, unless it says otherwise.
 package mail
 
@@ -27,7 +27,7 @@ const (
 	MaxBoxMessages = 10_000
 	MaxBoxBytes    = 16 << 20           // of its messages and their starts
 	MaxStart       = notes.MaxStepValue // bytes of the record that a message may start
-	// KeyMemory is how long a repeated key is known.
+	// KeyMemory is how long the key of a message is remembered, so that a repeat is dropped.
 	KeyMemory = 24 * time.Hour
 )
 
@@ -54,7 +54,7 @@ func (l *Letter) Check() error {
 	return l.checkStart()
 }
 
-// mailbox is that of an id, with its topic.
+// mailbox is the mailbox of an id, with the topic that stores it.
 type mailbox struct {
 	jobtable.Mailbox
 	id    string
@@ -73,8 +73,8 @@ func find(q *ledger.Queue, id string) (m mailbox, err error) {
 // Post numbers the messages of one queue. The zero value is ready.
 type Post struct{ lastNumber int64 }
 
-// Deliver stores a letter that is no repeat, and returns its number. earlier is the result of Screen. A new mailbox goes to the topic,
-// which is loaded. Errors: kafka.ErrBufferFull, ErrDiskFull. After an error nothing has changed.
+// Deliver stores a letter that is no repeat, and returns its number. earlier is the result of Screen. If the id has no mailbox, Deliver
+// creates one in the topic home, which must be loaded. Errors: kafka.ErrBufferFull, ErrDiskFull. After an error nothing has changed.
 func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter, earlier *Earlier) (number int64, _ error) {
 	m, err := find(q, l.ID)
 	if err != nil {
@@ -91,7 +91,7 @@ func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter, earlie
 		return 0, err
 	}
 
-	// An operator names a message by its number, so a later mailbox of the id should not have that again.
+	// An operator names a message by its number, so a later mailbox of the id should not use that number again.
 	now := max(q.Now.Wall, 0)
 	post.lastNumber = max(post.lastNumber+1, m.LastMessage+1, min(now, 1<<50)<<timeShift)
 	m.LastMessage = post.lastNumber
@@ -109,7 +109,7 @@ func (post *Post) Deliver(q *ledger.Queue, home *ledger.Topic, l *Letter, earlie
 	return m.LastMessage, nil
 }
 
-// timeShift is by how many bits the number of a message is shifted against the wall clock in ms, at least.
+// timeShift relates message numbers to time: a number is at least the wall clock in ms, shifted left by this many bits.
 const timeShift = 10
 
 // checkRoom returns an error unless the disk and the letter's box have room for further messages and bytes.
@@ -139,7 +139,8 @@ func (m *mailbox) store(q *ledger.Queue) {
 	q.MarkUnsaved(m.topic)
 }
 
-// Tidy removes some of what the topic of a partition does not need any more. No timer waits for it.
+// Tidy removes some mail data that the partition's topic no longer needs: closed mailboxes, expired keys and stray starts. No timer is
+// set for it, so it runs only with other maintenance.
 func Tidy(p *ledger.Partition) (worked bool, err error) {
 	q := p.Queue
 	if q.IsReadOnly {

@@ -28,7 +28,7 @@ type Pin struct {
 	isRefused bool // no further try could succeed, so the message has been removed
 }
 
-// enqueue begins to commit the record of a start.
+// enqueue starts a goroutine that commits the record of a start, and returns the pin for that transaction.
 func (s *Starter) enqueue(m *mailbox, start *jobtable.MessageStart) *Pin {
 	q := s.queue
 	pin := &Pin{Queue: q.Name, Start: *start, starter: s, id: m.id, topic: m.topic.ID, done: make(chan struct{})}
@@ -51,7 +51,8 @@ func (s *Starter) enqueue(m *mailbox, start *jobtable.MessageStart) *Pin {
 	return pin
 }
 
-// end tells those that wait of the result. A message whose record can never be produced is removed, or it would block its id.
+// end passes the result to the calls that wait for the pin, and schedules a retry after a failure. If the record can never be produced,
+// end removes the message, which would otherwise block its id.
 func (pin *Pin) end(err error) {
 	defer close(pin.done)
 	pin.err = err
@@ -71,7 +72,8 @@ func (pin *Pin) end(err error) {
 	s.retryLater(pin.id)
 }
 
-// removeMessage also forgets its key, so that the sender can try again with another record.
+// removeMessage removes the message whose start was refused. It also forgets the message's key, so that the sender can try again with
+// another record.
 func (pin *Pin) removeMessage() error {
 	q := pin.starter.queue
 	u, err := peekInBox(q, pin.id, pin.Start.Box, pin.Start.Message)
@@ -86,7 +88,7 @@ func (pin *Pin) removeMessage() error {
 	return err
 }
 
-// Link says where the record is.
+// Link records where the transaction has appended the record, which becomes a successor of the id.
 func (pin *Pin) Link(places []ledger.Place) error {
 	s := pin.starter
 	q := s.queue

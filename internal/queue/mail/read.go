@@ -10,14 +10,15 @@ import (
 // Unread is a message that a job can read. It is valid while the lock is held.
 type Unread struct {
 	jobtable.Message
-	keptBy ledger.Key // the job in whose notes it is; without a partition, it is in its box
+	keptBy ledger.Key // the job whose notes hold it; Partition is nil if it is in its box
 
 	mailbox mailbox
 	box     jobtable.Box
 	start   *jobtable.MessageStart // nil: it has none
 }
 
-// Peek returns the oldest message that a job has in a box, or with a number that one. It returns nil if there is none.
+// Peek returns the oldest message that a job has in a box or, if number is not 0, the message with that number. It returns nil if there
+// is none.
 func Peek(p *ledger.Partition, job *jobtable.Job, box string, number int64) (*Unread, error) {
 	kept, err := keptMessages(p, job)
 	if err != nil {
@@ -31,7 +32,7 @@ func Peek(p *ledger.Partition, job *jobtable.Job, box string, number int64) (*Un
 	return peekInBox(p.Queue, job.ID, box, number)
 }
 
-// peekInBox is Peek for the messages that belong to the id.
+// peekInBox is like Peek, but looks only in the id's mailbox, and not at the messages that a job keeps in its notes.
 func peekInBox(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
 	m, err := find(q, id)
 	if m.topic == nil || len(box) > MaxBoxName {
@@ -57,7 +58,7 @@ func peekInBox(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
 	return u, nil
 }
 
-// Take is Remove for a message that a handler has received. It warns of one that was meant for another job.
+// Take removes a message that a handler has received. It warns if the message was sent to an earlier job that has died.
 func (u *Unread) Take(q *ledger.Queue) {
 	if u.Number <= u.mailbox.DeadUpTo {
 		q.Drops.Warn("job reads a message that was sent to an earlier job of its id, which has died", "queue", q.Name, "id", u.mailbox.id,

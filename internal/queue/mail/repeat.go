@@ -24,7 +24,7 @@ type Earlier struct {
 	topic *ledger.Topic
 }
 
-// HasHadStart reports whether the message came with a start. A letter that takes its place must then do without one.
+// HasHadStart reports whether the message came with a start. If so, a letter that takes its place must be delivered without a start.
 func (e *Earlier) HasHadStart() bool { return e != nil && e.sent.HasHadStart }
 
 func (e *Earlier) forget(q *ledger.Queue) {
@@ -34,7 +34,7 @@ func (e *Earlier) forget(q *ledger.Queue) {
 	}
 }
 
-// findEarlier returns nil unless the key has come within KeyMemory.
+// findEarlier returns the last message with this key, or nil if none has come within KeyMemory.
 func findEarlier(q *ledger.Queue, key jobtable.SendKey) (_ *Earlier, err error) {
 	e := &Earlier{key: key}
 	e.topic, err = q.FindTopic(func(t *jobtable.Topic) (found bool, err error) {
@@ -51,9 +51,9 @@ func findEarlier(q *ledger.Queue, key jobtable.SendKey) (_ *Earlier, err error) 
 	return e, nil
 }
 
-// Screen reports whether a letter repeats one whose key has come within KeyMemory. A letter with a start does not if the earlier one was
-// dropped unread, and Screen then returns that. If the earlier one is still unread, it gets the start, unless it has had one.
-// Errors: kafka.ErrBufferFull, ErrDiskFull.
+// Screen reports whether a letter repeats a message whose key came within KeyMemory. A letter with a start is a special case. If the
+// earlier message was dropped unread, the letter is no repeat, and Screen returns that message as dropped. If the earlier message is
+// still unread, it gets the letter's start, unless it has had a start. Errors: kafka.ErrBufferFull, ErrDiskFull.
 func Screen(q *ledger.Queue, l *Letter) (isRepeat bool, dropped *Earlier, _ error) {
 	if l.Key == "" {
 		return false, nil, nil

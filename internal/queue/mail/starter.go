@@ -24,13 +24,13 @@ import (
 //     a message start two jobs. The record is a successor of the id until it is read, and no other start is enqueued meanwhile.
 //  3. The due start ends when any job opens with the id.
 //
-// Its memory follows the number of due starts.
+// Its memory grows with the number of due starts.
 type Starter struct {
 	queue   *ledger.Queue
 	ids     *ids.Registry
 	produce func(*Pin) error
 
-	isListed  map[*ledger.Topic]bool // due has had the due starts that the topic had stored
+	isListed  map[*ledger.Topic]bool // the topic's stored due starts have been added to due
 	due       []string               // the ids to look at
 	later     map[string]bool        // those to look at again at retryAt
 	retryAt   int64                  // by Clock.Elapsed; 0: none
@@ -61,7 +61,7 @@ func (s *Starter) findDue(id string) (t *ledger.Topic, due jobtable.DueStart, er
 	return t, due, err
 }
 
-// MakeDue has the first start of an id from a message on enqueued. The topic is loaded.
+// MakeDue schedules a start for an id: the first start among its messages from the number from on. The topic t must be loaded.
 func (s *Starter) MakeDue(t *ledger.Topic, id string, from int64) {
 	t.Jobs.SetDueStart(id, jobtable.DueStart{Time: s.queue.Now.Wall, From: from})
 	s.queue.MarkUnsaved(t)
@@ -82,7 +82,7 @@ func (s *Starter) endDue(id string) error {
 	return err
 }
 
-// retryBackoff is for a due start whose record has failed, or that waits for a successor which may never be read.
+// retryBackoff paces the retries of a due start whose record has failed, or that waits for a successor which may never be read.
 var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Minute}
 
 // retryLater has Advance look at an id again after a pause, which grows while no due start ends.
@@ -148,7 +148,8 @@ func (s *Starter) logFailure(id string, err error) {
 	s.queue.Drops.Error("cannot enqueue the job that a message starts; will retry", "queue", s.queue.Name, "id", id, "error", err)
 }
 
-// start returns the pin of the record that is being enqueued for an id. It begins that if a start is due, and else returns nil.
+// start begins to enqueue the record of an id's due start, unless that is under way already, and returns its pin. It returns nil if no
+// record has to be enqueued now.
 func (s *Starter) start(id string) (*Pin, error) {
 	if pin := s.enqueuing[id]; pin != nil {
 		return pin, nil
@@ -184,16 +185,16 @@ func (s *Starter) start(id string) (*Pin, error) {
 	return nil, s.endDue(id)
 }
 
-// Begin follows the delivery of a letter with a start, before the lock is released. Otherwise the record could be refused unseen. It
-// returns the pin for Await, which is nil if no record is being enqueued.
+// Begin begins to enqueue the due start of an id, and returns the pin for Await, or nil if no record is being enqueued. Call it after
+// delivering a letter with a start, before releasing the lock. Otherwise the record could be refused without the sender learning of it.
 func (s *Starter) Begin(id string) *Pin {
 	pin, _ := s.start(id) // Await tries again
 	return pin
 }
 
-// Await returns once the record of an id's due start, if it has one, is committed or has failed. message is the number of the
-// caller's own, or 0. pin is that of Begin, or nil. It takes the lock. The error matches kafka.ErrOutcomeUnknown, unless that message has
-// been removed.
+// Await waits until the record of an id's due start, if it has one, is committed or has failed. message is the number of the caller's own
+// message, or 0. pin is the result of Begin, or nil. Await takes the lock. The error matches kafka.ErrOutcomeUnknown, unless the caller's
+// message has been removed.
 func (s *Starter) Await(ctx context.Context, id string, message int64, pin *Pin) (err error) {
 	q := s.queue
 	for ; ; pin = nil {
@@ -221,8 +222,8 @@ func (s *Starter) Await(ctx context.Context, id string, message int64, pin *Pin)
 	}
 }
 
-// AwaitAll is Await for all due starts, or with an id for that one. It ends at the first failure, since in an outage each would wait as
-// long again. It takes the lock.
+// AwaitAll calls Await for the id, or for all due starts if id is "". It returns at the first failure, since in an outage each start
+// would wait equally long. It takes the lock.
 func (s *Starter) AwaitAll(ctx context.Context, id string) error {
 	due := []string{id}
 	if id == "" {

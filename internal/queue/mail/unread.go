@@ -20,7 +20,8 @@ func HasUnread(q *ledger.Queue, id string) (bool, error) {
 	return m.topic != nil, err
 }
 
-// UnreadEvents returns the events for the messages that a job keeps. With hasID, those for the mail of its id follow.
+// UnreadEvents returns the timeline events for the fatal messages that a job keeps. With hasID, it appends the events for the mail of the
+// job's id.
 func UnreadEvents(p *ledger.Partition, job *jobtable.Job, hasID bool) ([]jobtable.Event, error) {
 	kept, err := keptMessages(p, job)
 	if err != nil || !hasID {
@@ -47,7 +48,7 @@ func eventsOf(messages []jobtable.Message, withValues bool) (events []jobtable.E
 	return events
 }
 
-// events returns those for the first messages, and one that counts the others.
+// events returns an event for each of the first maxShown messages, and one event that counts the rest.
 func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
 	messages, err := m.topic.Jobs.Messages(&m.Mailbox, maxShown)
 	events := eventsOf(messages, withValues)
@@ -57,8 +58,8 @@ func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
 	return events, err
 }
 
-// Follow does what a change of a job means for the mail of its id. The change cannot fail any more, so after an error the messages stay
-// for the next job of the id. It opens no log.
+// Follow updates the mail of an id after a change of its job. A job that opens inherits the mail, and the mail is dropped when the id's
+// last job ends. The change cannot fail any more, so after an error the messages stay for the next job of the id. Follow opens no log.
 func Follow(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	id := cmp.Or(old.ID, job.ID)
 	if id == "" {
@@ -82,7 +83,7 @@ func Follow(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *ru
 	}
 }
 
-// dropKept reports the fatal messages of a job that has ended. They go with its other notes.
+// dropKept logs the fatal messages of a job that has ended, and adds them to its timeline. They are removed with the job's other notes.
 func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
 	if kept, _ := keptMessages(p, old); len(kept) > 0 {
 		warnOfUnread(p.Queue, old.ID, int64(len(kept)))
@@ -90,8 +91,8 @@ func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
 	}
 }
 
-// closeIfLast drops the unread messages of an id whose last job has ended. They go to the log and to the job's timeline. After a
-// success, one that has a start makes that due instead.
+// closeIfLast drops the unread messages of an id if the job that has just ended was the id's last. It logs a warning, and adds them to
+// the job's timeline. If the job succeeded and an unread message has a start, it makes that start due instead.
 func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	q := p.Queue
 	m, _ := find(q, old.ID)
@@ -101,7 +102,7 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	if e.Kind == rules.Accepted {
 		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
 		if start, err := m.skipSpentStarts(q, from); start != nil || err != nil {
-			starter.MakeDue(m.topic, old.ID, from) // it ends without a record if a next round follows
+			starter.MakeDue(m.topic, old.ID, from) // if a next round comes, the due start ends without a record
 			return
 		}
 	}

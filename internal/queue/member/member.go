@@ -21,9 +21,9 @@ type Options struct {
 	Rate       float64 // starts a second; 0: no limit
 	Prioritize bool    // its topics are served in their order, not in turn
 	FromGroup  string  // see queue.Host.Reserve
-	// Backoff becomes that of the queue's external members, also after the member has left.
+	// Backoff becomes the backoff of the queue's external members, and remains so after this member has left.
 	Backoff *client.JobBackoff
-	// Drops, unless nil, becomes the logger that is told what the queue drops.
+	// Drops, unless nil, becomes the logger for what the queue drops; see ledger.Queue.Drops.
 	Drops *slog.Logger
 
 	// External, unless nil, describes a member in another process, which takes numbered leases.
@@ -53,7 +53,7 @@ type Member struct {
 	sessionOf string            // the external member's id, if it is a Session's
 }
 
-// New returns a member that has yet to Enter.
+// New returns a member that is not in the set yet; see Enter.
 func (s *Set) New(topics []string, options Options) *Member {
 	m := &Member{set: s, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate), external: options.External}
 	if options.External != nil {
@@ -104,8 +104,8 @@ func (m *Member) Acquire(ctx context.Context, max int) ([]*lease.Lease, error) {
 	return r.await()
 }
 
-// Take is Acquire for numbered leases. number is positive, and new for each call. The order needs no Partitions.
-// If it has a Wait, that ends the call as it ends Session.Take.
+// Take is like Acquire, but returns numbered leases. number must be positive, and new for each call. o.Partitions is not needed. If
+// o.Wait is set, Take returns no leases after that time, as Session.Take does.
 func (m *Member) Take(ctx context.Context, number int64, o Order) ([]*lease.Lease, error) {
 	r := m.newRequest(ctx, o.MaxJobs)
 	r.terms.Number = number
@@ -114,17 +114,17 @@ func (m *Member) Take(ctx context.Context, number int64, o Order) ([]*lease.Leas
 	return r.await()
 }
 
-// Acknowledge is lease.Set.Acknowledge for this member.
+// Acknowledge ends leases of this member; see lease.Set.Acknowledge.
 func (m *Member) Acknowledge(acks ...lease.Ack) (*ledger.Commit, error) {
 	return m.set.leases.Acknowledge(&m.holder, acks...)
 }
 
-// Renew is lease.Set.Renew for this member.
+// Renew restarts leases of this member; see lease.Set.Renew.
 func (m *Member) Renew(leases ...*lease.Lease) ([]time.Time, error) {
 	return m.set.leases.Renew(&m.holder, leases...)
 }
 
-// RenewNumbered is lease.Set.RenewNumbered for this member.
+// RenewNumbered restarts numbered leases, and assigns them to this member; see lease.Set.RenewNumbered.
 func (m *Member) RenewNumbered(reports []lease.Report, allOrNone bool) (time.Duration, error) {
 	return m.set.leases.RenewNumbered(&m.holder, reports, allOrNone)
 }
@@ -187,7 +187,8 @@ func (m *Member) leave() {
 	s.core.NoteExit()
 }
 
-// name tells the instances of a program apart, which share their ClientID.
+// name returns the worker's name for timelines. It adds the start of the id and the host to the ClientID, which all instances of a
+// program share.
 func (e *External) name() string {
 	name := fmt.Sprintf("%.100s %.6s", e.ClientID, e.ID)
 	if host := strings.TrimPrefix(e.Host, "/"); host != "" {

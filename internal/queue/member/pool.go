@@ -15,7 +15,7 @@ type Pool struct {
 	draining bool
 }
 
-// NewPool returns a pool whose handlers may take that long. Close must follow.
+// NewPool returns a pool whose handlers may run for runTime. The caller must Close it.
 func (m *Member) NewPool(runTime time.Duration) *Pool {
 	return &Pool{member: m, limit: m.set.leases.NewRunLimit(runTime)}
 }
@@ -31,7 +31,7 @@ func (pool *Pool) Drain() {
 	pool.limit.Drain()
 }
 
-// Close returns the jobs that have no acknowledgement. It follows Drain.
+// Close gives back the jobs that have no acknowledgement. Call Drain first.
 func (pool *Pool) Close() {
 	q := pool.member.set.queue
 	q.Mu.Lock()
@@ -47,14 +47,14 @@ type Worker struct {
 	accepted lease.Ack       // see AcceptWithNext
 }
 
-// NewWorker returns a worker. Its Close must follow.
+// NewWorker returns a new worker of the pool. The caller must Close it.
 func (pool *Pool) NewWorker() *Worker {
 	m := pool.member
 	terms := lease.Terms{Holder: &m.holder, Limit: pool.limit}
 	return &Worker{request: Request{member: m, terms: terms, max: 1, pool: pool, done: make(chan struct{}, 1)}}
 }
 
-// Acquire is Member.Acquire for one job. It ends with kafka.ErrClosed after Pool.Drain or Member.StopAcquiring.
+// Acquire waits for one job, as Member.Acquire does. It returns kafka.ErrClosed after Pool.Drain or Member.StopAcquiring.
 func (w *Worker) Acquire() (*lease.Lease, error) {
 	r := &w.request
 	r.member.set.queue.Mu.Lock()
@@ -72,11 +72,11 @@ func (w *Worker) Acquire() (*lease.Lease, error) {
 	return r.leases[0], nil
 }
 
-// AcceptWithNext accepts the lease after the worker's next call, which must follow at once. It does nothing if the lease
-// has ended by then.
+// AcceptWithNext accepts the lease as part of the worker's next call of Acquire or Close, which the caller must make at once. It has no
+// effect if the lease has ended by then.
 //
-// Workers compete for the queue's lock. This way each takes it once for a job, and only to join two lists. The round that
-// follows applies all accepts together, unless another caller of Lock comes first.
+// Workers compete for the queue's lock. This way a worker takes the lock once per job, and only to append to two lists. The next round
+// applies all accepts together, unless another caller of Lock does so first.
 func (w *Worker) AcceptWithNext(l *lease.Lease) {
 	w.accepted = l.LateAccept()
 }

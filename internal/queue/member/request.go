@@ -85,8 +85,8 @@ func (r *Request) submit() bool {
 	return true
 }
 
-// askForLastLook has the next round end the request if it finds no job. A request that simply gave up would lose the
-// jobs whose attempts are being stored, and so never get one from a disk that is slower than its wait.
+// askForLastLook makes the next round end the request if that round finds no job for it. A request that simply gave up would lose the
+// jobs whose attempts are being stored, and so would never get a job if a sync takes longer than the request's wait.
 func (r *Request) askForLastLook() {
 	q := r.member.set.queue
 	q.Mu.Lock()
@@ -117,8 +117,8 @@ func (r *Request) giveUp() error {
 	return kafka.ContextError(r.ctx)
 }
 
-// unlist takes a request whose context has ended out of the waiting ones. Those that share the context go with it, so
-// that stopping n callers does not take n passes.
+// unlist removes a request whose context has ended from Set.requests. It also removes all requests that share the context, so that
+// stopping n callers does not take n passes.
 func (r *Request) unlist() {
 	s := r.member.set
 	if !r.unlisted {
@@ -163,8 +163,8 @@ func (s *Set) cancelRequests(chosen func(*Request) bool) {
 	}
 }
 
-// wantsMore reports whether the request can take another job now. If only the rate forbids that, a round follows when
-// it no longer does.
+// wantsMore reports whether the request can take another job now. If only the member's rate forbids that, it sets a timer that starts a
+// round when the rate allows the next job.
 func (r *Request) wantsMore() bool {
 	if len(r.leases) >= r.max || r.member.isFull() || r.ctx != nil && r.ctx.Err() != nil {
 		return false
@@ -187,7 +187,7 @@ func (r *Request) Wants(p *ledger.Partition) bool {
 	return !r.member.isSession() || r.order.Partitions[p.ID.Topic][p.TP.Partition]
 }
 
-// Kinds returns those of the request's member.
+// Kinds returns the kinds that the request's member runs.
 func (r *Request) Kinds() *kinds.Set { return r.member.kinds }
 
 // Lease puts the first job of a span into work for the request. rec is its record.

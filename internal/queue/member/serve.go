@@ -15,7 +15,7 @@ import (
 // A round serves the requests in these steps: BeginRound, Serve, EndLastLooks, the commit, Settle, HandOut, and without the lock
 // Served.Deliver.
 
-// BeginRound has the requests that come from now on ask for another round.
+// BeginRound notes that a round has begun, so that a request that arrives from now on asks for another round.
 func (s *Set) BeginRound() { s.wakeAsked = false }
 
 // HasRequests reports whether a request waits.
@@ -39,11 +39,11 @@ func (s *Set) RequestFor(p *ledger.Partition, fits func(*kinds.Set) bool) *Reque
 	return nil
 }
 
-// Chooser leases one job of a topic to a request. A job that does not fit into the request's set is found, but not leased.
-// isUndecided says that the budget has ended the search.
+// Chooser leases one job of a topic to a request. If the job does not fit into the request's set, found is true but nothing is leased.
+// isUndecided says that the budget ran out during the search.
 type Chooser func(r *Request, t *ledger.Topic) (found, isUndecided bool)
 
-// usualRequests is the room that a round makes for the requests that it serves.
+// usualRequests is the initial capacity of the list of requests that a round serves.
 const usualRequests = 64
 
 // Serve offers jobs to the waiting requests, and reports whether any has leases, which then need a commit.
@@ -104,7 +104,7 @@ func (r *Request) fill(choose Chooser) (isDrained bool) {
 	return true
 }
 
-// EndLastLooks ends the requests that Serve has left without jobs, and that wait no longer.
+// EndLastLooks ends the requests whose wait is over, and for which Serve has found no job.
 func (s *Set) EndLastLooks() {
 	s.requests = slices.DeleteFunc(s.requests, func(r *Request) bool {
 		if r.isLastLook {
@@ -124,9 +124,9 @@ type Served struct {
 	severalWorkers bool
 }
 
-// Settle returns the requests that get their leases after a commit. That has released the lock, so requests may have ended
-// and jobs may have been cancelled. No job is delivered without a durable attempt. Requests that are left without a
-// lease wait on, at the front.
+// Settle returns the requests that get their leases after a commit. The commit released the lock, so meanwhile requests may have ended
+// and jobs may have been cancelled. No job is delivered without a durable attempt. A request that is left without a lease goes back to
+// the front of the waiting requests.
 func (s *Set) Settle(commitErr error) Served {
 	var empty []*Request
 	served := slices.DeleteFunc(s.serving, func(r *Request) bool {
@@ -159,7 +159,7 @@ func (s *Set) Settle(commitErr error) Served {
 	return Served{set: s, requests: served}
 }
 
-// HandOut starts the leases and ends the requests. Deliver must follow.
+// HandOut starts the leases and ends the requests. The caller must then release the lock and call Deliver.
 func (served *Served) HandOut(now time.Time) {
 	s := served.set
 	served.arrivals = s.gatherer.arrivals.Load()
@@ -170,8 +170,9 @@ func (served *Served) HandOut(now time.Time) {
 	served.severalWorkers = len(served.requests)+len(s.requests) > 1
 }
 
-// Deliver wakes the callers, and lets them come back for the next round. It follows the release of the lock, because a worker's
-// first step is to take that again. syncTime is how long the commit has taken.
+// Deliver wakes the callers of the served requests. If there are several workers, it waits briefly for their next requests, so that these
+// share the next round. Call it without the lock, because a worker's first step is to take the lock again. syncTime is how long the
+// commit took.
 func (served *Served) Deliver(syncTime time.Duration) {
 	for _, r := range served.requests {
 		r.done <- struct{}{}
@@ -181,8 +182,8 @@ func (served *Served) Deliver(syncTime time.Duration) {
 	}
 }
 
-// gatherer lets the workers of the last round run, so that those with quick jobs are all in the next one. Otherwise the
-// first to finish would start a sync for itself. Only the dispatcher calls await.
+// gatherer makes the dispatcher wait for the workers of the last round, so that all workers with quick jobs join the next round.
+// Otherwise the first worker to finish would start a sync for itself. Only the dispatcher calls await.
 type gatherer struct {
 	waiter   gather.Waiter
 	arrivals atomic.Int64 // requests so far

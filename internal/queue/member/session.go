@@ -13,12 +13,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// An external member is a worker in another process: a member of a share group. It brings no settings, and takes the queue as it
-// finds it. As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and stands for the external
-// member in descriptions. A Session holds its jobs. A crash of this process counts against none of those. Jobs that a session
-// leaves without an acknowledgement come in ever smaller sets.
+// An external member is a worker in another process: a member of a share group. It brings no settings, and uses those that the queue has.
+// As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and represents the external member in
+// descriptions, while a Session holds its jobs. A crash of this process does not count against those jobs. If a session leaves jobs
+// without an acknowledgement, they are delivered again in ever smaller sets.
 
-// NewExternal is New for an external member, which takes no jobs.
+// NewExternal returns the Member that represents an external member. It takes no jobs; see Session.
 func (s *Set) NewExternal(topics []string, external *External) *Member {
 	m := s.New(topics, Options{})
 	m.external = external
@@ -36,12 +36,12 @@ const (
 	fewSessionLeases = 10
 	crowdedLeases    = 100_000
 
-	// firstRetrySet is the most jobs in a set with one whose first attempt had no acknowledgement.
+	// firstRetrySet limits the size of a set that includes a job whose first attempt had no acknowledgement.
 	firstRetrySet = 32
 )
 
-// OpenSession opens a session for the external member with that id, which is not "" and need not be a member. Close or Abandon
-// must follow. It takes the lock.
+// OpenSession opens a session for the external member with that id. The id must not be "", but need not belong to a current member. The
+// caller must end the session with Close or Abandon. OpenSession takes the lock.
 func (s *Set) OpenSession(memberID string) (*Session, error) {
 	q := s.queue
 	if err := q.Lock(); err != nil {
@@ -117,7 +117,7 @@ func (s *Session) Take(ctx context.Context, o Order) ([]*lease.Lease, error) {
 	return r.result()
 }
 
-// workOn sets a session's topics to those of the queue that it asks for.
+// workOn sets a session's topics to the queue's topics in which it wants partitions, except the dead-letter topic.
 func (m *Member) workOn(wanted map[[16]byte]map[int32]bool) {
 	q := m.set.queue
 	m.topicNames = nil
@@ -149,8 +149,8 @@ func (m *Member) isFull() bool {
 	return m.holder.InWork() >= maxSessionLeases
 }
 
-// MakeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
-// does not fit is the first of the next set.
+// MakeRoomFor reports whether the job fits into the set of jobs that a call of Take returns. If the job's last attempt ended in silence,
+// it also lowers the size of that set. A job that does not fit becomes the first of the next set.
 func (r *Request) MakeRoomFor(p *ledger.Partition, job *jobtable.Job) bool {
 	if r.order == nil || !rules.WasSilent(job) {
 		return true

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// RangeAck is an external member's word on the offsets from First to Last.
+// RangeAck is an external member's acknowledgement of the offsets from First to Last.
 type RangeAck struct {
 	First, Last int64
 	Renew       bool // restarts the leases, in place of a type
@@ -21,8 +21,8 @@ type RangeAck struct {
 	BacksOff    bool   // a Release is followed by the queue's backoff, if it has one
 }
 
-// externalBackoff returns that of the last NewQueue. A function cannot be stored, so the default stands in for it after a
-// restart. A queue that only external members use has none, as on Kafka.
+// externalBackoff returns the backoff for jobs that external members release, which comes from the last NewQueue. A function cannot be
+// stored, so the default backoff applies after a restart. A queue that only external members use has no backoff, as on Kafka.
 func (s *Set) externalBackoff() *client.JobBackoff {
 	if s.queue.Settings.ExternalOnly {
 		return nil
@@ -93,8 +93,7 @@ func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []RangeAck) (*ledger
 
 	var ended []lease.Ack
 	for _, h := range held {
-		// A cancelled job is renewed too. The external member cannot be told, and goes on, so the job keeps the slot of its
-		// key.
+		// A cancelled job is renewed too. The external member cannot be told and keeps running it, so the job keeps the slot of its key.
 		if h.ack.Renew {
 			h.lease.Extend(q.Now.Time)
 			continue

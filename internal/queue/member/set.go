@@ -28,10 +28,10 @@ import (
 
 // Core is what the package needs of package queue, beyond the ledger.
 type Core interface {
-	// NoteEntry and NoteExit follow a change of the members.
+	// NoteEntry and NoteExit tell the queue that a member has joined or left.
 	NoteEntry()
 	NoteExit()
-	// NoteSettings follows a change of the settings.
+	// NoteSettings tells the queue that its settings have changed.
 	NoteSettings()
 	// NoteFreeWorker says that a caller has stopped waiting for a job.
 	NoteFreeWorker()
@@ -68,16 +68,18 @@ func (s *Set) Len() int { return len(s.members) }
 // Count returns the number of members without the sessions.
 func (s *Set) Count() int { return len(s.members) - s.sessions }
 
-// OtherWorkers returns the number of workers that may be without a lease. A Kafka client's handlers are never seen to wait.
+// OtherWorkers returns the number of workers that may be without a lease: one for each waiting request and each session. Sessions count
+// because the queue never sees a Kafka client's handlers wait.
 func (s *Set) OtherWorkers() int { return len(s.requests) + s.sessions }
 
-// Admit precedes the adding of a new member's topics, since partitions set their timers only in an open queue. Enter must follow.
+// Admit adds m to the set, which opens the queue. Call it before the member's topics are added, since partitions set their timers only in
+// an open queue. Call Enter afterwards.
 func (s *Set) Admit(m *Member) {
 	s.members[m] = struct{}{}
 	s.queue.IsOpen = true
 }
 
-// Enter makes m a member. Its topics are the queue's already.
+// Enter completes the joining of m. The queue must already have the member's topics.
 func (s *Set) Enter(m *Member) {
 	s.Admit(m)
 	if m.isSession() {
@@ -89,7 +91,7 @@ func (s *Set) Enter(m *Member) {
 	s.core.NoteEntry()
 }
 
-// ReplaceTopic follows the passing of a name to another topic.
+// ReplaceTopic makes the members that work on old work on t, which has taken over the name of old.
 func (s *Set) ReplaceTopic(old, t *ledger.Topic) {
 	for m := range s.members {
 		if i := slices.Index(m.topics, old); i >= 0 {

@@ -22,7 +22,8 @@ func (s *Set) Configure(m *Member, settings meta.Queue, options Options) {
 	}
 }
 
-// adoptSettings makes a member's settings the queue's. The topics, a pause and what only Kafka clients can set stay.
+// adoptSettings makes a member's settings the queue's. The queue keeps its topics, its pause, and the settings that only Kafka clients
+// can set.
 func (s *Set) adoptSettings(of *Member, settings meta.Queue, backoff *client.JobBackoff) {
 	q := s.queue
 	s.warnOfChanges(of, settings)
@@ -57,7 +58,7 @@ func (s *Set) warnOfChanges(by *Member, to meta.Queue) {
 	}
 }
 
-// deferredSettings are those of a member with Options.DefersSettings.
+// deferredSettings holds the settings of a member with Options.DefersSettings, until applyDeferred adopts them.
 type deferredSettings struct {
 	settings meta.Queue
 	backoff  *client.JobBackoff

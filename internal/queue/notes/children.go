@@ -5,15 +5,15 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A parent has a note for each child, and each child has a link to its parent. The end of a child leaves a report in its
-// table, and maintenance passes that on. All tables of a queue are stored together, so no crash loses a report or
-// repeats it.
+// A parent has a note for each child, and each child has a link to its parent. When a child ends, it leaves a report in its table, and
+// maintenance passes the report on to the parent. All tables of a queue are stored together, so no crash loses a report or repeats it.
 //
-// A link is stored before its transaction is decided, so it may lead to a parent that has no such child. A report
-// counts only if the parent's note has the child's place.
+// A link is stored before its transaction is decided, so it may lead to a parent that has no such child. A report counts only if the
+// parent's note has the child's place.
 //
-// The other descendants of a job are its heirs: the next rounds of its children, and what its children have left running. They have a
-// link and a note too, so that the job can cancel them. Those that were children hand over their undos, and next rounds do not.
+// The other descendants of a job are its heirs: the next rounds of its children, and the jobs that its children have left running. An
+// heir has a link and a note too, so that the job can cancel it. An heir that was once a child hands over its undos, but a next round
+// does not.
 
 // childOf returns what a job knows of a child.
 func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable.Child, found bool, err error) {
@@ -25,7 +25,7 @@ func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable
 	return child, err == nil, err
 }
 
-// NotePinChange has the reports tried again that wait for a transaction of their parent.
+// NotePinChange wakes the partitions with a report that waits for a transaction of the parent, so that they retry the report.
 func (b *Book) NotePinChange() {
 	for _, p := range b.awaitingPins {
 		b.of(p).awaitsPin = false
@@ -52,7 +52,7 @@ func (b *Book) endChild(p *ledger.Partition, parent jobtable.Job, name string, c
 	return Set(p, &parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
 }
 
-// linkCursor goes through the links of a partition behind the classifying.
+// linkCursor is the position of CheckLink among the links of a partition. It visits only offsets that have been classified.
 type linkCursor struct {
 	offset  int64 // no link below it has to be checked
 	isExact bool  // a link is there, unless the offset is ledger.Never
@@ -63,7 +63,7 @@ func (b *Book) MayHaveLinksBelow(p *ledger.Partition, offset int64) bool {
 	return b.of(p).links.offset < offset
 }
 
-// CheckLink reports the next child whose record has left the log before it was read.
+// CheckLink checks the next link. If the child's record left the log before the queue read it, CheckLink reports the child as removed.
 func (b *Book) CheckLink(p *ledger.Partition) (worked bool, err error) {
 	c := &b.of(p).links
 	if c.offset >= p.Table.Next() {
@@ -113,8 +113,8 @@ func DescribeChild(q *ledger.Queue, name string, c *jobtable.Child) Child {
 	return Child{Name: name, Place: q.NamedPlace(&c.Place), End: c.End}
 }
 
-// Child returns one of a job's children for its handler. An open one that the queue has forgotten, with its topic or after
-// SetOffsets, counts as removed from now on.
+// Child returns one of a job's children for the job's handler. If the queue has forgotten an open child, because its topic is gone or
+// after SetOffsets, the child counts as removed from now on.
 func (b *Book) Child(p *ledger.Partition, parent jobtable.Job, name string) (_ Child, found bool, err error) {
 	child, found, err := b.currentChild(p, &parent, name)
 	if err == nil && child.Outcome == jobtable.Died {
@@ -140,7 +140,7 @@ func knowsChild(q *ledger.Queue, at *jobtable.Place) (bool, error) {
 	return found && (at.Offset < p.Bounds.End || mayLag), err
 }
 
-// maxAncestors bounds the reads for one job. Parents that are deeper come back in any order.
+// maxAncestors bounds the reads of CountAncestors. Dead parents that are deeper than this are revived in any order.
 const maxAncestors = 100
 
 // CountAncestors returns how many jobs are above the one at an offset.

@@ -6,17 +6,17 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A child leaves no report if its topic is deleted or its offsets are set. A parent finds that out with Book.Child, but one
-// that is suspended without a deadline would never ask. So maintenance goes through those after each such event. It also
-// does so after loading, since the event may have happened in another process.
+// A child leaves no report if its topic is deleted or its offsets are set. A parent finds that out with Book.Child, but a parent that is
+// suspended without a deadline would never ask. So maintenance checks all such parents after each of these events. It also checks them
+// after loading, since the event may have happened in another process.
 
 // parentCursor goes through the children of the jobs that are suspended without a deadline.
 type parentCursor struct {
 	offset int64  // of the next job; ledger.Never at the end
-	child  string // the name at which it goes on in that job
+	child  string // the name of the next child to check in that job
 }
 
-// NoteLostChildren follows the loss of a partition's links.
+// NoteLostChildren makes CheckParent start over in all partitions. Call it when a partition has lost its links.
 func (b *Book) NoteLostChildren(q *ledger.Queue) {
 	for _, p := range q.Partitions() {
 		b.of(p).parents = parentCursor{}
@@ -26,7 +26,7 @@ func (b *Book) NoteLostChildren(q *ledger.Queue) {
 	}
 }
 
-// CheckParent does one step for the next job that is suspended without a deadline.
+// CheckParent checks some children of the next job that is suspended without a deadline, and ends those that can no longer report.
 func (b *Book) CheckParent(p *ledger.Partition) (worked bool, err error) {
 	q := p.Queue
 	c := &b.of(p).parents
@@ -73,7 +73,8 @@ func (b *Book) CheckParent(p *ledger.Partition) (worked bool, err error) {
 	return true, nil
 }
 
-// currentChild is childOf, except that it ends an open child from which no report can come.
+// currentChild returns what a job knows of a child, as childOf does. But it first ends an open child as removed if no report can come
+// from it.
 func (b *Book) currentChild(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable.Child, found bool, err error) {
 	child, found, err := childOf(p, parent, name)
 	if !found || child.Outcome != jobtable.NoOutcome {

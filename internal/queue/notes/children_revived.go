@@ -8,10 +8,11 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A parent keeps the first end of each child, since its handler may have acted on that. The exception is a parent that has died
-// and is brought back: it sees once what has become of its dead children since. The two may be revived in any order.
+// A parent keeps the first outcome of each child, since its handler may have acted on that outcome. The exception is a parent that has
+// died and is revived: it sees once what has become of its dead children since. The parent and its children may be revived in any order.
 
-// keepSuccess follows the success of a child whose death an open parent has noted.
+// keepSuccess stores the success of a revived child whose open parent has already noted its death. refreshChild shows the success to the
+// parent if the parent is itself revived.
 func keepSuccess(p *ledger.Partition, parent *jobtable.Job, name string, success jobtable.End) error {
 	facts, err := p.Table.ChildFacts(parent.Offset, name)
 	if err != nil {

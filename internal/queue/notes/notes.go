@@ -1,9 +1,10 @@
-// Package notes keeps a job's memory. A note is a named value that stays with a job until that is finished. Handlers set notes
-// for their steps. A signal is a note from outside, and a parent has a note for each child (children.go). A finished job
-// leaves its parent what that still needs, and its timeline to the history, before its notes go (report.go).
+// Package notes keeps a job's memory. A note is a named value that stays with a job until the job is finished. Handlers set notes for
+// their steps. A signal is a note from outside, and a parent has a note for each child (children.go). A job that ends leaves a report.
+// While the report is processed, the job's parent gets what it still needs, the history gets the timeline, and the notes are removed
+// (report.go).
 //
-// The package owns the notes, links and reports in the tables. Of a job it changes only that it has notes, and that it is woken.
-// Everything in it needs the queue's lock.
+// The package owns the notes, links and reports in the tables. It changes a job only to mark that it has notes, or to wake it. Everything
+// in it needs the queue's lock.
 package notes
 
 import (
@@ -31,16 +32,17 @@ const (
 	MaxNoteBytes = 16 << 20 // of their names and values
 	MaxChildren  = 100_000  // of a job
 
-	// MaxStepValue takes the place of MaxValue for the note of a step; see client.Note.
+	// MaxStepValue replaces MaxValue for the note of a step; see client.Note.
 	MaxStepValue = 1 << 20
-	// stepAllowance multiplies the limits of a job for such a note. Its handler checks them before the step, and a step that has
-	// run must not be refused because others have run beside it.
+	// stepAllowance multiplies the limits of a job when the note of a step is saved. The handler checks the limits before the step, and a
+	// step that has run must not be refused because other steps ran concurrently.
 	stepAllowance = 2
 )
 
 // Leases is what the package needs of the jobs that are in work.
 type Leases interface {
-	// VoidSuspension voids the suspension with which the handler of a job, if there is one, is about to return.
+	// VoidSuspension cancels in advance the suspension that a job's running handler may return with, so that the job is due again at
+	// once. It does nothing if the job is not in work.
 	VoidSuspension(job ledger.Key)
 	// IsPinned reports whether the handler of a job is committing a transaction.
 	IsPinned(job ledger.Key) bool
@@ -48,16 +50,18 @@ type Leases interface {
 
 // Endings is what the package needs of the jobs that are being cancelled; see jobtable.Ending.
 type Endings interface {
-	// TakeReport keeps the last report of a job that has an ending, and adds it again when that is over.
+	// TakeReport takes over the last report of a job that has an ending. The report is added again when the ending is over.
 	TakeReport(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
-	// TakeUndos gives a finished job an ending if it has undos that neither go to its parent nor end with its success. It then keeps the
-	// report as TakeReport does.
+	// TakeUndos gives a finished job an ending if it has undos that are neither passed to its parent nor made obsolete by its success. It
+	// then takes over the report as TakeReport does.
 	TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
 	// JudgeOrphan gives an orphan a verdict for TakeUndos, unless it needs none. Errors: also ledger.ErrHistoryPending.
 	JudgeOrphan(o Orphan) (isJudged bool, err error)
-	// NoteUndoJobEnd follows the end of the job at a place, which may be an undo of the other. Without isKnown, that is not known yet.
+	// NoteUndoJobEnd records the end of the job at the place at, if that job runs an undo of the job of. isKnown is false if it cannot
+	// tell yet.
 	NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, err error)
-	// Recheck follows the end of one of a job's descendants.
+	// Recheck makes the ending of a job, if it has one, check what it waits for. It is called when one of the job's descendants has
+	// ended.
 	Recheck(job ledger.Key)
 }
 
@@ -70,7 +74,7 @@ type Book struct {
 	awaitingPins []*ledger.Partition // their reports wait for a pin
 }
 
-// Partition is what a book knows of one partition. The zero value is that of a table that has just been opened.
+// Partition is what a book knows of one partition. The zero value is right for a table that has just been opened.
 type Partition struct {
 	withoutNotes meta.Range // see HasKeptNotes
 	departure    departure  // of the job of the oldest report
@@ -84,7 +88,7 @@ func New(leases Leases, endings Endings, h *history.History, of func(*ledger.Par
 	return &Book{leases: leases, endings: endings, history: h, of: of}
 }
 
-// Restart follows the clearing of a partition's table.
+// Restart resets the book's cursors for a partition whose table has been cleared.
 func (b *Book) Restart(p *ledger.Partition) {
 	own := b.of(p)
 	own.withoutNotes = meta.Range{}
@@ -181,7 +185,7 @@ func CheckRoom(q *ledger.Queue, what, name string) error {
 	return nil
 }
 
-// totalsWithin is totalsWith for a note that has to be within the limits.
+// totalsWithin returns the totals that a job would have with a note, and an error if they exceed the limits or the disk has no room.
 func totalsWithin(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) (jobtable.NoteTotals, error) {
 	if err := CheckRoom(p.Queue, "note", n.Name); err != nil {
 		return jobtable.NoteTotals{}, err
@@ -190,7 +194,8 @@ func totalsWithin(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind
 	return totals, cmp.Or(err, checkTotals(&totals, n))
 }
 
-// mark says that a job has notes. That of a finished one is only known to the caller.
+// mark sets the flag HasNotes, in the table and in *job. It leaves a finished job unchanged, so only the caller knows that such a job has
+// notes.
 func mark(p *ledger.Partition, job *jobtable.Job) error {
 	if job.Is(jobtable.HasNotes) || job.State == jobtable.Finished {
 		return nil
@@ -231,7 +236,8 @@ func AddEvent(p *ledger.Partition, job *jobtable.Job, e jobtable.Event) error {
 	return Set(p, job, totals)
 }
 
-// Recall reads a note by the name that a handler has for it. The facts are nil unless it is a signal that has some.
+// Recall reads a note by the name that a handler uses for it, which for a signal begins with kafka.SignalPrefix. The facts are nil unless
+// the note is a signal with stored facts.
 func Recall(p *ledger.Partition, job *jobtable.Job, name string) (value []byte, found bool, _ *jobtable.SignalFacts, err error) {
 	signal, isSignal := strings.CutPrefix(name, kafka.SignalPrefix)
 	if !isSignal {
@@ -248,7 +254,7 @@ func Recall(p *ledger.Partition, job *jobtable.Job, name string) (value []byte, 
 	return value, true, &facts, nil
 }
 
-// MarkRead follows the reading of a signal by the job's handler.
+// MarkRead records that the job's handler has read a signal.
 func MarkRead(p *ledger.Partition, job *jobtable.Job, facts jobtable.SignalFacts) {
 	if !facts.WasRead {
 		facts.WasRead = true
@@ -286,7 +292,7 @@ func (b *Book) Signal(p *ledger.Partition, job jobtable.Job, signal *client.Note
 	return Set(p, &job, totals, jobtable.Note{Kind: jobtable.SignalNote, Name: signal.Name, Value: bytes.Clone(signal.Value)})
 }
 
-// Wake ends the suspension of a job, or voids the one with which its handler is about to return.
+// Wake ends the suspension of a job. If the job is in work, Wake voids the suspension with which its handler may be about to return.
 func (b *Book) Wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error) {
 	if !sabotage.On(sabotage.SignalMissed) {
 		b.leases.VoidSuspension(p.Key(job.Offset))
@@ -301,8 +307,8 @@ func (b *Book) Wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error)
 	return p.Apply(job, job, rules.Event{Kind: rules.Woken})
 }
 
-// Hurry precedes an operator's call that ends the retry delay or the death of a job. The steps of a workflow have attempts and delays
-// of their own, which its handler renews by these times.
+// Hurry records the time at which an operator ends a job's retry delay, or revives a dead job. Call it before that change. The steps of a
+// workflow have attempts and delays of their own, and the handler uses the recorded times to reset them.
 func Hurry(p *ledger.Partition, job *jobtable.Job) error {
 	if !job.Is(jobtable.HasNotes) || job.State != jobtable.Retrying && !job.State.IsDead() {
 		return nil

@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// ReadMemory returns a job's totals, and the notes of its handler from a name on. It stops once those have maxBytes, or when the
-// lock has been held long enough. From a name with kafka.SignalPrefix on, it returns the job's signals instead, with that prefix.
+// ReadMemory returns a job's totals, and its handler's notes beginning at the name from. It stops once the notes amount to maxBytes, or
+// when it has held the lock long enough. If from begins with kafka.SignalPrefix, it returns the job's signals instead, with that prefix
+// on their names.
 func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes int) (client.Memory, error) {
 	totals, err := TotalsOf(p, job)
 	m := client.Memory{

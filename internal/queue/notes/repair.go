@@ -45,7 +45,7 @@ type Rewinding struct {
 	DropsSignals bool
 }
 
-// PlanRewind returns what it takes to run a job again from the call with that name. Errors: kafka.ErrInvalidConfig.
+// PlanRewind returns the calls that have to be dropped to run a job again from the call with that name. Errors: kafka.ErrInvalidConfig.
 func PlanRewind(p *ledger.Partition, job *jobtable.Job, step string) (r Rewinding, _ error) {
 	calls, err := callsOf(p, job)
 	if err != nil {
@@ -68,10 +68,10 @@ func PlanRewind(p *ledger.Partition, job *jobtable.Job, step string) (r Rewindin
 	return r, r.check(p, job, calls[:i])
 }
 
-// check refuses to drop what cannot be done again, or what an undo stands for.
+// check refuses a rewind that would drop children, a received message, an Undo, or a step that a kept Undo covers.
 func (r *Rewinding) check(p *ledger.Partition, job *jobtable.Job, kept []jobtable.Event) error {
 	undoOf := map[string]string{} // by the name of a step
-	lastUndo := ""                // that no step has followed yet
+	lastUndo := ""                // the last Undo, unless a step has come after it
 	for _, e := range kept {
 		switch e.Kind {
 		case callnote.Step:
@@ -152,7 +152,7 @@ type edit struct {
 	err       error
 }
 
-// remove returns the value that the note has had.
+// remove adds a note to those that apply will remove, and returns its value.
 func (e *edit) remove(name string) []byte {
 	value, found, err := Get(e.partition, e.job, jobtable.HandlerNote, name)
 	e.err = cmp.Or(e.err, err)
@@ -163,7 +163,7 @@ func (e *edit) remove(name string) []byte {
 	return value
 }
 
-// discountSignal precedes the removal of a signal, and reports whether the job has it.
+// discountSignal subtracts a signal from the totals, and reports whether the job has the signal. The caller removes the signal itself.
 func (e *edit) discountSignal(name string) bool {
 	value, found, err := Get(e.partition, e.job, jobtable.SignalNote, name)
 	e.err = cmp.Or(e.err, err)
@@ -173,7 +173,7 @@ func (e *edit) discountSignal(name string) bool {
 	return found
 }
 
-// set follows remove, if the job may have the note.
+// set adds a note to those that apply will store. If the job may already have the note, call remove first, so that the totals stay right.
 func (e *edit) set(name string, value []byte) {
 	e.notes = append(e.notes, jobtable.Note{Kind: jobtable.HandlerNote, Name: name, Value: value})
 	e.count(1, name, value)
@@ -204,7 +204,7 @@ func editWait(p *ledger.Partition, job *jobtable.Job, name string) (e *edit, not
 	return e, note, found
 }
 
-// setWait sets that note, and brings the event of its call up to it.
+// setWait sets the note of a call that waits, and updates the call's event in the timeline.
 func (e *edit) setWait(name string, wait callnote.Wait) error {
 	value, err := json.Marshal(wait)
 	note := client.Note{Name: name, Value: value}
@@ -217,7 +217,7 @@ func (e *edit) setWait(name string, wait callnote.Wait) error {
 	return nil
 }
 
-// EndSleep has a sleep be over. With isDryRun it only checks. Errors: kafka.ErrInvalidConfig.
+// EndSleep ends a sleep of the job early. With isDryRun it only checks. Errors: kafka.ErrInvalidConfig.
 func EndSleep(p *ledger.Partition, job *jobtable.Job, sleep string, isDryRun bool) error {
 	name := callnote.Name(callnote.Sleep, sleep)
 	e, note, found := editWait(p, job, name)
@@ -236,8 +236,9 @@ func EndSleep(p *ledger.Partition, job *jobtable.Job, sleep string, isDryRun boo
 	return e.apply(jobtable.OutcomeSleepEnded, sleep)
 }
 
-// RemoveSignal takes a signal from a job, so that another of its name can come. A call of Await that has got it waits again, unless the
-// job has gone on from there. With isDryRun it only checks. Errors: kafka.ErrInvalidConfig.
+// RemoveSignal removes a signal from a job, so that another signal with that name can be sent. A call of Await that has received the
+// signal waits again. If the job has made further calls since, RemoveSignal refuses. With isDryRun it only checks. Errors:
+// kafka.ErrInvalidConfig.
 func RemoveSignal(p *ledger.Partition, job *jobtable.Job, signal string, isDryRun bool) error {
 	name := callnote.Name(callnote.Await, signal)
 	calls, callsErr := callsOf(p, job)

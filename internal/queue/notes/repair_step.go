@@ -10,8 +10,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A step that has failed for good stays failed once its handler has gone on to another call, since the handler may have acted on that. But a
-// handler that has died of the failure has not coped with it, whatever its other goroutines have done meanwhile.
+// A step that has failed for good stays failed once its handler has made another call, since the handler may have acted on the failure.
+// But if the job died of that failure, the handler did not cope with it, whatever its other goroutines did meanwhile. Such a step can be
+// retried.
 
 // StepRetry is the failed steps of a dead job that get new attempts.
 type StepRetry struct {
@@ -24,8 +25,8 @@ type failedStep struct {
 	callnote.Failures
 }
 
-// PlanStepRetry finds the steps whose errors a dead job has as its reason. The reason is all that workers of earlier releases leave to go
-// by. Errors: kafka.ErrInvalidConfig.
+// PlanStepRetry finds the steps whose errors appear in the reason of a dead job. It relies on the reason because workers of earlier
+// releases record nothing else. Errors: kafka.ErrInvalidConfig.
 func PlanStepRetry(p *ledger.Partition, job *jobtable.Job) (r StepRetry, _ error) {
 	if !job.State.IsDead() {
 		return r, Refuse("the job is not dead")
@@ -48,7 +49,7 @@ func PlanStepRetry(p *ledger.Partition, job *jobtable.Job) (r StepRetry, _ error
 	return r, nil
 }
 
-// failedSteps returns those that have no attempt left and no value, by name.
+// failedSteps returns the steps that have no attempt left and no value, sorted by name.
 func failedSteps(p *ledger.Partition, job *jobtable.Job) (failed []failedStep, _ error) {
 	var tried []failedStep
 	prefix := callnote.Name(callnote.Try, "")
@@ -71,7 +72,7 @@ func failedSteps(p *ledger.Partition, job *jobtable.Job) (failed []failedStep, _
 	return failed, err
 }
 
-// Steps returns the names of all that are called again, those that the job has died of first.
+// Steps returns the names of all steps that will be called again. The steps that the job died of come first.
 func (r *StepRetry) Steps() (names []string) {
 	for _, step := range append(r.returned, r.others...) {
 		names = append(names, step.name)
@@ -79,7 +80,7 @@ func (r *StepRetry) Steps() (names []string) {
 	return names
 }
 
-// Apply makes the steps such that the revival of the job renews them. They keep their tokens.
+// Apply clears IsPassed on the steps that the job died of, so that reviving the job gives them new attempts. They keep their tokens.
 func (r *StepRetry) Apply(p *ledger.Partition, job *jobtable.Job) error {
 	edit := edit{partition: p, job: job}
 	edit.totals, edit.err = TotalsOf(p, job)

@@ -10,8 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads
-// nothing.
+// ReportEnd leaves a report for a job that has just ended, if the job has a parent, or notes that are no longer needed. It reads nothing.
 func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
 	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died
 	if sabotage.On(sabotage.ChildUnreported) {
@@ -23,7 +22,7 @@ func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
 	}
 }
 
-// departure is how far the work for a job's report has got. Each step can be repeated, so the next process begins again.
+// departure is the progress of the work for one report. It is not stored: each step can be repeated, so the next process starts over.
 type departure struct {
 	report jobtable.Report
 	link   *jobtable.Link // nil: the job has no parent
@@ -31,12 +30,12 @@ type departure struct {
 	hasNotes bool
 	totals   jobtable.NoteTotals
 
-	nextToPass jobtable.Note // where bequeath goes on
-	heirs      int64         // of the totals, when it began with those
+	nextToPass jobtable.Note // where passToParent continues
+	heirs      int64         // totals.Heirs when passToParent began with the heirs
 	isTold     bool
 	timeline   timeline.Reader
 	isKept     bool
-	nextNote   string // where the removal goes on
+	nextNote   string // where the removal continues
 }
 
 // PassOnReport does one step for the oldest report: it tells the parent, keeps the timeline, or removes notes.
@@ -69,7 +68,8 @@ func (b *Book) PassOnReport(p *ledger.Partition) (worked bool, err error) {
 	return true, nil
 }
 
-// depart does the next part of the work. Without isDone or worked, the partition is woken for another try.
+// depart does the next step of the work for a report. If it returns neither isDone nor worked, the partition will be woken for another
+// try.
 func (b *Book) depart(p *ledger.Partition, d *departure) (isDone, worked bool, err error) {
 	offset := d.report.Entry.Offset
 	isFinished, err := d.read(p)
@@ -108,8 +108,8 @@ func (b *Book) depart(p *ledger.Partition, d *departure) (isDone, worked bool, e
 	return isDone, true, err
 }
 
-// read brings the link and the totals up to date. The offset has a job that is not finished if that is dead, or if the log has lost its
-// end and this is another job.
+// read reloads the link and the totals of the report's job, and reports whether the job is finished. It is not finished if it is dead, or
+// if the log has lost its end and another job now has the offset.
 func (d *departure) read(p *ledger.Partition) (isFinished bool, _ error) {
 	offset := d.report.Entry.Offset
 	link, hasParent, err := p.Table.Link(offset)
@@ -128,8 +128,8 @@ func (d *departure) read(p *ledger.Partition) (isFinished bool, _ error) {
 	return true, err
 }
 
-// mayLeaveUndos reports whether a finished job has undos or descendants that it does not simply take with it. A success at the top of a
-// tree is final.
+// mayLeaveUndos reports whether a finished job has undos or descendants that must be dealt with before its notes are removed. The success
+// of a job without a parent is final, so such a job has none.
 func (d *departure) mayLeaveUndos() bool {
 	if d.report.Outcome != jobtable.Succeeded {
 		return d.hasNotes && d.totals.Undos > 0
@@ -137,7 +137,7 @@ func (d *departure) mayLeaveUndos() bool {
 	return d.hasNotes && d.link != nil && !d.isTold && d.totals.HasUndosOrDescendants()
 }
 
-// keepTimeline does one step to give the history the job's timeline, and reports whether that was the last.
+// keepTimeline does one step of copying the job's timeline to the history, and reports whether it is done.
 func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err error) {
 	if !d.hasNotes && d.link == nil || !b.history.KeepsTimelines() {
 		return true, nil

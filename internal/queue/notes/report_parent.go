@@ -16,21 +16,21 @@ import (
 type parent struct {
 	partition *ledger.Partition
 	job       jobtable.Job
-	note      jobtable.Note // the one that it has for the job of the report
+	note      jobtable.Note // the parent's note for the job of the report
 }
 
 // Orphan is a job that has succeeded, and whose parent may not take its undos any more.
 type Orphan struct {
 	ledger.Key
 	Link jobtable.Link
-	// IsKnown says that the parent still has a note for it, and HandsOver that this note is one for undos; see
-	// jobtable.Note.HandsOverUndos.
+	// IsKnown says that the parent still has a note for the orphan. HandsOver says that this note lets the orphan hand over its undos;
+	// see jobtable.Note.HandsOverUndos.
 	IsKnown, HandsOver bool
-	// Parent is that job, if IsKnown. It is finished, or can never succeed.
+	// Parent is the parent job, if IsKnown. It is finished, or can never succeed.
 	Parent jobtable.Job
 }
 
-// tellParent does one step to give a report to the parent, if that wants it; see depart.
+// tellParent does one step of passing a report to the parent, and reports whether it is done. See depart for worked.
 func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked bool, err error) {
 	q := p.Queue
 	other := q.PartitionAt(&d.link.Parent)
@@ -65,8 +65,8 @@ func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked boo
 	return err == nil, true, err
 }
 
-// judgeIfOrphan has the endings decide on the undos of a child that has succeeded, unless the parent may still succeed. to is nil if
-// the parent has no note for the job. Without mayGoOn, the report has to be looked at again.
+// judgeIfOrphan asks the endings to decide on the undos of a child that has succeeded, unless the parent may still succeed. to is nil if
+// the parent has no note for the job. If mayGoOn is false, the caller has to process the report again later.
 func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (mayGoOn, worked bool, _ error) {
 	o := Orphan{Key: p.Key(d.report.Entry.Offset), Link: *d.link}
 	if to != nil {
@@ -85,7 +85,7 @@ func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (may
 	return !isJudged && err == nil, err == nil, err
 }
 
-// maySucceed is also true for a dead job that can come back.
+// maySucceed reports whether a job may still succeed. That includes a dead job that can be revived.
 func maySucceed(job *jobtable.Job) bool {
 	return job.IsOpen() || job.MayStillSucceed() || job.State.IsDead() && !job.Is(jobtable.Superseded)
 }
@@ -114,7 +114,8 @@ func findParent(p *ledger.Partition, link *jobtable.Link, at jobtable.Place) (to
 	return to, child.Place == at, err
 }
 
-// tellOfUnknown is for a job of which the parent has no note. It may be an undo, or the note may be about to come.
+// tellOfUnknown handles the report of a job for which the parent has no note. The job may be an undo, or the parent's transaction may be
+// about to add the note. In that case the report has to wait, and isTold is false.
 func (b *Book) tellOfUnknown(p *ledger.Partition, parent ledger.Key, d *departure) (isTold bool, err error) {
 	isTold = !b.leases.IsPinned(parent)
 	if d.link.Name == "" {
@@ -126,7 +127,7 @@ func (b *Book) tellOfUnknown(p *ledger.Partition, parent ledger.Key, d *departur
 	return isTold, err
 }
 
-// noteEnd changes the parent's note.
+// noteEnd records the end of a child or an heir in the parent's notes.
 func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 	p := to.partition
 	if to.note.Kind == jobtable.HeirNote {
@@ -153,8 +154,8 @@ func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 	return nil
 }
 
-// passToParent does one step to give the parent what a finished job leaves: the descendants that have not ended, and the undos of a child
-// that has succeeded. It reports whether that was the last.
+// passToParent does one step of handing the parent what a finished job leaves: the descendants that have not ended, and the undos of a
+// child that has succeeded. It reports whether nothing is left to hand over.
 func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _ error) {
 	if !d.hasNotes || !d.totals.HasUndosOrDescendants() {
 		return true, nil
@@ -170,7 +171,7 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 		if kind != d.nextToPass.Kind {
 			d.nextToPass = jobtable.Note{Kind: kind}
 		}
-		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // one that has ended has left others, perhaps behind the cursor
+		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // an heir has ended and left new heirs, perhaps before the cursor
 			d.heirs = d.totals.Heirs
 			d.nextToPass.Name = ""
 		}
@@ -198,7 +199,7 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 	return true, nil
 }
 
-// notesToPass returns the next notes of the kind that bequeath has come to.
+// notesToPass returns the next notes that passToParent has to hand over, beginning at d.nextToPass.
 func notesToPass(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
 	if d.nextToPass.Kind == jobtable.UndoNote {
 		if sabotage.On(sabotage.UndoNotHandedOver) {
@@ -215,7 +216,8 @@ func (d *departure) handsOverUndos(to *parent) bool {
 	return d.report.Outcome == jobtable.Succeeded && to.note.HandsOverUndos()
 }
 
-// handOverUndo moves the job's newest undo. They all get their places in the parent with the first, so that they keep their order.
+// handOverUndo moves the job's newest undo to the parent. The first call reserves positions in the parent for all of the job's undos, so
+// that they keep their order.
 func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
 	undo, err := jobtable.DecodeUndo(n)
 	if err != nil {
@@ -272,7 +274,7 @@ func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *
 	return nil
 }
 
-// DescendantOf returns the place in the note of a child or an heir. Without mayBeOpen, that job is known to be finished.
+// DescendantOf returns the place in the note of a child or an heir. If mayBeOpen is false, that job is known to be finished.
 func DescendantOf(n jobtable.Note) (at jobtable.Place, mayBeOpen bool, err error) {
 	if n.Kind == jobtable.HeirNote {
 		at, err = jobtable.DecodeHeir(n.Name)

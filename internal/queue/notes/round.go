@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A job that continues stays where it is, and forgets its calls. So its undos, its deadline, its parent, its id and the callers of Wait
-// need no change, and a round costs only what it has saved itself.
+// A job that continues keeps its offset, and forgets its calls. So its undos, its deadline, its parent, its id and the callers of Wait
+// need no change, and ending a round costs only as much as that round has saved.
 
 // MaxUndos is how many undos a job can take into a further round.
 const MaxUndos = 100_000
@@ -72,7 +72,7 @@ type roundEnd struct {
 
 	notes      []string // of the handler
 	calls      []jobtable.Event
-	tokenUndos []string // the note names of those for which followsToken holds
+	tokenUndos []string // the note names of the undos for which followsToken is true
 	signals    []jobtable.SignalFacts
 	children   []string
 	// heirs are the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
@@ -94,7 +94,7 @@ func (r *roundEnd) read() (err error) {
 	return err
 }
 
-// readUndos asks followsToken about those of this round while their calls are still there.
+// readUndos finds the undos of this round for which followsToken is true. It has to ask now, while the round's calls are still stored.
 func (r *roundEnd) readUndos() error {
 	first := slices.IndexFunc(r.calls, func(e jobtable.Event) bool { return e.Kind == callnote.Undo })
 	t := r.partition.Table
@@ -115,7 +115,7 @@ func (r *roundEnd) readUndos() error {
 	return nil
 }
 
-// readHandlerNotes spares the progress, which is that of the whole job.
+// readHandlerNotes lists the handler's notes for removal. It keeps the progress, which belongs to the whole job.
 func (r *roundEnd) readHandlerNotes() error {
 	first := jobtable.Note{Kind: jobtable.HandlerNote}
 	return r.partition.Table.ScanNotes(r.job.Offset, first, jobtable.HandlerNote, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
@@ -149,7 +149,8 @@ func (r *roundEnd) forEachNote(kind jobtable.NoteKind, visit func(jobtable.Note)
 	}
 }
 
-// readSignal spares one that has come early. One that has come too late for its Await must not answer that of the next round.
+// readSignal lists a signal for removal if it has been read or awaited, and otherwise keeps it for the new round. A signal that came too
+// late for its Await is removed, since it must not answer the Await of the next round.
 func (r *roundEnd) readSignal(n jobtable.Note) error {
 	t := r.partition.Table
 	facts, hasFacts, factsErr := t.SignalFacts(r.job.Offset, n.Name)
@@ -183,7 +184,7 @@ func (r *roundEnd) readChild(n jobtable.Note) error {
 	return err
 }
 
-// apply removes all notes of the round. The totals are still those of that round.
+// apply removes all notes of the round. r.totals must still have the number of the old round.
 func (r *roundEnd) apply() {
 	p := r.partition
 	offset := r.job.Offset
@@ -211,7 +212,8 @@ func (r *roundEnd) apply() {
 	p.Queue.Spend((len(r.notes) + len(r.children)) * ledger.RecordCost)
 }
 
-// releaseChildren frees their names for the new round.
+// releaseChildren removes the notes of the round's children, which frees their names for the new round. Children that are open or dead
+// become heirs.
 func (r *roundEnd) releaseChildren() {
 	p := r.partition
 	offset := r.job.Offset

@@ -93,7 +93,7 @@ func checkChildren(p *ledger.Partition, parent *jobtable.Job, children []NewChil
 	return nil
 }
 
-// Link says that the record at an offset is about to become a child.
+// Link stores the link from the record at an offset to its parent. The record is about to become a child.
 func (b *Book) Link(p *ledger.Partition, offset int64, link jobtable.Link) {
 	p.Table.SetLink(offset, link)
 	p.MarkUnsaved()
@@ -102,7 +102,8 @@ func (b *Book) Link(p *ledger.Partition, offset int64, link jobtable.Link) {
 	}
 }
 
-// LinkNextRound makes the record at an offset of a partition an heir of the job that has produced it. That leaves it to its own parent.
+// LinkNextRound makes the record at round an heir of the job that has produced it. When that job finishes, it passes the heir on to its
+// own parent.
 func (b *Book) LinkNextRound(p *ledger.Partition, job *jobtable.Job, round ledger.Key) error {
 	totals, err := TotalsOf(p, job)
 	if err != nil {

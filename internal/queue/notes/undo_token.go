@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// HasToken reports whether an undo of the job with an offset and an id goes by a token. Such an undo finds only the effect of its own
-// job. Any other may go by the job's id, and so reverse the work of a later job of that id.
+// HasToken reports whether an undo identifies its work by a token. offset and id are those of the undo's job. An undo with a token finds
+// only the effect of its own job. Any other undo may use the job's id, and so reverse the work of a later job with that id.
 func HasToken(t *jobtable.Table, offset int64, id string, undo *jobtable.Undo) (bool, error) {
 	if showsToken(undo, id) {
 		return true, nil
@@ -20,14 +20,15 @@ func HasToken(t *jobtable.Table, offset int64, id string, undo *jobtable.Undo) (
 	return followsToken(t, offset, undo)
 }
 
-// followsToken reports whether the handler took a token just before it noted an undo. The record may have that in any form.
+// followsToken reports whether the handler took a token just before it noted an undo. The undo's record may then contain the token in any
+// form.
 func followsToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error) {
 	name := callnote.Name(callnote.Undo, undo.Name)
 	call, _, err := t.CallEvent(offset, name)
 	if err != nil {
 		return false, err
 	}
-	// The job's own undos have the orders just after that of their call. Any other is from a child or an earlier round.
+	// The job's own undos have the orders just after the order of their call. Any other undo is from a child or an earlier round.
 	if undo.Order <= call.Order || undo.Order > call.Order+call.Count {
 		_, found, err := t.Note(offset, jobtable.UndoTokenNote, undo.NoteName())
 		return found, err
@@ -52,8 +53,8 @@ func followsToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, e
 	return false, nil
 }
 
-// showsToken reports whether the record of an undo has a text with the form of a token. The job's id may have that form too, as has the
-// header that the queue adds for an outbox, and neither counts.
+// showsToken reports whether the record of an undo contains text that looks like a token. It ignores the job's id and the header that the
+// queue adds for an outbox, which can look the same.
 func showsToken(undo *jobtable.Undo, id string) bool {
 	shows := func(text []byte) bool {
 		if identity.ContainsDigest([]byte(id)) {

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Cancel finishes the selected jobs, and interrupts those that are in work. It waits for a job whose handler is committing
-// a transaction. If that finishes the job, it does not count, and the call covers the records of the transaction instead.
+// Cancel finishes the selected jobs, and interrupts those that are in work. It waits for a job whose handler is committing a transaction.
+// If the transaction finishes that job, the job does not count as cancelled, and the call covers the records of the transaction instead.
 func (o *Operator) Cancel(ctx context.Context, f query.Filter) (int64, error) {
 	return o.CancelBy(ctx, f, rules.Order{})
 }
@@ -44,7 +44,8 @@ func (o *Operator) CancelBy(ctx context.Context, f query.Filter, order rules.Ord
 	return n + tally.Cancelled, err
 }
 
-// spread has the queue pass an order on until it reaches no further job. The order is durable, so what fails here happens later.
+// spread runs maintenance until the order to cancel a tree reaches no further job. It ignores errors: the order is durable, so whatever
+// fails here is done later.
 func (o *Operator) spread(ctx context.Context, tally *unwind.Tally) {
 	changes := func() int64 {
 		o.queue.Mu.Lock()
@@ -83,10 +84,10 @@ func (o *Operator) sweep(ctx context.Context, f query.Filter, order rules.Order)
 	return n, cmp.Or(o.queue.Flush(ctx), err)
 }
 
-// sweepOnce cancels the jobs that are there now. hasEscaped says that one has finished with a transaction instead, or that
-// one may have left a message that starts another.
+// sweepOnce cancels the selected jobs that exist now. hasEscaped says that a second pass is needed, because a job finished with a
+// transaction instead, or may have left a message that starts another job.
 func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep) (n int64, hasEscaped bool, err error) {
-	// A job that a message is about to start must not come after the call, unless that returns an error.
+	// First enqueue the jobs that messages are about to start. None of them may appear after Cancel has returned without an error.
 	var startErr error
 	if f.Wants(jobtable.Fresh) {
 		startErr = o.starter.AwaitAll(ctx, f.ID)

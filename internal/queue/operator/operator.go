@@ -59,8 +59,8 @@ func New(q *ledger.Queue, parts Parts) *Operator {
 // changeFunc changes part, which lies in a span of the table, and returns how many jobs count as changed.
 type changeFunc func(p *ledger.Partition, span, part jobtable.Job) (int64, error)
 
-// change applies fn to the selected jobs, durably, and returns how many it has changed. It goes on after what it cannot
-// read, and returns the first error.
+// change applies fn to the selected jobs, durably, and returns how many it has changed. It skips what it cannot read, and returns the
+// first error.
 func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n int64, first error) {
 	if o.queue.IsReadOnly {
 		return 0, kafka.ErrReadOnly
@@ -81,7 +81,7 @@ func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n
 	return n, cmp.Or(o.queue.Flush(ctx), first)
 }
 
-// changeSelected applies fn to a job that has been selected since the lock was taken.
+// changeSelected applies fn to a selected job. The lock must have been held since the job was selected.
 func changeSelected(job *query.Job, fn changeFunc) (int64, error) {
 	if job.Err != nil || job.Status.State == jobtable.Accepted {
 		return 0, job.Err
@@ -93,13 +93,13 @@ func changeSelected(job *query.Job, fn changeFunc) (int64, error) {
 	return fn(job.Home, span, span.Cut(job.Status.Offset, job.Status.End()))
 }
 
-// selector returns a function that applies a filter to a single job. That needs the lock.
+// selector returns a function that applies a filter to a single job. The returned function needs the lock.
 func selector(f query.Filter) func(*ledger.Partition, jobtable.Job) bool {
 	all := &query.Query{Filter: f, NoRecords: true}
 	return func(p *ledger.Partition, job jobtable.Job) bool { return query.Selects(p, all, job) }
 }
 
-// Reschedule gives those of the selected jobs that wait a new due time.
+// Reschedule gives a new due time to the selected jobs that are waiting: ready, scheduled, held or retrying.
 func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time) (int64, error) {
 	f.NarrowTo(slices.Concat(rules.ReadyStates, []jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.Retrying}))
 	e := rules.Event{Kind: rules.Rescheduled, Until: rules.DueMillis(at)}

@@ -23,7 +23,7 @@ func (o *Operator) HasMail(ctx context.Context, id string) (bool, error) {
 // CountDueStarts returns for how many ids a message is about to start a job.
 func (o *Operator) CountDueStarts(ctx context.Context) int { return len(o.starter.ListDue(ctx)) }
 
-// CountUndoing returns how many cancelled or replaced jobs of a partition have undos that are not over. It begins at that place.
+// CountUndoing counts the cancelled or replaced jobs whose undos are not over, in the partition of from and beginning at its offset.
 func (o *Operator) CountUndoing(ctx context.Context, from ledger.Place) (jobs int64, err error) {
 	for hasMore := true; hasMore && err == nil; {
 		err = o.reader.WithPartition(ctx, from, func(p *ledger.Partition) error {

@@ -21,7 +21,7 @@ type Repair struct {
 	Kind RepairKind
 	At   ledger.Place
 	ID   string // of the job, which is checked unless it is ""
-	// Name is that of the step, the sleep, the signal or the box.
+	// Name names the step, the sleep, the signal or the box.
 	Name    string
 	Message int64 // the number of the message
 	// IsDryRun only checks the repair.
@@ -34,13 +34,14 @@ type RepairKind int8
 const (
 	// Rewind drops a call and all later ones, and has the job run.
 	Rewind RepairKind = 1
-	// EndSleep has a sleep be over.
+	// EndSleep ends a sleep early.
 	EndSleep RepairKind = 2
 	// RemoveSignal makes room for another signal of the name.
 	RemoveSignal RepairKind = 3
 	// RemoveMessage takes an unread message out of its box.
 	RemoveMessage RepairKind = 4
-	// RetryStep gives new attempts to the step that a job has died of, and has the job run. Release 5 lacks this and the next.
+	// RetryStep gives new attempts to the step that a job has died of, and makes the job run. Release 5 lacks RetryStep and
+	// RewindWithoutSignals.
 	RetryStep RepairKind = 5
 	// RewindWithoutSignals is Rewind, and also removes the signals that the dropped calls have got.
 	RewindWithoutSignals RepairKind = 6
@@ -80,7 +81,8 @@ func (o *Operator) Repair(ctx context.Context, r Repair) (repeated []string, _ e
 	return repeated, q.Flush(ctx)
 }
 
-// changeNotes does a repair after which the handler has to run.
+// changeNotes applies a repair to a job's notes. It then makes the job due at once if it is suspended or retrying, or if it is dead and
+// the repair revives it.
 func (o *Operator) changeNotes(p *ledger.Partition, job *jobtable.Job, r *Repair) (repeated []string, err error) {
 	switch {
 	case !job.Is(jobtable.HasNotes):
@@ -137,7 +139,7 @@ func (o *Operator) retryStep(p *ledger.Partition, job *jobtable.Job, r *Repair) 
 	return plan.Steps(), nil
 }
 
-// checkRevivable refuses a dead job that RunNow would finish.
+// checkRevivable returns an error for a dead job that RunNow would finish instead of reviving, because a later job has had its id.
 func (o *Operator) checkRevivable(p *ledger.Partition, job *jobtable.Job) error {
 	_, err := ids.SupersedeEarlierVersions(p.Queue, job, func(*ledger.Partition, jobtable.Job) bool { return false })
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 type Revival struct {
 	operator *Operator
 	selects  func(*ledger.Partition, jobtable.Job) bool
-	// parents come back last. Otherwise one could run, and die of a child that the call is about to bring back.
+	// parents are revived last. Otherwise a parent could run, and die of a child that the call is about to revive.
 	parents []deadParent
 }
 
@@ -27,8 +27,8 @@ type deadParent struct {
 	ancestors int
 }
 
-// RunNow makes those of the selected jobs ready that are scheduled, retrying or dead. A dead one begins with its first attempt
-// again. It is finished instead if a later job has taken its place, or if another job blocks its id.
+// RunNow makes the selected jobs ready if they are scheduled, retrying or dead. A dead job starts again with its first attempt. It is
+// finished instead if a later job has taken its place, or if another job blocks its id.
 func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	f.NarrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, rules.DeadStates...))
 	if err := o.awaitHistory(ctx, &f); err != nil {
@@ -44,7 +44,8 @@ func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	return n + more, cmp.Or(err, parentsErr)
 }
 
-// Redrive is RunNow for the dead jobs for which only is true; nil selects all. only is called without locks.
+// Redrive revives the dead jobs for which only returns true, as RunNow does. If only is nil, it revives all dead jobs. only is called
+// without locks.
 func (o *Operator) Redrive(ctx context.Context, only func(query.Job) bool) (n int64, first error) {
 	dead := query.Filter{States: rules.DeadStates}
 	if only == nil || o.queue.IsReadOnly {
@@ -94,13 +95,13 @@ func (o *Operator) awaitHistory(ctx context.Context, f *query.Filter) error {
 	return q.AwaitHistory(ctx)
 }
 
-// classifyForRevival precedes the return of dead jobs. A record with the same id that has arrived before, in any
-// partition, keeps that id.
+// classifyForRevival classifies the unread records of all partitions, if the filter may select dead jobs. Call it before reviving them,
+// so that an id goes to a record that has already arrived with it, and not to the dead job.
 func (o *Operator) classifyForRevival(ctx context.Context, f *query.Filter) {
 	if o.queue.IsReadOnly || !f.Wants(jobtable.Dead) {
 		return
 	}
-	partitions, _ := o.reader.PartitionsOf(ctx, &query.Filter{}) // the call that follows reports the errors
+	partitions, _ := o.reader.PartitionsOf(ctx, &query.Filter{}) // the caller's own scan reports the errors
 	for _, p := range partitions {
 		if f.ID != "" {
 			if isOpen, _ := o.reader.HasOpenJob(ctx, f.ID); isOpen {
@@ -111,7 +112,7 @@ func (o *Operator) classifyForRevival(ctx context.Context, f *query.Filter) {
 	}
 }
 
-// runOrDefer is a changeFunc.
+// runOrDefer calls runNow, except that it adds a dead job with children to r.parents, to be revived later. It is a changeFunc.
 func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 	if !part.State.IsDead() {
 		return r.operator.runNow(p, span, part)
@@ -139,8 +140,8 @@ func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int6
 	return 0, err
 }
 
-// replaceEarlierVersions leaves only the last of the selected dead jobs of an id to come back. It finishes the workflows among the others
-// at once, so that the last one waits for their undos.
+// replaceEarlierVersions supersedes all selected dead jobs of an id except the last, so that only the last is revived. It finishes the
+// superseded workflows at once, so that the last job waits for their undos.
 func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job) error {
 	earlier, err := ids.SupersedeEarlierVersions(p.Queue, job, r.selects)
 	if err != nil {
@@ -178,7 +179,7 @@ func (r *Revival) reviveParents(ctx context.Context) (n int64, first error) {
 	return n, cmp.Or(first, r.operator.queue.Flush(ctx))
 }
 
-// changeIfStillDead applies fn to a job, unless that has changed since it was listed.
+// changeIfStillDead applies fn to a dead job, unless the job has changed since it was listed.
 func (o *Operator) changeIfStillDead(ctx context.Context, job *query.Job, fn changeFunc) (changed int64, err error) {
 	if err := o.queue.Lock(); err != nil {
 		return 0, err
@@ -190,12 +191,13 @@ func (o *Operator) changeIfStillDead(ctx context.Context, job *query.Job, fn cha
 	return changed, cmp.Or(err, o.queue.UnlockAndBound(ctx, job.Home.Topic))
 }
 
-// runNow is a changeFunc.
+// runNow makes jobs due at once, and revives them if they are dead. It is a changeFunc.
 func (o *Operator) runNow(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 	return o.endWait(p, span, part, rules.Event{Kind: rules.RanNow})
 }
 
-// endWait is runNow with an event of that kind.
+// endWait does the work of runNow with the event e, which has the kind rules.RanNow. A dead job that is finished instead of revived does
+// not count as changed.
 func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules.Event) (int64, error) {
 	if part.Is(jobtable.NeverRead) {
 		return 0, nil
@@ -219,7 +221,7 @@ func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules
 	return part.Len(), nil
 }
 
-// logNotRevived follows a call of RunNow that has finished a dead job.
+// logNotRevived warns that RunNow has finished a dead job instead of reviving it.
 func logNotRevived(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 	message := "dead job is dropped as a duplicate, since another job has its id"
 	if e.IsSuperseded {

@@ -48,8 +48,8 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 	return q.Flush(ctx)
 }
 
-// deliver returns the number of the new message, or 0 if the letter is a repeat. noJob is the error of the lookup of the letter's id.
-// The job may have ended since, or begun its next round.
+// deliver stores a letter, and returns the number of the new message, or 0 if the letter is a repeat. noJob is the error from looking up
+// the letter's id. Since that lookup, the job may have ended or begun its next round.
 func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ error) {
 	q := o.queue
 	cameWithStart := letter.Start != nil
@@ -93,7 +93,7 @@ func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ err
 	return o.deliverTo(holder, &letter, dropped)
 }
 
-// deliverAhead stores a letter for a job that has yet to come. With starts, that is the job of the letter's own start.
+// deliverAhead stores a letter for a job that does not exist yet. With starts, the letter's own start will create that job.
 func (o *Operator) deliverAhead(letter *mail.Letter, dropped *mail.Earlier, starts bool) (number int64, _ error) {
 	q := o.queue
 	home, err := homeOf(q, letter)
@@ -106,7 +106,8 @@ func (o *Operator) deliverAhead(letter *mail.Letter, dropped *mail.Earlier, star
 	return number, err
 }
 
-// homeOf returns the topic for a new mailbox. That of the letter's start is best, since the mail then goes only with its job's topic.
+// homeOf returns the topic for a new mailbox. It prefers the topic of the letter's start, so that the mail is deleted only together with
+// its job's topic.
 func homeOf(q *ledger.Queue, letter *mail.Letter) (*ledger.Topic, error) {
 	return q.FindTopic(func(t *jobtable.Topic) (bool, error) {
 		if letter.Start == nil {

@@ -34,7 +34,7 @@ func (o *Operator) Timeline(ctx context.Context, at ledger.Place, id string) (en
 	return entries, nil
 }
 
-// readEvents does one step of the reading, and returns the events after the last.
+// readEvents does one step of reading a timeline. The last step sets isComplete, and returns the events.
 func (o *Operator) readEvents(p *ledger.Partition, r *timeline.Reader, id string) (_ []jobtable.Event, isComplete bool, _ error) {
 	q := o.queue
 	job, unknown := query.JobAt(p, r.Offset, id)
@@ -96,7 +96,7 @@ func withEnd(events []jobtable.Event, job *query.Job) []jobtable.Event {
 	})
 }
 
-// presentEvents returns those that are not stored: the running attempt with its steps, and the unread messages.
+// presentEvents returns the events that are not stored: the running attempt with its steps, and the unread messages.
 func (o *Operator) presentEvents(p *ledger.Partition, job *query.Job, isFinished bool) (events []jobtable.Event, err error) {
 	status := &job.Status
 	if !isFinished && status.ID != "" && !status.Is(jobtable.Cancelled) {
@@ -108,7 +108,8 @@ func (o *Operator) presentEvents(p *ledger.Partition, job *query.Job, isFinished
 	return events, err
 }
 
-// unreadEvents leaves out the mail of a dead job's id if an open job has that, since that one will read it.
+// unreadEvents returns the events for a job's unread messages. For a dead job, it leaves out the mail of the id if an open job has that
+// id, since the open job will read the mail.
 func (o *Operator) unreadEvents(p *ledger.Partition, job *jobtable.Job) ([]jobtable.Event, error) {
 	if !job.State.IsDead() {
 		return mail.UnreadEvents(p, job, true)

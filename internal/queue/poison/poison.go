@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// One in candidateShare of a rank may be in work.
+// candidateShare limits the candidates in work: of those in one rank, one in candidateShare may run at a time.
 const candidateShare = 4
 
 // Candidates is the jobs of a queue that were in work at rules.CandidateAfter or more crashes in a row. The zero value has none.
@@ -36,7 +36,8 @@ type rank struct {
 // IsExclusive reports whether a job runs alone, or waits to.
 func (c *Candidates) IsExclusive() bool { return c.IsAlone || c.IsBlocked }
 
-// Track follows any change of a job. It reports whether that has begun to wait for its turn as a candidate.
+// Track updates the set of candidates after a change of a job. It reports whether the job has just begun to wait for its turn as a
+// candidate.
 func (c *Candidates) Track(p *ledger.Partition, job *jobtable.Job) (isNew bool) {
 	key := p.Key(job.Offset)
 	old, wasCandidate := c.jobs[key]
@@ -100,8 +101,8 @@ func (c *Candidates) WaitingAt(key ledger.Key) (_ jobtable.Job, ok bool) {
 	return job, job.State == jobtable.PoisonCandidate
 }
 
-// TurnOf reports whether a waiting candidate may start beside those of its rank that are in work, and whether it has been the
-// only one of that rank.
+// TurnOf reports whether a candidate may start, given how many candidates of its rank are in work. isOnlyOne says that its rank has never
+// had more than one candidate at a time.
 func (c *Candidates) TurnOf(job *jobtable.Job) (mayStart, isOnlyOne bool) {
 	r := c.ranks[job.Crashes]
 	r.peak = max(r.peak, r.open)

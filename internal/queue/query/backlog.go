@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// ReadReplacements reads the durable records of each partition that has an unread replacement. It waits for no transaction, and passes
-// over what it cannot read.
+// ReadReplacements reads the durable records of each partition that has an unread replacement. It waits for no transaction, and skips
+// what it cannot read.
 func (r *Reader) ReadReplacements(ctx context.Context) error {
 	backlogs, _, err := r.beginBacklogs(ctx)
 	if err != nil {
@@ -24,7 +24,7 @@ func (r *Reader) ReadReplacements(ctx context.Context) error {
 	return kafka.ContextError(ctx)
 }
 
-// beginBacklogs returns a catching up for each partition that has durable records to read, and the number of their offsets.
+// beginBacklogs returns a CatchUp for each partition that has unread durable records, and the total number of unread offsets.
 func (r *Reader) beginBacklogs(ctx context.Context) (backlogs []*CatchUp, offsets int64, _ error) {
 	q := r.queue
 	if err := q.LockWithin(ctx); err != nil {
@@ -46,7 +46,8 @@ func (r *Reader) beginBacklogs(ctx context.Context) (backlogs []*CatchUp, offset
 	return backlogs, offsets, nil
 }
 
-// unreadOffsets returns how many offsets the queue has to read at most to reach end. A rewind leaves some below the table's next one.
+// unreadOffsets returns how many offsets the queue has to read at most to reach end. After a rewind, some of them lie below the table's
+// Next.
 func unreadOffsets(p *ledger.Partition, end int64) int64 {
 	return max(end-p.Table.Next(), 0) + p.Table.Count(jobtable.Unclassified.Index())
 }
@@ -60,10 +61,12 @@ const (
 	maxCatchUpTime = 3 * time.Second
 )
 
-// CatchUp is for counts and pages. An unread record with an id may replace a job or be a duplicate, so they are exact only once those
-// have been read. But they must not wait for a long backlog. So after CatchUpBriefly, it reads the partitions with such records only if
-// at most maxWholeBacklog offsets are left, and for at most maxCatchUpTime. It leaves the caller half of the time until its deadline.
-// What stays unread is no error.
+// CatchUp reads as much of the backlog as counts and pages can wait for. An unread record with an id may replace a job or be a duplicate,
+// so counts and pages are exact only once such records have been read.
+//
+// It first calls CatchUpBriefly. Then, if at most maxWholeBacklog offsets are left, it reads the partitions that have records with ids.
+// It stops after maxCatchUpTime, or after half of the time until ctx's deadline if that is shorter. Records that stay unread are no
+// error.
 func (r *Reader) CatchUp(ctx context.Context) error {
 	if more, err := r.CatchUpBriefly(); !more {
 		return err
@@ -87,7 +90,7 @@ func (r *Reader) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-// mayHaveIDs reports whether the name of the header of ids occurs in the unread records, as far as they can be read.
+// mayHaveIDs reports whether the bytes of kafka.HeaderJobID occur in the unread records, as far as these can be read.
 func (c *CatchUp) mayHaveIDs(ctx context.Context) (occurs bool) {
 	_ = c.searchUnread(ctx, func(b batch.Batch) bool {
 		occurs = bytes.Contains(b, []byte(kafka.HeaderJobID))
@@ -96,8 +99,8 @@ func (c *CatchUp) mayHaveIDs(ctx context.Context) (occurs bool) {
 	return occurs
 }
 
-// CatchUpBriefly is for callers that can wait only some milliseconds. It loads all partitions, and does a bounded amount of the work
-// that is due. It reports whether the budget has ended it. It leaves out the records that are not durable.
+// CatchUpBriefly loads all partitions, and does as much of the due work as takes some milliseconds. It reports whether the budget ran out
+// first. It leaves out the records that are not durable.
 func (r *Reader) CatchUpBriefly() (more bool, _ error) {
 	q := r.queue
 	if err := q.Lock(); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// CatchUp brings one partition up to the moment at which it began.
+// CatchUp classifies and maintains one partition, until it covers the records that existed when the CatchUp began.
 type CatchUp struct {
 	reader    *Reader
 	partition *ledger.Partition
@@ -22,12 +22,13 @@ type CatchUp struct {
 	err       error
 }
 
-// CatchUpTo returns a catching up for TasksOfGet, up to an offset that the log has reached. It needs the lock.
+// CatchUpTo returns a CatchUp that does TasksOfGet, and classifies up to end. The log must have reached end. It needs the lock.
 func (r *Reader) CatchUpTo(p *ledger.Partition, end int64) *CatchUp {
 	return &CatchUp{reader: r, partition: p, tasks: TasksOfGet, goal: p.GoalBehindTxns(end)}
 }
 
-// BeginCatchUp notes how far the log reaches, and makes that durable.
+// BeginCatchUp returns a CatchUp whose goal is the current end of the log, and syncs the log up to that end. An error is kept in the
+// CatchUp.
 func (r *Reader) BeginCatchUp(ctx context.Context, p *ledger.Partition, tasks Tasks) *CatchUp {
 	q := p.Queue
 	c := &CatchUp{reader: r, partition: p, tasks: tasks}
@@ -95,7 +96,7 @@ func (c *CatchUp) Step() {
 	c.isDone = !more || c.err != nil
 }
 
-// advance is Step with the lock. It waits for the store if too much is in memory.
+// advance takes the lock and calls Step. It then waits for a commit if too many changes are in memory.
 func (c *CatchUp) advance(ctx context.Context) {
 	q := c.partition.Queue
 	err := q.LockWithin(ctx)
@@ -117,7 +118,7 @@ func (c *CatchUp) Finish(ctx context.Context) error {
 	return c.result()
 }
 
-// FinishIfReplacing is Finish, unless no record that is left can replace a job.
+// FinishIfReplacing calls Finish if one of the remaining records may replace a job.
 func (c *CatchUp) FinishIfReplacing(ctx context.Context) {
 	if c.mayReplace(ctx) {
 		_ = c.Finish(ctx) // the caller asks for the result
@@ -158,7 +159,7 @@ func (c *CatchUp) searchUnread(ctx context.Context, fn func(batch.Batch) (more b
 	return nil
 }
 
-// searchStep is one budget of searchUnread, and returns the offset to go on at.
+// searchStep does as much of searchUnread as one budget allows, and returns the offset at which to continue.
 func (c *CatchUp) searchStep(from int64, fn func(batch.Batch) (more bool)) (int64, error) {
 	p := c.partition
 	if p.IsDeleted || !p.IsUsable() {
@@ -174,7 +175,7 @@ func (c *CatchUp) searchStep(from int64, fn func(batch.Batch) (more bool)) (int6
 	return from, err
 }
 
-// result returns the error, except that of a topic that has been deleted meanwhile: it has no jobs.
+// result returns the error of the CatchUp. It returns nil if the topic has been deleted meanwhile, since such a topic simply has no jobs.
 func (c *CatchUp) result() error {
 	if errors.Is(c.err, kafka.ErrUnknownTopic) {
 		return nil

@@ -26,7 +26,7 @@ type Filter struct {
 	Kind      string // see kafka.HeaderKind
 }
 
-// NarrowTo has the filter select none but these states. It keeps the list.
+// NarrowTo restricts the filter to those of these states that it already selects. It modifies and keeps the slice.
 func (f *Filter) NarrowTo(states []jobtable.State) {
 	f.States = slices.DeleteFunc(states, func(state jobtable.State) bool { return !f.Wants(state) })
 	if len(f.States) == 0 {
@@ -49,7 +49,8 @@ func (f *Filter) wantsPartition(p *ledger.Partition) bool {
 	return (f.Topic == "" || f.Topic == p.TP.Topic) && (f.Partition == nil || *f.Partition == p.TP.Partition)
 }
 
-// wantsStatus applies all that needs no record. A cancelled job is finished, though it keeps its entry while it runs.
+// wantsStatus applies the conditions of the filter that need no record. A cancelled job counts as finished, although it keeps its entry
+// while it runs.
 func (f *Filter) wantsStatus(job *jobtable.Job) bool {
 	if job.Is(jobtable.Cancelled) {
 		return false

@@ -11,13 +11,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Get returns the job with an id: the open one, or else the one that has ended last. That is never a replaced one.
-// Errors: kafka.ErrUnknownJob.
+// Get returns the open job with an id, or else the job with that id that ended last. It never returns a replaced job. Errors:
+// kafka.ErrUnknownJob.
 func (r *Reader) Get(ctx context.Context, id string) (Job, error) {
 	return r.GetBy(ctx, Query{Filter: Filter{ID: id}})
 }
 
-// GetBy is Get for a query with an id.
+// GetBy is like Get, but takes the id and further options from a query.
 func (r *Reader) GetBy(ctx context.Context, query Query) (Job, error) {
 	if query.ID == "" {
 		return Job{}, r.queue.UnknownID("")
@@ -49,8 +49,8 @@ scan:
 	return *dead, nil
 }
 
-// hasEndedAfter reports whether a dead job has ended after a finished one with its id. Nothing stores the order of two ends in one
-// millisecond. But an id has one job at a time, so the job that has come later has also ended later.
+// hasEndedAfter reports whether a dead job ended after a finished job with the same id. Nothing stores the order of two ends in one
+// millisecond. But an id has one job at a time, so the job that arrived later also ended later.
 func (job *Job) hasEndedAfter(finished *Job) bool {
 	dead := &job.Status
 	switch {
@@ -66,7 +66,7 @@ func (job *Job) hasEndedAfter(finished *Job) bool {
 	return dead.Is(jobtable.Replaces) // as a next round does
 }
 
-// JobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob,
+// JobAt returns the job at an offset, without its record. id is the job's id, or "". Errors: kafka.ErrUnknownJob,
 // ledger.ErrHistoryPending.
 func JobAt(p *ledger.Partition, offset int64, id string) (Job, error) {
 	span, err := p.Table.Get(offset)
@@ -136,8 +136,8 @@ func (r *Reader) GetUnfinished(ctx context.Context, id string) (Job, error) {
 	return r.GetBy(ctx, Query{Filter: filter, NoRecords: true})
 }
 
-// getUnlessFinished is Get without the record, for a caller that takes a finished job for none. It waits for the history only
-// if it finds a dead job, since a later one with that id may have finished.
+// getUnlessFinished is like Get without the record, for a caller that treats a finished job as no job. It waits for the history only if
+// it finds a dead job, since a later job with that id may have finished.
 func (r *Reader) getUnlessFinished(ctx context.Context, id string) (Job, error) {
 	if r.queue.IsHistoryPending() {
 		if job, err := r.GetUnfinished(ctx, id); err != nil || !job.Status.State.IsDead() {

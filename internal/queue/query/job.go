@@ -56,8 +56,8 @@ func FinishedJob(p *ledger.Partition, e *jobtable.Ended, state jobtable.State) J
 	}
 }
 
-// AddRecord completes a job that has ended. Its outcome holds without the record, so one that cannot be read leaves only its
-// place. It needs the lock.
+// AddRecord reads the record of a job that has ended. If the record cannot be read, job.Record gets only its place, since the outcome is
+// valid without the record. It needs the lock.
 func (job *Job) AddRecord() {
 	s := newSelector(job.Home, &Query{})
 	if job.Home.IsDeleted || !s.readRecord(job) || job.Err != nil {

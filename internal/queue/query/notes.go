@@ -52,7 +52,7 @@ func (r *Reader) Notes(ctx context.Context, at ledger.Place, kind jobtable.NoteK
 	}
 }
 
-// Children is Notes for the children of a job.
+// Children yields the children of a job, by name from first on. See Notes.
 func (r *Reader) Children(ctx context.Context, parent ledger.Place, first string) iter.Seq2[notes.Child, error] {
 	q := r.queue
 	return func(yield func(notes.Child, error) bool) {

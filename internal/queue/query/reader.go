@@ -16,11 +16,11 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// Round is the steps of a queue's round that a reader may take in its place. They need the lock.
+// Round has the steps of the dispatcher's round that a reader may run itself. They need the lock.
 type Round interface {
-	// Maintain does the tasks that are due, and reports whether the budget has ended it.
+	// Maintain runs the tasks that are due, and reports whether the budget ran out first.
 	Maintain(p *ledger.Partition, tasks Tasks) (more bool)
-	// Classify works towards the goal, and reports whether the budget has ended it. rest is the goal for the next call.
+	// Classify classifies records up to the goal, and reports whether the budget ran out first. rest is the goal for the next call.
 	Classify(p *ledger.Partition, g ledger.Goal) (rest ledger.Goal, more bool)
 	// MayClassifyAhead reports whether the disk has room for records that no worker needs now.
 	MayClassifyAhead(p *ledger.Partition) bool
@@ -32,11 +32,11 @@ type Round interface {
 type Tasks int8
 
 const (
-	// TasksOfGet are those on which the state of any one job depends, except for its own time.
+	// TasksOfGet selects the tasks on which the state of a single job can depend, except those that end its wait for a time.
 	TasksOfGet Tasks = iota
-	// TasksOfScan are those on which the states of all jobs depend.
+	// TasksOfScan selects all tasks on which the states of jobs depend.
 	TasksOfScan
-	// AllTasks are those of a round.
+	// AllTasks selects all tasks of a round.
 	AllTasks
 )
 

@@ -17,11 +17,11 @@ import (
 type ScanOrder int8
 
 const (
-	// ByOffset is by topic, partition and offset. The accepted jobs of a partition follow its others, or else the history
-	// follows all partitions. It covers every job whose produce or commit has returned.
+	// ByOffset orders by topic, partition and offset. The accepted jobs of a partition come after its other jobs. If the queue has a
+	// history, that comes after all partitions instead. The scan covers every job whose produce or commit has returned.
 	ByOffset ScanOrder = iota
-	// ByState follows the indexes of the filter's states; see Position. It covers only what Reader.CatchUp reaches. Beyond that call,
-	// its cost depends only on the number of jobs that are yielded and on that of the partitions.
+	// ByState uses the order of the indexes of the filter's states; see Position. It covers only what Reader.CatchUp reaches. Apart from
+	// that call, its cost depends only on the number of yielded jobs and the number of partitions.
 	ByState
 )
 
@@ -37,14 +37,15 @@ type Query struct {
 	From Position
 	// Expected is how many jobs the caller is likely to take.
 	Expected int
-	// Sample, if not 0, limits the jobs to about that many: of each partition its share, and there the first.
+	// Sample, if not 0, limits the result to about that many jobs. Each partition contributes its first jobs, in proportion to how many
+	// it has.
 	Sample int
 
 	hasHistory bool // the queue has one, so the finished jobs come from there
 }
 
-// Scan yields the selected jobs. It yields an error for what it cannot read, and goes on. No lock is held during the
-// loop's body, so a long scan does not see one moment.
+// Scan yields the selected jobs. It yields an error for what it cannot read, and continues. No lock is held during the loop's body, so a
+// long scan is not a snapshot.
 func (r *Reader) Scan(ctx context.Context, query Query) iter.Seq2[Job, error] {
 	return func(yield func(Job, error) bool) {
 		for jobs, err := range r.Chunks(ctx, &query, nil) {
@@ -60,7 +61,8 @@ func (r *Reader) Scan(ctx context.Context, query Query) iter.Seq2[Job, error] {
 	}
 }
 
-// Chunks is Scan in the steps for which it holds the lock. locked, if set, gets each chunk of ByOffset before that is released.
+// Chunks is like Scan, but yields together the jobs that it selects under one hold of the lock. With the order ByOffset, locked, if set,
+// is called with each chunk before the lock is released.
 func (r *Reader) Chunks(ctx context.Context, query *Query, locked func([]Job)) iter.Seq2[[]Job, error] {
 	return func(yield func([]Job, error) bool) {
 		partitions, err := r.PartitionsOf(ctx, &query.Filter)
@@ -139,7 +141,7 @@ type cursor struct {
 	selector
 	catchUp *CatchUp
 
-	next     int64        // the offset to go on at
+	next     int64        // the offset at which to continue
 	ranges   []meta.Range // if isNarrowed: the offsets that are left, sorted
 	accepted jobtable.Entry
 
@@ -166,7 +168,7 @@ func (c *cursor) step() (selected []Job, err error) {
 		return nil, p.Failed()
 	}
 
-	// Without states to narrow it, the scan follows the classifying, so a change can finish jobs before they are stored.
+	// Unless states narrow it, the scan keeps pace with the classifying, so a change can finish jobs before they are stored.
 	end := c.catchUp.goal.End
 	if !c.catchUp.isDone {
 		if end, err = c.coveredEnd(); err != nil {
@@ -203,7 +205,7 @@ func (c *cursor) coveredEnd() (int64, error) {
 	return min(c.partition.Table.Next(), c.catchUp.goal.End), err
 }
 
-// noteBeginning prepares wasHeld, if a change selects ready jobs and no held ones.
+// noteBeginning records when the scan began, for wasHeld. That is needed only if the caller changes ready jobs, but not held ones.
 func (c *cursor) noteBeginning() {
 	p := c.partition
 	if c.isChanging && c.query.Wants(jobtable.Ready) && !c.query.Wants(jobtable.Held) {
@@ -214,8 +216,8 @@ func (c *cursor) noteBeginning() {
 	}
 }
 
-// wasHeld reports whether a ready job has got its slot during the scan. Cancelling a key's ready job would otherwise go on
-// to all its held ones.
+// wasHeld reports whether a ready job got its slot during the scan. The scan skips such a job. Otherwise cancelling a key's ready job
+// would make the next held job ready and cancel it too, and so on.
 func (c *cursor) wasHeld(job *jobtable.Job) bool {
 	isNewlyReady := c.readyBatch != 0 && job.State == jobtable.Ready && job.ReadyBatch > c.readyBatch
 	if rules.IsAside(job) {

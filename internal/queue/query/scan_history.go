@@ -27,7 +27,7 @@ func inHistory(p *ledger.Partition, offset int64) (_ Job, ok bool, err error) {
 type historyCursor struct {
 	partition *ledger.Partition
 	read      []jobtable.Ended // the next jobs
-	from      jobtable.Entry   // of those after them
+	from      jobtable.Entry   // the entry at which the next read begins
 	last      *jobtable.Ended  // the last one that was read for an id
 	isOver    bool
 	isPending bool // its further jobs have not arrived; see ledger.ErrHistoryPending
@@ -148,7 +148,8 @@ func (s *historyScan) step() (selected []Job, err error) {
 	return selected, nil
 }
 
-// newest returns the cursor with the newest job, or nil at the end. Without isFilled, it returns one that has to read.
+// newest returns the cursor with the newest job, or nil at the end. If isFilled is false, it returns a cursor that the caller has to fill
+// first.
 func (s *historyScan) newest() (newest *historyCursor, isFilled bool) {
 	for i := range s.cursors {
 		c := &s.cursors[i]

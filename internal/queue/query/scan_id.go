@@ -66,8 +66,8 @@ func (r *Reader) findID(ctx context.Context, query *Query, partitions []*ledger.
 	}
 }
 
-// catchUpForID reads the records that may have an id. Once an open job is known, the records that are left are its duplicates, unless
-// they replace it. So it classifies only the partitions that have such a record to their ends.
+// catchUpForID reads the records that may have an id. Once an open job with the id is known, the remaining records are its duplicates,
+// unless they replace it. From then on, only the partitions that have a replacement are classified to their ends.
 func (r *Reader) catchUpForID(ctx context.Context, id string, partitions []*ledger.Partition) []*CatchUp {
 	catchUps := make([]*CatchUp, len(partitions))
 	for i, p := range partitions {
@@ -195,8 +195,8 @@ func selectIDIn(p *ledger.Partition, query *Query, locked func([]Job)) (selected
 	return selected, err
 }
 
-// jobsWithID returns the partition's unfinished jobs with the query's id by offset, and then the accepted one unless the
-// query gets that from the history.
+// jobsWithID returns the partition's unfinished jobs with the query's id, by offset. It appends the accepted job with that id, unless the
+// query gets that job from the history.
 func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err error) {
 	q, id := p.Queue, query.ID
 	if p.Table.Spans(jobtable.ByOffset)+p.Table.Spans(jobtable.AcceptedIDs) == 0 {
@@ -241,7 +241,8 @@ func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err err
 	return append(jobs, owner.AcceptedJob(id)), nil
 }
 
-// currentJob returns a single job. It does not wait for maintenance to reach one whose time has come.
+// currentJob returns a single job. If the job is scheduled or retrying and its time has come, currentJob ends the wait itself, without
+// waiting for maintenance.
 func currentJob(p *ledger.Partition, offset int64) (jobtable.Job, error) {
 	job, err := p.Table.GetSingle(offset)
 	isDue := job.State == jobtable.Scheduled && !p.Rules().IsEarly(&job) ||

@@ -9,9 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A scan shows jobs before the queue has read its whole backlog, where a record may replace one of them. It would then show one id as
-// two jobs. So before its first job with an id, it searches the headers of the backlog, which costs a small part of classifying it.
-// And before it shows a job whose id it has found there, it has the queue read up to that record.
+// A scan shows jobs before the queue has read its whole backlog, where a record may replace one of them. The scan would then show one id
+// as two jobs. So before it shows its first job with an id, the scan searches the headers of the backlog, which is much cheaper than
+// classifying it. Before it shows a job whose id it has found there, it makes the queue read up to that record.
 const (
 	// maxReadAhead is the most offsets that a scan waits for at a time, which takes some seconds. If a replacement lies further
 	// ahead, the scan shows the job as it is.

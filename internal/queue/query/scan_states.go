@@ -36,7 +36,7 @@ type stateScan struct {
 	query      *Query
 	partitions []*ledger.Partition
 	state      jobtable.State
-	from       Position // its List is that of the state, unless it is before all
+	from       Position // where the scan continues; the zero value is the beginning
 	failure    error    // the first thing that could not be read
 }
 
@@ -217,7 +217,8 @@ func (s *stateScan) spansOf(p *ledger.Partition, until int64, n int) (spans []li
 	return spans, err
 }
 
-// appendJobs appends the jobs of a span, unless it has left the state since. It returns the offset to go on at.
+// appendJobs appends the jobs of a span, unless the span has left the state since it was listed. It returns the offset at which to
+// continue.
 func (s *stateScan) appendJobs(jobs []Job, at listed) (_ []Job, next int64) {
 	p := at.partition
 	next = at.entry.Offset + 1

@@ -37,8 +37,8 @@ func (s *selector) isFull(selected []Job) bool {
 	return len(selected) >= q.Limits.Chunk || !q.HasBudget()
 }
 
-// appendSelected appends the selected jobs of a span in [from, to). It returns the offset to go on at, which is below to
-// if the step is full. A job whose record is needed and cannot be read is selected, with that error.
+// appendSelected appends the selected jobs of a span in [from, to). It returns the offset at which to continue, which is below to if the
+// step is full. A job whose record is needed and cannot be read is selected, with that error.
 func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to int64) (_ []Job, next int64) {
 	p := s.partition
 	f := &s.query.Filter
@@ -68,7 +68,7 @@ func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to in
 	return selected, end
 }
 
-// readRecord completes a job, and reports whether the query selects it.
+// readRecord fills in the record of a job and the fields that depend on it, and reports whether the query selects the job.
 func (s *selector) readRecord(job *Job) bool {
 	p := s.partition
 	status := &job.Status

@@ -14,7 +14,7 @@ type HeldUndo struct {
 	jobtable.Undo
 }
 
-// UndoCursor is where a list of undos goes on. The zero value is its beginning.
+// UndoCursor is the position at which a list of undos continues. The zero value is the beginning of the list.
 type UndoCursor struct {
 	Job  ledger.Place
 	Note string // the least name of the next undo's note

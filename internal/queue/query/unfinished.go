@@ -16,7 +16,7 @@ type Unfinished struct {
 	Open, Dead []meta.Range // of the offsets below Next, sorted
 	Finished   []meta.Range // those in the history, and some between them
 	Next       int64        // the queue needs all records from here on
-	Spans      int64        // that were read; the time of the call follows their number
+	Spans      int64        // that were read; the call's duration grows with their number
 
 	backlog int64 // the jobs among them in backlogStates
 }
@@ -42,7 +42,7 @@ func (r *Reader) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 	if p == nil {
 		return u, kafka.ErrUnknownTopic
 	}
-	// It dismisses dead jobs, if the queue is not open.
+	// Maintenance dismisses the expired dead jobs, which no timer does while the queue is not open.
 	for more := true; more; {
 		if err := q.Lock(); err != nil {
 			return u, err
@@ -102,11 +102,11 @@ func appendRange(ranges []meta.Range, r meta.Range) []meta.Range {
 	return append(ranges, r)
 }
 
-// backlogStates are those of the jobs that have waited only for their turn. It makes no difference whether the queue has
-// read them.
+// backlogStates are the states of jobs that have waited only for their turn. For Unfinished, it makes no difference whether the queue has
+// read such jobs.
 var backlogStates = []jobtable.State{jobtable.Unclassified, jobtable.Fresh, jobtable.Held}
 
-// addUnfinished adds the next jobs from an offset on, and returns the offset to go on at.
+// addUnfinished adds the next jobs from an offset on, and returns the offset at which to continue.
 func addUnfinished(p *ledger.Partition, u *Unfinished, from int64) (next int64, err error) {
 	q := p.Queue
 	spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: from}, spanChunks*q.Limits.Chunk)
@@ -149,8 +149,8 @@ func addUnfinished(p *ledger.Partition, u *Unfinished, from int64) (next int64, 
 	return next, err
 }
 
-// addHistory adds the next offsets of finished jobs that are still kept, and returns the offset to go on at, or ledger.Never.
-// The records that the queue has read within KeepFinished are all needed, so only stragglers from before are looked up.
+// addHistory adds the next offsets of finished jobs that are still kept. It returns the offset at which to continue, or ledger.Never. All
+// records that the queue has read within KeepFinished are needed, so it looks up only the jobs that were read earlier and finished late.
 func addHistory(p *ledger.Partition, u *Unfinished, from int64) (next int64, err error) {
 	q := p.Queue
 	keep := q.Settings.KeepFinished

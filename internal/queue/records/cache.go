@@ -12,13 +12,13 @@ type Cache struct {
 	mu    sync.Mutex
 	limit int // bytes
 	bytes int
-	ring  Batch // its older is the latest batch, and its newer the next to go
+	ring  Batch // the list's sentinel; ring.older is the latest batch, and ring.newer the next to be evicted
 }
 
 // batchOverhead is about the memory that a cached batch takes besides its bytes.
 const batchOverhead = 256
 
-// NewCache returns a cache for so many bytes.
+// NewCache returns a cache that may hold limit bytes.
 func NewCache(limit int) *Cache {
 	c := &Cache{limit: limit}
 	c.ring.newer = &c.ring
@@ -33,7 +33,7 @@ func (c *Cache) Limit() int {
 	return c.limit
 }
 
-// SetLimit takes effect when the next batch is added.
+// SetLimit changes how many bytes the cache may hold. It takes effect when the next batch is added.
 func (c *Cache) SetLimit(limit int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

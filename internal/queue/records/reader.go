@@ -19,7 +19,7 @@ type Record struct {
 	Round *Round
 }
 
-// PlaceOnly stands for a record that has left the log.
+// PlaceOnly returns a record with only a partition and an offset, to stand for a record that has left the log.
 func PlaceOnly(tp kafka.TopicPartition, offset int64) Record {
 	rec := Record{TopicPartition: tp}
 	rec.Offset = offset
@@ -55,7 +55,8 @@ func NewReader(cache *Cache) *Reader {
 	return r
 }
 
-// maxReadBytes ends a round or a copy step. It counts whole batches, since a small record keeps its batch in memory.
+// maxReadBytes is how much one round, or one step of the copier, may read. Whole batches count, since a small record keeps its batch in
+// memory.
 const maxReadBytes = 32 << 20
 
 // IsFull reports whether so much has been read since Reset that the records should be passed on.
@@ -67,7 +68,8 @@ func (r *Reader) Reset() {
 	r.resets++
 }
 
-// count adds a batch to the bytes, once. A cached one counts too, since its records may outlive the cache's copy.
+// count adds a batch to r.bytes, at most once between two resets. A cached batch counts too, since its records may outlive the cache's
+// copy.
 func (r *Reader) count(b *Batch, bytes int) {
 	if b.countedIn != r.resets {
 		b.countedIn = r.resets
@@ -75,7 +77,7 @@ func (r *Reader) count(b *Batch, bytes int) {
 	}
 }
 
-// Release frees the segments that have been read. It precedes the release of the queue's lock.
+// Release frees the segments that have been read. Call it before releasing the queue's lock.
 func (r *Reader) Release() {
 	for _, p := range r.reading {
 		p.log.Release()
@@ -99,7 +101,7 @@ type Partition struct {
 	isReading bool // it is in Reader.reading
 }
 
-// Open returns the batches of a log. Partition.Drop must follow.
+// Open returns a Partition that reads the log through the cache. The caller must call Partition.Drop when it is done.
 func (r *Reader) Open(log Log) *Partition { return &Partition{reader: r, log: log} }
 
 // BatchAt is Log.Read through the cache. The caller decides whether the cache keeps the batch.
@@ -136,7 +138,7 @@ func (p *Partition) Drop() {
 	p.upcoming = upcoming{}
 }
 
-// DamageEnd returns the offset up to which err says that the log is damaged from an offset on, or that offset.
+// DamageEnd returns the end of the damage that err reports for a read at offset. If err reports no damage, it returns offset.
 func DamageEnd(offset int64, err error) int64 {
 	if err == nil {
 		return offset

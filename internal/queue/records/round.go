@@ -38,7 +38,8 @@ func (r *Record) Contents() (value []byte, headers []kafka.Header) {
 			headers[i].Key = HeaderOutboxRow
 		}
 	}
-	// Workers of all releases take the job's tokens from kafka.HeaderOutbox. The header of a move has to stay the last.
+	// Workers of all releases derive the job's tokens from kafka.HeaderOutbox. The new headers go first, because identity.HeaderOrigin
+	// has to stay last.
 	token := kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(r.Round.Token)}
 	number := kafka.Header{Key: HeaderRound, Value: strconv.AppendInt(nil, r.Round.Number, 10)}
 	return r.Round.Value, slices.Insert(headers, 0, token, number)

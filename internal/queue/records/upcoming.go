@@ -7,11 +7,11 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// upcoming is the offsets that are read next out of order. Retries come in any order, so with more of them than the cache holds
-// batches, each would decompress a whole batch. The cache then keeps only the records at these offsets.
+// upcoming lists the offsets that will soon be read out of order. Retries come in any order. If they are spread over more batches than
+// the cache holds, each retry would decompress a whole batch. The cache then keeps only the records at these offsets.
 type upcoming struct {
 	offsets []int64 // sorted
-	misses  int     // records that have been read since, and were not among them
+	misses  int     // reads since the list was made whose offsets were not in it
 }
 
 // The bounds of upcoming: smaller batches are cheap to read again, and more offsets would take long to list.
@@ -20,8 +20,9 @@ const (
 	maxUpcoming       = 16384
 )
 
-// KeepUpcoming is Keep for a batch that has been read for one offset, while many other records wait to be read out of order.
-// list returns about n of their offsets, sorted: those that are needed first.
+// KeepUpcoming caches a batch that has been read for one offset, while many other records are still to be read out of order. waiting is
+// their number. If their batches would not fit into the cache, it keeps only the records that are needed soon. list returns the offsets
+// of about n records that are needed first, sorted.
 func (p *Partition) KeepUpcoming(b *Batch, offset, waiting int64, list func(n int) []int64) {
 	if b.Count() >= minPartialRecords {
 		room := int64(p.reader.cache.Limit()/2) * int64(b.Count()) / int64(len(b.Batch)) // in records

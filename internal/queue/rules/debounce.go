@@ -2,10 +2,11 @@ package rules
 
 import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
-// A steady stream of replacements would keep a job from ever running, or from ever finishing. So the limit in their header ends
-// that: once it has run out, the job is overdue. A replacement then inherits its place in the line, or lets its attempt finish.
+// A steady stream of replacements would keep a job from ever running, or from ever finishing. The limit in their header prevents that:
+// once the limit has run out, the job is overdue. A replacement then inherits the overdue job's place in the line, or lets its running
+// attempt finish.
 
-// Debounce gives a job what it inherits from the one that it replaces, and reports whether that one is overdue. Times are in ms.
+// Debounce gives job what it inherits from old, the job that it replaces, and reports whether old is overdue. Times are in ms.
 func Debounce(job, old *jobtable.Job, limit, timestamp, now int64) (isOverdue bool) {
 	isInWork := old.State == jobtable.InWork
 	if old.Is(jobtable.Started) && !isInWork {

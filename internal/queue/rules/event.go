@@ -110,25 +110,25 @@ type Event struct {
 	IsOverdue    bool // Replaced: the limit of its debounce has run out
 	IsNextRound  bool // Replaced: by its own next round, so it is about to succeed
 	IsContinued  bool // Suspended: it begins a further round
-	IsRepair     bool // RanNow: it follows a repair, which has an event of its own in the timeline
+	IsRepair     bool // RanNow: a repair caused it, and has an event of its own in the timeline
 
 	Doubt Doubt // where an attempt ends
 	Order Order // Cancelled, Replaced
 
-	Until      int64             // Suspended, Detained, Rescheduled; by the wall clock
+	Until      int64             // Suspended, Blocked, Rescheduled; by the wall clock
 	StartedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
 	RecordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
 	Worker     string            // where an attempt ends; "" for a handler in this process
 	Result     []byte            // Accepted
-	Voucher    *jobtable.Voucher // Accepted: it has happened in the last process
+	Voucher    *jobtable.Voucher // Accepted: set if the last process committed the success
 
 	LeaseNumber  int64 // Started; 0: the lease ends with this process
 	Line         int64 // SetAside
 	KindAttempts int32 // Released in silence; see Rules.ForKind
 
 	RetryAt int64 // Released, Snoozed, Postponed, FoundDamaged, CopyFailed; by the steady clock
-	// Reason is the error of Classified, Released, Rejected, Snoozed and Crashed, a note to the reason for Copied, and the
-	// cause of Aborted and Cancelled; see CauseOf.
+	// Reason is the error text for Classified, Released, Rejected, Snoozed and Crashed. For Copied, it is appended to the job's reason.
+	// For Aborted and Cancelled, it is the cause; see CauseOf.
 	Reason string
 	Before WaitingStatus // Returned
 }
@@ -149,7 +149,7 @@ func (o Order) Merge(other Order) Order {
 	return Order{IsTree: o.IsTree || other.IsTree, SkipsUndo: o.SkipsUndo && other.SkipsUndo, Call: cmp.Or(other.Call, o.Call)}
 }
 
-// Doubt is what the end of an attempt says of the flag jobtable.Interrupted.
+// Doubt says whether the end of an attempt sets, clears or keeps the flag jobtable.Interrupted.
 type Doubt int8
 
 const (
@@ -158,7 +158,7 @@ const (
 	DoubtSettled
 )
 
-// WaitingStatus is what the start of a job changes, and a return puts back.
+// WaitingStatus holds the fields of a job that the event Started changes, and that Returned restores.
 type WaitingStatus struct {
 	State      jobtable.State
 	Flags      jobtable.Flags

@@ -20,7 +20,8 @@ const NoDeadline = MaxDueMillis + 1
 // DueMillis returns a time as the NotBefore of a job.
 func DueMillis(t time.Time) int64 { return min(max(kafka.MillisUp(t), 0), MaxDueMillis) }
 
-// IsPlain reports whether a record has none of the headers that JobOf and DeadlineOf act on. A kind or a trace is no such header.
+// IsPlain reports whether a record has none of the headers that JobOf and DeadlineOf act on. The headers for a kind or a trace do not
+// count.
 func IsPlain(rec *batch.Record) bool {
 	for _, key := range [...]string{kafka.HeaderJobID, kafka.HeaderDue, kafka.HeaderDeadline, kafka.HeaderChild} {
 		if _, ok := rec.Header(key); ok {
@@ -100,7 +101,7 @@ func parseDue(text string, timestamp int64, isOld bool) (int64, error) {
 	return kafka.ParseDue(text, timestamp)
 }
 
-// ReplaceLimitOf returns the value of a record's header in ms, and whether it has the header.
+// ReplaceLimitOf returns the limit in a record's kafka.HeaderReplace, in ms, and whether the record has that header.
 func ReplaceLimitOf(rec *batch.Record) (limit int64, ok bool, _ error) {
 	text, ok := rec.Header(kafka.HeaderReplace)
 	if !ok || len(text) == 0 {

@@ -21,16 +21,17 @@ func IsAside(job *jobtable.Job) bool {
 	return job.State == jobtable.Ready && job.ReadyBatch >= FirstLine
 }
 
-// setAside puts a job that waits for a worker into a line. A job that may have been held notes the time in place of its ReadyBatch, which
-// told when it had got its slot.
+// setAside puts a job that waits for a worker into the line of its kind. That overwrites ReadyBatch, which showed when a held job got its
+// slot. So a job that may have been held stores the current time in RetryAt instead.
 func (r Rules) setAside(job *jobtable.Job, e *Event) {
 	if job.State == jobtable.Ready && job.Is(jobtable.HasSlot) && !job.Is(jobtable.Started) {
 		job.RetryAt = r.Steady
 	}
 	job.State = jobtable.Ready
 	job.ReadyBatch = e.Line
-	// A slot that is only for the rate must not rest for an hour. With a worker it stays, or all held jobs of the key would follow this
-	// one into the line, and be held again.
+	// If slots exist only for the rate, a job of a kind without a worker gives up its slot, which would otherwise be unused for an hour.
+	// If the kind has a worker, the job keeps the slot. Otherwise all held jobs of the key would move into the line one after the other,
+	// and be held again.
 	if r.IsRateOnly && e.IsUnclaimed {
 		job.Clear(jobtable.HasSlot)
 	}

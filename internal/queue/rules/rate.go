@@ -25,7 +25,8 @@ func (r Rate) Window() int64 {
 	return int64(min(max(math.Ceil(float64(r.Burst())*1000/float64(r)), 1), maxWindowMillis))
 }
 
-// Slots returns how many slots a key has; 0: its jobs need none. With only a rate, they keep all but the next jobs of a key held.
+// Slots returns how many slots a key has, or 0 if its jobs need none. With a rate but no PerKey, the slots serve to keep all jobs of a
+// key held except the next burst.
 func Slots(perKey int32, rate Rate) int32 {
 	if perKey > 0 || rate <= 0 {
 		return perKey

@@ -12,7 +12,7 @@ import (
 // MaxReason is the greatest length in bytes of the error text that a job keeps.
 const MaxReason = kafka.MaxReason
 
-// These are the reasons of attempts whose holders have said nothing.
+// These are the reasons for attempts that ended without an acknowledgement.
 const (
 	ReasonExpired = "the lease ran out"
 	ReasonGone    = "the worker has left without an answer"
@@ -33,12 +33,12 @@ func CauseOf(reason string) string {
 	return ""
 }
 
-// WasSilent reports whether a job has last failed by silence.
+// WasSilent reports whether a job's last failure was a silence: its lease ran out, or its worker left without an answer.
 func WasSilent(job *jobtable.Job) bool {
 	return job.Reason == ReasonExpired || job.Reason == ReasonGone
 }
 
-// WasSilentTwice reports whether it has also failed by silence before that. Only a third silence shows that a job kills its workers.
+// WasSilentTwice reports whether a job's last two failures were both silences. Only a third silence shows that a job kills its workers.
 // Crashes stays below CandidateAfter, since the other workers need not stop for such a job.
 func WasSilentTwice(job *jobtable.Job) bool { return WasSilent(job) && job.Crashes > 0 }
 

@@ -2,7 +2,7 @@ package rules
 
 import "github.com/runnelmq/runnel/internal/storage/jobtable"
 
-// These are the states of the table that users see as one. Page lists them in this order.
+// These lists group the states of the table that users see as one state. Page lists the states in this order.
 var (
 	ReadyStates = []jobtable.State{jobtable.Ready, jobtable.PoisonCandidate, jobtable.Fresh, jobtable.Deferred}
 	DeadStates  = []jobtable.State{jobtable.CopyPending, jobtable.CopyFailed, jobtable.Dead}

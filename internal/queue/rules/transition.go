@@ -23,7 +23,7 @@ type Rules struct {
 
 // Transition returns the job after an event. It is the only code that gives a job a state.
 //
-// A job that needs a slot of its key becomes Held. If one is free, the caller follows with GotSlot at once.
+// A job that needs a slot of its key becomes Held. If a slot is free, the caller must apply GotSlot at once.
 func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 	if job.Is(jobtable.Cancelled) && !e.Kind.keepsLease() {
 		job.State = jobtable.Finished // its lease has ended
@@ -154,7 +154,7 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 	case Noted:
 		job.Set(jobtable.HasNotes)
 	}
-	// A slot that is only for the rate must not rest with a job that waits for a time.
+	// If slots exist only for the rate, a job that waits for a time must not keep one.
 	if r.IsRateOnly && e.Kind != GotSlot && (job.State == jobtable.Scheduled || job.State == jobtable.Retrying) {
 		job.Clear(jobtable.HasSlot)
 	}
@@ -170,8 +170,8 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 	return job
 }
 
-// withdraw finishes a job that has not succeeded. One in work gets the flags instead, and keeps its slot until its lease
-// ends. Its time is that of its first withdrawal, so that it stands before its successors in the history.
+// withdraw finishes a job that has not succeeded. A job in work only gets the flags, and keeps its slot until its lease ends. Its Time is
+// set at the first withdrawal, so that the history lists it before its successors.
 func (r Rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
 	if job.State != jobtable.InWork {
 		job.State = jobtable.Finished
@@ -183,8 +183,8 @@ func (r Rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
 	job.Set(flags)
 }
 
-// suspend has a job in work wait for a time or a note, without its slot. Maintenance ends a wait that is over already,
-// since taking a slot again needs a read.
+// suspend makes a job in work wait for a time or a note, without its slot. Even if the wait is already over, ending it is left to
+// maintenance, since taking a slot again needs a read.
 func (r Rules) suspend(job *jobtable.Job, e *Event) {
 	job.Crashes = 0
 	job.Attempts--
@@ -226,8 +226,8 @@ func (r Rules) IsExhausted(attempts int32) bool {
 	return r.MaxAttempts > 0 && attempts >= r.MaxAttempts
 }
 
-// ForKind returns the rules by which crashes count against a job whose kind has that many attempts; 0: those of the queue. The lower
-// limit holds. All other failures are the handler's to count.
+// ForKind returns the rules by which crashes count against a job whose kind has the limit maxAttempts. The lower of that limit and the
+// queue's applies, and 0 means the queue's. The handler itself counts all other failures.
 func (r Rules) ForKind(maxAttempts int32) Rules {
 	if maxAttempts > 0 && !r.IsExhausted(maxAttempts) {
 		r.MaxAttempts = maxAttempts
@@ -235,12 +235,13 @@ func (r Rules) ForKind(maxAttempts int32) Rules {
 	return r
 }
 
-// HasNoAttemptLeft is IsExhausted for a job whose handler may have a higher limit.
+// HasNoAttemptLeft reports whether a job has had all its attempts, and its handler has not extended the queue's limit.
 func (r Rules) HasNoAttemptLeft(job *jobtable.Job) bool {
 	return r.IsExhausted(job.Attempts) && !job.Is(jobtable.Extended)
 }
 
-// admit has a job wait for the first thing that it still needs.
+// admit gives a job the state for the first thing that it still has to wait for: its due time, an earlier transaction, a slot or a
+// worker.
 func (r Rules) admit(job *jobtable.Job, e *Event) {
 	job.Clear(jobtable.Unreadable)
 	if r.IsEarly(job) {
@@ -259,7 +260,7 @@ func (r Rules) admit(job *jobtable.Job, e *Event) {
 	}
 }
 
-// schedule has a job wait for its due time. One that has had an attempt keeps its slot.
+// schedule makes a job wait for its due time. A job that has had an attempt keeps its slot.
 func (r Rules) schedule(job *jobtable.Job) {
 	if !job.Is(jobtable.Started) {
 		job.Clear(jobtable.HasSlot)
@@ -289,7 +290,8 @@ func (r Rules) makeReady(job *jobtable.Job) {
 	}
 }
 
-// endWait follows the time for which a job has waited.
+// endWait gives a job its next state when the time that it waited for has come. A job whose record was never read becomes Unclassified
+// again.
 func (r Rules) endWait(job *jobtable.Job, e *Event) {
 	if !job.Is(jobtable.NeverRead) {
 		r.admit(job, e)
@@ -300,7 +302,7 @@ func (r Rules) endWait(job *jobtable.Job, e *Event) {
 	job.Clear(jobtable.NeverRead | jobtable.Unreadable)
 }
 
-// endAttempt has a job that has not succeeded wait for its next attempt, or gives it up.
+// endAttempt handles an attempt that did not succeed. The job waits for its next attempt, or becomes dead.
 func (r Rules) endAttempt(job *jobtable.Job, e *Event) {
 	job.Crashes = 0
 	if e.IsSilent && WasSilent(job) {
@@ -319,7 +321,7 @@ func (r Rules) endAttempt(job *jobtable.Job, e *Event) {
 	case e.Kind == Released && !e.IsSpared:
 		job.Clear(jobtable.Extended)
 	}
-	// A poison candidate may have had more than its share, so a snooze leaves it one attempt too.
+	// A poison candidate may have exceeded its limit of attempts, so a snooze also leaves the job one attempt.
 	if (e.IsSpared || e.Kind == Snoozed) && r.HasNoAttemptLeft(job) {
 		job.Attempts = r.MaxAttempts - 1
 	}
@@ -341,7 +343,7 @@ func (r Rules) endAttempt(job *jobtable.Job, e *Event) {
 	r.makeReady(job)
 }
 
-// afterCrash gives a job its next state that was in work when the last process ended.
+// afterCrash sets the next state of a job that was in work when the last process ended.
 func (r Rules) afterCrash(job *jobtable.Job, e *Event) {
 	wasAlone := job.Is(jobtable.Alone)
 	wasDraining := job.Is(jobtable.Draining)
@@ -371,7 +373,7 @@ func (r Rules) giveUp(job *jobtable.Job, reason string) {
 	}
 }
 
-// runNow ends the wait of a job for a time. A dead one begins with its first attempt again.
+// runNow makes a job due at once. A dead job starts again with its first attempt.
 func (r Rules) runNow(job *jobtable.Job, e *Event) {
 	if e.IsDuplicate || e.IsSuperseded {
 		job.State = jobtable.Finished

@@ -10,14 +10,15 @@ import (
 const (
 	// Patience is how long all workers wait before one wait fails.
 	Patience = 10 * time.Second
-	// memory is how long further stalls end at once. A backlog of such jobs would otherwise take Patience for each.
+	// memory is how long after a stall further stalls fail at once. A backlog of such jobs would otherwise take Patience for each.
 	memory = time.Minute
-	// recheck is the time between two checks meanwhile. An external worker can begin a wait before its last job's acknowledgement has
+	// recheck is the time between two checks during memory. An external worker can begin a wait before its last job's acknowledgement has
 	// arrived, and is counted twice until then.
 	recheck = 50 * time.Millisecond
 )
 
-// Detector has the waits of a queue's handlers. Worker and Wait are its caller's names for those. The zero value has none.
+// Detector tracks the waits of a queue's handlers. Worker and Wait are the types by which its caller identifies workers and waits. The
+// zero value has no waits.
 type Detector[Worker, Wait comparable] struct {
 	waits      []wait[Worker, Wait] // oldest first
 	lastChange time.Time
@@ -40,11 +41,12 @@ func (d *Detector[Worker, Wait]) Remove(w Wait) {
 	d.waits = slices.DeleteFunc(d.waits, func(other wait[Worker, Wait]) bool { return other.wait == w })
 }
 
-// NoteFreeWorker says that a worker has just been free. One in another process is not seen between two of its calls.
+// NoteFreeWorker records that a worker was free at the time now, which restarts Patience. It is needed because a worker in another
+// process is invisible between two of its calls.
 func (d *Detector[Worker, Wait]) NoteFreeWorker(now time.Time) { d.lastChange = now }
 
-// Check returns the wait that has to fail now, and removes it. workers is the number of those that have a job or ask for one.
-// isBlocked says whether a wait still holds up its worker.
+// Check returns the wait that has to fail now, and removes it. workers is the number of workers that have a job or ask for one. isBlocked
+// says whether a wait still holds up its worker.
 func (d *Detector[Worker, Wait]) Check(now time.Time, workers int, isBlocked func(Worker, Wait) bool) (newest Wait, isStalled bool) {
 	isDue := now.Sub(d.lastChange) >= Patience || d.hasJustStalled(now)
 	if !isDue || len(d.waits) < workers {
@@ -66,7 +68,7 @@ func (d *Detector[Worker, Wait]) Check(now time.Time, workers int, isBlocked fun
 	return newest, true
 }
 
-// NextCheck returns how long the next call of Check can wait. Without ok, none is needed before the next Add.
+// NextCheck returns the time until Check has to be called again. If ok is false, no call is needed before the next Add.
 func (d *Detector[Worker, Wait]) NextCheck(now time.Time) (_ time.Duration, ok bool) {
 	left := Patience - now.Sub(d.lastChange)
 	switch {

@@ -18,7 +18,7 @@ type holdEnd struct {
 	due    int64 // wall clock in ms
 }
 
-// before returns the last sample up to a batch of ready jobs, or kafka.NoTimestamp.
+// before returns the time of the last sample at or before the ready batch with that number, or kafka.NoTimestamp.
 func (h HoldEnds) before(number int64) int64 {
 	if n := h.countUpTo(number); n > 0 {
 		return h[n-1].due
@@ -33,8 +33,8 @@ func (h HoldEnds) countUpTo(number int64) int {
 	return n
 }
 
-// Note follows the step that has made a held job ready. number is that of the last batch of ready jobs, or 0, and due is when the
-// first of those was due.
+// Note takes a sample if one is due, and drops the samples that no ready job needs. Call it when a held job has become ready. number
+// identifies the last batch of ready jobs, or is 0, and due is when the first job of that batch was due.
 func (h *HoldEnds) Note(p *ledger.Partition, number, due int64) {
 	samples := *h
 	if first, ok, _ := p.Table.FirstEntry(jobtable.Ready.Index()); ok { // after an error, the next call drops them

@@ -15,15 +15,15 @@ type Partition struct {
 	kafka.TopicPartition
 	Floor int64 // all below it is finished; -1 if the state cannot be read
 
-	// Jobs. Records that are not classified are ready. Retrying jobs are waiting, as are those whose dead-letter copy is
-	// having its first try.
+	// The numbers of jobs. Records that are not classified count as Ready. The field Waiting counts the retrying jobs, and the dead jobs
+	// whose dead-letter copy is being tried for the first time.
 	Ready, Scheduled, Held, InWork, Waiting, Dead int64
 	PoisonCandidates                              int64 // among the ready ones
-	CopiesOwed                                    int64 // among the waiting and the dead ones
+	CopiesOwed                                    int64 // among those that Waiting and Dead count
 
 	// Times of the wall clock in ms, or kafka.NoTimestamp.
-	Due     int64 // when the first waiting job is due
-	NextDue int64 // when the first scheduled job is
+	Due     int64 // when the first job that Waiting counts is due
+	NextDue int64 // when the first scheduled job is due
 	Oldest  int64 // when the oldest open job became due
 
 	// ReadySince is the time from which a job needs nothing but a worker. It may lie in the future, and is math.MaxInt64
@@ -33,7 +33,8 @@ type Partition struct {
 	Overruns          []Overrun // the longest first
 	Members, Requests int       // for its topic
 	Paced             int       // of those requests, the ones that wait for their member's rate
-	// Jobs of these kinds are set aside. Workers that are busy run the first, and none runs the second. Only FromLogs has them.
+	// BusyKinds and MissingKinds list kinds whose jobs are set aside. The workers that run BusyKinds are busy, and no worker runs
+	// MissingKinds. Only FromLogs sets them.
 	BusyKinds, MissingKinds []string
 	Regrouping              bool  // a new PerKey is being applied
 	Err                     error // what holds jobs back
@@ -62,15 +63,15 @@ type Overrun struct {
 type Source int8
 
 const (
-	// FromLogs opens the logs, and lets the queue catch up for some milliseconds first. Its time also follows that of
-	// Log.Count.
+	// FromLogs opens the logs, and lets the queue catch up for some milliseconds first. Its cost also includes the calls of Log.Count.
 	FromLogs Source = iota
-	// FromStore is for metrics. It opens and reads no log. It has only the partitions that may have records, and estimates
-	// those that are not classified; see ledger.Host.Estimate.
+	// FromStore opens and reads no log, and is meant for metrics. It covers only the partitions that may have records, and estimates the
+	// records that are not classified; see ledger.Host.Estimate.
 	FromStore
 )
 
-// Read counts the jobs of a partition's table. It leaves out the fields from Overruns on. AddFromLog has to follow.
+// Read counts the jobs of a partition's table. It does not set the fields from Overruns on. The caller must complete the result with
+// AddFromLog.
 func Read(p *ledger.Partition, source Source, holdEnds HoldEnds) (d Partition, err error) {
 	const never = ledger.Never
 	d = Partition{TopicPartition: p.TP, Floor: -1, Due: never, NextDue: never, Oldest: never, ReadySince: never}
@@ -187,7 +188,8 @@ func dueIn(p *ledger.Partition, state jobtable.State, now int64) (dueJobs, error
 	return due, err
 }
 
-// expiredDead is dueIn for the jobs that have been dead for KeepDead. It has them all if no other job is dead.
+// expiredDead counts the jobs that have been dead for KeepDead. Like dueIn, it counts at most maxDueSpans spans, unless all dead jobs
+// have expired.
 func expiredDead(p *ledger.Partition) (dueJobs, error) {
 	dead := jobtable.Dead.Index()
 	latest := p.Queue.Now.Wall - p.Queue.Settings.KeepDead.Milliseconds()
@@ -232,8 +234,8 @@ func findOldest(p *ledger.Partition, d *Partition) error {
 	return err
 }
 
-// findReadySince reads one job for each state that needs only a worker, at once or when its time has come: the one that
-// starts next.
+// findReadySince sets ReadySince. It reads the next job to start in each state whose jobs need only a worker, at once or when their time
+// has come.
 func findReadySince(p *ledger.Partition, d *Partition, holdEnds HoldEnds) error {
 	for _, state := range [...]jobtable.State{
 		jobtable.Fresh, jobtable.Ready, jobtable.PoisonCandidate, jobtable.Unclassified, jobtable.Scheduled,
@@ -261,7 +263,8 @@ func findReadySince(p *ledger.Partition, d *Partition, holdEnds HoldEnds) error 
 // maxLinesRead bounds the work of findReadyInLines, since producers choose the kinds.
 const maxLinesRead = 16
 
-// findReadyInLines adds the first job of each kind that is set aside. Those stand behind all other ready jobs, however old they are.
+// findReadyInLines lowers ReadySince for the first job of each kind that is set aside. The index lists those jobs after all other ready
+// jobs, however old they are.
 func findReadyInLines(p *ledger.Partition, d *Partition) error {
 	from := jobtable.Entry{At: rules.FirstLine}
 	for range maxLinesRead {
@@ -302,7 +305,7 @@ func (d *Partition) AddFromLog(source Source) (err error) {
 	return err
 }
 
-// addCounted is AddFromLog with Log.Count, or an estimate of it.
+// addCounted does the work of AddFromLog. count is Log.Count, or an estimate of it.
 func (d *Partition) addCounted(count func(from, to int64) (records, first int64, err error)) {
 	noteAge := func(at int64) {
 		if d.Oldest == kafka.NoTimestamp || at < d.Oldest {

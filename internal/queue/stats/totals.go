@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Totals is what has happened in a queue since the engine was opened. What is no event is counted by the part that causes it.
+// Totals counts what has happened in a queue since the engine was opened. Count handles the events of jobs, and the part that causes
+// anything else counts that itself.
 type Totals struct {
 	Counts Counts
 	Times  Times
@@ -73,13 +74,13 @@ type KindCounts struct {
 	Run                                 kafka.Histogram // see Times
 }
 
-// Producers choose the kinds, so their number is bounded. All others count as OtherKinds, as do those with long names.
+// Producers choose the kinds, so at most MaxKinds are counted by name. Further kinds count as OtherKinds, as do kinds with long names.
 const (
 	MaxKinds   = 256
 	OtherKinds = "(other)"
 )
 
-// OfKind returns nil for a record without a kind.
+// OfKind returns the counters for the kind of a record, or nil for a record without a kind.
 func (t *Totals) OfKind(rec *records.Record) *KindCounts {
 	kind, _ := rec.Header(kafka.HeaderKind)
 	if len(kind) == 0 {
@@ -101,7 +102,7 @@ func (t *Totals) OfKind(rec *records.Record) *KindCounts {
 	return t.kinds[name]
 }
 
-// CountEnd counts an attempt by the event that has ended it, and the job after that.
+// CountEnd counts the end of an attempt. e is the event that ended it, and job is the job after that event.
 func (c *KindCounts) CountEnd(job *jobtable.Job, e *rules.Event) {
 	switch {
 	case e.Kind == rules.Accepted:
@@ -113,7 +114,7 @@ func (c *KindCounts) CountEnd(job *jobtable.Job, e *rules.Event) {
 	}
 }
 
-// Kinds returns nil if no job has had a kind.
+// Kinds returns a copy of the counters of each kind, or nil if no job has had a kind.
 func (t *Totals) Kinds() (all map[string]KindCounts) {
 	for name, counts := range t.kinds {
 		if all == nil {

@@ -28,7 +28,7 @@ type Lines struct {
 	byID map[string][]*successor
 }
 
-// Partition has those in one partition.
+// Partition has the successors in one partition.
 type Partition struct {
 	lines      *Lines
 	store      Store
@@ -86,7 +86,8 @@ func (p *Partition) Expect(s jobtable.Successor) {
 	}
 }
 
-// At returns the successor at an offset, or the zero one. A log that has lost its end may have another id there.
+// At returns the successor at an offset if it has this id, and otherwise the zero value. The id is checked because a log that has lost
+// its end may have another record at the offset.
 func (p *Partition) At(offset int64, id string) jobtable.Successor {
 	if i, found := p.search(offset); found && p.successors[i].ID == id {
 		return p.successors[i].Successor
@@ -108,7 +109,7 @@ func (p *Partition) Remove(from, to int64) {
 // IsEmpty reports whether the partition has no successor.
 func (p *Partition) IsEmpty() bool { return len(p.successors) == 0 }
 
-// IsAnnounced reports whether a record that has not been read has replaced all jobs of the id that have.
+// IsAnnounced reports whether an unread record has replaced all jobs of the id that the queue has read.
 func (l *Lines) IsAnnounced(id string) bool {
 	return slices.ContainsFunc(l.byID[id], func(s *successor) bool { return !s.IsNextRound && !s.IsSuperseded })
 }
@@ -118,7 +119,7 @@ func (l *Lines) Has(id string) bool {
 	return slices.ContainsFunc(l.byID[id], func(s *successor) bool { return !s.IsSuperseded })
 }
 
-// Of yields the records that Has looks for, each with the store of its partition. The lines must not change meanwhile.
+// Of yields the unread records that will take the id, each with the store of its partition. The lines must not change meanwhile.
 func (l *Lines) Of(id string) iter.Seq2[Store, jobtable.Successor] {
 	return func(yield func(Store, jobtable.Successor) bool) {
 		for _, s := range l.byID[id] {
@@ -129,18 +130,19 @@ func (l *Lines) Of(id string) iter.Seq2[Store, jobtable.Successor] {
 	}
 }
 
-// SupersedeNextRounds follows the reading of a replacement.
+// SupersedeNextRounds marks the unread next rounds of an id as superseded. Call it when the queue has read a replacement for the id.
 func (l *Lines) SupersedeNextRounds(id string) {
 	l.supersede(id, func(s *successor) bool { return s.IsNextRound })
 }
 
-// SupersedeEarlier follows the announcement of a record in p. Within a partition, the log has the order.
+// SupersedeEarlier marks the id's unread next rounds, and its announced records in other partitions, as superseded. Call it when a record
+// in p has been announced. Announced records in p need no mark, since the log orders them.
 func (p *Partition) SupersedeEarlier(id string) {
 	p.lines.SupersedeNextRounds(id)
 	p.SupersedeAnnounced(id)
 }
 
-// SupersedeAnnounced is SupersedeEarlier without the next rounds.
+// SupersedeAnnounced marks the id's announced records in partitions other than p as superseded.
 func (p *Partition) SupersedeAnnounced(id string) {
 	p.lines.supersede(id, func(s *successor) bool { return !s.IsNextRound && s.partition != p })
 }

@@ -18,7 +18,7 @@ type Call struct {
 	event jobtable.Event
 }
 
-// PrepareCall reads what the call's event has been so far.
+// PrepareCall reads the current event of the call that a note belongs to, so that Call.Store can update it without a read.
 func PrepareCall(p *ledger.Partition, job *jobtable.Job, n *client.Note) (c Call, err error) {
 	if n.Name == callnote.Progress {
 		return Call{}, nil
@@ -30,7 +30,8 @@ func PrepareCall(p *ledger.Partition, job *jobtable.Job, n *client.Note) (c Call
 	return c, err
 }
 
-// Store follows the setting of the note. The caller stores the totals.
+// Store updates the call's event for the note n, which the caller is setting, and writes the event to the table. The caller stores the
+// totals.
 func (c *Call) Store(p *ledger.Partition, offset int64, totals *jobtable.NoteTotals, n *client.Note, by Saver) {
 	if c.name == "" {
 		return
@@ -50,13 +51,13 @@ func (c *Call) Store(p *ledger.Partition, offset int64, totals *jobtable.NoteTot
 	p.Table.SetRoundNote(offset, totals, jobtable.Note{Kind: jobtable.CallNote, Name: c.name, Value: e.Encode()})
 }
 
-// Saver is what a note does not say of the call that has set it.
+// Saver holds the facts about a call that its note does not contain.
 type Saver struct {
 	Worker      string
 	HasChildren bool
 }
 
-// describe brings an event up to a note of its call. The key of the event has the call's name.
+// describe updates an event from a note of its call. It does not set the call's name, which is in the event's key.
 func describe(e *jobtable.Event, note string, value []byte, now int64) {
 	verb, _ := callnote.Split(note)
 	wasBegun := e.Outcome == jobtable.OutcomeInterrupted

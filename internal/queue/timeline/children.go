@@ -42,7 +42,7 @@ var childOutcomes = [...]string{
 	jobtable.WasDuplicate: jobtable.OutcomeDropped, jobtable.WasRemoved: jobtable.OutcomeDropped,
 }
 
-// OutcomeOf returns the outcome of an event for a job that has ended so.
+// OutcomeOf converts the outcome of a job to the outcome of an event.
 func OutcomeOf(o jobtable.Outcome) string { return childOutcomes[o] }
 
 func childEvent(kind, name string, child *jobtable.Child, withValue bool) jobtable.Event {
@@ -56,8 +56,8 @@ func childEvent(kind, name string, child *jobtable.Child, withValue bool) jobtab
 	return e
 }
 
-// endCalls gives an end to each call of All whose children have all ended. No note says so, and the job's next event has to do for the
-// time.
+// endCalls marks each call of All as succeeded if all its children have ended. No note records that moment, so the time of the job's next
+// event serves as the end.
 func (l *childList) endCalls(events []jobtable.Event) {
 	present := roundStart(events)
 	for i := range events {

@@ -29,7 +29,7 @@ type Entry struct {
 	At ledger.Place // Event.Place by the name of its topic
 }
 
-// Reader puts the timeline of one job together from its notes. Its memory follows the job's calls, and not its children.
+// Reader assembles the timeline of one job from its notes. Its memory grows with the job's calls, but not with its children.
 type Reader struct {
 	Offset int64
 	// WithValues adds the values of steps, signals, messages and children.
@@ -37,9 +37,9 @@ type Reader struct {
 	// WithUndos adds the undos that have not been enqueued yet.
 	WithUndos bool
 
-	next     jobtable.Note // where the scan goes on
+	next     jobtable.Note // where the scan continues
 	events   []jobtable.Event
-	slots    int64 // among those
+	slots    int64 // how many of the events came from slots
 	children childList
 	undos    []jobtable.Note // of the kinds jobtable.UndoNote and UndoJobNote
 }
@@ -106,8 +106,8 @@ func (r *Reader) addUndo(n jobtable.Note) {
 	}
 }
 
-// Events follows the last step. It returns the job's parent, its own events in their order, its children, and its undos. The
-// present events follow those that are stored.
+// Events returns the timeline: the job's parent, its own events in their order, its children, and its undos. The events in present come
+// after the job's stored events. Call it once Step has reported that it is done.
 func (r *Reader) Events(
 	p *ledger.Partition, totals *jobtable.NoteTotals, link *jobtable.Link, present ...jobtable.Event,
 ) (events []jobtable.Event, err error) {
@@ -126,7 +126,8 @@ func (r *Reader) Events(
 	return slices.Concat(events, r.children.events(), undos), cmp.Or(err, undoErr)
 }
 
-// merge leaves one event for each message, and for a step that runs again: the first, with the outcome of the last.
+// merge combines the events of one message, and those of a step that is running again. It keeps the first event, and gives it the outcome
+// of the last.
 func merge(events []jobtable.Event) (merged []jobtable.Event) {
 	messages := map[int64]int{}
 	steps := map[string]int{}
@@ -139,7 +140,7 @@ func merge(events []jobtable.Event) (merged []jobtable.Event) {
 			merged[message].Value = e.Value
 			continue
 		case e.Kind == callnote.Step && isKnownStep && e.Outcome == jobtable.OutcomeRunning:
-			if known := &merged[step]; known.Outcome != jobtable.OutcomeSucceeded { // a worker's word may come late
+			if known := &merged[step]; known.Outcome != jobtable.OutcomeSucceeded { // a worker's report may come late
 				known.Outcome = e.Outcome
 				known.End = 0
 				known.Until = 0
@@ -157,7 +158,8 @@ func merge(events []jobtable.Event) (merged []jobtable.Event) {
 	return merged
 }
 
-// shorten puts a gap in the place of the events in the middle. So many have been overwritten in their slots.
+// shorten replaces the events in the middle of a long timeline with a gap. overwritten is the number of events that were overwritten in
+// their slots, which the gap counts too.
 func shorten(events []jobtable.Event, overwritten int64) []jobtable.Event {
 	from := min(len(events), firstSlots)
 	to := from
@@ -176,7 +178,7 @@ func shorten(events []jobtable.Event, overwritten int64) []jobtable.Event {
 	return slices.Replace(events, from, to, gap)
 }
 
-// addValues leaves out that of a signal that has been removed, since another may have its name.
+// addValues adds their values to the events. It skips a signal that has been removed, since another signal may have its name by now.
 func addValues(p *ledger.Partition, offset int64, events []jobtable.Event) error {
 	isRemoved := map[string]bool{}
 	for i := range slices.Backward(events) {
@@ -216,7 +218,7 @@ func addValue(p *ledger.Partition, offset int64, e *jobtable.Event) (err error) 
 // Clip returns a copy of as much of a value as an event has.
 func Clip(value []byte) []byte { return bytes.Clone(value[:min(len(value), MaxValue)]) }
 
-// undoEvents returns those that have been enqueued, and then those that have not, each in the order in which they run.
+// undoEvents returns the events of the undos: first the enqueued undos, then the others, each group in the order in which they run.
 func (r *Reader) undoEvents() (events []jobtable.Event, _ error) {
 	var waiting []jobtable.Event
 	isEnqueued := map[string]bool{}

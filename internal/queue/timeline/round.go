@@ -7,13 +7,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The calls of a job's earlier rounds stay in its timeline, and may have the names of present ones. Only the event that begins the
-// present round tells them apart, so that is never left out.
+// The calls of a job's earlier rounds stay in its timeline, and may have the same names as calls of the present round. Only the event
+// that begins the present round tells them apart, so that event is never left out.
 
-// roundSlot has a copy of that event. No other takes its turn there.
+// roundSlot is the slot for a copy of the event that begins the present round. No other event overwrites it.
 const roundSlot = firstSlots + lastSlots
 
-// AddRound gives a job the event that begins the round of its totals. The caller stores those.
+// AddRound adds the event that begins a new round, whose number comes from totals. The caller stores the totals.
 func AddRound(p *ledger.Partition, offset int64, totals *jobtable.NoteTotals) {
 	q := p.Queue
 	e := jobtable.Event{

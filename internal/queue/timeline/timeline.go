@@ -1,10 +1,10 @@
-// Package timeline records what happens to a job, and puts that together for a reader.
+// Package timeline records what happens to a job, and assembles those events for a reader.
 //
-// Each call of a handler has one event, which follows its notes (calls.go). A repair needs their order, so they are always stored, and
-// the limit on notes bounds them. All other events share a fixed number of slots, and are left out while the disk is short of room. A
-// job that has no notes and succeeds at once has no event.
+// Each call of a handler has one event, which is updated whenever the call saves a note (calls.go). A repair needs the order of the
+// calls, so these events are always stored, and the limit on notes bounds them. All other events share a fixed number of slots, and are
+// left out while the disk is short of room. A job that has no notes and succeeds at once has no event.
 //
-// The package owns the events in the tables. Of a job it changes only that it has notes. Everything in it needs the queue's lock.
+// The package owns the events in the tables. It changes a job only to mark that it has notes. Everything in it needs the queue's lock.
 package timeline
 
 import (
@@ -15,10 +15,11 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A job keeps its first events for good, and its later ones take turns in the other slots.
+// A job keeps its first events for good. Later events go into a ring of lastSlots slots, where they overwrite the oldest.
 const firstSlots, lastSlots = 50, 200
 
-// NextOrder returns the order for a job's next event or undo. It follows the clock, since a keeper of release 4 drops the last one.
+// NextOrder returns the order for a job's next event or undo. The order is derived from the wall clock, so that it keeps rising even if a
+// keeper of release 4 has dropped totals.Order.
 func NextOrder(q *ledger.Queue, totals *jobtable.NoteTotals) int64 {
 	totals.Order = max(totals.Order+1, min(q.Now.Wall, 1<<50)<<10)
 	return totals.Order
@@ -27,7 +28,8 @@ func NextOrder(q *ledger.Queue, totals *jobtable.NoteTotals) int64 {
 // IsOn reports whether Add stores anything now.
 func IsOn(q *ledger.Queue) bool { return !q.IsReadOnly && q.Space() == ledger.SpaceAmple }
 
-// Add gives an event to the job at an offset. Without a time or an order, it is the newest. The caller stores the totals.
+// Add adds an event to the job at an offset. If the event has no time or no order, it gets the current time or the next order. The caller
+// stores the totals.
 func Add(p *ledger.Partition, offset int64, totals *jobtable.NoteTotals, e jobtable.Event) {
 	q := p.Queue
 	if !IsOn(q) {
@@ -52,8 +54,8 @@ type Change struct {
 	totals jobtable.NoteTotals
 }
 
-// Prepare returns the event for a change, or nil. It marks the job as having notes if there is one. A change must not fail for the sake
-// of its event, so it does without if the job's totals cannot be read.
+// Prepare returns the event for a change, or nil if the change has none. If there is an event, it marks the job as having notes. A change
+// must not fail because of its event, so Prepare also returns nil if the job's totals cannot be read.
 func Prepare(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) *Change {
 	isInWork := old.State == jobtable.InWork
 	isPlain := !old.Is(jobtable.HasNotes)
@@ -81,7 +83,7 @@ func Prepare(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) *Chang
 	return c
 }
 
-// Store follows the storing of the job. c may be nil.
+// Store adds the prepared event to the job's timeline. Call it after the changed job is in the table. It does nothing if c is nil.
 func (c *Change) Store(p *ledger.Partition, offset int64) {
 	if c != nil {
 		Add(p, offset, &c.totals, c.event)

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// AddDeadline follows the classifying of a job that has one, and the flag jobtable.HasNotes.
+// AddDeadline stores the deadline of a job that has just been classified. The job must have the flag jobtable.HasNotes.
 func (u *Unwinder) AddDeadline(p *ledger.Partition, offset int64, totals jobtable.NoteTotals, deadline int64) {
 	u.noDeadlineBefore = min(u.noDeadlineBefore, deadline)
 	totals.Deadline = deadline
@@ -19,7 +19,7 @@ func (u *Unwinder) AddDeadline(p *ledger.Partition, offset int64, totals jobtabl
 	p.NeedsMaintenance() // for its timer
 }
 
-// CancelExpired cancels the job with the first deadline, if that has passed. A dead one stays, for an operator to look at.
+// CancelExpired cancels the job with the earliest deadline, if that deadline has passed. A dead job is left for an operator to look at.
 func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 	first, ok, err := p.Table.FirstDeadline()
 	if !ok || first.Time > u.queue.Now.Wall {
@@ -51,8 +51,8 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 	return true, nil
 }
 
-// warnOfHeldUndos logs that a dead job stays beyond its deadline, if a cancel of its tree would run undos. A queue that is
-// not open may lack the program's logger, so it puts that off.
+// warnOfHeldUndos logs that a dead job stays beyond its deadline, if cancelling its tree would run undos. A queue that is not open may
+// lack the program's logger, so it postpones the warning.
 func (u *Unwinder) warnOfHeldUndos(p *ledger.Partition, job *jobtable.Job) {
 	undos := u.countUndos(p.Key(job.Offset))
 	switch {
@@ -71,7 +71,7 @@ const warningDelay = time.Minute
 // maxCountedJobs bounds the reads of countUndos.
 const maxCountedJobs = 256
 
-// countUndos counts those of a job and of its first unfinished descendants. It passes over what it cannot read.
+// countUndos counts the undos of a job and of its unfinished descendants, for up to maxCountedJobs jobs. It skips what it cannot read.
 func (u *Unwinder) countUndos(top ledger.Key) (undos int64) {
 	if !u.queue.MayHaveUndos() {
 		return 0
@@ -101,7 +101,7 @@ func (u *Unwinder) countUndos(top ledger.Key) (undos int64) {
 	return undos
 }
 
-// hasPassedDeadline reports whether CancelExpired has something to do in any partition. It passes over one that cannot be read.
+// hasPassedDeadline reports whether CancelExpired has something to do in any partition. It skips partitions that cannot be read.
 func (u *Unwinder) hasPassedDeadline() bool {
 	q := u.queue
 	if q.Now.Wall < u.noDeadlineBefore {
@@ -126,7 +126,7 @@ func (u *Unwinder) hasPassedDeadline() bool {
 	return false
 }
 
-// expireIfDue does for one job what CancelExpired may take many rounds to get to.
+// expireIfDue cancels the job at an offset at once if its deadline has passed. CancelExpired may take many rounds to reach that job.
 func (u *Unwinder) expireIfDue(p *ledger.Partition, offset int64) error {
 	now := u.queue.Now.Wall
 	if first, ok, err := p.Table.FirstDeadline(); !ok || first.Time > now || !p.IsUsable() {

@@ -13,11 +13,11 @@ import (
 // maxFailedSteps bounds the notes that WarnOfDoubt reads for one job.
 const maxFailedSteps = 100
 
-// WarnOfDoubt logs that the undos of a job follow a step which a timeout, a crash or a stop has cut short. The effect of that step may
-// still arrive, after its undo has found nothing. Call it when the event has finished a job as cancelled or replaced. old has the status
-// that the job had.
+// WarnOfDoubt logs a warning if a job's undos will run although a timeout, a crash or a stop has cut one of its steps short. The effect
+// of that step may still arrive, after its undo has found nothing. Call it when the event has finished a job as cancelled or replaced.
+// old has the status that the job had.
 //
-// A step that is cut short after the cancel can save no note, so package job logs that one.
+// A step that is cut short after the cancel can save no note, so package job logs the warning for such a step.
 func WarnOfDoubt(p *ledger.Partition, old *jobtable.Job, e *rules.Event) {
 	if !old.Is(jobtable.HasNotes) {
 		return

@@ -10,13 +10,15 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// blockTime is how long a job waits for an ending before it asks again. The ending wakes it, unless a repair has lost that.
+// blockTime is how long a job waits for an ending before it checks again. Normally the ending wakes the job earlier, but a repair may
+// have lost the ending.
 const blockTime = time.Hour
 
-// unreadablePause is how long a job waits if those above it cannot be read.
+// unreadablePause is how long a job waits if its ancestors cannot be read.
 const unreadablePause = 5 * time.Second
 
-// Gate precedes the start of a job. It cancels one that an order has yet to reach, and has one wait whose id is still being undone.
+// Gate reports whether a job may start. It cancels the job if the job or an ancestor is being cancelled and the order has not reached the
+// job yet. It blocks the job while an earlier job of its id is being undone. Call it before each start.
 func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, _ error) {
 	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) {
 		return true, nil
@@ -52,7 +54,7 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	return false, err
 }
 
-// mayHaveEndings is true for a topic that cannot be read.
+// mayHaveEndings reports whether any topic of the queue has an ending. It also returns true if a topic cannot be read.
 func (u *Unwinder) mayHaveEndings() bool {
 	t, err := u.queue.FindTopic((*jobtable.Topic).HasEndings)
 	return t != nil || err != nil
@@ -64,11 +66,11 @@ type lineage struct {
 	order     rules.Order  // of the nearest that is being cancelled with its tree
 }
 
-// maxDepth ends the way up if a repair has left links that lead in a circle.
+// maxDepth stops lookUp if a repair has left links that form a cycle.
 const maxDepth = 10_000
 
-// lookUp follows the links of a job, and cancels an ancestor whose deadline has passed. An undo and its descendants are no part of
-// the tree that they undo.
+// lookUp walks up the links of a job, and returns its ancestors, up to the nearest that is being cancelled with its tree. On the way it
+// cancels an ancestor whose deadline has passed. An undo and its descendants are no part of the tree that they undo.
 func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error) {
 	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < maxDepth; {
 		link, found, err := at.Partition.Table.Link(at.Offset)
@@ -103,10 +105,12 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 	return l, nil
 }
 
-// holdsID reports whether the next job of its id has to wait for an ending. It need not if that can touch none of its work.
+// holdsID reports whether the next job with the same id has to wait for an ending. It need not wait if the ending neither cancels a tree
+// nor runs undos, since the ending then cannot touch its work.
 func holdsID(e *jobtable.Ending) bool { return e.IsTree || !e.SkipsUndo }
 
-// isBeingUndone reports whether a job of an id has an ending, other than those that wait for the job with these ancestors.
+// isBeingUndone reports whether a job with this id has an ending that holds the id. It ignores the endings of the ancestors, since those
+// wait for the job that is about to start.
 func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error) {
 	for _, t := range u.queue.Topics {
 		if id == "" || t.Jobs == nil {

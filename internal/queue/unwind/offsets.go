@@ -8,8 +8,8 @@ import (
 // maxListed bounds the memory of an offsetList.
 const maxListed = 4096
 
-// offsetList is a set of offsets at which a table may have endings. In place of too many, it has all from some offset on. The zero value
-// has all offsets.
+// offsetList is a set of offsets at which a table may have endings. Once it lists maxListed offsets, it stops listing them and includes
+// all offsets from allFrom on. The zero value includes all offsets.
 type offsetList struct {
 	listed   []int64
 	isListed map[int64]bool
@@ -40,7 +40,7 @@ func (l *offsetList) addAll(other *offsetList) {
 	}
 }
 
-// next removes offsets up to one that has an ending, and returns that.
+// next returns the next ending at an offset of the list. It removes that offset, and the offsets without an ending that it has tried.
 func (l *offsetList) next(t *jobtable.Table) (e jobtable.Ending, ok bool, err error) {
 	for len(l.listed) > 0 && !ok {
 		if e, ok, err = t.Ending(l.listed[0]); err != nil {

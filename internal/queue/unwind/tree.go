@@ -12,24 +12,24 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Tally counts for a running call of CancelTree.
+// Tally counts what one running call of CancelTree has cancelled.
 type Tally struct {
 	Call      int64 // for its rules.Order
 	Cancelled int64 // descendants
 	Changes   int64 // it rises while the order spreads
 }
 
-// BeginTally returns one that counts until EndTally.
+// BeginTally returns a new tally, which counts until EndTally is called.
 func (u *Unwinder) BeginTally() *Tally {
 	t := &Tally{Call: 1 + rand.Int64N(math.MaxInt64)}
 	u.calls[t.Call] = t
 	return t
 }
 
-// EndTally follows BeginTally.
+// EndTally stops the counting for a tally of BeginTally.
 func (u *Unwinder) EndTally(t *Tally) { delete(u.calls, t.Call) }
 
-// cancel has an order reach a job in any state. One that is pinned is cancelled by its ending, once that is possible.
+// cancel applies an order to a job in any state. A pinned job only gets an ending, which cancels it once the pin is resolved.
 func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Order, reason string) error {
 	tally := cmp.Or(u.calls[order.Call], new(Tally))
 	isPinned := u.Leases.IsPinned(p.Key(job.Offset))
@@ -44,7 +44,7 @@ func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Ord
 		return nil
 	}
 
-	// An ending that only drops undos stays so. The descendants of its job get the order once they have passed to the parent.
+	// An ending that only drops undos is not widened. The descendants of its job get the order once they have passed to the parent.
 	e, hasEnding, err := p.Table.Ending(job.Offset)
 	isNeeded := hasEnding && holdsID(&e)
 	if !isNeeded && err == nil && job.State == jobtable.InWork {
@@ -61,7 +61,7 @@ func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Ord
 	return err
 }
 
-// visitDescendants does the ending's stage for its next children or heirs.
+// visitDescendants visits the next chunk of an ending's children or heirs, and moves to the next stage when none is left.
 func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (result progress, err error) {
 	kind := jobtable.ChildNote
 	if e.Stage == jobtable.CancelHeirs || e.Stage == jobtable.AwaitHeirs {
@@ -92,7 +92,7 @@ func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (re
 	return result, err
 }
 
-// visit passes the order or the verdict of an ending on to a descendant, and says whether the ending has to wait for that.
+// visit passes the order or the verdict of an ending on to a descendant, and returns whether the ending has to wait for that descendant.
 func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Note) (progress, error) {
 	at, mayBeOpen, err := notes.DescendantOf(n)
 	if !mayBeOpen || !e.IsTree && !n.HandsOverUndos() {
@@ -125,7 +125,7 @@ func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Not
 	return goesOn, passVerdict(other, job, forDescendants(v))
 }
 
-// findLinked returns the partition of a place, and whether the job there has yet to leave its parent.
+// findLinked returns the partition of a place, and whether the job there is still linked to parent.
 func (u *Unwinder) findLinked(at jobtable.Place, parent ledger.Key) (p *ledger.Partition, isLinked bool, _ error) {
 	if p = u.queue.PartitionAt(&at); p == nil {
 		return nil, false, nil

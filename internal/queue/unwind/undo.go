@@ -42,7 +42,7 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 	switch {
 	case err != nil:
 		return waits, err
-	case !isEnqueued && !q.IsOpen: // RecheckAll follows its opening
+	case !isEnqueued && !q.IsOpen: // RecheckAll is called when the queue opens
 		return waits, nil
 	case !isEnqueued && q.CheckTopic(undo.Topic) == nil:
 		u.enqueue(key, e.ID, undo)
@@ -100,7 +100,7 @@ func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable
 // maxLoggedNames bounds the names of undos in a line of the log.
 const maxLoggedNames = 10
 
-// nextToDrop returns the newest undo that is left, if a verdict that does not run all drops it.
+// nextToDrop returns the newest remaining undo, and whether the verdict drops it. The verdict must not be one that runs all undos.
 func nextToDrop(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (_ jobtable.Undo, isDropped bool, _ error) {
 	undo, ok, err := p.Table.NewestUndo(e.Offset, e.Child)
 	if !ok || v.Runs == jobtable.NoUndos {
@@ -110,7 +110,7 @@ func nextToDrop(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (_ 
 	return undo, !hasToken && err == nil, err
 }
 
-// passUndo removes an undo that is over, and leaves its end for the timeline.
+// passUndo removes an undo that has run or is dropped, and stores its outcome for the timeline.
 func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobtable.Undo, job jobtable.UndoJob) error {
 	totals, err := p.Table.NoteTotals(e.Offset)
 	if err != nil {
@@ -127,8 +127,9 @@ func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobta
 	return nil
 }
 
-// WarnOfForgottenUndos logs that the queue is about to forget all jobs of a partition, if those may have undos. They get no endings,
-// and their timelines go with them. It does not count the undos, since the store may have lost the notes of a deleted topic already.
+// WarnOfForgottenUndos logs a warning if the queue is about to forget all jobs of a partition, and they may have undos. These jobs get no
+// endings, and their timelines are deleted with them. The warning does not count the undos, since the store may already have lost the
+// notes of a deleted topic.
 func WarnOfForgottenUndos(p *ledger.Partition) {
 	if p.Table == nil {
 		return
@@ -199,7 +200,7 @@ func (u *Unwinder) enqueue(of ledger.Key, id string, undo jobtable.Undo) {
 	})
 }
 
-// Link says where the record is.
+// Link links the undo's record, which the transaction has appended at places[0], to the job that it undoes.
 func (pin *Pin) Link(places []ledger.Place) error {
 	q := pin.unwinder.queue
 	if err := q.Lock(); err != nil {

@@ -1,10 +1,10 @@
-// Package unwind does what has to follow when a job is cancelled, replaced or removed. That is the job's ending (jobtable.Ending), which
+// Package unwind cleans up after a job that is cancelled, replaced or removed. That work is the job's ending (jobtable.Ending), which
 // outlasts the job and the process:
 //
 //  1. If the order is for the tree, its descendants are cancelled, each with an ending of its own (tree.go).
-//  2. It waits for its handler, and for the descendants that are ending. Those that go on get its verdict (verdict.go).
-//  3. Its undos are enqueued, each after the success of the last, or are dropped with a word in the log and the timeline (undo.go).
-//  4. Its report goes on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
+//  2. It waits for its handler, and for the descendants that are ending. Descendants that keep running get its verdict (verdict.go).
+//  3. Its undos are enqueued, each after the success of the last, or are dropped, as noted in the log and the timeline (undo.go).
+//  4. Its report is passed on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
 // A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos
 // need one; see also hidesItsEnd. Deadlines are here too, since they cancel a tree (deadline.go).
@@ -29,7 +29,7 @@ import (
 type Leases interface {
 	// IsPinned reports whether the handler of a job is committing a transaction.
 	IsPinned(job ledger.Key) bool
-	// Cancel has a rules.Cancelled happen to a single job that is not pinned, and interrupts its handler.
+	// Cancel applies an event of the kind rules.Cancelled to a single job that is not pinned, and interrupts its handler.
 	Cancel(p *ledger.Partition, job jobtable.Job, e rules.Event) error
 }
 
@@ -50,28 +50,30 @@ type Unwinder struct {
 
 	enqueuing map[ledger.Key]*Pin // by the job whose undo it is
 	calls     map[int64]*Tally
-	// noDeadlineBefore is a time of the wall clock that spares each start of a child a look at all partitions.
+	// noDeadlineBefore is a time of the wall clock before which no job has a deadline. It saves a search of all partitions each time that
+	// a child starts.
 	noDeadlineBefore int64
 }
 
-// Partition says which endings of one table may have something to do. The zero value is that of a table that has just been opened.
+// Partition says which endings of one table may have something to do. The zero value is right for a table that has just been opened.
 type Partition struct {
 	due   offsetList
 	later offsetList // they are due at retryAt
-	// retryAt is by Clock.Elapsed, and pause is the time by which that was last put off.
+	// retryAt is by Clock.Elapsed, and pause is the backoff with which retryAt was last set.
 	retryAt int64
 	pause   time.Duration
-	// current is the ending that the last step has left unfinished. Nothing has nudged it since.
+	// current is the offset of the ending that the last step left unfinished. Recheck has not been called for it since.
 	current    int64
 	hasCurrent bool
 }
 
-// Init precedes all other calls. of returns the same value for each call with one partition.
+// Init prepares the unwinder for a queue. Call it before any other method. of returns the same value for each call with one partition.
 func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition) *Partition) {
 	*u = Unwinder{Parts: parts, queue: q, of: of, enqueuing: map[ledger.Key]*Pin{}, calls: map[int64]*Tally{}}
 }
 
-// Follow follows any change of a job, and gives it an ending if it needs one. The change cannot fail any more, so in doubt it does.
+// Follow gives a job an ending if a change has cancelled, replaced or removed it, and it needs one. Call it after each change of a job.
+// The change cannot fail any more, so if a read fails, the job gets an ending to be safe.
 func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
 	if e.Kind == rules.Classified && e.IsDuplicate && job.Is(jobtable.IsChild) {
 		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id; "+
@@ -111,11 +113,12 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	}
 }
 
-// maxEarlyVerdicts bounds what a queue without undos does for one job, in case a descendant notes the first.
+// maxEarlyVerdicts bounds the descendants that get a verdict from one job in a queue without undos. Such verdicts are only a precaution,
+// in case a descendant notes the queue's first undo.
 const maxEarlyVerdicts = 1000
 
-// hidesItsEnd reports whether a job has to give its descendants a verdict even in a queue without undos. Those of a child pass to its
-// parent, so they cannot ask the history later how it has ended.
+// hidesItsEnd reports whether a job has to give its descendants a verdict even in a queue without undos. That is so for a child: its
+// descendants pass to its parent, so they cannot later look up in the history how the child ended.
 func hidesItsEnd(p *ledger.Partition, job *jobtable.Job) bool {
 	if !job.Is(jobtable.IsChild) {
 		return false
@@ -125,7 +128,8 @@ func hidesItsEnd(p *ledger.Partition, job *jobtable.Job) bool {
 	return 0 < descendants && descendants <= maxEarlyVerdicts
 }
 
-// neededOrder returns as much of an order as needs an ending of the job at an offset. That is all of it if the totals cannot be read.
+// neededOrder reports whether the job at an offset needs an ending for an order, and returns the part of the order that the ending has to
+// carry out. If the job's totals cannot be read, the whole order is needed.
 func neededOrder(p *ledger.Partition, offset int64, order rules.Order) (_ rules.Order, isNeeded bool) {
 	totals, err := p.Table.NoteTotals(offset)
 	switch {
@@ -135,7 +139,8 @@ func neededOrder(p *ledger.Partition, offset int64, order rules.Order) (_ rules.
 		order.IsTree = order.IsTree && !order.SkipsUndo // an ending that only drops undos must not hold the id
 		return order, totals.Undos > 0
 	}
-	// A descendant may yet note the queue's first undo. The history then shows that its parent was cancelled, but not a skipping.
+	// A descendant may yet note the queue's first undo. The history then shows that its parent was cancelled, but not that the undos were
+	// to be skipped.
 	return order, order.IsTree || order.SkipsUndo || totals.Undos > 0 || p.Queue.MayHaveUndos()
 }
 
@@ -182,7 +187,7 @@ func (u *Unwinder) TakeReport(p *ledger.Partition, report *jobtable.Report) (isT
 	return found, err
 }
 
-// Recheck has the ending of a job, if there is one, look at what it waits for.
+// Recheck makes the ending of a job, if there is one, check whether it can continue.
 func (u *Unwinder) Recheck(job ledger.Key) {
 	p := job.Partition
 	if p.Table == nil || p.IsDeleted {
@@ -196,16 +201,17 @@ func (u *Unwinder) Recheck(job ledger.Key) {
 	}
 }
 
-// RecheckAll is Nudge for all jobs of a partition. It follows the opening of the queue, and the loss of links.
+// RecheckAll makes all endings of a partition check whether they can continue. Call it when the queue has been opened, and when links
+// have been lost.
 func (u *Unwinder) RecheckAll(p *ledger.Partition) {
 	*u.of(p) = Partition{}
 	u.noDeadlineBefore = 0
 }
 
-// retryBackoff is for an ending that nothing will nudge.
+// retryBackoff paces the retries of an ending for which nothing will call Recheck.
 var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Minute}
 
-// retryLater has an ending look again after a pause, which grows while none of the partition gets any further.
+// retryLater schedules another step of an ending after a pause. The pause grows while no ending of the partition makes progress.
 func (u *Unwinder) retryLater(p *ledger.Partition, offset int64) {
 	own := u.of(p)
 	if own.retryAt == 0 {
@@ -230,7 +236,7 @@ type progress int8
 
 const (
 	goesOn  progress = iota // it has another step to do
-	waits                   // for a nudge, or it is over
+	waits                   // it waits for Recheck, or it is over
 	retries                 // see retryLater
 )
 
@@ -266,7 +272,7 @@ func (u *Unwinder) Advance(p *ledger.Partition) (worked bool, err error) {
 	return err == nil, err
 }
 
-// nextEnding returns the one for the next step.
+// nextEnding returns the ending on which Advance does its next step.
 func (u *Unwinder) nextEnding(p *ledger.Partition) (e jobtable.Ending, ok, needsRecheck bool, err error) {
 	own := u.of(p)
 	if own.hasCurrent {
@@ -284,7 +290,7 @@ func (u *Unwinder) step(p *ledger.Partition, e *jobtable.Ending) (progress, erro
 	switch {
 	case err != nil || !isRead: // a repair has dropped the table
 		return retries, err
-	case u.Leases.IsPinned(p.Key(e.Offset)): // the lease nudges it
+	case u.Leases.IsPinned(p.Key(e.Offset)): // the lease calls Recheck when it is unpinned
 		return waits, nil
 	case isCancellable(&job) && (e.IsTree || !job.MayStillSucceed()):
 		return goesOn, u.cancel(p, job, orderOf(e), e.Reason)
@@ -304,7 +310,7 @@ func (u *Unwinder) step(p *ledger.Partition, e *jobtable.Ending) (progress, erro
 	return u.runUndo(p, e)
 }
 
-// jobAt returns a job that is not part of a span. Without isRead, the queue has yet to classify its record.
+// jobAt returns a job that is not part of a span. If isRead is false, the queue has yet to classify its record.
 func jobAt(p *ledger.Partition, offset int64) (job jobtable.Job, isRead bool, err error) {
 	if offset >= jobtable.NoRecord {
 		return jobtable.Job{Offset: offset}, true, nil
@@ -322,9 +328,9 @@ func isCancellable(job *jobtable.Job) bool {
 	return job.IsOpen() || job.State.IsDead() || job.State == jobtable.InWork && job.MayStillSucceed()
 }
 
-// complete removes an ending, and lets go on what has waited for that. outcome is how its job has ended.
+// complete removes an ending, adds the job's report again, and wakes the next job of its id. outcome is how the job has ended.
 func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending, outcome jobtable.Outcome) error {
-	if e.ID != "" { // a keeper of release 5 detains the next job behind any ending, also one that does not hold the id
+	if e.ID != "" { // a keeper of release 5 blocks the next job for any ending, even one that does not hold the id
 		next, err := u.IDs.OpenHolder(e.ID)
 		if next.Partition != nil && next.Job.Is(jobtable.Suspended) {
 			_, err = u.Notes.Wake(next.Partition, next.Job)

@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The undos of a job that does not succeed go through its ending, which runs each or says that it drops it. A jobtable.Verdict decides
-// which. A child that outlives its parent gets the parent's verdict, and if it succeeds, it has an ending in place of the parent. So its
-// undos fare as if it had handed them over in time.
+// When a job does not succeed, its ending either runs each undo or reports that it drops it. A jobtable.Verdict decides which. A child
+// that outlives its parent gets the parent's verdict. If the child then succeeds, it gets an ending of its own with that verdict. So its
+// undos are treated as if it had handed them over in time.
 
 // The verdicts, with the causes that the log and the timeline give for a dropped undo.
 var (
@@ -28,12 +28,12 @@ var (
 		Runs:  jobtable.UndosWithToken,
 		Cause: "a later job has had the id, and an undo without a Token could reverse the work of that one",
 	}
-	// overtaken is for a dead job whose undos all run before a later dead job of its id comes back; see forDescendants.
+	// overtaken is the verdict for a dead job whose undos all run before a later dead job of its id is revived; see forDescendants.
 	overtaken = jobtable.Verdict{Runs: jobtable.AllUndos, Cause: displaced.Cause}
 )
 
-// forDescendants returns the verdict for the descendants that outlive a job. Only those of an overtaken job get another, since they
-// succeed when the later job of the id is open again.
+// forDescendants returns the verdict for the descendants that outlive a job with the verdict v. That is v itself, except that overtaken
+// becomes displaced, since the descendants succeed only when the later job of the id is open again.
 func forDescendants(v jobtable.Verdict) jobtable.Verdict {
 	if v.Runs == overtaken.Runs && v.Cause != "" {
 		return displaced
@@ -67,7 +67,7 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
 	// A keeper of release 5 knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
 	e := jobtable.Ending{Offset: offset, ID: v.ID, Stage: jobtable.AwaitChildren, End: end}
-	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, it so holds no id
+	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, this keeps it from holding the id
 	if end.Outcome == jobtable.Succeeded {
 		e.Outcome = jobtable.WasCancelled
 	}
@@ -95,10 +95,12 @@ func verdictOn(p *ledger.Partition, e *jobtable.Ending) (jobtable.Verdict, error
 	return v, nil
 }
 
-// isSpared reports whether a verdict is that of a job which has succeeded before its order could stop it. It keeps its undos.
+// isSpared reports whether a verdict says that the job succeeded before its order could stop it. The ending then neither runs nor drops
+// the job's undos.
 func isSpared(v jobtable.Verdict) bool { return v == jobtable.Verdict{Outcome: jobtable.Succeeded} }
 
-// passVerdict gives the verdict on an ending job to a descendant that would have handed its undos to that job. The first one stays.
+// passVerdict gives the verdict of an ending job to a descendant that would have handed its undos to that job. A descendant that already
+// has a verdict keeps it.
 func passVerdict(p *ledger.Partition, job jobtable.Job, v jobtable.Verdict) error {
 	if _, found, err := p.Table.Verdict(job.Offset); found || err != nil {
 		return err
@@ -150,8 +152,8 @@ func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 	return true, nil
 }
 
-// verdictOfParent finds out what an orphan would have been told, had its parent left it a verdict. A parent leaves none if it has
-// succeeded, if the queue had no undos at its end, or if release 5 has ended it. Without ok, the orphan needs none.
+// verdictOfParent reconstructs the verdict for an orphan whose parent left none. A parent leaves none if it succeeded, if the queue had
+// no undos when it ended, or if release 5 ended it. If ok is false, the orphan needs no verdict.
 func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
 	above := u.queue.PartitionAt(&o.Link.Parent)
 	if above == nil {
@@ -193,7 +195,7 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 	return orphaned, !o.HandsOver, nil
 }
 
-// wasChild tells a child that has lost its parent from a next round, whose undos are final.
+// wasChild reports whether an orphan was enqueued as a child. If not, it is a next round, whose success is final.
 func wasChild(o *notes.Orphan) bool {
 	rec, ok := o.Partition.KnownRecordAt(o.Offset)
 	if ok {
@@ -230,8 +232,8 @@ func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, is
 // maxReadTimelines bounds the reads of hasLeftUndos.
 const maxReadTimelines = 8
 
-// hasLeftUndos reports whether the timeline of a finished job shows that it had undos, and has enqueued none. The undos that were
-// handed over to it show only in the timelines of its descendants. It passes over those that it cannot read.
+// hasLeftUndos reports whether the timeline of a finished job shows that it had undos, and has enqueued none. The undos that were handed
+// over to it show only in the timelines of its descendants. It skips timelines that it cannot read.
 func hasLeftUndos(q *ledger.Queue, events []jobtable.Event) bool {
 	isNoted := func(e jobtable.Event) bool { return e.Kind == callnote.Undo && e.Count > 0 }
 	isEnqueued := func(e jobtable.Event) bool { return e.Kind == jobtable.EventUndoJob && e.Place != jobtable.Place{} }

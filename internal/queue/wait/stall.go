@@ -13,10 +13,10 @@ import (
 // NoteFreeWorker says that a worker has ended its job, or its wait for one.
 func (ws *Waits) NoteFreeWorker() { ws.stalls.NoteFreeWorker(ws.queue.Now.Time) }
 
-// StopTimer follows the stop of the queue.
+// StopTimer cancels the timer that checks for stalls. Call it when the queue has stopped.
 func (ws *Waits) StopTimer() { ws.queue.Clock.Cancel(&ws.stallTimer) }
 
-// addHandlerWait follows the finding that a handler waits for an open job.
+// addHandlerWait tells the stall detector that a handler waits for an open job, and checks for a stall.
 func (ws *Waits) addHandlerWait(handler *lease.Lease, w *watch) {
 	ws.stalls.Add(handler, w, time.Now())
 	ws.checkStall()
@@ -29,7 +29,7 @@ func (ws *Waits) checkStallOnTimer() {
 	}
 }
 
-// checkStall fails the newest wait if no worker can go on, and sets the timer for the next check.
+// checkStall fails the newest wait if all workers are blocked, and sets the timer for the next check.
 func (ws *Waits) checkStall() {
 	now := time.Now()
 	workers := ws.leases.Len() + ws.otherWorkers()

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// followSuccessor goes on from a job that was replaced to the first one after it that was not. The id may have had further jobs
-// since, such as next rounds.
+// followSuccessor moves the wait from a replaced job to the first later job of its id that was not replaced. That need not be the id's
+// current job, since the id may have had further jobs, such as next rounds.
 func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 	q := w.waits.queue
 	var later []query.Job
@@ -60,9 +60,9 @@ func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 	return nil
 }
 
-// isCloser reports whether a job has got the id of one that was replaced before another job has. Their ends do not tell, since a dead job
-// can come back after later ones have finished. The timestamps of their records do, unless they are before that of the replaced one.
-// It needs the lock.
+// isCloser reports whether job got the id of replaced before other did. The times of their ends do not show that, since a dead job can be
+// revived after later jobs have finished. So it compares the timestamps of their records, unless these are before the timestamp of
+// replaced. It needs the lock.
 func isCloser(replaced, job, other *query.Job) bool {
 	after := max(recordTime(replaced), 1)
 	arrival := func(job *query.Job) (at int64, isByRecord bool) {
@@ -86,8 +86,8 @@ func isCloser(replaced, job, other *query.Job) bool {
 	return precedes(job, other)
 }
 
-// isEarlierVersion reports whether a job of another partition only seems to follow one that was replaced, because it has ended later. It
-// needs the lock.
+// isEarlierVersion reports whether a job in another partition had the id before replaced did, and only seems to be its successor because
+// it ended later. It needs the lock.
 func isEarlierVersion(job, replaced *query.Job) bool {
 	switch {
 	case job.Home == replaced.Home:
@@ -97,7 +97,8 @@ func isEarlierVersion(job, replaced *query.Job) bool {
 	case job.End.Outcome != jobtable.Succeeded || job.Started > replaced.Status.Time:
 		return false
 	}
-	// It was overdue, and has finished its attempt. Only a job that has superseded a late record also starts before that ends.
+	// The job may have been overdue, and so allowed to finish its attempt. The only other job that starts before the replaced job ends is
+	// one that has superseded a late record.
 	made, replacedMade := recordTime(job), recordTime(replaced)
 	return made < replacedMade || made == replacedMade && job.Started < replaced.Status.Time
 }
@@ -111,7 +112,8 @@ func recordTime(job *query.Job) int64 {
 	return rec.Timestamp
 }
 
-// mayReplace is false for a job that is known to have taken its id from no other. It needs the lock.
+// mayReplace reports whether a job may have replaced another. It is false only if the job's record is known to lack kafka.HeaderReplace.
+// It needs the lock.
 func mayReplace(job *query.Job) bool {
 	p := job.Home
 	if p.IsDeleted || !p.Look() {
@@ -125,7 +127,7 @@ func mayReplace(job *query.Job) bool {
 	return hasHeader
 }
 
-// precedes reports whether a job has had its id before another.
+// precedes reports whether job had their common id before other did.
 func precedes(job, other *query.Job) bool {
 	switch {
 	case job.Home == other.Home:

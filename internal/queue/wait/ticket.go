@@ -40,14 +40,14 @@ func (ws *Waits) TicketAt(ctx context.Context, at ledger.Place) (Ticket, error) 
 	return t, err
 }
 
-// mayHold reports whether the record at an offset can be that of a ticket. job is what the tables have there, or zero. If the
-// record has left the log, its id and what the history knows of its time are left to check.
+// mayHold reports whether the record at an offset can be the ticket's record. job is what the tables have at that offset, or zero. If the
+// record has left the log, only the job's id and the timestamp in the history are checked.
 func mayHold(p *ledger.Partition, t *Ticket, offset int64, job *query.Job) bool {
 	if sabotage.On(sabotage.TicketUnchecked) {
 		return true
 	}
 	if rec, ok := p.KnownRecordAt(offset); ok {
-		// The ticket of a duplicate can be younger than a move, and then has the offset of the copy.
+		// The ticket of a duplicate may have been issued after a move, and then has the offset of the copy.
 		return t.describes(&rec) && (t.Timestamp == 0 || t.ID != "" || firstOffset(&rec) == t.At.Offset)
 	}
 	if t.Timestamp != 0 && job.RecordTime != 0 && t.Timestamp != job.RecordTime {
@@ -56,7 +56,8 @@ func mayHold(p *ledger.Partition, t *Ticket, offset int64, job *query.Job) bool 
 	return t.ID == "" || job.Home == nil || rules.IsUnread(&job.Status) || job.Status.ID == t.ID
 }
 
-// describes compares all but the place. A program may make a ticket from a receipt, and leave out the id.
+// describes reports whether a record matches the ticket in everything but its place. The ticket's id may be empty, since a program may
+// make a ticket from a receipt.
 func (t *Ticket) describes(rec *records.Record) bool {
 	id, _ := rec.Header(kafka.HeaderJobID)
 	return t.Matches(string(id), rec.Timestamp, rec.Key, rec.Value)
@@ -74,7 +75,7 @@ func firstOffset(rec *records.Record) int64 {
 	return first
 }
 
-// findMoved looks among the jobs of a ticket's id for one whose record a move has taken from the ticket's place.
+// findMoved searches the jobs with the ticket's id for a record that was at the ticket's place before a move, and returns its new place.
 func (ws *Waits) findMoved(ctx context.Context, t *Ticket) (_ ledger.Place, found bool, _ error) {
 	filter := query.Filter{ID: t.ID, Topic: t.At.Topic, Partition: &t.At.Partition}
 	for job, err := range ws.reader.Scan(ctx, query.Query{Filter: filter}) {
@@ -88,7 +89,8 @@ func (ws *Waits) findMoved(ctx context.Context, t *Ticket) (_ ledger.Place, foun
 	return ws.findMovedInWork(ctx, t)
 }
 
-// findMovedInWork looks among the jobs that are cancelled or replaced, and still with their workers. No id leads to those.
+// findMovedInWork does the search of findMoved among the jobs that are cancelled or replaced, but still in work. A lookup by id does not
+// find those jobs.
 func (ws *Waits) findMovedInWork(ctx context.Context, t *Ticket) (_ ledger.Place, found bool, _ error) {
 	if err := ws.queue.LockWithin(ctx); err != nil {
 		return ledger.Place{}, false, err

@@ -23,12 +23,12 @@ type call struct {
 	ticket  *Ticket       // nil unless it still waits for the record of a ticket
 	at      *ledger.Place // nil: it waits for the job that Get returns
 
-	isForTicket bool // so it must not go on to an unrelated job of the id
+	isForTicket bool // if so, it must not move on to an unrelated job with the same id
 }
 
-// Wait returns the job of a ticket once that is durably finished or dead. If a job with an id is replaced, Wait goes on with
-// its successor. Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job; ErrInvalidConfig if ctx is a
-// handler's, and all workers wait like this one.
+// Wait returns the job of a ticket once the job is durably finished or dead. If a job with an id is replaced, Wait waits for its
+// successor. Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job; ErrInvalidConfig if ctx is a handler's, and all
+// workers are blocked in such waits.
 func (ws *Waits) Wait(ctx context.Context, t Ticket) (query.Job, error) {
 	w := &call{waits: ws, watch: watch{key: watchKey{id: t.ID}}, at: t.At, isForTicket: t.At != nil}
 	if t.At != nil {
@@ -59,7 +59,7 @@ func (ws *Waits) Wait(ctx context.Context, t Ticket) (query.Job, error) {
 	}
 }
 
-// awaitEnd looks at the job once, and waits for its end. Without hasEnded, the caller has to look again.
+// awaitEnd looks the job up once, and waits for its end. If hasEnded is false and there is no error, the caller has to call it again.
 func (w *call) awaitEnd(ctx context.Context) (job query.Job, hasEnded bool, err error) {
 	q := w.waits.queue
 	job, err = w.look(ctx)
@@ -122,7 +122,8 @@ func (w *call) lookAtPlace(ctx context.Context) (job query.Job, err error) {
 	return job, err
 }
 
-// sleep is the part of awaitEnd for an open job. It releases the lock meanwhile.
+// sleep blocks until the watch reports the end of an open job, becomes stale or is stalled, or until ctx ends. It releases the lock
+// meanwhile.
 func (w *call) sleep(ctx context.Context, at *ledger.Place) (job query.Job, hasEnded bool, err error) {
 	q := w.waits.queue
 	if w.handler != nil {
@@ -154,8 +155,8 @@ func (w *call) sleep(ctx context.Context, at *ledger.Place) (job query.Job, hasE
 	}
 }
 
-// leaseOfEnded returns the lease of the watched job if that is cancelled, replaced or removed, and its handler still runs.
-// Neither its id nor the history leads to such a job. known is the job that they do lead to, if any.
+// leaseOfEnded returns the lease of the watched job if the job has been cancelled, replaced or removed while its handler is still
+// running. Such a job can be found neither by its id nor in the history. known is the job that such a lookup found, if any.
 func (ws *Waits) leaseOfEnded(w *watch, at *ledger.Place, known *query.Job) *lease.Lease {
 	if at != nil {
 		if l := ws.leases.At(ws.queue.Partition(at.TopicPartition).Key(at.Offset)); l != nil && l.Job().Is(jobtable.Cancelled) {

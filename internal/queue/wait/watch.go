@@ -59,7 +59,7 @@ type watchKey struct {
 	at ledger.Place
 }
 
-// addWatch takes the lock. removeWatch must follow.
+// addWatch registers a watch. The caller must remove it with removeWatch. addWatch takes the lock.
 func (ws *Waits) addWatch(w *watch) {
 	w.changed = make(chan struct{}, 1)
 	ws.queue.Mu.Lock()
@@ -83,7 +83,7 @@ func (ws *Waits) removeWatch(w *watch) {
 
 func (w *watch) signal() { chans.Signal(w.changed) }
 
-// Tell follows the end of a job or a span. state is a dead one, or jobtable.Finished.
+// Tell passes the end of a job or a span to the callers of Wait that watch it. state is one of the dead states, or jobtable.Finished.
 func (ws *Waits) Tell(p *ledger.Partition, ended *jobtable.Ended, state jobtable.State) {
 	tell := func(key watchKey, offset int64) {
 		for _, w := range ws.watches[key] {
@@ -120,7 +120,8 @@ func (ws *Waits) Outdate() {
 	}
 }
 
-// take returns the last end of the job at a place, or of any job if that is nil. It forgets the ends up to that one.
+// take returns the last end that the watch has seen for the job at a place, or for any job if at is nil. It forgets that end and all
+// earlier ones.
 func (w *watch) take(at *ledger.Place) (_ query.Job, ok bool) {
 	for i, job := range slices.Backward(w.ended) {
 		if at == nil || job.Place() == *at {
@@ -131,8 +132,8 @@ func (w *watch) take(at *ledger.Place) (_ query.Job, ok bool) {
 	return query.Job{}, false
 }
 
-// OutdateUnread follows the classifying of records that a transaction had held back. An aborted one or a duplicate
-// leaves no job whose end could be told.
+// OutdateUnread makes the callers that wait for an unread record of the span look at their job again. Call it after classifying records
+// that a transaction had held back: an aborted record or a duplicate leaves no job whose end Tell could report.
 func (ws *Waits) OutdateUnread(p *ledger.Partition, span *jobtable.Job) {
 	for w, at := range ws.watchesOfUnread {
 		if at.TopicPartition == p.TP && span.Offset <= at.Offset && at.Offset < span.End() {
