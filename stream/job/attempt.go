@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// attempt is what the calls of one handler share. Its context carries it.
+// attempt is the state that the calls of one run of a handler share. The handler's context carries it.
 type attempt struct {
 	ctx      context.Context // the handler's
 	queue    *Queue
@@ -28,9 +28,9 @@ type attempt struct {
 		sync.Mutex
 		notes      map[string]bool              // the new ones that a call has reserved
 		isReplayed []bool                       // for each note of the past
-		calls      int64                        // that have begun
+		calls      int64                        // how many calls have begun
 		isLive     bool                         // a call has lacked its note or saved one, so the replay is over
-		saved      struct{ notes, bytes int64 } // that it has added
+		saved      struct{ notes, bytes int64 } // what this attempt has added
 		tokens     []string                     // the steps whose tokens have been asked for since the last Undo
 		failure    error
 		pause      pause
@@ -41,7 +41,7 @@ type attempt struct {
 
 		running     int           // steps, without those inside others
 		noneRuns    chan struct{} // closed when running falls to 0; nil: no call waits for that
-		pausedSteps []*call       // those in which a call has to wait; see call.outerStep
+		pausedSteps []*call       // the steps in which a call has to wait; see call.outerStep
 
 		runningToEnd map[*call]<-chan struct{} // the steps with Retry.RunToEnd; each channel is closed when that ends or times out
 		hasUndos     bool                      // the handler has called Undo
@@ -50,27 +50,27 @@ type attempt struct {
 	}
 }
 
-// watcher stands between a handler and its calls.
+// watcher intercepts a handler and its calls, for a rehearsal or for the injection of faults.
 type watcher interface {
-	// begin precedes the handler, and reports whether that is called. misfit says what is wrong with the arguments, if anything.
+	// begin reports whether the handler is to be called. misfit says what is wrong with the arguments, if anything.
 	begin(misfit error) bool
-	// enter precedes a call, which returns the error, if there is one, without doing anything.
+	// enter sees each call before it does its work. If enter returns an error, the call returns that error and does nothing.
 	enter(c *call) error
 	// runStep takes the place of a step's function.
 	runStep(c *call, fn func() error) error
-	// leave follows the call, and returns its error.
+	// leave sees each call as it ends, and returns the error that the handler gets in place of err.
 	leave(c *call, err error) error
-	// end gets what becomes of the job.
+	// end receives the outcome of the attempt.
 	end(err error)
 }
 
-// pause is the waits that an attempt has come to. If several goroutines wait, the earliest time counts.
+// pause combines the waits that an attempt has reached. If several goroutines wait, the earliest time counts.
 type pause struct {
 	isSet     bool
 	until     time.Time // by the queue's clock; zero: no limit
 	keepsSlot bool      // it is a snooze, and no suspension
-	isStop    bool      // the stop of Run calls for it
-	cause     error     // the failure that it follows, or nil
+	isStop    bool      // the job waits because Run is stopping
+	cause     error     // the failure that caused the wait, or nil
 }
 
 type attemptKey struct{}
@@ -113,7 +113,8 @@ func (a *attempt) errorOf(p *pause) error {
 	return &kafka.Delayed{IsSnooze: true, IsPutDown: p.isStop, Delay: delay}
 }
 
-// fail decides the attempt. Otherwise a handler could take a step that was not saved for one that has not happened.
+// fail ends the attempt with err, whatever the handler returns. Otherwise a handler could assume that a step that was not saved has not
+// happened. For a full disk or an older keeper, the job waits instead of failing.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
 		return a.wait(pause{until: a.now().Add(noRoomDelay), keepsSlot: true, cause: err})
@@ -131,7 +132,7 @@ func (a *attempt) fail(err error) error {
 	return err
 }
 
-// rejectIfFinal makes a rejection of an error that each further attempt would get too, after repeating the work.
+// rejectIfFinal turns err into a rejection if each further attempt would repeat the work and then get the same error.
 func rejectIfFinal(err error) error {
 	for _, final := range []error{stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrUnsupported} {
 		if errors.Is(err, final) {
@@ -141,7 +142,7 @@ func rejectIfFinal(err error) error {
 	return err
 }
 
-// wait decides the attempt, and returns the error for the call that has to wait.
+// wait makes the attempt end in a wait, and returns the error for the call that has to wait.
 func (a *attempt) wait(p pause) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

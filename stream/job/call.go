@@ -32,10 +32,10 @@ type call struct {
 	hasSaved      bool // it has begun to save a note
 
 	saved    []byte // nil while it has no note
-	failures []byte // the note of those, for a step that has no value
+	failures []byte // the note of its failures, for a step that has no value
 }
 
-// begin reserves the note of a call, and reads it. end must follow unless there is an error.
+// begin reserves the note of a call, and reads it. Unless begin returns an error, the caller must call end.
 func begin(ctx context.Context, verb, name string) (*call, error) {
 	a, err := attemptOf(ctx)
 	if err != nil {
@@ -79,14 +79,14 @@ func (c *call) admit(ctx context.Context) error {
 		}
 	}
 
-	// A step that a failed sibling has cancelled does not run, and says nothing of where the handler is going.
+	// A step that a failed sibling has cancelled does not run, and does not show that the handler has moved past a failure.
 	if c.isNew() && (c.verb != callnote.Step || ctx.Err() == nil) {
 		return c.goPastFailures(ctx)
 	}
 	return nil
 }
 
-// end is deferred after begin, with the call's error.
+// end passes the call's error through the watcher, and delays an error while other steps have to end first. Defer it after begin.
 func (c *call) end(err *error) {
 	if c.watcher != nil {
 		*err = c.watcher.leave(c, *err)
@@ -119,7 +119,8 @@ func (c *call) reserve() bool {
 	return true
 }
 
-// reserveSaved needs mu. It does without a map, since a long workflow replays thousands of calls after each wait.
+// reserveSaved marks a saved note as replayed, reads it, and reports whether another call had taken it. It uses no map, since a long
+// workflow replays thousands of calls after each wait. The caller must hold mu.
 func (c *call) reserveSaved(note int) (isTaken bool) {
 	if c.mu.isReplayed == nil {
 		c.mu.isReplayed = make([]bool, len(c.past.memory.Notes))
@@ -130,7 +131,7 @@ func (c *call) reserveSaved(note int) (isTaken bool) {
 	return isTaken
 }
 
-// reserveUnsaved needs mu.
+// reserveUnsaved reserves the name of a call that has no note, and reads the saved failures of a step. The caller must hold mu.
 func (c *call) reserveUnsaved() (isTaken, hasFailed bool) {
 	if c.mu.notes == nil {
 		c.mu.notes = map[string]bool{}
@@ -155,7 +156,8 @@ func (c *call) describe(err error) error { return fmt.Errorf("%s %.100q: %w", c.
 
 func (c *call) fail(err error) error { return c.attempt.fail(c.describe(err)) }
 
-// checkLimits precedes the first note of a call. Afterwards would be too late for a step, which has had its effect then.
+// checkLimits fails the attempt if the job's notes have reached their limit in number or bytes, and warns from half of the limit on. Call
+// it before the work of a new call: when a step saves its note, it has already had its effect.
 func (c *call) checkLimits() error {
 	m := c.past.memory
 	c.mu.Lock()
@@ -204,7 +206,8 @@ func (c *call) saveWith(ctx context.Context, note client.Note, value any, next .
 	return c.saveNote(ctx, note, &c.saved, next...)
 }
 
-// saveNote goes on after ctx has ended, because what it records has happened. saved has the note's value before and after.
+// saveNote stores a note even after ctx has ended, because what it records has happened. saved holds the note's old value, and gets the
+// new one.
 func (c *call) saveNote(ctx context.Context, note client.Note, saved *[]byte, next ...stream.Record) error {
 	ctx = context.WithoutCancel(ctx)
 	next, err := c.queue.choosePartitions(ctx, next)

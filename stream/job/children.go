@@ -12,10 +12,10 @@ import (
 
 // Outcome is how a child has ended.
 type Outcome[R any] struct {
-	// Result is that of the child's Job.Finish, if Err is nil.
+	// Result is the value that the child passed to Job.Finish, if Err is nil.
 	Result R
-	// Err is nil if the child has succeeded. Otherwise it matches ErrDead; stream.ErrJobCancelled, for a child that was
-	// cancelled or replaced, with the reason of its Abort; or stream.ErrUnknownJob, for one that was a duplicate or has been removed.
+	// Err is nil if the child has succeeded. Otherwise it matches ErrDead if the child is dead; stream.ErrJobCancelled if it was
+	// cancelled or replaced, with the reason if it used Abort; or stream.ErrUnknownJob if it was a duplicate or has been removed.
 	Err error
 }
 
@@ -23,12 +23,12 @@ type Outcome[R any] struct {
 // notices that, when it asks for the child.
 const childCheckInterval = time.Hour
 
-// All enqueues the records as children of the job, all or none, and returns their outcomes in the same order. Until the last
-// has ended, it suspends the job as Sleep does. A child that fails is no error of All, and stops no other.
+// All enqueues the records as children of the job, all or none, and returns their outcomes in the same order. Until the last has ended,
+// it suspends the job as Sleep does. A child that fails does not make All return an error, and does not stop the other children.
 //
-// The records come from Kind.Record, and their topics must be the queue's. Only those of the first call count: later
-// attempts ignore theirs, so get a list that may change from a step. A result that does not fit R fails the attempt with
-// ErrWrongType. Use struct{} to ignore the results.
+// The records come from Kind.Record, and their topics must be the queue's. Only the records of the first call are enqueued, and later
+// attempts ignore theirs. If the list may change between attempts, compute it in a step. A result that does not fit R fails the attempt
+// with ErrWrongType. Use struct{} to ignore the results.
 func All[R any](ctx context.Context, name string, records ...stream.Record) (_ []Outcome[R], err error) {
 	c, note, err := beginWait(ctx, callnote.All, name)
 	if err != nil {

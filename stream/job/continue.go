@@ -15,18 +15,19 @@ import (
 // Continue durably ends the attempt, and has the handler called again with these arguments. Temporal calls it continue-as-new. Use it in a
 // long loop, since each wake replays all saved calls. Return its error.
 //
-// The new round has no saved calls, new tokens and a first attempt. It is still the same job, with its id, key, headers, progress, unread
-// mail, deadline, parent and undos. So a cancel undoes all rounds, and All, Ticket.Wait and Result get the outcome of the last. If each
-// round is final, as in a subscription, Finish with a record for the next one instead.
+// This begins a new round, which has no saved calls, gets new tokens, and counts its attempts from 1. It is still the same job, with its
+// id, key, headers, progress, unread mail, deadline, parent and undos. So a cancel undoes all rounds, and All, Ticket.Wait and Result get
+// the outcome of the last round. If each round is final, as in a subscription, call Finish with a record for the next round instead.
 //
-//   - A signal passes on unless the round has had an Await for it. One that is sent again counts again in the new round, so give a loop
-//     its input with Send and a key.
-//   - The job gives up the slot of its key in between, as in a Sleep. A dead child stays in its tree.
+//   - A signal carries over to the new round unless the old round has called Await for it. A signal that is sent again counts again in
+//     the new round, so give a loop its input with Send and a key.
+//   - The job gives up the slot of its key between the rounds, as in a Sleep. A dead child stays in its tree.
 //   - The queue keeps the arguments as it keeps steps, so no producer's interceptor sees them. The header runnel.round has the number of
 //     the round. A job that has finished shows its first arguments again.
-//   - The arguments have at most 1 MiB. A job can continue with up to 100 000 undos, or fewer if its own ones fill stream.MaxJobNoteBytes,
-//     at about 200 bytes each. Beyond these limits it is dead, and keeps its undos.
-//   - On a full disk Continue waits as Finish does. Under the keeper of an earlier Runnel, the job waits as for Undo.
+//   - The arguments have at most 1 MiB. A job can continue with up to 100 000 undos, or fewer if its own undos fill
+//     stream.MaxJobNoteBytes, at about 200 bytes each. Beyond these limits it is dead, and keeps its undos.
+//   - On a full disk Continue waits as Finish does. If the queue's keeper runs an older Runnel that lacks Continue, the job waits without
+//     using an attempt, and tries again every 30 s.
 func (j *Job[A]) Continue(ctx context.Context, args A) error {
 	a := j.currentAttempt(ctx)
 	if err := a.decisionForEnd(ctx, "continue"); err != nil {

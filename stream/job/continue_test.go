@@ -365,7 +365,7 @@ func TestCostOfARoundDoesNotGrow(t *testing.T) {
 	})
 }
 
-// Whether an undo has a token follows from the calls of its round, which the job forgets.
+// Whether an undo has a token depends on the calls of its round, which the job forgets.
 func TestUndoOfAnEarlierRoundKeepsItsToken(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.handleRefunds()

@@ -10,13 +10,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The end of a step's context does not call back the request that it has sent. If the job's undos then run, they may find nothing, and
-// the effect arrives after them. This file has Retry.RunToEnd, which prevents that, and the warning for where it is not prevented.
+// Cancelling a step's context does not take back a request that the step has sent. If the job's undos then run, they may find nothing to
+// undo, and the request takes effect after them. This file implements Retry.RunToEnd, which prevents that, and the warning for the cases
+// in which it is not prevented.
 //
 // The queue needs to know nothing of such a step. Undos begin only when the lease of their job has ended, and a cancelled job keeps its
 // lease until the handler returns.
 
-// withoutCancel returns the context of a step that runs to its end. end must follow the step.
+// withoutCancel returns the context of a step that runs to its end. The caller must call end when the step has returned.
 func (c *call) withoutCancel(ctx context.Context) (_ context.Context, end func()) {
 	ctx, cancel := client.WhileLeased(ctx)
 	c.mu.Lock()
@@ -36,19 +37,20 @@ func (c *call) withoutCancel(ctx context.Context) (_ context.Context, end func()
 // toEndKey marks the context of a step that runs to its end. Its value is that context.
 type toEndKey struct{}
 
-// isRunningToEnd reports whether a context is from such a step, and that may still go on.
+// isRunningToEnd reports whether ctx belongs to a step with Retry.RunToEnd whose own context has not ended.
 func isRunningToEnd(ctx context.Context) bool {
 	step, ok := ctx.Value(toEndKey{}).(context.Context)
 	return ok && step.Err() == nil
 }
 
-// sparesStep reports whether a call inside a step has to do without its note. The queue refuses all notes of a job that is cancelled or
-// replaced, and that error would end the step.
+// sparesStep reports whether a call inside a step with Retry.RunToEnd must ignore err, and continue without its note. The queue refuses
+// all notes of a job that is cancelled or replaced, and that error would end the step.
 func sparesStep(ctx context.Context, err error) bool {
 	return errors.Is(err, stream.ErrLeaseLost) && isRunningToEnd(ctx)
 }
 
-// awaitStepsThatRunToEnd keeps the lease of a handler that has returned or panicked without waiting for its goroutines.
+// awaitStepsThatRunToEnd waits for the running steps with Retry.RunToEnd. That keeps the job's lease if the handler has returned or
+// panicked without waiting for its goroutines.
 func (a *attempt) awaitStepsThatRunToEnd() {
 	a.mu.Lock()
 	var running []<-chan struct{}

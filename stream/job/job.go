@@ -21,7 +21,7 @@ type Job[A any] struct {
 	codec   stream.Codec[A] // of its kind
 }
 
-// currentAttempt makes one up if the application has made the job from a delivery.
+// currentAttempt returns the job's attempt, or a stand-in if the application has built the Job from a delivery itself.
 func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 	if j.attempt.queue != nil {
 		return &j.attempt
@@ -29,8 +29,8 @@ func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 	return &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: slog.Default()}, delivery: j.Delivery}
 }
 
-// Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see
-// stream.Delivery.Finish. A nil result is none. Records for the queue's own topics get their partitions as in Enqueue.
+// Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see stream.Delivery.Finish. With a nil
+// result, the job has no result. Records for the queue's own topics get their partitions as in Enqueue.
 //
 // Finish also works after ctx has ended, since the work is done. On a full disk it waits for room until the attempt's context ends,
 // and other jobs run in its place meanwhile.

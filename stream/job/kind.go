@@ -21,13 +21,13 @@ type Kind[A any] struct {
 	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
 	// the job's id is its key, so that a job and the one that replaces it stay in order.
 	Key func(args A) string
-	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, against
-	// the lower of the two limits. But crashes make a job dead only if it has run alone, and not before the third. On a cluster
-	// without FullQueues it can only be lower than the queue's.
+	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: the queue's value. An attempt that ends in a crash counts against the lower of the
+	// two limits. But crashes make a job dead only if it has run alone, and not before the third crash. On a cluster without FullQueues,
+	// MaxAttempts cannot exceed the queue's.
 	MaxAttempts int
-	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: that of the queue.
+	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: the queue's value.
 	Timeout time.Duration
-	// Backoff replaces QueueConfig.Backoff; nil: that of the queue.
+	// Backoff replaces QueueConfig.Backoff; nil: the queue's function.
 	Backoff func(attempt int) time.Duration
 	// Codec encodes the arguments; nil: encoding/json. A stored field that A lacks is logged, and otherwise ignored. A job whose
 	// arguments do not decode is dead at once.
@@ -91,7 +91,7 @@ func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 	return marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
 }
 
-// decode also returns why the arguments have lost a stored field, if they have.
+// decode reads the arguments into args. lost is not nil if they lack a stored field.
 func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
 	if k.Codec != nil {
 		*args, err = k.Codec.Decode(value)
@@ -121,7 +121,7 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 		return Ticket{ticket, q}, err
 	}
 
-	// A job without an id is no duplicate. So this path spares the lock of the queue, and works on share groups.
+	// A job without an id is no duplicate. So this path avoids the queue's lock, and works on share groups.
 	at, err := q.producer.ProduceSync(ctx, &r)
 	if err != nil {
 		return Ticket{}, err
@@ -129,11 +129,12 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 	return Ticket{hidden.Of(q.jobs).TicketOf(q.producer, &r, at), q}, nil
 }
 
-// Handle has Queue.Run call fn for the jobs of this kind. What fn returns means the same as in stream.Queue.Run: nil
-// accepts the job, and an error has it tried again, unless it is one of stream.Reject, Snooze or RetryAfter.
+// Handle registers fn as the handler that Queue.Run calls for the jobs of this kind. What fn returns means the same as in
+// stream.Queue.Run: nil accepts the job, and an error causes a retry after the backoff, unless the error comes from stream.Reject, Snooze
+// or RetryAfter.
 //
-// Call it before Run, which returns these mistakes: a second handler for one name, a Topic that is not the queue's, a
-// negative MaxAttempts or Timeout, and a Timeout above the queue's MaxRunTime.
+// Call Handle before Run. Run returns an error for each of these mistakes: a second handler for one name, a Topic that is not the
+// queue's, a negative MaxAttempts or Timeout, and a Timeout above the queue's MaxRunTime.
 func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
 	err := k.checkHandler(q, fn)
 	if err == nil {

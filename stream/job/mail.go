@@ -16,11 +16,11 @@ import (
 )
 
 // Send durably puts a value into a mailbox of the job with this id, as JSON, and wakes the job. Receive takes it from there. The job has
-// to be open or dead. Its mail belongs to the id, so unread messages pass to its next round or its replacement. If there is none, they are
-// logged, and shown in its timeline; SendOrStart has a job started for them instead.
+// to be open or dead. Its mail belongs to the id, so unread messages pass to its next round or its replacement. If the job ends without
+// either, its unread messages are logged, and shown in its timeline. SendOrStart starts a new job for them instead.
 //
-// A message whose key the box has had within a day is dropped, which is no error, also if the job has ended since. So with a key, Send
-// can be repeated after any error. "" is no key.
+// If the box has received a message with the same key within a day, Send drops the new message and returns nil, even if the job has ended
+// since. So with a key, Send can be repeated after any error. "" means no key.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrBufferFull if the box has 10 000 unread messages or 16 MiB; stream.ErrRecordTooLarge, see
 // stream.MaxJobValue; stream.ErrInvalidRecord unless the box has 1 to 255 bytes and the key at most 1024; those of stream.Jobs.
@@ -37,17 +37,18 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 //   - if the id has no open job, and the call then returns once that is durable. As for Enqueue, a dead job does not count;
 //   - or later, if the id's job succeeds without a next round, and has not read the message.
 //
-// QueueConfig.DedupWindow does not apply. A message starts at most one job, and several that wait start only one at a time. It starts
-// none because its job is cancelled or dies. If the job that it has started does not read it either, it is logged as for Send.
+// QueueConfig.DedupWindow does not apply. A message starts at most one job, and several unread messages start only one job at a time. A
+// message starts no job when its job is cancelled or dies. If the job that a message has started does not read it either, the message is
+// logged as for Send.
 //
-// A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, it is accepted again: it starts
-// a job if it came from Send, and otherwise reaches only a job that is open.
+// A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, the repeat is accepted. If the
+// dropped message came from Send, the repeat can start a job. Otherwise it only reaches a job that is open.
 //
 // The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored.
 //
-// Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box, and gives stream.ErrRecordTooLarge
-// above 1 MiB, stream.ErrInvalidRecord without an id or with stream.Replace, and stream.ErrInvalidConfig in a topic that is not the
-// queue's. stream.ErrUnsupported says that the process that runs the queue has to be upgraded first.
+// Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box. The error is stream.ErrRecordTooLarge if
+// start exceeds 1 MiB, stream.ErrInvalidRecord if it has no id or has stream.Replace, and stream.ErrInvalidConfig if its topic is not one
+// of the queue's. stream.ErrUnsupported means that the process that runs the queue has to be upgraded first.
 func SendOrStart[T any](ctx context.Context, q *Queue, start stream.Record, box, key string, value T) error {
 	if q == nil {
 		return errNilQueue
@@ -84,12 +85,12 @@ func send[T any](ctx context.Context, q *Queue, letter mail.Letter, value T) err
 }
 
 // Receive takes the oldest message out of a mailbox of the job's id, and saves it under the name, all or nothing. Later attempts return
-// that message, so each call in a loop needs a name of its own. Until there is one, it suspends the job as Sleep does. The timeout is as
-// for Await, and ends with ErrNoSignal. A message that comes after it stays for the next call.
+// that message, so each call in a loop needs a name of its own. Until a message arrives, Receive suspends the job as Sleep does. The
+// timeout works as for Await, and ends with ErrNoSignal. A message that arrives after the timeout stays for the next call.
 //
 // The job needs an id, and is dead without one. A message that does not fit T stays in the box, and fails the attempt with ErrWrongType.
-// If the job dies of it, it stays with that job: a later job of the id does not get it, and the dead one does after stream.Jobs.RunNow.
-// The other messages of a dead job pass to the next job of its id, and the queue logs when that reads one.
+// If the job dies of that error, the message stays with the dead job, which gets it again after stream.Jobs.RunNow; a later job of the id
+// does not get it. The other messages of a dead job pass to the next job of its id, and the queue logs when that job reads one.
 func Receive[T any](ctx context.Context, name, box string, timeout time.Duration) (value T, err error) {
 	c, note, err := beginWait(ctx, callnote.Receive, name)
 	if err != nil {

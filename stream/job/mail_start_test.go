@@ -159,7 +159,7 @@ func TestMessageStartsNoJobAfterACancelOrADeath(t *testing.T) {
 	}
 }
 
-// A round that another follows leaves the message to that, however it ends. Only the last one makes it start a job.
+// A round that has a next round leaves the message to the next round, however it ends. Only the last round makes the message start a job.
 func TestOnlyTheLastRoundStartsAJob(t *testing.T) {
 	withRig(t, withWindow, func(r *rig) {
 		r.enqueue("chat")

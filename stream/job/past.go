@@ -46,7 +46,8 @@ func (p *past) read(d *stream.Delivery) (err error) {
 // takenSignal returns the value of a signal that an earlier attempt has got. A long loop replays thousands, so the first call reads all.
 func (p *past) takenSignal(name string) ([]byte, error) {
 	p.signalsOnce.Do(func() {
-		// An older keeper gives other notes instead. What is missing for that reason, or after an error, is asked for by itself.
+		// An older keeper returns other notes instead. A signal that is missing for that reason, or after an error, is requested
+		// separately below.
 		for next := stream.SignalPrefix; strings.HasPrefix(next, stream.SignalPrefix); {
 			more, _ := p.source.Recall(next)
 			p.signals = append(p.signals, more.Notes...)
@@ -72,7 +73,7 @@ func findNote(notes []client.SavedNote, name string) int {
 	return i
 }
 
-// note returns the value of one, or nil.
+// note returns the value of the note with this name, or nil.
 func (p *past) note(name string) []byte {
 	if i := p.find(name); i >= 0 {
 		return p.memory.Notes[i].Value

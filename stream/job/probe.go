@@ -63,7 +63,7 @@ func (p probe) leave(c *call, err error) error {
 	return err
 }
 
-// beforeFinish tells the probe if the records have a next round.
+// beforeFinish tells the probe if one of the records begins a next round of the job.
 func (p probe) beforeFinish(ctx context.Context, q *Queue, next []stream.Record) {
 	isNextRound := func(r stream.Record) bool {
 		return p.job.ID != "" && string(lastHeader(r.Headers, stream.HeaderJobID)) == p.job.ID

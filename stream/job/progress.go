@@ -10,9 +10,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Progress durably replaces the job's progress with a value, as JSON. ProgressOf reads it. Each call waits for a sync, so
-// report about once a second rather than for each item. A call that an earlier attempt had gone past does nothing, so a replay does
-// not set the progress back. Its error does not decide the attempt, and may be ignored.
+// Progress durably replaces the job's progress with a value, as JSON. ProgressOf reads it. Each call waits for a sync, so report about
+// once a second rather than for each item. During a replay, a call that an earlier attempt had already passed does nothing, so the
+// progress is not set back. The error of Progress does not decide the attempt, and may be ignored.
 func Progress[T any](ctx context.Context, value T) error {
 	a, err := attemptOf(ctx)
 	if err != nil {
@@ -37,7 +37,7 @@ func Progress[T any](ctx context.Context, value T) error {
 	return nil
 }
 
-// isReplaying reports whether an earlier attempt has saved a call that the handler has yet to come to.
+// isReplaying reports whether an earlier attempt has saved a call that the handler has not reached yet.
 func (a *attempt) isReplaying() bool {
 	past, err := a.recall()
 	if err != nil {

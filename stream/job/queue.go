@@ -37,9 +37,9 @@ type Config struct {
 	KeepRecords bool
 	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
 	Producer stream.ProducerConfig
-	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. It gets each of these
-	// at most ten times a minute for a kind. If the queue runs in this process and its client has no logger, this one is also told of
-	// the signals and jobs that the queue drops.
+	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. Each of these is
+	// rate-limited to ten lines a minute for a kind. If the queue runs in this process and its client has no logger, Logger also gets the
+	// signals and jobs that the queue drops.
 	Logger *slog.Logger
 }
 
@@ -59,7 +59,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// queueConfig returns the settings that every client accepts, so without the default history.
+// queueConfig returns the queue's settings without the default history, which not every client accepts.
 func (c *Config) queueConfig() stream.QueueConfig {
 	queue := c.Queue
 	queue.Group = c.Name
@@ -167,7 +167,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	return q, nil
 }
 
-// ensureTopic gives DeleteFinished only to a new topic, since the records of another may be meant to stay.
+// ensureTopic gives DeleteFinished only to a new topic, since the records of an existing topic may be meant to stay.
 func ensureTopic(ctx context.Context, admin stream.Admin, topic string, c *Config) error {
 	ctx = client.ForQueue(ctx)
 	_, err := admin.Topics(ctx, topic)
@@ -234,7 +234,7 @@ func (q *Queue) countRuns(change int) {
 	q.declareKinds()
 }
 
-// addKind follows the adding of a handler.
+// addKind records a kind that has got a handler, and tells the queue of it if Run is active.
 func (q *Queue) addKind(name string, maxAttempts int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -244,7 +244,8 @@ func (q *Queue) addKind(name string, maxAttempts int) {
 	}
 }
 
-// declareKinds tells the queue which kinds this value runs. Without a Run there are none, so no job waits for it. It needs mu.
+// declareKinds tells the queue which kinds this Queue value runs. While no Run is active it declares none, so that no job waits for this
+// worker. The caller must hold mu.
 func (q *Queue) declareKinds() {
 	switch {
 	case q.mu.declare == nil:
@@ -268,7 +269,7 @@ func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {
 	return run(ctx, q, d, nil)
 }
 
-// handlerOf returns that of a kind. Errors: ErrUnknownKind.
+// handlerOf returns the handler of a kind. Errors: ErrUnknownKind.
 func (q *Queue) handlerOf(name []byte) (handler, error) {
 	if found, ok := q.handlers.Load(string(name)); ok {
 		return found.(handler), nil
@@ -286,7 +287,7 @@ func (q *Queue) handles(kind string) bool {
 
 func kindOf(headers []stream.Header) string { return string(lastHeader(headers, stream.HeaderKind)) }
 
-// lastHeader returns the value that counts for a queue, or nil.
+// lastHeader returns the value of the last header with this key, which is the one that a queue uses, or nil.
 func lastHeader(headers []stream.Header, key string) []byte {
 	for _, h := range slices.Backward(headers) {
 		if h.Key == key {

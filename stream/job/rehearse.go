@@ -29,11 +29,11 @@ import (
 // Finding is a job that the handlers of a Queue cannot take over as it is, or whose undos they cannot run.
 type Finding struct {
 	Job stream.Job
-	// Call is the call that shows it, as the name of its note, such as "step:reserve". It is "" if none does.
+	// Call is the call at which the problem shows, as the name of its note, such as "step:reserve". It is "" if no call is involved.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
-	// that do not fit, which includes a stored field that the type lacks. Any other says that the handler would not come to the calls
-	// that the job has saved in their order.
+	// that do not fit, which includes a stored field that the type lacks. Any other error means that the handler would not reach the
+	// job's saved calls in their order.
 	Err error
 }
 
@@ -46,21 +46,24 @@ func (f Finding) String() string {
 var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying}
 
 // Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle. It
-// changes no job, and works while other instances run them. Let a finding fail a test on a restored backup, but in production only log
-// it: one job with bad data, such as a signal of a wrong type, is a finding for any release.
+// changes no job, and works while other instances run them. In a test on a restored backup, fail on any finding. In production only log
+// the findings: one job with bad data, such as a signal of a wrong type, is a finding for any release.
 //
-// Of each job it checks the kind and the arguments. A workflow that has saved calls is replayed, with a context that has ended, as far
-// as its last one, which returns an error. No step's function is called, but the code between the calls runs, as in any replay. That
-// finds saved values that do not fit, and a new or renamed call that comes before saved ones. It passes over a new call on another
-// goroutine, and over a handler that gives up because its context has ended; the logger is told of the latter. In a job whose
-// steps have no events in its timeline, because an earlier Runnel has saved them, it takes a step inside another for a missed one.
+// Rehearse checks the kind and the arguments of each job. It replays a workflow that has saved calls, with a cancelled context, up to the
+// last saved call, which then returns an error. No step's function is called, but the code between the calls runs, as in any replay. The
+// replay finds saved values that do not fit, and a new or renamed call that comes before saved ones. It has these limits:
+//   - A new call on another goroutine is no finding.
+//   - A handler that gives up because its context has ended is no finding, but is logged.
+//   - If an earlier Runnel has saved a job's steps without events in its timeline, a step inside another step is reported as missed.
 //
-// Last, it checks the kind and the arguments of each undo that has yet to run. It only tells the logger if the job is dead or has
-// ended, or if the kind of the undo belongs to another program. That is so if a running worker handles that kind and not the job's, or
-// if a replay still notes an undo of that kind, and the release that first noted it is not known to have had a handler for it. The logger
-// is also told if the process that runs the queue is too old to list the undos.
+// Last, Rehearse checks the kind and the arguments of each undo that has yet to run. An undo that does not fit is only logged if its job
+// is dead or has ended, or if the undo's kind belongs to another program. A kind belongs to another program in two cases:
+//   - A running worker handles that kind, but not the kind of the job.
+//   - A replay still passes that kind to Undo, and the release that first saved the undo is not known to have had a handler for it.
 //
-// It yields an error for what it cannot read, and goes on. Errors: those of stream.Jobs.
+// Rehearse also logs if the process that runs the queue is too old to list the undos.
+//
+// It yields an error for what it cannot read, and continues. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 	ctx = usercode.OrBackground(ctx)
 	open := stream.JobFilter{States: openStates}
@@ -109,7 +112,8 @@ func placeOf(job *stream.Job) ledger.Place {
 type rehearsal struct {
 	job  stream.Job
 	copy jobCopy
-	// calls are those that the handler has to come to, as far as that is known. last is the newest, unless an earlier release has saved all.
+	// calls are the saved calls that the handler has to reach, as far as they are known. last is the newest of them, or "" if an earlier
+	// release has saved them all.
 	calls []string
 	last  string
 
@@ -131,7 +135,8 @@ type rehearsalRun struct {
 	foreignKinds []string // see replayUndo
 }
 
-// prepareRehearsal reads what a job remembers. The timeline comes first, so that the notes have all its calls even if the job runs.
+// prepareRehearsal reads what a job remembers. It reads the timeline first, so that the notes include all calls of the timeline even if
+// the job is running.
 func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsal, error) {
 	r := &rehearsal{job: job, copy: jobCopy{now: time.Now}}
 	if !job.HasNotes {
@@ -155,7 +160,7 @@ func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsa
 	return r, nil
 }
 
-// listCalls leaves out the steps inside steps, to which a replay does not come.
+// listCalls sets r.calls and r.last from the notes and the timeline. It leaves out the steps inside steps, which a replay does not reach.
 func (r *rehearsal) listCalls(events []timeline.Entry) {
 	isSaved := map[string]bool{}
 	for name := range r.copy.notes {
@@ -181,7 +186,7 @@ func (r *rehearsal) listCalls(events []timeline.Entry) {
 	}
 }
 
-// rehearse returns a finding without an Err if all is well.
+// rehearse runs the handler on the copy of a job. The finding has no Err if all is well.
 func (q *Queue) rehearse(r *rehearsal) Finding {
 	kind := lastHeader(r.job.Headers, stream.HeaderKind)
 	run, err := q.handlerOf(kind)
@@ -210,7 +215,7 @@ func (q *Queue) rehearse(r *rehearsal) Finding {
 	return finding
 }
 
-// runHandler gives the handler a goroutine, which it may end.
+// runHandler calls the handler on a goroutine of its own, since the handler may call runtime.Goexit.
 func (r *rehearsal) runHandler(q *Queue, run handler) error {
 	d := &stream.Delivery{Record: r.job.Record, ID: r.job.ID, Attempt: max(r.job.Attempts, 1)}
 	d.Value = bytes.Clone(d.Value)
@@ -227,7 +232,7 @@ func (r *rehearsal) runHandler(q *Queue, run handler) error {
 	return err
 }
 
-// firstMissed returns the next saved call that the handler has not come to, or "". It needs mu.
+// firstMissed returns the next saved call that the handler has not come to, or "". The caller must hold mu.
 func (r *rehearsal) firstMissed() (missed string) {
 	for _, call := range slices.Backward(r.calls) {
 		switch {
@@ -273,7 +278,7 @@ func (r *rehearsal) enter(c *call) error {
 	return errRehearsed
 }
 
-// find ends the rehearsal with its first finding. It needs mu.
+// find ends the rehearsal with its first finding. The caller must hold mu.
 func (r *rehearsal) find(call string, err error) {
 	r.mu.isOver = true
 	if r.mu.finding.Err == nil {

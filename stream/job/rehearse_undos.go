@@ -23,11 +23,11 @@ type undoCheck struct {
 	isReported map[ledger.Place]bool // the jobs that have had a finding
 	isForeign  map[string]bool       // the kinds that replays have left to another program
 	workers    map[string][]string   // see stream.QueueInfo.Kinds
-	holder     *stream.Job           // of the last undo that did not fit
+	holder     *stream.Job           // the job that holds the last undo that did not fit
 }
 
-// replayUndo follows a call of Undo that has its note. If the program had no handler for the records then, and this release still
-// notes them, they are meant for another program, which need not be running now.
+// replayUndo records which kinds of a replayed Undo belong to another program. If the program had no handler for the records when it
+// saved the note, and this release still passes them to Undo, they are meant for another program, which need not be running now.
 func (r *rehearsal) replayUndo(saved []byte, records []stream.Record) {
 	var note callnote.Undos
 	if json.Unmarshal(saved, &note) != nil || note.IsHandled {
@@ -49,7 +49,8 @@ func (c *undoCheck) learnFrom(r *rehearsal) {
 	}
 }
 
-// run follows the replays. It yields each further job that has an undo which its handlers would not run as it is.
+// run checks all undos, and yields each job, not yet reported, that has an undo which the handlers would not run as it is. Call it after
+// the replays, from which it learns the kinds of other programs.
 func (c *undoCheck) run(ctx context.Context, yield func(Finding, error) bool) {
 	q := c.queue
 	jobs, err := internals.BackendOfJobs(q.jobs)
@@ -106,7 +107,7 @@ func (c *undoCheck) check(ctx context.Context, undo *query.HeldUndo) Finding {
 	return Finding{Job: *c.holder, Call: callnote.Name(callnote.Undo, undo.Name), Err: misfit}
 }
 
-// exemption returns why an undo of the holder with this kind need not fit, or "".
+// exemption returns why a misfit of c.holder's undo of this kind is no finding, or "" if it is one.
 func (c *undoCheck) exemption(kind string) string {
 	holderKind := kindOf(c.holder.Headers)
 	switch {
@@ -128,7 +129,7 @@ func (c *undoCheck) exemption(kind string) string {
 	return ""
 }
 
-// jobAt returns the job at a place. Of one that no list has, it returns only the place.
+// jobAt returns the job at a place. If the job cannot be listed, the result has only its topic, partition and offset.
 func (q *Queue) jobAt(ctx context.Context, at ledger.Place) stream.Job {
 	filter := stream.JobFilter{Topic: at.Topic, Partition: &at.Partition, Offset: &at.Offset}
 	for _, filter.States = range [][]stream.JobState{nil, {stream.JobFinished}} {

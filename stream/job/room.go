@@ -14,13 +14,14 @@ import (
 // roomBackoff is the pause between two tries to store something on a full disk.
 var roomBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 2 * time.Second}
 
-// noRoomDelay follows an attempt that has ended in that wait. The next one repeats its work, so it should not come soon.
+// noRoomDelay is how long a job waits after its attempt has timed out on a full disk. The next attempt repeats the work, so it should not
+// come soon.
 const noRoomDelay = 5 * time.Minute
 
 var errNoRoom = errors.New("the attempt has ended while it waited for room")
 
 // whenThereIsRoom repeats store while the disk is full. The work has been done, and another attempt would do it again. Other jobs run
-// meanwhile, since it is their ends that make room.
+// meanwhile, since finishing them is what frees space.
 func (a *attempt) whenThereIsRoom(store func() error) error {
 	isFull := func(err error) bool {
 		// The queue's last transaction cannot end while the disk has no room for its markers.

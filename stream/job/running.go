@@ -14,16 +14,17 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A call that has to wait returns an error, and in an errgroup that cancels the steps beside it. No wait is a reason to
-// cut those short. So such a call returns only once no other step runs.
+// A call that has to wait returns an error, and in an errgroup that error cancels the steps beside it. A wait must not cut those steps
+// short, so such a call returns only once no other step runs.
 
-// These functions are on the stack of a handler's own goroutine, and on that of a step's function.
+// handlerFunction is on the stack of a handler's own goroutine, and stepFunction is on the stack of a step's function.
 const (
 	handlerFunction = "github.com/runnelmq/runnel/stream/job.(*attempt).run"
 	stepFunction    = "github.com/runnelmq/runnel/stream/job.(*call).callStep"
 )
 
-// enterStep precedes the function of a step. leaveStep must follow, also after an error.
+// enterStep counts a step as running, or returns an error if its function must not be called. The caller must call leaveStep, also after
+// an error.
 func (c *call) enterStep() error {
 	if err := c.checkLimits(); err != nil || c.isInStep {
 		return err
@@ -61,7 +62,7 @@ func (c *call) callStep(ctx context.Context, fn func(context.Context) error) err
 // outermost returns the step that the call is inside, or else the call itself.
 func (c *call) outermost() *call { return cmp.Or(c.outerStep, c) }
 
-// leaveStep takes the step out of those that a wait lets end.
+// leaveStep stops counting the step as running. If it was the last one, the calls in holdBack return.
 func (c *call) leaveStep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,8 +89,8 @@ func (c *call) decisionForCall() error {
 	return c.decision()
 }
 
-// decisionInStep is decision for a call inside a step. Such a call goes on unless the attempt has failed, or an earlier call inside the
-// same step has to wait. A step is nil if its call was not given the step's context, and then counts as any step.
+// decisionInStep is decision for a call inside a step. Such a call proceeds unless the attempt has failed, or an earlier call inside the
+// same step has to wait. step is nil if the call was not given the step's context, and then matches every step.
 func (a *attempt) decisionInStep(step *call) error {
 	a.mu.Lock()
 	goesOn := a.mu.failure == nil && !slices.ContainsFunc(a.mu.pausedSteps, func(paused *call) bool {
@@ -102,7 +103,7 @@ func (a *attempt) decisionInStep(step *call) error {
 	return a.decision()
 }
 
-// isLettingStepsEnd reports whether the attempt will wait once its running steps have ended. It needs mu.
+// isLettingStepsEnd reports whether the attempt will wait once its running steps have ended. The caller must hold mu.
 func (a *attempt) isLettingStepsEnd() bool {
 	if sabotage.On(sabotage.WaitCutsSteps) && !a.mu.pause.keepsSlot {
 		return false
@@ -110,8 +111,8 @@ func (a *attempt) isLettingStepsEnd() bool {
 	return a.mu.running > 0 && a.mu.pause.isSet && a.mu.failure == nil
 }
 
-// holdBack delays the error of a call for as long as the attempt lets steps end. Inside a step that would never be over, so the
-// step itself has to wait instead.
+// holdBack delays the error of a call until the running steps have ended, if the attempt is about to wait. Inside a step that would
+// deadlock, so there holdBack returns at once, and marks the step as having to wait.
 func (c *call) holdBack(err error) {
 	c.mu.Lock()
 	if !c.isLettingStepsEnd() {

@@ -5,9 +5,9 @@ import (
 	"regexp"
 )
 
-// A worker of release 4 refuses a saved value with a field that its type lacks, and its Ticket lacks three. So in a saved value
-// these come first, under names that differ from older ones only in case. That worker takes them for the older fields, and
-// overwrites them with the real ones.
+// A worker of release 4 refuses a saved value with a field that its type lacks, and its Ticket lacks Kind, UnixMilli and Checksum. So in
+// a saved value these three come first, under names that differ from those of older fields only in case. Such a worker decodes them into
+// the older fields, and then overwrites them with the real values.
 
 const (
 	jsonString      = `"(?:[^"\\]|\\.)*"`

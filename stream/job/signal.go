@@ -10,9 +10,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Await returns the value of the job's Signal with this name, also of one that came earlier. Until there is one, it suspends
-// the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. The timeout counts from the first
-// call. A signal that comes after it does not count, even if no worker has got to the job since.
+// Await returns the value of the job's Signal with this name, even if the signal came before the call. Until the signal arrives, Await
+// suspends the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. The timeout counts from the
+// first call. A signal that arrives after the timeout is ignored, even if no worker has run the job since.
 //
 // The job needs an id, and is dead without one. A signal that does not fit T fails the attempt with ErrWrongType.
 func Await[T any](ctx context.Context, name string, timeout time.Duration) (value T, err error) {
@@ -97,9 +97,9 @@ func (c *call) withoutArrival(note callnote.Wait) error {
 	return c.describe(ErrNoSignal)
 }
 
-// Signal durably gives a value to Await in the open or dead job with this id, as JSON. The first signal of a name counts; a
-// later one changes nothing, and is no error, unless the job has continued since.
-// The queue logs one that has another value, and a signal that the job never reads.
+// Signal durably sends a value, as JSON, to the Await with this name in the open or dead job with this id. Only the first signal of a
+// name counts: a later one changes nothing, and is no error, unless the job has called Job.Continue since. The queue logs a later signal
+// that has a different value, and a signal that the job never reads.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
 func Signal[T any](ctx context.Context, q *Queue, id, name string, value T) error {

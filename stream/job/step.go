@@ -10,8 +10,8 @@ import (
 // Step is Try without a memory of failures: if fn fails, Step returns that error and saves nothing, and the name may be used again.
 // fn then runs again in the next attempt, and after each wait.
 //
-// Deprecated: Use Try, which finds the values that Step has saved. If a handler acts on the failure of a Step, a replay can find
-// that it succeeds, and so do both: pay from the wallet, and then by card.
+// Deprecated: Use Try, which finds the values that Step has saved. If a handler acts on the failure of a Step, the step can succeed in a
+// replay, and the job then takes both paths: it pays from the wallet, and then by card.
 func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) (T, error)) (value T, err error) {
 	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {
@@ -53,7 +53,8 @@ func (c *call) noteFailedStep() {
 	c.mu.failedStep = c.note
 }
 
-// warnIfStepFailed is called when the handler goes on: to the call with that note, or for "" to its success.
+// warnIfStepFailed warns, once for a kind, if the handler continues after a failed Step without repeating it. next is the note of the
+// handler's next call, or "" if the handler has succeeded.
 func (a *attempt) warnIfStepFailed(next string) {
 	a.mu.Lock()
 	failed := a.mu.failedStep

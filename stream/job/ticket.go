@@ -8,16 +8,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that one. Its Kind may
-// be another, since an id applies to all kinds.
+// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that job. The job may be of another
+// Kind, since an id applies to all kinds.
 type Ticket struct {
 	stream.Ticket
 	// Queue is where Wait and Result look. To use a ticket after a restart, store the stream.Ticket and set Queue again.
 	Queue *Queue `json:"-"`
 }
 
-// Wait returns nil once the job has durably succeeded. If the job is replaced, Wait goes on with its successor. It does not
-// poll, and the job goes on if ctx ends. In a handler, use All instead; see stream.Jobs.Wait.
+// Wait returns nil once the job has durably succeeded. If the job is replaced, Wait waits for the replacement. It does not poll, and the
+// end of ctx does not cancel the job. In a handler, use All instead; see stream.Jobs.Wait.
 //
 // Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported on a
 // cluster without FullQueues; ctx's.
@@ -26,8 +26,8 @@ func (t Ticket) Wait(ctx context.Context) error {
 	return err
 }
 
-// Result is Ticket.Wait, and returns the result of the job's Finish. Further errors: ErrWrongType, also if the job has left
-// no result and R cannot be nil; stream.ErrUnknownJob also if the queue remembers only the job's id, for its DedupWindow.
+// Result waits as Ticket.Wait does, and returns the result of the job's Finish. Further errors: ErrWrongType, also if the job has left no
+// result and R cannot be nil; stream.ErrUnknownJob also if the queue remembers only the job's id, for its DedupWindow.
 func Result[R any](ctx context.Context, t Ticket) (R, error) {
 	if t.Queue == nil {
 		var zero R

@@ -20,17 +20,18 @@ import (
 
 // Retry says how often a step is tried. A field that is zero has the value of the job's Kind, or else of its queue.
 type Retry struct {
-	// MaxAttempts is the most calls of the step's function that may fail; negative: no limit. A call that a crash ends is counted
-	// only if it was the last one. So is one that DrainTimeout ends. With 1, the function is called at most once.
+	// MaxAttempts is how many calls of the step's function may fail; negative: no limit. A call that is ended by a crash or by
+	// DrainTimeout is counted only if it was the last one allowed. With 1, the function is called at most once.
 	MaxAttempts int
-	// Timeout ends the context of one call. That also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
+	// Timeout limits the context of one call. That context also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
 	Timeout time.Duration
-	// Backoff returns the delay after a failed call, the first of which is 1.
+	// Backoff returns the delay after a failed call. attempt is 1 for the first call.
 	Backoff func(attempt int) time.Duration
 	// RunToEnd lets a call that has begun run to its end or its timeout before a cancel takes effect. Set it for a step that has an Undo,
-	// which could otherwise come before the step's effect. The call's context then does not end when the job is cancelled or reaches
-	// its NotAfter, nor when the handler cancels ctx, as an errgroup does. The undos of a cancelled or replaced job wait for the call,
-	// though Cancel and Wait do not. Progress and the steps inside it go on meanwhile, unsaved. No other step begins.
+	// since the undo could otherwise run before the step has had its effect. The call's context then does not end when the job is
+	// cancelled or reaches its NotAfter, nor when the handler cancels ctx, as an errgroup does. The undos of a cancelled or replaced job
+	// wait for the call, though Cancel and Wait do not. Meanwhile Progress and the steps inside the call still work, but are not saved.
+	// No other step begins.
 	//
 	// The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is lost.
 	RunToEnd bool
@@ -58,21 +59,26 @@ func (e *StepError) Error() string {
 // it returns that outcome without calling fn: the value, or a *StepError. So a handler may act on either. ctx is the handler's
 // context, or derived from it.
 //
-// Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
-// keeps the slot of its key. Like any wait, it first lets the steps on other goroutines end. fn can end its attempts with
-// stream.Reject, choose the delay with stream.RetryAfter, and wait without using one with stream.Snooze. With Abort it ends the whole
-// job. Only the text of its error is saved, so return an answer that the handler needs, such as a decline, as a value.
+// Between two calls of fn, Try returns an error that makes the job wait. The wait uses no worker and none of the job's attempts, and the
+// job keeps the slot of its key. Like any wait, it first lets the steps on other goroutines end. The error of fn decides what happens
+// next:
+//   - stream.Reject fails the step for good.
+//   - stream.RetryAfter chooses the delay.
+//   - stream.Snooze waits without using one of the step's attempts.
+//   - Abort ends the whole job.
+//
+// Only the text of the error is saved. So if the handler needs an answer, such as a declined payment, return it as a value.
 //
 // A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
-// gone on, on any goroutine, to another call or to Finish. stream.Jobs.RetryStep does so even then.
+// continued, on any goroutine, to another call or to Finish. stream.Jobs.RetryStep gives the step new attempts even then.
 //
 // fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
 // ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
 // ctx, as an errgroup does, the step has failed for good. fn may call Try, but none of the other calls.
 //
-// The value has been through JSON, where it has at most 1 MiB. T may gain fields, which are zero in old jobs. If it lacks a field
-// that is stored and not zero, the attempt fails with ErrWrongType. For such a change, give T an UnmarshalJSON method, which then
-// decides alone.
+// The returned value is decoded from its saved JSON, which may have at most 1 MiB. T may gain fields, which are zero in old jobs. If it
+// lacks a field that is stored and not zero, the attempt fails with ErrWrongType. For such a change, give T an UnmarshalJSON method,
+// which then decides alone.
 func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
 	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {
@@ -147,7 +153,7 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 	return nil
 }
 
-// loadFailures gives new attempts to a failed step that its job has died of, once that has been brought back.
+// loadFailures decodes the step's saved failures. If the job died of this step and has been revived since, the step gets new attempts.
 func (t *try) loadFailures() error {
 	if t.failures == nil {
 		return nil
@@ -222,7 +228,7 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 	return err
 }
 
-// isTimeout includes those of the step's own clients, such as http.Client.Timeout.
+// isTimeout reports whether err wraps a timeout, including one of the step's own clients, such as http.Client.Timeout.
 func isTimeout(err error) bool {
 	var timeout interface{ Timeout() bool }
 	return errors.As(err, &timeout) && timeout.Timeout()
@@ -318,7 +324,8 @@ func (t *try) failure() error {
 	return failure
 }
 
-// goPastFailures precedes a new call. The handler has acted on the steps that have failed so far, so they must stay failed.
+// goPastFailures durably marks the steps that have failed so far as passed, so that they stay failed after RunNow. The handler has acted
+// on those failures once it makes a new call.
 func (a *attempt) goPastFailures(ctx context.Context) error {
 	a.mu.Lock()
 	unpassed := a.mu.unpassed
@@ -333,8 +340,8 @@ func (a *attempt) goPastFailures(ctx context.Context) error {
 	return nil
 }
 
-// stepFailureIn returns err if that is or wraps one that Try has returned in this attempt, and else nil. Another attempt would get
-// it again. If that holds even after RunNow, the error says so.
+// stepFailureIn returns err if it is or wraps a *StepError that Try has returned in this attempt, and otherwise nil. Another attempt
+// would get the same failure. If it would do so even after RunNow, the returned error says that.
 func (a *attempt) stepFailureIn(err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Nothing may follow from a note that the disk has refused.
+// The handler must not act on a note that the disk has refused.
 func TestTryOnAFailingDisk(t *testing.T) {
 	for failsAt, want := range map[string]string{"start": "", "failure": "card", "refund": "card declined"} {
 		t.Run(failsAt, func(t *testing.T) {

@@ -11,31 +11,34 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Undo durably says which jobs reverse the step that follows. If the handler's job is cancelled or replaced, the queue enqueues the
-// records of all its calls of Undo exactly once: those of the last call first, and each after the success of the one before. That
-// begins when the handler and the cancelled children have ended, and needs no code of the handler.
+// Undo durably registers the jobs that reverse the next step. If the handler's job is cancelled or replaced, the queue enqueues the
+// records of all its calls of Undo exactly once: the records of the last call first, and each only after the one before has succeeded.
+// The undos begin when the handler and the cancelled children have ended, and the handler needs no code to run them.
 //
-// Call it before the step, since a crash may come between the step's effect and its note. So its jobs also run if the step has failed
-// or never run. Give them the step's Token, by which they find the effect if there is one, and give the step Retry.RunToEnd. A
-// timeout or a crash can still cut it short, which is logged. So the service must also refuse a later call with a token that it has undone.
+// Call Undo before the step, since a crash may come between the step's effect and its note. The undos therefore also run if the step has
+// failed or never run. Give them the step's Token, by which they find the effect if there is one, and give the step Retry.RunToEnd. A
+// timeout or a crash can still cut the step short, which is logged. So the service that the step calls must also refuse a later request
+// with a token that it has undone.
 //
-//   - Success, a next round from Finish, death and QueueConfig.KeepDead undo nothing. A child that succeeds hands its undos to its
-//     parent. If that has been cancelled or replaced meanwhile, they run at once. The next job of the parent's id may be running
-//     or done by then, so the undos of a child need a Token.
-//   - Of the dead jobs of an id that it selects, stream.Jobs.RunNow brings back the last. It replaces the others, whose undos run first. If a later
-//     job of the id is open or may have succeeded, an undo could reverse that one's work. Then only those run that have a token: their
-//     record contains one, or the handler's own goroutine has called Token since its last Undo. So never note an undo that goes by the
-//     id right after a call of Token. The children of such a job that succeed later also run only the undos with a token.
-//   - A dropped undo is logged, unless its workflow or its round has succeeded. The log has ten such lines a minute, each with ten
-//     names, and counts the rest. The timeline has a job's last 200, for QueueConfig.KeepFinished and while the disk has room. Undos
-//     that go with their topic or queue, or with SetOffsets, get one line for each partition and no timeline.
-//   - A dead undo holds back the others, until it is run again, cancelled, or dismissed after KeepDead. So does one that its
-//     topic refuses, such as for its size, until the topic's settings are changed. Both are logged.
+//   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed after QueueConfig.KeepDead.
+//   - A child that succeeds hands its undos to its parent. If the parent has been cancelled or replaced meanwhile, they run at once. The
+//     next job of the parent's id may be running or done by then, so the undos of a child need a Token.
+//   - If stream.Jobs.RunNow selects several dead jobs of one id, it revives the last and replaces the others, whose undos run first.
+//   - If a later job of the id is open or may have succeeded, an undo of an earlier, dead job could reverse the later job's work. Then
+//     only the undos that have a token run. An undo has a token if its record contains one, or if the handler's own goroutine has called
+//     Token since its previous Undo. So never register an undo that finds its effect by the job's id right after a call of Token.
+//     Children of the dead job that succeed later also run only their undos with a token.
+//   - A dropped undo is logged, unless its workflow or its round has succeeded. The log gets ten such lines a minute, each with ten
+//     names, and counts the rest. A job's timeline lists its last 200 dropped undos, for QueueConfig.KeepFinished and while the disk has
+//     room. Undos that are lost with their topic or queue, or through SetOffsets, get one line for each partition, and are in no
+//     timeline.
+//   - A dead undo blocks the remaining undos until it is run again, cancelled, or removed after KeepDead. An undo that its topic refuses,
+//     such as for its size, blocks them until the topic's settings are changed. Both cases are logged.
 //   - The next job of the id starts, and a parent learns of the end, only after the job's last undo. Neither waits for the children that
-//     go on.
+//     keep running.
 //
-// The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only those of the first attempt
-// count. Return the error.
+// The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only the records of the first
+// attempt count. Return the error of Undo.
 func Undo(ctx context.Context, name string, records ...stream.Record) (err error) {
 	c, err := begin(ctx, callnote.Undo, name)
 	if err != nil {
@@ -70,10 +73,11 @@ func (q *Queue) handlesAll(records []stream.Record) bool {
 	return !slices.ContainsFunc(records, func(r stream.Record) bool { return !q.handles(kindOf(r.Headers)) })
 }
 
-// maxTokens bounds what a handler that never calls Undo keeps.
+// maxTokens limits attempt.mu.tokens, which would otherwise keep growing in a handler that never calls Undo.
 const maxTokens = 16
 
-// noteToken follows a call of Token. An Undo that comes next may be for that step, which a rewind must then not give another token.
+// noteToken records that the handler has asked for the token of a step. The next Undo may be for that step, and a rewind must then not
+// give the step another token.
 func (a *attempt) noteToken(step string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -368,7 +368,7 @@ func TestDroppedUndosAreInTheLogAndTheTimeline(t *testing.T) {
 }
 
 // order pays, and dies the first time that it tries to ship. It has one undo with a token, one that a child with a token has handed over,
-// and two without. One of those follows a step that has taken a token for itself.
+// and two without. One of those two comes after a step that has taken a token for itself.
 func (r *rig) order(ctx ctxType, j *textJob) error {
 	if j.ID == "" {
 		job.Token(ctx, "book")
@@ -489,7 +489,8 @@ func TestJobThatGivesWayToALiveOneRunsOnlyTheUndosWithAToken(t *testing.T) {
 	}
 }
 
-// Only the first undo follows a call of Token. The last goes by the id, which has the form of a token, as has a header of each record.
+// Only the first undo comes right after a call of Token. The last goes by the id, which has the form of a token, as has a header of each
+// record.
 func TestUndoHasATokenIfItsRecordShowsOne(t *testing.T) {
 	withRig(t, job.Config{Workers: 4}, func(r *rig) {
 		id := strings.Repeat("A", 32)

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// encode is for a result, a signal or progress, which other programs may read as bytes. It escapes HTML as json.Marshal does, unless
-// the value would be too large then.
+// encode returns the JSON of a result, a signal or progress, which other programs may read as bytes. It escapes HTML as json.Marshal
+// does, unless the value would be too large then.
 func encode(value any) ([]byte, error) {
 	data, err := marshal(value)
 	data = toSavedTickets(data)
@@ -25,7 +25,7 @@ func encode(value any) ([]byte, error) {
 	return data, nil
 }
 
-// encodeCompactly is for the note of a call.
+// encodeCompactly returns JSON without HTML escapes, the form in which the note of a call is stored.
 func encodeCompactly(value any) ([]byte, error) {
 	var buffer bytes.Buffer
 	encoder := json.NewEncoder(&buffer)
@@ -133,7 +133,7 @@ func checkFields[T any](data []byte) error {
 	return cmp.Or(marshalErr, decodeStrictly(pruned, new(T)))
 }
 
-// dropZeros removes the fields of a decoded value that are what a zero value of Go gives, and reports whether it is one itself.
+// dropZeros removes the fields of decoded JSON that are the encoding of a Go zero value, and reports whether the whole value is zero.
 func dropZeros(value any) (isZero bool) {
 	switch value := value.(type) {
 	case map[string]any:

@@ -35,7 +35,7 @@ func beginWait(ctx context.Context, verb, name string) (c *call, note callnote.W
 	return c, note, err
 }
 
-// These are how the note of a sleep ends once that is over, and that of an Await once it has its signal.
+// endOfSleep is the suffix of the note of a Sleep that is over, and endOfAwait the suffix of the note of an Await that has its signal.
 var (
 	endOfSleep = []byte(`Z","outcome":"` + callnote.TimedOut + `"}`)
 	endOfAwait = []byte(`"outcome":"` + callnote.Signalled + `"}`)
@@ -68,7 +68,7 @@ func Sleep(ctx context.Context, name string, d time.Duration) (err error) {
 	if c.saved == nil {
 		note.Until = c.after(d)
 	}
-	// The end is saved too, or a clock that is set back would put a job to sleep that has gone on.
+	// The end is saved too, or a clock that is set back would suspend a job again that has already continued.
 	if !c.now().Before(note.Until) || c.saved == nil && d <= 0 {
 		note.Outcome = callnote.TimedOut
 	}

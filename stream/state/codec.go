@@ -39,7 +39,7 @@ type store[V any] struct {
 	codec      stream.Codec[V]
 }
 
-// encode returns bytes that are valid until the next call, or false if it has failed the call.
+// encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
 func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
 	encoded, err := marshal(s.codec, c.Scratch(), value)
 	if err != nil {
@@ -48,7 +48,7 @@ func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
 	return encoded, err == nil
 }
 
-// decode returns false if it has failed the view or the call.
+// decode returns a stored value. If the value does not decode, it fails the view or the call, and returns false.
 func (s store[V]) decode(r *processor.Reading, key string, encoded []byte) (V, bool) {
 	defer r.FailIfDecodingPanics(s.noun, s.name, key)
 	value, err := unmarshal(s.codec, encoded)

@@ -10,8 +10,8 @@ import (
 var (
 	// ErrNotOwner means that Update or Erase was called on a standby. The error is a *NotOwnerError.
 	ErrNotOwner = errors.New("another instance is the processor's owner")
-	// ErrPosition means that Run cannot go on without counting a record twice or not at all: input was removed before it was read, the
-	// group's offsets were moved back, or the offsets and the state do not belong together. The message names the way out.
+	// ErrPosition means that Run cannot continue without counting a record twice or not at all: input was removed before it was read, the
+	// group's offsets were moved back, or the offsets and the state do not belong together. The message says how to recover.
 	ErrPosition error = processor.ErrPosition
 	// ErrUndecodable means that a stored value, or one of a Lookup, does not fit the program's type. It fails the call that has read it,
 	// and never makes a dead letter. Deploy a type that fits, or delete the key.
@@ -24,8 +24,8 @@ var errNilFunction = processor.Invalid("the function is nil")
 
 // NotOwnerError says where to send an Update instead. It matches ErrNotOwner.
 type NotOwnerError struct {
-	// Address is the Config.Address of the instance that has committed last. It is "" if that has none. While a new owner takes over, it
-	// may be that of the old one.
+	// Address is the Config.Address of the instance that has committed last. It is "" if that instance has no address. While a new owner
+	// takes over, it may be the old owner's address.
 	Address string
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Key joins parts, which may hold any bytes, to one key. Such keys sort by their first part, then by the second, and so on, and other parts
-// never give the same key. A single part of ordinary text stays as it is, so Key("ann") is "ann". Use Number for a part that is one.
+// Key joins parts, which may hold any bytes, to one key. Such keys sort by their first part, then by the second, and so on, and different
+// parts never give the same key. A single part of ordinary text stays as it is, so Key("ann") is "ann". Use Number for a numeric part.
 func Key(parts ...string) string {
 	var key strings.Builder
 	for i, part := range parts {
@@ -48,7 +48,8 @@ type Range struct {
 	Reverse bool   // the last key comes first
 }
 
-// Under returns the range of Key(parts...) and of all keys that have further parts. So Under("ann") has Key("ann", "x"), but not "anna".
+// Under returns the range of Key(parts...) and of all keys that have further parts. So Under("ann") includes Key("ann", "x"), but not
+// "anna".
 func Under(parts ...string) Range {
 	if len(parts) == 0 {
 		return Range{}

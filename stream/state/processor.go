@@ -20,17 +20,17 @@ const (
 
 // Config configures New. Only Name is required.
 type Config struct {
-	// Name is that of the processor's consumer group, and part of the names of its topics (application.id). It has letters, digits,
-	// '.', '_' and '-'. A new Name computes all anew from the oldest records, and repeats the output.
+	// Name names the processor's consumer group, and is part of the names of its topics (application.id). It has letters, digits, '.',
+	// '_' and '-'. A new Name recomputes everything from the oldest records, and repeats the output.
 	Name string
-	// Dir is the directory of the cache, with which a start reads only what is new, and the state may be larger than the memory;
-	// "": the state is in memory (state.dir). The cache may be deleted while the processor is stopped. Processors with different names
-	// can share a directory, and instances of one name cannot. Keep it outside an engine's directory, where it could be taken for data.
+	// Dir is the directory of the cache (state.dir); "": the state is in memory. With a cache, a start reads only what is new, and the
+	// state may be larger than the memory. The cache may be deleted while the processor is stopped. Processors with different names can
+	// share a directory, but instances of one name cannot. Keep it outside an engine's directory, where it could be mistaken for data.
 	Dir string
-	// Idle is how long no record must have come before the clock goes on by itself; 0: 1 minute; negative: it never does. The clock
-	// then moves by the wall time since the last record, but not past the wall clock. It goes straight to the wall clock while timers
-	// are set, if an Update has set one since that record's time. Dead letters, and records that are older than an earlier one, do not
-	// count. After a start or an outage, Idle must pass again.
+	// Idle is how long the input must be quiet before the clock advances by itself; 0: 1 minute; negative: it never does. The clock then
+	// advances by the real time since the last record, but not past the wall clock. While timers are pending, it jumps straight to the
+	// wall clock if an Update has set a timer since that record's time. Dead letters, and records that are older than an earlier one, do
+	// not count as input here. After a start or an outage, Idle must pass again.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
 	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
@@ -87,16 +87,16 @@ func New(c stream.Client, config Config) (*Processor, error) {
 	return &Processor{processor.New(c, processor.Config(config))}, nil
 }
 
-// Run creates the topics that are missing, loads the state, and calls the handlers until ctx ends. It then commits what is done, and
-// returns ctx's error. It waits out full disks and outages; the logger and stream.Metrics.Processors tell of them. After it has
-// returned, it may be called again.
+// Run creates the topics that are missing, loads the state, and calls the handlers until ctx ends. It then commits the finished calls,
+// and returns ctx's error. It keeps retrying through full disks and outages, and reports them to the logger and in
+// stream.Metrics.Processors. After it has returned, it may be called again.
 //
 // Other errors:
 //   - stream.ErrInvalidConfig for a wrong call of Handle or Follow, for a state topic with a retention, and for a Window whose Size,
 //     Step, Gap or Location has changed while windows of its name are open;
 //   - ErrPosition;
 //   - stream.ErrUnknownTopic if the topic of a Lookup is missing;
-//   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if that cannot be created;
+//   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if the directory cannot be created;
 //   - stream.ErrCorrupt if the state topic has lost records, and stream.ErrUnsupported if a later release has changed its form;
 //   - stream.ErrClosed when the client is closed, and cluster.ErrAccessDenied.
 func (p *Processor) Run(ctx context.Context) error { return p.inner.Run(usercode.OrBackground(ctx)) }
@@ -112,12 +112,12 @@ func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 }
 
 // Update calls fn between two handlers, on the caller's goroutine, and commits what it has written and produced unless it returns an
-// error. It returns that error or nil only once all that fn has read is committed. Concurrent calls share a transaction. If that is
-// aborted, fn runs again. No handler runs meanwhile, so fn should not wait for anything.
+// error. Update returns fn's error or nil only once everything that fn has read is committed. Concurrent calls share a transaction, and
+// if the transaction is aborted, fn runs again. No handler runs while fn does, so fn should not wait for anything.
 //
-// After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit,
-// or the instance loses the log then. Other errors: ErrNotOwner; the first one of the Tx; stream.ErrDiskFull; that of a record which its
-// topic refuses; that of the commit, once five in a row have failed.
+// After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit, or
+// the instance loses the log then. Other errors: ErrNotOwner; the first error of the Tx; stream.ErrDiskFull; the error of a record that
+// its topic refuses; the error of the commit, once five commits in a row have failed.
 func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx *Tx) error) error {
 	if fn == nil {
 		return errNilFunction
@@ -127,21 +127,25 @@ func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx 
 	}))
 }
 
-// Wait returns when a View of this instance sees the effect of a record. The record is one of an Input, and then may also have become a
-// dead letter, or one of a Lookup. Errors: stream.ErrInvalidConfig for a record of another topic, and for a receipt without an offset.
+// Wait returns when a View of this instance sees the effect of a record. The record must belong to an Input or a Lookup. For an Input,
+// Wait also returns if the record has become a dead letter. Errors: stream.ErrInvalidConfig for a record of another topic, and for a
+// receipt without an offset.
 func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	return p.inner.Wait(usercode.OrBackground(ctx), receipt)
 }
 
-// Erase deletes some keys from all tables, windows and timers, and all longer keys that Key has made of them and further parts.
-// It then removes their old values from the state topic and from this instance's cache, and returns nil only if none is left there.
-// Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's keys for one call.
+// Erase deletes the given keys from all tables, windows and timers. It also deletes the longer keys that Key makes from them: erasing
+// "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
+// only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
+// a day's keys for one call.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
-// docs/operating/erase.md.
+// [the page on erasing data].
 //
 // A cluster compacts when its settings say so, and until then the call returns stream.ErrNotErased. After that or any other error,
 // another call does the rest. Other errors: those of Update and of stream.Engine.Compact.
+//
+// [the page on erasing data]: https://github.com/runnelmq/runnel/blob/main/docs/operating/erase.md
 func (p *Processor) Erase(ctx context.Context, keys ...string) error {
 	return publicError(p.inner.Erase(usercode.OrBackground(ctx), keys))
 }

@@ -51,7 +51,7 @@ func (t Timer[V]) Get(r Reader, key string) (due Due[V], ok bool) {
 }
 
 // Handle says what to do when a timer fires. The timer is gone by then, so fn may set the next. Call Handle before Run, once for a name.
-// Timers of a name without a handler are kept until it has one.
+// Timers whose name has no handler are kept until a handler is registered.
 func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due Due[V]) error) {
 	if fn == nil {
 		p.inner.Refuse(processor.Invalid("the handler of timer %q is nil", t.Name))

@@ -76,8 +76,9 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 	return d.handle(ctx, &Tx{c}, d.record)
 }
 
-// Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Processor.Wait takes the receipt. It
-// works on any instance; an empty key is none. A program that runs no processor uses a stream.Producer, and a handler an Output.
+// Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Pass the receipt to Processor.Wait to
+// wait for the record's effect. Send works on any instance. An empty key means no key. In a program that runs no processor, use a
+// stream.Producer instead, and in a handler use an Output.
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
@@ -102,7 +103,7 @@ type Output[V any] struct {
 	Codec stream.Codec[V]
 }
 
-// Produce adds a record to the call's output, as Tx.Produce does. An empty key is none.
+// Produce adds a record to the call's output, as Tx.Produce does. An empty key means no key.
 func (o Output[V]) Produce(tx *Tx, key string, value V, headers ...stream.Header) {
 	if encoded, ok := (store[V]{"output", o.Topic, o.Codec}).encode(tx.call, value); ok {
 		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Headers: headers}, true)
@@ -123,7 +124,7 @@ type Lookup[V any] struct {
 
 func (l Lookup[V]) store() store[V] { return store[V]{"lookup", l.Topic, l.Codec} }
 
-// Follow has a processor load the topic before its first input, and keep it up to date. Call it before Run.
+// Follow makes a processor load the topic before its first input, and keep it up to date. Call it before Run.
 func (l Lookup[V]) Follow(p *Processor) { p.inner.Follow(l.Topic) }
 
 // Get returns the value of a key, and whether it has one. The value is the caller's own.

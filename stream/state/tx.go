@@ -9,7 +9,7 @@ import (
 
 // The limits of a call, in bytes. Exceeding one fails the call with stream.ErrRecordTooLarge.
 const (
-	// MaxKey is the longest key. A handler that writes a longer one has rejected its record. Reading such a key finds nothing.
+	// MaxKey is the longest key. If a handler writes a longer key, its record is rejected. Reading such a key finds nothing.
 	MaxKey = 16 << 10
 	// MaxValue is the largest value, once it is encoded.
 	MaxValue = 1_000_000
@@ -37,8 +37,8 @@ func (tx *Tx) reading() *processor.Reading { return &tx.call.Reading }
 // processor without inputs, and before the first record.
 func (tx *Tx) Now() time.Time { return tx.call.Now() }
 
-// Produce adds a record to the call's output, such as that of job.Kind.Record. It neither keeps nor changes r. Its Acks and Sequence do
-// not count. Read the topic with stream.ReadCommitted.
+// Produce adds a record to the call's output, such as a job from job.Kind.Record. It neither keeps nor changes r. The record's Acks and
+// Sequence are ignored. Read the topic with stream.ReadCommitted.
 //
 // The topic must exist. If it refuses the record, the call has failed, as if it had returned that error.
 func (tx *Tx) Produce(r stream.Record) { tx.call.Produce(r, false) }

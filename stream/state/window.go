@@ -21,7 +21,8 @@ type Window[V any] struct {
 	// Step is the time between the starts of two windows, which overlap if it is below Size (advanceBy); 0: Size. It is at least a
 	// ten-thousandth of Size.
 	Step time.Duration
-	// Location makes Size and Step count calendar days there, each given as 24 hours; nil: they count time. Weeks then begin on Mondays.
+	// Location makes Size and Step count calendar days in that zone, with 24 hours standing for one day. Weeks then begin on Mondays.
+	// With nil, Size and Step are plain durations.
 	Location *time.Location
 
 	// Gap makes the windows sessions (Kafka's SessionWindows). A session begins at its first record, and ends Gap after its last.
@@ -125,8 +126,8 @@ func (w Window[V]) decode(r *processor.Reading, due processor.Due) (Windowed[V],
 	return Windowed[V]{due.Key, due.Start, due.End, value}, true
 }
 
-// Handle says what to do when a window closes. With a nil fn it is only deleted. Call Handle before Run, once for a name. Windows of a
-// name without a call of Handle are kept until it has one.
+// Handle says what to do when a window closes. With a nil fn it is only deleted. Call Handle before Run, once for a name. Windows whose
+// name has had no call of Handle are kept until Handle is called for it.
 //
 // Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
 // one Size come in the order of their calls of Handle.
