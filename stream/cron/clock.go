@@ -21,8 +21,8 @@ func (c clock) read() time.Time {
 // now returns the current instant, within the range that a sequence can hold.
 func (c clock) now() int64 { return min(max(c.read().Unix(), 0), lastInstant) }
 
-// until returns how long to wait for an instant, or until the clock should be read again. In virtual time, package
-// time's clock cannot step. One timer then covers the whole wait, which spares a test half a million readings a year.
+// until returns how long to wait for an instant, or until the clock should be read again. In virtual time, package time's clock cannot
+// step. One timer then covers the whole wait, which saves a test half a million readings a year.
 func (c clock) until(instant int64, virtualTime bool) time.Duration {
 	left := time.Unix(min(instant, lastInstant), 0).Sub(c.read())
 	switch {

@@ -18,10 +18,10 @@ import (
 type Config struct {
 	// Jobs must not be empty.
 	Jobs []Job
-	// Logger gets the errors that Run waits through, warnings, late jobs, and ticks that give no job; nil: slog.Default.
+	// Logger gets the errors after which Run retries, warnings, late jobs, and ticks that are dropped or skipped; nil: slog.Default.
 	Logger *slog.Logger
-	// WallClock says when ticks are due; nil: time.Now. For tests that step the clock, as stream.Options.WallClock:
-	// timers follow package time. Several goroutines call it.
+	// WallClock says when ticks are due; nil: time.Now. Like stream.Options.WallClock, it is for tests that step the clock; timers still
+	// use package time. Several goroutines call it.
 	WallClock func() time.Time
 }
 
@@ -35,17 +35,16 @@ func (c *Config) Validate() error {
 
 var errNilClient = fmt.Errorf("%w: the client is nil", stream.ErrInvalidConfig)
 
-// Run enqueues the jobs at their ticks until ctx ends, and returns ctx's error. It creates the topic _runnel_cron,
-// which gets a record when a job is new or has changed. It notices a step of the clock, or that the host has slept,
-// within a minute. Any number of instances may run the same jobs; one that is left is enough.
+// Run enqueues the jobs at their ticks until ctx ends, and returns ctx's error. It creates the topic _runnel_cron, which gets a record
+// when a job is new or has changed. It notices a step of the clock, or that the host has slept, within a minute. Any number of instances
+// may run the same jobs; ticks are enqueued as long as one of them runs.
 //
 // Each job has a goroutine and a producer of its own. For more than about a hundred jobs, or for jobs that change while
 // the program runs, use a Scheduler.
 //
-// After an error that can pass, such as a full disk or a missing topic, Run logs it and tries again, at least once a
-// minute. The other jobs go on meanwhile. These errors stop all jobs and are returned: ErrInvalidConfig,
-// ErrInvalidTopic, ErrRecordTooLarge, ErrUnsupported, ErrReadOnly and ErrClosed of package stream. A client that has
-// been closed is noticed only at the next tick.
+// After a temporary error, such as a full disk or a missing topic, Run logs it and tries again, at least once a minute. The other jobs
+// continue meanwhile. These errors stop all jobs and are returned: ErrInvalidConfig, ErrInvalidTopic, ErrRecordTooLarge, ErrUnsupported,
+// ErrReadOnly and ErrClosed of package stream. A client that has been closed is noticed only at the next tick.
 func Run(ctx context.Context, client stream.Client, c Config) error {
 	if client == nil {
 		return errNilClient

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Vixie cron and cronie go by a field's first character where Parse goes by its values. This file finds the expressions
-// whose ticks differ for that reason. Items that a crontab lacks, such as L, are taken to mean there what they do here.
+// Vixie cron and cronie decide some rules by a field's first character, where Parse decides by its values. This file finds the
+// expressions whose ticks differ for that reason. Items that a crontab lacks, such as L, are assumed to mean the same there as here.
 
 // The places of the fields in an expression.
 const (
@@ -48,7 +48,7 @@ func (e expression) withoutStars(places ...int) expression {
 	return e
 }
 
-// crontabDifferences returns nothing if a crontab in the same zone gives a valid schedule the same ticks from now on.
+// crontabDifferences returns the ways in which a crontab in the same zone would give a valid schedule other ticks from now on.
 func crontabDifferences(text string, zone *time.Location, now int64) []crontabDifference {
 	e := expression(strings.Fields(text))
 	s, err := Parse(text, zone)

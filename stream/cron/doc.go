@@ -1,5 +1,5 @@
-// Package cron enqueues recurring jobs: at each tick, which is a time that a schedule names, it produces a record,
-// which a queue or a consumer then handles. It works on any stream.Client. docs/guides/cron.md shows it in use.
+// Package cron enqueues recurring jobs: at each tick, which is a time that a schedule names, it produces a record, which a queue or a
+// consumer then handles. It works on any stream.Client. See [the guide to recurring jobs].
 //
 // Run takes a few jobs that are written in the program. A Scheduler stores any number, which may change at any time.
 //
@@ -9,12 +9,12 @@
 //   - No tick is enqueued before its time.
 //   - If ticks were missed because the program was down or the disk was full, only the latest is enqueued. The others
 //     are logged.
-//   - A new job gets no tick from before its first start. Nor does one whose schedule or zone has changed.
+//   - A new job gets no tick from before its first start. A job whose schedule or zone has changed gets none from before the change.
 //
 // # What is stored
 //
-// A Scheduler has a compacted topic with a record for each job, which includes its last tick. One transaction writes a
-// tick's record and the job's new record. docs/dev/format.md has the bytes.
+// A Scheduler has a compacted topic with a record for each job, which includes its last tick. One transaction writes a tick's record and
+// the job's new record. The encoding is in [the page on stored formats].
 //
 // With Run, each job has a named producer, "cron.<Name>", and all its state is in that producer's sequences.
 // Sequences outlast their records, so retention does no harm.
@@ -28,7 +28,9 @@
 //
 // # Not promised
 //
-// A queue runs a job at least once, so a handler may see a tick again. With Run, deleting a job's topic forgets its last
-// tick. If the clock was ahead and is set back, no tick is enqueued until it passes the last enqueued tick again. That is
-// logged.
+// A queue runs a job at least once, so a handler may see a tick again. With Run, deleting a job's topic forgets its last tick. If the
+// clock was ahead and is set back, no tick is enqueued until it passes the last enqueued tick again. That is logged.
+//
+// [the guide to recurring jobs]: https://github.com/runnelmq/runnel/blob/main/docs/guides/cron.md
+// [the page on stored formats]: https://github.com/runnelmq/runnel/blob/main/docs/dev/format.md
 package cron

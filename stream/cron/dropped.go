@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// dropWindow is the time for which a dropLog sums up what follows a line.
+	// dropWindow is the period over which a dropLog sums up further drops after a first line.
 	dropWindow = time.Minute
 	// maxNamedJobs is how many jobs get lines of their own in a window, for each cause.
 	maxNamedJobs = 20

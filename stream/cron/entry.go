@@ -142,7 +142,7 @@ func (d *decoder) bytes() []byte {
 	return field
 }
 
-// job returns a copy of the job. If the entry has an error, that has only the fields that could be read.
+// job returns a copy of the job. If the entry has an error, the copy has only the fields that could be read.
 func (e *entry) job() Job {
 	job, _, _ := decodeJob(e.name, []byte(e.definition)) // e.err has the error
 	if e.schedule != nil {

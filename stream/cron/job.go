@@ -19,15 +19,16 @@ type Job struct {
 	Schedule string
 	// Location is the schedule's time zone; nil: UTC. The type Schedule has the rule for daylight saving.
 	Location *time.Location
-	// Topic and Partition say where the records go. With Run, the key does not choose the partition: that holds the
-	// last tick, and so must stay the same when the topic grows. With a Scheduler, the key chooses as it does for any
+	// Topic and Partition say where the records go. With Run, the key does not choose the partition, because the partition holds the
+	// job's last tick, and must stay the same when the topic grows. With a Scheduler, the key chooses the partition as it does for any
 	// record, and Partition must be 0.
 	Topic     string
 	Partition int32
 	// Key is the record's key; nil: Name.
 	Key   []byte
 	Value []byte
-	// Headers come before runnel.tick, which holds the tick in milliseconds since 1970, as decimal text; see Tick.
+	// Headers are the record's headers. The header runnel.tick is added after them. It holds the tick in milliseconds since 1970, as
+	// decimal text; see Tick.
 	Headers []stream.Header
 	// SkipIfOpen skips a tick while the job's last record is open, that is neither finished nor dead, in any queue that
 	// has been opened on Topic. QueueConfig.DedupWindow does not matter. Each record gets a stream.JobID of its own for
@@ -128,7 +129,8 @@ func (j Job) isTooLate(tick, now int64) bool {
 	return j.MaxLateness > 0 && now-tick > int64(j.MaxLateness/time.Second)
 }
 
-// Tick returns the time, in UTC, for which a record was scheduled. It returns false if the record is not from Run.
+// Tick returns the time, in UTC, for which Run or a Scheduler has scheduled a record. It returns false if the record has no valid header
+// runnel.tick.
 func Tick(r stream.Record) (time.Time, bool) {
 	for _, h := range slices.Backward(r.Headers) {
 		if h.Key != tickHeader {

@@ -28,8 +28,8 @@ type Status struct {
 	Err error
 }
 
-// List yields the stored jobs of a client by scheduler and name, beginning with those of Run. It only reads, so it works
-// beside a running program and on a read-only engine. It yields an error for a scheduler that it cannot read, and goes on.
+// List yields the stored jobs of a client by scheduler and name, beginning with those of Run. It only reads, so it works beside a running
+// program and on a read-only engine. It yields an error for a scheduler that it cannot read, and continues.
 //
 // Run is not told when a job is taken out of the program. So List yields each job that Run has ever started, until its
 // records are deleted from the topic _runnel_cron.
@@ -50,7 +50,7 @@ func List(ctx context.Context, client stream.Client) iter.Seq2[Status, error] {
 				continue
 			}
 			statuses, err := readStatuses(ctx, client, topic.Name)
-			// After a stall, all is there but the open transaction, which has not taken effect.
+			// After a stall, everything has been read except the open transaction, which has not taken effect.
 			if err != nil && !errors.Is(err, errStalled) {
 				if !yield(Status{}, fmt.Errorf("the recurring jobs in %s: %w", topic.Name, err)) {
 					return

@@ -69,7 +69,7 @@ func (r *runner) run(ctx context.Context) error {
 			return err
 		}
 		if errors.Is(err, stream.ErrFenced) {
-			// The next session fences the other instance in turn, and enqueues the tick in case that one is gone.
+			// The next session fences the other instance in turn, and enqueues the tick in case that instance is gone.
 			r.logger.Debug("cron: another instance runs the job too")
 		} else {
 			r.logger.Warn("cron: cannot enqueue the job; trying again", "error", kafka.Printable(err.Error()))
@@ -113,8 +113,8 @@ func (r *runner) session(ctx context.Context) error {
 	}
 }
 
-// mayHaveWritten reports whether missed ticks are to be logged after the write of the latest. Before the write, another
-// instance may have enqueued them unnoticed. After it, nothing that is stored shows that they were missed.
+// mayHaveWritten reports whether a write has succeeded, or may have. Missed ticks are logged at that point. Before the write of the
+// latest tick, another instance may have enqueued them unnoticed. After it, nothing that is stored shows that they were missed.
 func mayHaveWritten(err error) bool { return err == nil || errors.Is(err, stream.ErrOutcomeUnknown) }
 
 // closeSoon closes a producer or a consumer whose work no longer matters, even if ctx has ended.

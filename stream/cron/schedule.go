@@ -19,10 +19,10 @@ const (
 
 // Schedule is a series of ticks. Parse makes one. It is safe for concurrent use.
 //
-// When daylight saving or a law moves the zone's clocks, a schedule that names its hours ticks once for each time: at
-// the moment of the change if the time is skipped, and the first time round if it is repeated. Ticks that fall on the
-// same moment are one. A schedule for all 24 hours keeps its pace instead: it ticks in both rounds of a repeated hour,
-// and makes up nothing for a skipped one.
+// When daylight saving or a law moves the zone's clocks, a schedule that names its hours ticks once for each of its times. If the clocks
+// skip from 2:00 to 3:00, a tick for 2:30 comes at the moment of the change. If they show 2:30 twice, the tick comes only the first time.
+// Ticks that fall on the same moment count as one. A schedule for all 24 hours keeps its pace instead: it ticks in both passes of a
+// repeated hour, and does not make up for a skipped hour.
 type Schedule struct {
 	interval int64 // in seconds; 0: the calendar applies
 	calendar calendar

@@ -21,7 +21,7 @@ type SchedulerConfig struct {
 	// Name identifies the set of jobs across restarts and instances; "": "default". It has up to 32 letters, digits,
 	// dots, hyphens and underscores.
 	Name string
-	// Logger gets the errors that Scheduler.Run waits through, warnings, and ticks that give no job; nil: slog.Default.
+	// Logger gets the errors after which Scheduler.Run retries, warnings, and ticks that are dropped or skipped; nil: slog.Default.
 	Logger *slog.Logger
 	// WallClock is as in Config.
 	WallClock func() time.Time
@@ -42,8 +42,8 @@ func (c *SchedulerConfig) Validate() error {
 // Scheduler is a stored set of jobs that may change while the program runs. Its jobs share one producer, and none has a
 // goroutine. It writes in transactions, so a consumer must read the jobs with ReadCommitted, as a queue does.
 //
-// It is safe for concurrent use, also from a job's handler. Any number of instances may open the same name. Each of them
-// can change the jobs, and one that runs is enough. All methods return ErrClosed after Close, and ctx's error.
+// It is safe for concurrent use, also from a job's handler. Any number of instances may open the same name. Each of them can change the
+// jobs, and ticks are enqueued as long as one of them is in Run. Any method can return ctx's error, and ErrClosed after Close.
 type Scheduler struct {
 	name   string
 	client stream.Client
@@ -58,7 +58,7 @@ type Scheduler struct {
 	table     *table
 	producer  stream.Producer // nil after an error that leaves its state in doubt
 	postponed postponed
-	hasWarned bool // of the clock, since that was last ahead of all ticks
+	hasWarned bool // that the clock has gone back; reset when it has caught up
 }
 
 // Open reads the jobs of a scheduler from the compacted topic _runnel_schedules.<Name>, which it creates if it is
@@ -96,8 +96,8 @@ func (s *Scheduler) topic() string { return tablePrefix + s.name }
 // Set adds jobs, or replaces those with the same names: durably, and all or none. A job that is stored already costs no
 // write, so a program may set all its jobs at each start. Pass many jobs in one call, since each call waits for the disk.
 //
-// A new job gets no tick from before the call. Nor does one whose schedule or zone changes. After any other change, a
-// tick that was missed is still enqueued.
+// A job that is new, or whose schedule or zone changes, gets no tick from before the call. After any other change, a tick that was missed
+// is still enqueued.
 //
 // Location is stored by its name or its fixed offset. So it cannot be time.Local, which differs between hosts.
 //

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Run enqueues the jobs at their ticks until ctx ends, and returns ctx's error. It follows the changes of all instances,
-// and notices a step of the clock, or that the host has slept, within a minute.
+// Run enqueues the jobs at their ticks until ctx ends, and returns ctx's error. It picks up the changes that any instance makes, and
+// notices a step of the clock, or that the host has slept, within a minute.
 //
 // No job stops the others. If a record cannot be enqueued, because its topic is missing or for any other reason, Run logs
 // that and tries again, at least once a minute. It returns early only with ErrClosed, when the scheduler or its client

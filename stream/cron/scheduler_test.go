@@ -250,7 +250,7 @@ func TestOpenAndClose(t *testing.T) {
 	})
 }
 
-// Each instance follows the changes of the others, and one is enough.
+// Each instance picks up the changes of the others, and one running instance is enough.
 func TestInstancesOfAScheduler(t *testing.T) {
 	scenario := func(r *rig) {
 		r.schedule()

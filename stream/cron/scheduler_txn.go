@@ -36,7 +36,7 @@ func (s *Scheduler) inTurn(ctx context.Context, fn func() error) error {
 	return fn()
 }
 
-// view calls look with a table that is up to date. It fences no other instance, unless that one holds up the reading.
+// view calls look with a table that is up to date. It fences no other instance, unless that instance's open transaction blocks the read.
 func (s *Scheduler) view(ctx context.Context, look func()) error {
 	lookNow := func() error {
 		look()
@@ -79,7 +79,7 @@ func isConflict(err error) bool {
 	return isAny(err, stream.ErrFenced, errStalled) && !errors.Is(err, stream.ErrOutcomeUnknown)
 }
 
-// isAborted leaves out a transaction that has failed for a reason that another attempt would meet again.
+// isAborted reports whether a transaction was aborted, and is worth retrying. That excludes causes that another attempt would meet again.
 func isAborted(err error) bool {
 	return errors.Is(err, stream.ErrTxnAborted) && !isAny(err, stream.ErrOutcomeUnknown, stream.ErrTimeout, stream.ErrRecordTooLarge)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// startsTopic holds the first start of each job. Without it, a program that is never up at 3:00 would take each start
-// for the first, and never enqueue its nightly job. Only the sequences count; the records are for List.
+// startsTopic holds the first start of each job. Without it, a program that is never up at 3:00 would mistake each start for the first,
+// and never enqueue its nightly job. Only the sequences count; the records are for List.
 const startsTopic = "_runnel_cron"
 
 const hashBits = 24

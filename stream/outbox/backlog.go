@@ -17,7 +17,7 @@ type backlog struct {
 	countAt     time.Time    // when to count again
 }
 
-// firstCount is the first count whose rows reached up to an id.
+// firstCount records when a count of the pending rows first saw ids up to highestID.
 type firstCount struct {
 	highestID int64
 	at        time.Time
@@ -75,7 +75,8 @@ func (r *relay) countRows(ctx context.Context) error {
 	return nil
 }
 
-// noteProgress follows a round, or a look of a relay that stands by, which has ended without an error.
+// noteProgress clears the backoff and the last error, and reports fresh figures. Call it when a round, or a standby's check of the lease,
+// has ended without an error.
 func (r *relay) noteProgress(ctx context.Context) error {
 	if err := r.countRows(ctx); err != nil {
 		return err

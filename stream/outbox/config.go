@@ -36,24 +36,24 @@ type Config struct {
 	// Keep is how long a row stays in the table after it was sent; 0: 24 h. An engine that is restored from a backup of
 	// at most this age loses no row.
 	Keep time.Duration
-	// KeepOnce is how long Once remembers a job; 0: 7 times Keep. It must be at least Keep. If the wall clock
-	// jumps ahead while Run runs, both leave out the jump for a day.
+	// KeepOnce is how long Once remembers a job; 0: 7 times Keep. It must be at least Keep. If the wall clock jumps ahead while Run runs,
+	// Keep and KeepOnce ignore the jump for a day.
 	KeepOnce time.Duration
 	// Producer configures the relay's producer, such as its Partitioner and MaxMessageBytes. Leave Name and
 	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>. A TransactionTimeout of 0 means 10 s
 	// here, since all jobs wait that long for a relay that has died in its transaction.
 	Producer stream.ProducerConfig
-	// Logger gets the errors that Run waits through, rows that cannot be produced, restores, and reads that a standby has answered;
-	// nil: slog.Default.
+	// Logger gets the errors after which Run retries, rows that cannot be produced, restores, and reads that a standby has answered; nil:
+	// slog.Default.
 	Logger *slog.Logger
-	// Schema is the schema of PostgreSQL that has the tables; "": each statement follows the search_path of its connection. Set it
-	// if that differs between connections. It has up to 63 letters, digits, underscores and hyphens, whose case counts, and must exist.
+	// Schema is the schema of PostgreSQL that has the tables; "": each statement uses the search_path of its connection. Set it if that
+	// differs between connections. It has up to 63 letters, digits, underscores and hyphens, whose case counts, and must exist.
 	Schema string
-	// StatementTimeout limits each statement of Run and of a Ticket, with its wait for a connection; 0: 10 s. Add and Once have
-	// only their context.
+	// StatementTimeout limits each statement of Run and of a Ticket, with its wait for a connection; 0: 10 s. Add and Once are limited
+	// only by their context.
 	StatementTimeout time.Duration
 	// Grace is how long an instance with an engine of its own may be away, as for a restart; 0: 1 minute. After that, the relay of
-	// another instance sends all kept rows again that only this engine had. Only those rows wait meanwhile.
+	// another instance sends again all kept rows that only the absent engine had. Only those rows wait meanwhile.
 	Grace time.Duration
 }
 

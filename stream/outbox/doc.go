@@ -1,7 +1,6 @@
-// Package outbox enqueues jobs in a transaction of SQLite or PostgreSQL, so that a job exists if and only if the
-// application's change commits. Enqueue and Add insert rows into a table, Run relays the rows to a stream.Client, and
-// Once lets a handler apply its own change to the database once. The package uses database/sql, and imports no driver.
-// docs/guides/outbox.md shows it in use.
+// Package outbox enqueues jobs in a transaction of SQLite or PostgreSQL, so that a job exists if and only if the application's change
+// commits. Enqueue and Add insert rows into a table, Run relays the rows to a stream.Client, and Once lets a handler apply its own change
+// to the database once. The package uses database/sql, and imports no driver. See [the guide to the outbox].
 //
 // # Promises
 //
@@ -10,8 +9,8 @@
 //   - If one database transaction commits before another adds its rows, its records are produced first.
 //   - After a restore of the engine, the database or both, every row that the database has is in a living engine, or is
 //     produced again. A row is kept for Config.Keep after it was sent.
-//   - A row that cannot be produced stays in the table with its error, and holds up no other row. One that waits for its topic goes
-//     before the newer rows of that topic.
+//   - A row that cannot be produced stays in the table with its error, and holds up no other row. A row that waits for its topic to be
+//     created is produced before the newer rows of that topic.
 //
 // # How the relay works
 //
@@ -26,29 +25,37 @@
 // Any error ends the session. The next session fences the old producer, and then repairs the marks:
 //
 //  1. It marks the rows of the newest list, because a crash may have come between steps 2 and 3.
-//  2. It takes the mark from each row whose list the engine lacks, because the engine was restored. Numbers alone would
-//     not tell that: a restored engine would go on to use the numbers of the lost lists.
+//  2. It removes the mark from each row whose list the engine lacks, because the engine was restored. Numbers without sessions could not
+//     show that, since a restored engine would reuse the numbers of the lost lists.
 //
 // # Several instances
 //
-// Only the relay that holds the lease has a session. On one engine, fencing keeps the rounds of two relays apart, and the lease
-// only spares them a fight. Between engines, the database has to do it:
+// Only the relay that holds the lease has a session. On one engine, fencing keeps the rounds of two relays apart, and the lease only
+// stops them from fencing each other again and again. Relays with different engines cannot fence each other, so they coordinate through
+// the database:
 //
-//  1. Every relay, leader or not, stores a claim with each beat: the lists that its engine has. The leader claims all lists of its
-//     session in advance.
-//  2. A mark is lost only if no claim covers it. A claim counts while its relay beats, and for Config.Grace after that. A new
-//     engine that finds only one other in the database, and never sees it beat, is its successor and grants it no grace.
-//  3. While another engine is there, the leader writes each list into the lease before it commits. That fails if it has lost the
-//     lease. Its successor marks those rows, and they lose their marks again if the claim turns out to lack the list.
+//  1. Every relay, leader or not, stores a claim with each heartbeat (beat): the lists that its engine has. The leader claims all lists
+//     of its session in advance.
+//  2. A mark is lost only if no claim covers it. A claim counts while its relay beats, and for Config.Grace after that. If a new engine
+//     finds only one other engine in the database, and never sees it beat, it assumes that it replaces that engine, and does not wait for
+//     Config.Grace.
+//  3. While another engine is there, the leader writes each list into the lease before it commits. That write fails if it has lost the
+//     lease. The next leader marks those rows, and they lose their marks again if the claim turns out to lack the list.
 //
-// All this needs answers of the primary. reads.go keeps them there behind a proxy, and refuses those of a standby.
+// All this needs reads from the primary database. Behind a proxy, the relay phrases its queries so that they go to the primary, and it
+// refuses the answers of a standby.
 //
-// docs/dev/format.md describes the tables and the topic.
+// The tables and the topic are described in [the page on stored formats].
 //
 // # Not promised
 //
-// A database that loses marks, by a restore or because it does not sync its commits, has those rows produced again.
-// Once recognizes such a record by its token. So it is with a database that is restored to before the last 500 sessions whose rows
-// have been pruned. A restore of the database also undoes what handlers have written since the backup, and the engine does not run
-// a finished job again by itself. Rows that go to different engines have no order.
+// If a database loses marks, by a restore or because it does not sync its commits, those rows are produced again. Once recognizes such a
+// record by its token. Rows are also produced again if the database is restored to a time before the last 500 sessions whose rows have
+// been pruned.
+//
+// A restore of the database also undoes what handlers have written since the backup, and the engine does not run a finished job again by
+// itself. Rows that go to different engines have no order.
+//
+// [the guide to the outbox]: https://github.com/runnelmq/runnel/blob/main/docs/guides/outbox.md
+// [the page on stored formats]: https://github.com/runnelmq/runnel/blob/main/docs/dev/format.md
 package outbox

@@ -24,8 +24,8 @@ func (f *failures) add(r row, err error) {
 	f.rows = append(f.rows, failure{row: r, reason: kafka.Printable(err.Error())})
 }
 
-// takeMissingTopics adds the messages for topics that this round has found missing, and returns the others. That spares
-// a transaction for each, and keeps their order if the topic is created meanwhile.
+// takeMissingTopics records a failure for each message whose topic this round has found missing, and returns the other messages. That
+// saves a transaction for each failed message, and keeps their order if the topic is created meanwhile.
 func (f *failures) takeMissingTopics(messages []message) []message {
 	if len(f.missingTopics) == 0 {
 		return messages
@@ -41,7 +41,8 @@ func (f *failures) takeMissingTopics(messages []message) []message {
 	return others
 }
 
-// judgeRefusal adds a message that the client has refused in a transaction of its own to failed.
+// judgeRefusal records in failed why the client has refused a message that was alone in its transaction. If the message's topic has just
+// been created, it returns the refusal instead.
 func (s *session) judgeRefusal(ctx context.Context, m message, refusal error, failed *failures) error {
 	if !errors.Is(refusal, stream.ErrUnknownTopic) {
 		failed.add(m.row, refusal)
@@ -74,7 +75,8 @@ func (r *relay) partitionsOf(ctx context.Context, topic string) (int, error) {
 	return infos[0].Partitions, nil
 }
 
-// storeFailures takes the rows out of the pending ones. It logs a line for each topic, since there may be many rows.
+// storeFailures stores the errors of the failed rows, so that they are no longer pending. It logs a line for each topic, since there may
+// be many rows.
 func (s *session) storeFailures(ctx context.Context, failed failures) error {
 	if len(failed.rows) == 0 {
 		return nil

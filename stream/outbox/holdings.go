@@ -15,7 +15,7 @@ import (
 // maxRetired is how many sessions are remembered after their lists are deleted. They fit into minMessageBytes.
 const maxRetired = 500
 
-// holdings is what an engine has of one outbox, as listTopic tells it.
+// holdings describes which lists of one outbox an engine has, as read from listTopic.
 type holdings struct {
 	name     string
 	end      int64           // of listTopic when it was read; -1: it has not been read
@@ -25,8 +25,8 @@ type holdings struct {
 	retired  retired
 }
 
-// retired has the session and the number of the last lists that were deleted, oldest first. Only a restored database has their marks.
-// Its JSON is the value of the record whose key is the outbox's name.
+// retired holds the session and the number of the most recently deleted lists, oldest first. Only a restored database still has marks for
+// them. Its JSON is the value of the record whose key is the outbox's name.
 type retired struct {
 	Lists [][2]int64 `json:"retired"`
 }

@@ -9,28 +9,29 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
-// In the virtual time of testing/synctest, a relay would spend a test's idle days on a statement for each second. But there, only
-// this process can add rows. So a relay dozes while nothing stirs in it. It still looks now and then, for old rows and
-// for a test's own SQL. The roster counts no time for a doze, so relays that doze keep their leases.
+// In the virtual time of testing/synctest, a relay would run a statement for each second of a test's idle days. But in such a test only
+// this process can add rows. So a relay takes longer sleeps while the process shows no activity. It still polls now and then, for old
+// rows and for a test's own SQL. membership does not count the time of an idle sleep, so sleeping relays keep their leases.
 const (
-	// idleAfter is the quiet after which a relay begins to doze.
+	// idleAfter is the time without activity after which a relay begins its idle sleeps.
 	idleAfter = 2 * time.Minute
-	// A doze lasts at most these parts of the quiet so far, and of Config.Keep.
+	// An idle sleep lasts at most the quiet time so far divided by sleepsPerQuiet, and at most Config.Keep divided by sleepsPerKeep.
 	sleepsPerQuiet = 10
 	sleepsPerKeep  = 40
-	// longIdleAfter is the quiet after which a relay notices the stirs of other Outbox values only once in longIdleTick.
+	// longIdleAfter is the time without activity after which a relay checks for the activity of other Outbox values only once in
+	// longIdleTick.
 	longIdleAfter = 3 * time.Hour
 	longIdleTick  = 2 * beatInterval
 )
 
-// wakeups counts the events that end a doze. It belongs to the process, since the Outbox values of one table share nothing else. It
-// is no channel, since those cannot be shared between the bubbles of several tests.
+// wakeups counts the events that end an idle sleep. It is global, since the Outbox values of one table share nothing else. It is not a
+// channel, since a channel cannot be shared between the bubbles of several tests.
 var wakeups atomic.Int64
 
 // signals connects an Outbox and its scopes with their relay.
 type signals struct {
 	notified chan struct{} // holds a call of Notify until the relay waits
-	added    chan struct{} // ends a doze
+	added    chan struct{} // ends an idle sleep
 
 	mu struct {
 		sync.Mutex
@@ -60,7 +61,7 @@ func (s *signals) nextMarks() <-chan struct{} {
 	return s.mu.marked.Next()
 }
 
-// quiet is how long nothing has stirred.
+// quiet records since when wakeups has not changed.
 type quiet struct {
 	wakeups int64
 	since   time.Time
@@ -77,7 +78,7 @@ func (r *relay) idle(ctx context.Context, until time.Time, wake <-chan struct{})
 	return sleep(ctx, until.Sub(now), wake)
 }
 
-// sleep reports whether a signal on wake has ended it.
+// sleep waits for d, for a signal on wake or for the end of ctx, and reports whether the signal came.
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	if d <= 0 { // see "Timers in virtual time" in docs/dev/testing.md
 		return false
@@ -92,7 +93,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 }
 
 func (r *relay) idleSleepLength(now time.Time) time.Duration {
-	// A peer that is late may only doze, and has to wake before it is taken for dead.
+	// A peer that is late may only be in an idle sleep, and has to wake before it is taken for dead.
 	isLate := func(p *peer) bool { return p.silence >= 2*beatInterval && r.membership.isPresent(p) }
 	if r.status.Pending > 0 || r.membership.has(isLate) {
 		wakeups.Add(1)
@@ -118,7 +119,7 @@ func (r *relay) idleSleep(ctx context.Context, until time.Time, wake <-chan stru
 		select {
 		case <-timer.C:
 			timer.Reset(tick)
-			r.status.At = time.Now() // nothing has stirred, so the figures still hold
+			r.status.At = time.Now() // nothing has happened, so the figures still hold
 			r.report()
 			if r.hasAwaitedTopic(ctx) {
 				wakeups.Add(1)

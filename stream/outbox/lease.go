@@ -66,8 +66,9 @@ func (r *relay) stepDown() error {
 	return errLeaseLost
 }
 
-// confirmLease precedes the commit of a list. A successor with another engine cannot see whether that commit has happened, so it
-// has to be told of the list. That costs a write, which a relay without such a peer is spared.
+// confirmLease checks that this relay still holds the lease, and steps down if not. Call it before committing a list. If a peer has
+// another engine, confirmLease also writes the list into the lease, since such a successor cannot see whether the commit has happened.
+// Without such a peer, a read is enough.
 func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
 	if !r.status.HasLease {
 		return nil
@@ -144,8 +145,8 @@ func (r *relay) tryLease(ctx context.Context) error {
 	return r.beat(ctx)
 }
 
-// mayBeOwn reports whether the holder of the lease may be this instance before its restart. Only waiting could tell that from a
-// second instance on the same engine, but the lease is safely taken from either, since the engine fences the old producer.
+// mayBeOwn reports whether the holder of the lease may be this instance before its restart. Only waiting could tell a restart from a
+// second instance on the same engine. But it is safe to take the lease in both cases, since the engine fences the old producer.
 func (r *relay) mayBeOwn(ctx context.Context, holder *peer) (bool, error) {
 	if !r.isStarting || holder.engine != r.membership.self.engine {
 		return false, nil
@@ -171,8 +172,8 @@ func (r *relay) mayBeOwn(ctx context.Context, holder *peer) (bool, error) {
 	return true, nil
 }
 
-// refreshClaim keeps the claim of a relay that stands by true, even if its server is restored. It also notices a closed client. A
-// leader with the same engine needs no claim, and would make this relay read its lists all the time.
+// refreshClaim keeps the claim of a standby relay up to date, even if its server is restored. It also notices a closed client. It skips
+// the lists while the leader has the same engine: that leader needs no claim, and its new lists would make this relay read all the time.
 func (r *relay) refreshClaim(ctx context.Context) error {
 	self := &r.membership.self
 	end, err := endOfLists(ctx, r.client)
@@ -209,7 +210,7 @@ func (r *relay) forgetGone(ctx context.Context) error {
 	return nil
 }
 
-// resign lets another relay try, whose engine or connection may be better.
+// resign gives up the lease so that another relay can try, whose engine or connection may be better.
 func (r *relay) resign(ctx context.Context) {
 	if r.status.HasLease && r.status.Leader && r.membership.has((*peer).isAlive) && r.tables.passLease(ctx, r.membership.self.relay, 0) == nil {
 		r.logger.Warn("outbox: this relay keeps failing, and leaves the lease to another")
@@ -217,7 +218,8 @@ func (r *relay) resign(ctx context.Context) {
 	}
 }
 
-// leave spares the next relay the wait for leaseTime. The claim stays, for as long as the others expect a restart.
+// leave marks this relay as stopped, so that the next relay need not wait for leaseTime. The claim stays for as long as the others expect
+// a restart.
 func (r *relay) leave(ctx context.Context) {
 	if !r.status.HasLease || r.membership.self.beat == 0 {
 		return

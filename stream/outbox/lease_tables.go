@@ -11,7 +11,7 @@ func (t tables) hasLease(ctx context.Context) (bool, error) {
 	query := `SELECT count(*) = 2 FROM sqlite_master WHERE name IN (?, ?)`
 	args := []any{t.name + "_relays", t.name + "_lease"}
 	if t.dialect == Postgres {
-		// Tables in another schema of the search_path than the rows are those of another outbox.
+		// Tables in another schema of the search_path than the table of rows belong to another outbox.
 		query = `SELECT count(*) = 8
 			FROM pg_catalog.pg_class AS t, pg_catalog.pg_class AS own, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS p
 			WHERE t.oid IN (to_regclass(?), to_regclass(?)) AND own.oid = to_regclass(?)
@@ -54,7 +54,7 @@ func (t tables) readMembers(ctx context.Context) (members []member, holder int64
 	return members, holder, err
 }
 
-// deleteMember removes the row of a relay, unless that has beaten again.
+// deleteMember removes the row of a relay, unless the relay has sent another heartbeat.
 func (t tables) deleteMember(ctx context.Context, m *member) error {
 	_, err := t.exec(ctx, `DELETE FROM {relays} WHERE relay = ? AND beat = ?`, m.relay, m.beat)
 	return err
@@ -73,8 +73,8 @@ func (t tables) holdsLease(ctx context.Context, relay int64) (bool, error) {
 	return holds, err
 }
 
-// announceList stores the list that a relay is about to commit, if that holds the lease. The list is in the lease's own row, so
-// the relay that takes the lease afterwards finds it.
+// announceList stores the list that a relay is about to commit, if that relay holds the lease. The list is in the lease's own row, so the
+// relay that takes the lease afterwards finds it.
 func (t tables) announceList(ctx context.Context, relay int64, l list) (holds bool, _ error) {
 	changed, err := t.exec(ctx, `UPDATE {lease} SET sending = ? WHERE id = 1 AND relay = ?`, string(l.encode()), relay)
 	return changed == 1, err

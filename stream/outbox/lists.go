@@ -38,7 +38,7 @@ type list struct {
 	Tokens  []string `json:"tokens"`
 }
 
-// keyPrefix starts the keys of an outbox's lists. The session follows it.
+// keyPrefix returns the prefix of the keys of an outbox's lists. The rest of a key is the session.
 func keyPrefix(name string) string { return name + "/" }
 
 func listKey(name string, session int64) []byte {
@@ -92,8 +92,8 @@ func ensureListTopic(ctx context.Context, admin stream.Admin) (id string, _ erro
 	return hex.EncodeToString(infos[0].ID[:]), nil
 }
 
-// createListTopic asks for small segments, and for transaction markers to go soon, because each session reads the whole
-// topic. These settings give way to a cluster's policy.
+// createListTopic asks for small segments, and for transaction markers to go soon, because each session reads the whole topic. If a
+// cluster refuses these settings, it creates the topic without them.
 func createListTopic(ctx context.Context, admin stream.Admin) error {
 	plain := stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}
 	small := plain

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// markLastRounds marks the rows that earlier sessions have produced last: in this engine, and in that of the last leader. All older
-// lists are marked, because no session commits a list before the one before it is marked.
+// markLastRounds marks the rows of the last list of earlier sessions, both in this engine and in the last leader's engine. All older
+// lists are marked already, because a session marks each list before it commits the next.
 func (s *session) markLastRounds(ctx context.Context) error {
 	if s.held.newest.Number != 0 && !sabotage.On(sabotage.OutboxListIgnored) {
 		if err := s.mark(ctx, s.held.newest, ofCommittedList); err != nil {
@@ -65,7 +65,7 @@ func (s *session) unmarkLostLists(ctx context.Context, marks map[int64]int64) er
 	return nil
 }
 
-// lostLists returns the last list that is left of each session that has marks beyond it.
+// lostLists finds the sessions that have marks for lists which no engine has. For each, it returns the last list that still exists.
 func (s *session) lostLists(marks map[int64]int64) (kept []position) {
 	s.claims = s.membership.claims()
 	if sabotage.On(sabotage.OutboxMarksTrusted) {

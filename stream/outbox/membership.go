@@ -71,8 +71,8 @@ func (r *membership) update(now time.Time, rows []member) {
 		r.peers[m.relay] = p
 		engines[m.engine] = true
 	}
-	// An engine that the table knows is not the successor of the other engines there. All may have been stopped together. And a new
-	// engine cannot tell which of several it succeeds, if any.
+	// An engine that is already in the table does not replace the other engines there: all may have been stopped together. And a new
+	// engine cannot tell which of several it replaces, if any.
 	if isFirstLook && (engines[r.self.engine] || len(engines) > 1) {
 		hasCopies := r.hasCopies()
 		for _, p := range r.peers {
@@ -90,7 +90,7 @@ func (r *membership) hasCopies() bool {
 	})
 }
 
-// giveUp takes a peer for gone, unless it beats again.
+// giveUp treats a peer as gone, unless it beats again.
 func (p *peer) giveUp() {
 	p.silence = leaseTime
 	p.isExpected = false
@@ -101,7 +101,8 @@ func (r *membership) isPresent(p *peer) bool {
 	return p.isAlive() || p.isExpected && p.silence < r.grace
 }
 
-// vouches reports whether the claim of a peer counts. Of its own engine, this relay knows best what it has.
+// vouches reports whether the claim of a peer counts. It does not count for a peer with this relay's engine, whose lists this relay reads
+// itself.
 func (r *membership) vouches(p *peer) bool { return r.isPresent(p) && !p.sharesEngine(&r.self) }
 
 // claims returns, by session, the number of the last list that another engine has.
@@ -134,7 +135,7 @@ func (r *membership) has(condition func(*peer) bool) bool {
 	return false
 }
 
-// awaitsAnEngine reports whether the claim of an engine counts that may never come back.
+// awaitsAnEngine reports whether a peer's claim still counts although the peer is not alive, and may never come back.
 func (r *membership) awaitsAnEngine() bool {
 	return r.has(func(p *peer) bool { return r.vouches(p) && !p.isAlive() })
 }

@@ -94,9 +94,9 @@ func (o *Outbox) Add(ctx context.Context, tx *sql.Tx, records ...stream.Record) 
 	return nil
 }
 
-// Statement returns the insert of Add, for a transaction that is not a *sql.Tx, such as one of pgx. The arguments
-// belong to the caller, and have the rows' tokens: call Statement again for each execution. It has the errors of Add,
-// and stream.ErrInvalidConfig for more than 10 000 records.
+// Statement returns the insert of Add, for a transaction that is not a *sql.Tx, such as one of pgx. The arguments belong to the caller.
+// They contain the rows' tokens, so call Statement again for each execution. It has the errors of Add, and stream.ErrInvalidConfig for
+// more than 10 000 records.
 func (o *Outbox) Statement(records ...stream.Record) (query string, args []any, err error) {
 	if len(records) > maxStatementRecords {
 		return "", nil, fmt.Errorf("outbox: %w: a statement has room for %d records, not %d",
@@ -132,16 +132,16 @@ func (o *Outbox) Notify() {
 	chans.Signal(o.signals.notified)
 }
 
-// Once notes the job of d in tx, and reports whether this is the first time. If it is not, an earlier transaction with
-// the job has committed, and the handler should return without its change. If such a transaction is still open, Once
-// waits for its outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
+// Once records in tx that the job of d is handled, and reports whether this is the first time. If it is not, an earlier transaction with
+// the job has committed, and the handler should return without its change. If such a transaction is still open, Once waits for its
+// outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
 //
-// A job is known by its topic and the token of its row, so a row that is produced again is the same job. So are the
-// records of its Finish and Save, if they have the same keys and values. Any other job is known by its topic, partition and
-// timestamp, and by the offset that it had before any move. If two queues handle the same records, give each a Scope.
+// Once identifies a job by its topic and the token of its row, so a row that is produced again is the same job. The records that such a
+// job passes to Finish and Save are recognized too, if they have the same keys and values. Any other job is identified by its topic,
+// partition and timestamp, and by the offset that it had before any move. If two queues handle the same records, give each a Scope.
 //
-// The token is in the header runnel.outbox. Remove that from a copy of a job that you produce to the same topic as a new job; Add
-// replaces it by itself. A job that a handler enqueues with Enqueue is a new one in each attempt. The key of a job outlasts a move
+// The token is in the header runnel.outbox. If you produce a copy of a job to the same topic as a new job, remove that header; Add
+// replaces it by itself. A job that a handler enqueues with Enqueue is a new job in each attempt. A job keeps its identity after a move
 // to a cluster, except in a Delivery that you make from a consumer's record.
 func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
 	query, args, err := o.OnceStatement(d)

@@ -12,15 +12,15 @@ import (
 // Every read of this package goes through selectUpTo. A standby of PostgreSQL lags behind: it shows rows as pending that were sent,
 // a lease with its former holder, and no row for a ticket whose transaction has committed.
 
-// onPrimary is the frame of each query for PostgreSQL.
+// onPrimary wraps each query for PostgreSQL, so that it goes to the primary.
 //
-// A standby cannot lock rows, so proxies that send reads there keep a query with FOR UPDATE on the primary. That clause does not
-// apply to the queries of a WITH, so this one locks nothing and needs no further right. A comment would serve only one proxy, and a
+// A standby cannot lock rows, so proxies that send reads there keep a query with FOR UPDATE on the primary. That clause does not apply to
+// the queries of a WITH, so the wrapped query locks nothing and needs no further right. A comment would serve only one proxy, and a
 // transaction would cost two more round trips without holding Pgpool-II back.
 //
-// The frame also tells which kind of server has answered: a standby returns one row whose first column is true, and nothing else.
-// PostgreSQL has the setting in_hot_standby from version 14 on. pg_is_in_recovery would need a right that some databases revoke.
-// The frame's arguments are a NULL for each column of the query, and the query.
+// The wrapper also tells which kind of server has answered: a standby returns one row whose first column is true, and nothing else.
+// PostgreSQL has the setting in_hot_standby from version 14 on. pg_is_in_recovery would need a right that some databases revoke. The
+// format's arguments are a NULL for each column of the query, and the query.
 const onPrimary = `WITH answer AS (
 	SELECT true%s WHERE current_setting('in_hot_standby', true) = 'on'
 	UNION ALL SELECT false, q.* FROM (%s) AS q WHERE current_setting('in_hot_standby', true) IS DISTINCT FROM 'on')

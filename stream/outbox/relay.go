@@ -43,13 +43,13 @@ func isAny(err error, kinds []error) bool {
 // within 2 s after the leader has returned, and about 10 s after it has died. A relay that starts with the leader's engine takes
 // the lease at once, so a restart does not wait. Rows that another living engine has are not sent again; see Config.Grace.
 //
-// The lease needs the tables <Name>_relays and <Name>_lease, with the rights SELECT, INSERT, UPDATE and DELETE. Without them Run
-// warns, looks for them again each minute, and relays as if it were alone. Of two such relays on one engine, one returns
-// stream.ErrFenced. With two engines, each keeps sending the other's rows again.
+// The lease needs the tables <Name>_relays and <Name>_lease, with the rights SELECT, INSERT, UPDATE and DELETE. Without them Run warns,
+// looks for them again each minute, and relays as if it were alone. If two such relays use one engine, one of them returns
+// stream.ErrFenced. If they use two engines, each keeps sending the other's rows again.
 //
-// Run logs the errors of the database and of storage, and tries again after a pause that grows from 0.1 s to 10 s. It
-// returns stream.ErrFenced when it has rows to send after the relay of another database has sent some with the same Config.Name.
-// Its other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
+// Run logs the errors of the database and of storage, and tries again after a pause that grows from 0.1 s to 10 s. It returns
+// stream.ErrFenced if the relay of another database has sent rows under the same Config.Name, as soon as this relay has rows to send. Its
+// other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
 //
 // Run reads only from the primary of PostgreSQL, also behind a proxy. An answer of a standby counts as an error of the database.
 //

@@ -22,9 +22,9 @@ const (
 	otherDatabase
 )
 
-// outlastRival follows the fencing of a session. It returns errRestart when this relay may go on, and fenced if the rival has
-// sent the rows of another database, since the two would fence each other for ever. If such a rival has sent nothing yet, this relay
-// goes on, and the rival finds its list.
+// outlastRival decides what to do after a session was fenced. It returns errRestart when this relay may continue. It returns fenced if
+// the rival has sent the rows of another database, since the two relays would fence each other for ever. If such a rival has sent nothing
+// yet, this relay continues, and the rival finds this relay's list.
 func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	rival, err := s.identifyRival(ctx)
 	if err == nil && (rival == unknownRival || rival == leaselessTwin) {
@@ -43,7 +43,7 @@ func (s *session) outlastRival(ctx context.Context, fenced error) error {
 	return errRestart
 }
 
-// identifyRival returns errLeaseLost if the rival has the lease.
+// identifyRival finds out what kind of relay has fenced this session. It returns errLeaseLost if the rival has the lease.
 func (s *session) identifyRival(ctx context.Context) (rival, error) {
 	if err := s.beat(ctx); err != nil {
 		return 0, err

@@ -7,8 +7,8 @@ import (
 
 // object is a table or an index.
 type object struct {
-	suffix     string // follows Config.Name in its name
-	definition string // follows the name in its CREATE
+	suffix     string // its name is Config.Name plus this
+	definition string // the part of its CREATE after the name
 	isIndex    bool
 }
 
@@ -66,12 +66,14 @@ RAISE WARNING 'outbox %s has no lease: %%', SQLERRM;
 END;
 END`
 
-// postgresPrefix says where to look for the tables without Config.Schema. As with a plain CREATE TABLE, a schema gets its own even
-// if a later one of the search_path has some. A role that could not create them there uses those that the search_path leads to.
+// postgresPrefix says where to look for the tables without Config.Schema. As with a plain CREATE TABLE, the first schema of the
+// search_path gets its own tables even if a later schema has them. A role that may not create them there uses the tables that the
+// search_path leads to.
 const postgresPrefix = `CASE WHEN has_schema_privilege(current_schema(), 'CREATE')
 THEN quote_ident(current_schema()) || '.' ELSE '' END`
 
-// escapeBlock makes a block the content of an escape string. That has no semicolon, since programs split Outbox.Schema at those.
+// escapeBlock makes a block the content of an escape string. The result has no semicolon, since programs split Outbox.Schema at
+// semicolons.
 var escapeBlock = strings.NewReplacer("'", "''", ";", `\x3B`)
 
 // PostgreSQL checks the rights and locks the table before it looks at IF NOT EXISTS, so the catalog is asked first. The lock

@@ -12,7 +12,8 @@ import (
 // rowsPerSearch is how many records a search has in memory.
 const rowsPerSearch = 32
 
-// findUnsent is a client.RowFinder. The column record has the id and the key as they are, so the database chooses the rows that may match.
+// findUnsent yields the failed and pending rows whose job id begins with text, or whose key is text. It is a client.RowFinder. The column
+// record contains the id and the key verbatim, so the database can select the rows that may match.
 func (t tables) findUnsent(ctx context.Context, text string) iter.Seq2[client.UnsentRow, error] {
 	return func(yield func(client.UnsentRow, error) bool) {
 		for _, which := range []string{"error IS NOT NULL", "session IS NULL AND error IS NULL"} { // each has an index

@@ -19,7 +19,7 @@ var refusals = []error{
 	stream.ErrUnsupported,
 }
 
-// errListsLost ends a session whose cluster has lost lists under it. A later list of the session would vouch for them.
+// errListsLost ends a session whose cluster has lost lists while the session ran. A later list of the session would vouch for them.
 var errListsLost = errors.New("topic " + listTopic + " has lost records")
 
 // message is a pending row with its record.
@@ -138,7 +138,7 @@ func (s *session) produce(ctx context.Context, tx stream.Txn, records []stream.R
 	if sabotage.On(sabotage.OutboxListLeftOut) {
 		return nil
 	}
-	// The list follows the records, so that no row is blamed for its failure.
+	// The list is produced after the records, so that no row is blamed if the list fails.
 	record := l.record(s.config.Name)
 	record.Acks = stream.AcksWritten // whatever Config.Producer says, the receipt needs its offset
 	receipt, err := tx.ProduceSync(ctx, record)
@@ -154,7 +154,7 @@ func (s *session) produce(ctx context.Context, tx stream.Txn, records []stream.R
 
 // transact commits what fill produces.
 func (s *session) transact(ctx context.Context, fill func(stream.Txn) error) error {
-	began := time.Now().Round(0) // the cluster's clock goes on while this machine sleeps
+	began := time.Now().Round(0) // the cluster's clock keeps running while this machine sleeps
 	tx, err := s.producer.Begin(ctx)
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ type session struct {
 
 	id       int64
 	producer stream.Producer
-	usedAt   time.Time // of the producer, by the wall clock, which goes on while the machine sleeps
+	usedAt   time.Time // of the producer, by the wall clock, which keeps running while the machine sleeps
 
 	newest     position        // the last list that this session has found at its start, or committed
 	claims     map[int64]int64 // those of other engines at the last check of the marks
@@ -116,7 +116,7 @@ func (s *session) awaitRound(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// round sends the next pending rows. more reports whether the next round should follow at once.
+// round sends the next pending rows. more reports whether the next round should start at once.
 func (s *session) round(ctx context.Context) (more bool, err error) {
 	rows, more, err := s.tables.readPending(ctx, s.rowLimit, s.config.Producer.MaxMessageBytes)
 	if err != nil {

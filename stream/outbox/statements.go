@@ -56,8 +56,8 @@ func (t tables) expand(query string) string {
 	return numbered.String()
 }
 
-// within gives a call of the database a deadline. Some drivers go on reading a silent connection after their context has ended, so
-// it leaves such a call behind. call must therefore change no variable of its caller.
+// within gives a call of the database a deadline. Some drivers keep reading a silent connection after their context has ended, so within
+// abandons such a call after driverPatience. call must therefore change no variable of its caller.
 func within[T any](ctx context.Context, timeout time.Duration, call func(context.Context) (T, error)) (T, error) {
 	type outcome struct {
 		value T

@@ -81,7 +81,7 @@ type rowState struct {
 	failure  string // its column error
 }
 
-// stateOf looks up a row. It does not find one whose id another row has got.
+// stateOf looks up a row. It finds nothing if another row has reused the id.
 func (t tables) stateOf(ctx context.Context, id int64, token string) (_ rowState, found bool, _ error) {
 	const query = `SELECT coalesce(session, 0), coalesce(list, 0), coalesce(sent_at, 0), coalesce(error, '')
 		FROM {rows} WHERE id = ? AND token = ?`
@@ -110,14 +110,15 @@ func (t tables) countFailed(ctx context.Context) (count int64, example failure, 
 	return count, example, err
 }
 
-// The rows of a list that mark may change. A row with an error has been refused, so a list that was only announced does not have it.
+// These conditions say which rows of a list mark may change. A row with an error has been refused, so it cannot have been sent with a
+// list that was only announced.
 const (
 	ofCommittedList = ""
 	ofAnnouncedList = " AND error IS NULL"
 )
 
-// mark marks the rows of a list, unless they have a mark. The ids only spare the database a scan. The tokens decide,
-// because a restored database gives the same ids to other rows.
+// mark marks the rows of a list, unless they have a mark. The ids only save the database a scan. The tokens decide, because a restored
+// database gives the same ids to other rows.
 func (t tables) mark(ctx context.Context, l list, which string) error {
 	ids := make([]string, len(l.IDs))
 	for i, id := range l.IDs {

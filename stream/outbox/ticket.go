@@ -24,11 +24,11 @@ var (
 	ErrRowFailed = errors.New("outbox: the row cannot be produced")
 )
 
-// markBackoff gives the pauses between the looks at a row that another process sends.
+// markBackoff gives the pauses between the polls of a row that another process sends.
 var markBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 250 * time.Millisecond}
 
 // Ticket names a job that was added to an outbox. To use it after a restart, store it, for example as JSON, and set Outbox and Queue
-// again. Its calls come after the commit of the transaction.
+// again. Call its methods only after the transaction has committed.
 type Ticket struct {
 	Row       int64  // the column id
 	Token     string // the column token
@@ -40,8 +40,8 @@ type Ticket struct {
 	Queue  *job.Queue `json:"-"`
 }
 
-// Enqueue is job.Kind.Enqueue in a transaction: the job exists if and only if tx commits. A job without stream.JobID gets the token
-// of its row as its id, except on a cluster without FullQueues. Add spares the queue that id.
+// Enqueue is job.Kind.Enqueue in a transaction: the job exists if and only if tx commits. A job without stream.JobID gets the token of
+// its row as its id, except on a cluster without FullQueues. To enqueue a job without such an id, use Add.
 //
 // Errors: those of job.Kind.Record and of Add. Enqueue also needs the right to select the column id.
 func Enqueue[A any](
@@ -60,8 +60,8 @@ func Enqueue[A any](
 	return t, nil
 }
 
-// EnqueueStatement returns the insert of Enqueue, for a transaction that is not a *sql.Tx. It returns one row with one column, which
-// the caller scans into the ticket's Row. Call it again for each execution.
+// EnqueueStatement returns the insert of Enqueue, for a transaction that is not a *sql.Tx. The statement returns one row with one column,
+// which the caller scans into the ticket's Row. Call EnqueueStatement again for each execution.
 func EnqueueStatement[A any](
 	box *Outbox, q *job.Queue, kind job.Kind[A], args A, headers ...stream.Header,
 ) (query string, values []any, _ Ticket, _ error) {
@@ -91,13 +91,15 @@ func EnqueueStatement[A any](
 	return box.tables.insertRows(1) + " RETURNING id", values, t, nil
 }
 
-// Wait waits for the relay, and is then job.Ticket.Wait. It has the errors of that and of Job.
+// Wait waits until the relay has sent the row, and then waits for the job as job.Ticket.Wait does. Errors: those of Ticket.Job and of
+// job.Ticket.Wait.
 func (t Ticket) Wait(ctx context.Context) error {
 	_, err := Result[struct{}](ctx, t)
 	return err
 }
 
-// Result waits for the relay, and is then job.Result. It has the errors of that and of Ticket.Job.
+// Result waits until the relay has sent the row, and then returns the job's result as job.Result does. Errors: those of Ticket.Job and of
+// job.Result.
 func Result[R any](ctx context.Context, t Ticket) (R, error) {
 	found, err := t.Job(ctx)
 	if err != nil {
@@ -107,9 +109,9 @@ func Result[R any](ctx context.Context, t Ticket) (R, error) {
 	return job.Result[R](ctx, found)
 }
 
-// Job waits until the row is sent, and returns the ticket of its job. That is never an earlier job of the same id, unless the row was
-// a duplicate of it. Job calls Notify. While the relay is in another process, it looks at the row up to 100 times a second at
-// first, and then 4 times.
+// Job waits until the row is sent, and returns the ticket of its job. The ticket never names an earlier job of the same id, unless the
+// row was a duplicate of that job. Job calls Notify. While the relay is in another process, Job polls the row up to 100 times a second at
+// first, and later 4 times a second.
 //
 // Errors: ErrOtherEngine; ErrRowFailed; stream.ErrUnknownJob if the transaction has not committed, or the job has left the history;
 // stream.ErrUnsupported on a cluster without FullQueues; stream.ErrInvalidConfig; those of the database; ctx's. If only a standby of

@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// A mark does not say where the record is: the table of a release has no column for that, and its relay would not fill one. So a
-// ticket looks for its job among those of its id.
+// A mark does not say where the record is: the table of an earlier release has no column for that, and that release's relay would not
+// fill one. So a ticket looks for its job among those of its id.
 
 // recentLists is how many offsets at the end of listTopic are likely to have the session of a row that has just been sent.
 const recentLists = 100
@@ -24,7 +24,7 @@ const recentLists = 100
 // sendTime is the span in which the record of a row was committed.
 type sendTime struct{ earliest, latest time.Time }
 
-// headerOf returns the value that counts for a queue, or "".
+// headerOf returns the value of the last header with this key, which is the one that a queue uses, or "".
 func headerOf(r stream.Record, key string) string {
 	for _, h := range slices.Backward(r.Headers) {
 		if h.Key == key {
@@ -123,7 +123,7 @@ func (t Ticket) mayStandFor(j *stream.Job, sent sendTime, queue *stream.QueueInf
 	return time.Since(sent.latest) < max(queue.KeepFinished, queue.DedupWindow)
 }
 
-// byEnd orders the jobs of an id as they have had it.
+// byEnd orders the jobs of an id by when they ended, which is the order in which they held the id.
 func byEnd(a, b stream.Job) int {
 	if a.Ended.IsZero() || b.Ended.IsZero() {
 		return b.Ended.Compare(a.Ended) // an open one is last
@@ -131,7 +131,8 @@ func byEnd(a, b stream.Job) int {
 	return a.Ended.Compare(b.Ended)
 }
 
-// findList reports whether an engine has a list of an outbox, and returns its timestamp. That is zero once the list is compacted.
+// findList reports whether an engine has a list of an outbox, and returns its timestamp. The timestamp is zero once the list is
+// compacted.
 func findList(ctx context.Context, client stream.Client, name string, p position) (listedAt time.Time, isHere bool, _ error) {
 	end, err := endOfLists(ctx, client)
 	if errors.Is(err, stream.ErrUnknownTopic) {
