@@ -4,8 +4,10 @@
 //		slog.Warn("no inspect socket", "error", err)
 //	}
 //
-// Without Serve, the command can read only the topics and records of a running engine. With Serve, commands run inside
-// the program and see groups, queues and transactions as they are now. They can also change and delete data.
+// Without Serve, the command can read only the topics and records of a running engine. With Serve, commands run inside the program and
+// see groups, queues and transactions as they are now. They can also change and delete data. See [the guide to the command].
+//
+// [the guide to the command]: https://github.com/runnelmq/runnel/blob/main/docs/operating/cli.md
 package inspect
 
 import (
@@ -25,8 +27,8 @@ import (
 // socket, it lies in a private directory under os.TempDir or /tmp, and the file inspect.path in the data directory
 // names it, so the command must see the same temporary directory. A socket left by a killed process is replaced.
 //
-// It serves 16 commands at once. One that reads no output for a minute is disconnected, except for the long listings
-// that are read in pagers. The command may be of another version; operations and options that are unknown are refused.
+// It serves 16 commands at once. A command that reads no output for a minute is disconnected, except for the long listings that are read
+// in pagers. The command may be of another version; operations and options that are unknown are refused.
 //
 // Errors: stream.ErrUnsupported for a read-only or in-memory engine, and on Windows; stream.ErrInvalidConfig if the
 // engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.

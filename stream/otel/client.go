@@ -17,7 +17,7 @@ import (
 // scope names this package as the source of spans and metrics.
 const scope = "github.com/runnelmq/runnel/stream/otel"
 
-// Options configures Wrap. The zero value uses OpenTelemetry's global settings, also those that are made later.
+// Options configures Wrap. The zero value uses OpenTelemetry's global settings, even if the program sets them later.
 type Options struct {
 	// TracerProvider gets the spans; nil: the global one.
 	TracerProvider trace.TracerProvider
@@ -71,7 +71,7 @@ func Wrap(c stream.Client, o *Options) *Client {
 // Context returns ctx with the trace that a delivered record's headers carry, and with its baggage if the propagator
 // reads that. Without a trace in the headers, the span of ctx stays. The result refers to no bytes of the headers.
 //
-// For a record of Consumer.Records, the span is that of the loop's body. For all others it is the one that sent them.
+// For a record of Consumer.Records, the span is the span of the loop's body. For all other records it is the span that sent them.
 func (c *Client) Context(ctx context.Context, headers []stream.Header) context.Context {
 	ctx = orBackground(ctx)
 	extracted, carried := c.propagator.extract(ctx, headers)
@@ -81,13 +81,13 @@ func (c *Client) Context(ctx context.Context, headers []stream.Header) context.C
 	return extracted
 }
 
-// Admin returns that of the wrapped client.
+// Admin returns the wrapped client's Admin. Its calls are not traced.
 func (c *Client) Admin() stream.Admin { return c.inner.Admin() }
 
 // Jobs returns stream.JobsOf for the wrapped client. Its calls are not traced.
 func (c *Client) Jobs(queue string) *stream.Jobs { return stream.JobsOf(c.inner, queue) }
 
-// Metrics returns those of the wrapped client.
+// Metrics returns the wrapped client's metrics.
 func (c *Client) Metrics() stream.Metrics { return c.inner.Metrics() }
 
 // Close closes the wrapped client. It does not flush or stop the providers.

@@ -14,8 +14,8 @@ import (
 // NewConsumer returns a consumer that records a span "poll TOPIC" for each poll with records or an error, and a span
 // "process TOPIC" around each run of the loop body of Records and Batches.
 //
-// The headers that Records yields name the span of the loop body, in place of the one that sent the record. So Context
-// finds it.
+// The headers that Records yields name the span of the loop body, in place of the span that sent the record. So Client.Context returns
+// the span of the loop body.
 func (c *Client) NewConsumer(ctx context.Context, config stream.ConsumerConfig) (stream.Consumer, error) {
 	inner, err := c.inner.NewConsumer(ctx, config)
 	if err != nil {

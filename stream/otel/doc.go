@@ -1,6 +1,6 @@
-// Package otel adds OpenTelemetry's traces and metrics to a stream.Client, on an engine or a cluster. A trace travels in
-// a record's headers, from the call that produces it to each consumer and each attempt of its job. docs/guides/tracing.md
-// shows it in use, and lists the metrics.
+// Package otel adds OpenTelemetry's traces and metrics to a stream.Client, on an engine or a cluster. A trace travels in a record's
+// headers, from the call that produces it to each consumer and each attempt of its job. See [the guide to tracing], which also lists the
+// metrics.
 //
 // The caller's records are neither changed nor kept: the trace goes into a copy of the headers. Spans never point into
 // the log's memory. They contain no record's value, and its key only with Options.Keys. A header that is malformed or
@@ -8,10 +8,10 @@
 //
 // # Spans
 //
-// Names follow version 1.44.0 of the semantic conventions for messaging, which has messaging.system and
-// messaging.kafka.offset. Version 1.45.0 renames both. [Client.NewProducer], [Client.NewConsumer], [Client.NewQueue] and
-// [Client.Process] describe their spans. That of a batch links to the spans that sent up to 128 of its records. Spans
-// have the topic, group, partition, offset, job id, an error's type and text, and these attributes of Runnel's own:
+// The names are those of version 1.44.0 of the semantic conventions for messaging, which has messaging.system and messaging.kafka.offset.
+// Version 1.45.0 renames both. [Client.NewProducer], [Client.NewConsumer], [Client.NewQueue] and [Client.Process] describe their spans.
+// The span of a batch links to the spans that sent up to 128 of its records. Spans have the topic, group, partition, offset, job id, an
+// error's type and text, and these attributes of Runnel's own:
 //
 //   - runnel.job.kind is the kind of a job that has one, and runnel.job.attempt its attempt, from 1.
 //   - runnel.job.result says how the handler returned: accepted, snoozed, suspended, failed, rejected, cancelled by
@@ -30,7 +30,9 @@
 // Calls on the wrapped client itself, such as Engine.Jobs, are not traced. Nor are Admin and commits of offsets. Every tick
 // of cron.Run starts a trace, unless its context has a span.
 //
-// The header traceparent adds 68 bytes to a record, and tracestate about 20 to one that a job's handler sends. They count
-// towards its size limit. The records of Delivery.Finish and Delivery.Save inherit only these two headers. So they lose
-// baggage, and the trace if the propagator uses other headers.
+// The header traceparent adds 68 bytes to a record, and tracestate about 20 to one that a job's handler sends. They count towards its
+// size limit. The records of Delivery.Finish and Delivery.Save inherit only these two headers. So they lose baggage, and they lose the
+// trace too if the propagator uses other headers.
+//
+// [the guide to tracing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/tracing.md
 package otel

@@ -29,7 +29,8 @@ func findPlaceholders(o *Options) *placeholders {
 	return nil
 }
 
-// isPlaceholder goes by the type's package, since the API has no way to ask. If that moves, only the shortcut is lost.
+// isPlaceholder reports whether a global value is OpenTelemetry's default. It checks the type's package, since the API has no way to ask.
+// If that package moves, only the shortcut is lost.
 func isPlaceholder(global any) bool {
 	t := reflect.TypeOf(global)
 	return t != nil && t.Kind() == reflect.Pointer && t.Elem().PkgPath() == "go.opentelemetry.io/otel/internal/global"

@@ -19,7 +19,7 @@ const maxHeaderBytes = 8192
 // propagator moves traces between contexts and headers.
 type propagator struct {
 	configured  propagation.TextMapPropagator // may be nil
-	globalIsSet atomic.Bool                   // spares the calls of Fields, which allocate
+	globalIsSet atomic.Bool                   // avoids the calls of Fields, which allocate
 }
 
 func (p *propagator) current() propagation.TextMapPropagator {

@@ -32,7 +32,7 @@ type operation struct {
 	labelsCount atomic.Int64
 }
 
-// newOperation takes a messaging.operation.name and its messaging.operation.type. group may be "".
+// newOperation returns the operation with a messaging.operation.name and its messaging.operation.type. group may be "".
 func (c *Client) newOperation(name string, operationType attribute.KeyValue, group string) *operation {
 	o := &operation{
 		client: c, name: name, kind: trace.SpanKindClient, duration: c.meters.operationDuration,
@@ -92,7 +92,7 @@ func (l *labels) withKind(headers []stream.Header) *labels {
 	return l.kinds.byName[kind]
 }
 
-// labelsOf takes "" for a call that has no topic, or several.
+// labelsOf returns the labels for a topic. Pass "" for a call that has no topic, or several.
 func (o *operation) labelsOf(topic string) *labels {
 	if cached, ok := o.labels.Load(topic); ok {
 		return cached.(*labels)
@@ -164,8 +164,8 @@ func (c call) end(ctx context.Context, err error) {
 	c.span.End()
 }
 
-// guard runs the user's code. If that panics or calls runtime.Goexit, it ends the call and lets the goroutine go on
-// unwinding. The frames of the first panic are still on the stack for whoever logs the second.
+// guard runs the user's code. If that panics or calls runtime.Goexit, it ends the call and lets the goroutine continue unwinding. The
+// frames of the first panic are still on the stack for whoever logs the second.
 func (c call) guard(ctx context.Context, userCode func()) {
 	returned := false
 	defer func() {

@@ -8,9 +8,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Process records a span "process TOPIC" from each call of fn to the end of its transaction. fn's context has that span.
-// It is in the records' trace if all have the same, and has links to them. To keep an output in the trace of its input
-// in any case, send it with the result of Context. Do not give it the input's headers, which may hold a job's id.
+// Process records a span "process TOPIC" from each call of fn to the end of its transaction. fn's context has that span. The span links
+// to the records' spans, and joins their trace if all records have the same trace. To keep an output in the trace of its input in any
+// case, send it with the context that Client.Context returns for the input's headers. Do not copy the input's headers to the output,
+// since they may hold a job's id.
 func (c *Client) Process(
 	ctx context.Context, config stream.ProcessConfig,
 	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,

@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// sendNotices follows the manual's advice for keeping outputs in the traces of their inputs.
+// sendNotices keeps each output in the trace of its input, as the manual advises.
 func sendNotices(ctx context.Context, client *runnelotel.Client, config stream.ProcessConfig) error {
 	return client.Process(ctx, config, func(ctx context.Context, tx stream.Txn, orders []stream.Record) error {
 		for _, order := range orders {

@@ -11,16 +11,18 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// NewQueue returns a queue whose Run records a span "process TOPIC" for each attempt, as a child of the span that sent
-// the job. The handler's context has it; that of a stream.HandlerInterceptor does not. Receive records "receive TOPIC".
-// Accept, Release and Reject record a span of that name in the trace of each job. The records of Delivery.Finish and
-// Delivery.Save have no span of their own; in Run, the attempts at them are children of the attempt that made them.
+// NewQueue returns a queue whose Run records a span "process TOPIC" for each attempt, as a child of the span that sent the job. The
+// handler's context has that span, but the context of a stream.HandlerInterceptor does not. Receive records "receive TOPIC". Accept,
+// Release and Reject record a span of that name in the trace of each job. The records of Delivery.Finish and Delivery.Save have no span
+// of their own; under Run, the attempts of those jobs are children of the attempt that made them.
 //
-// So that no trace grows without end, a new one begins, with a link to the old one, at each attempt after a Snooze, at
-// the send of a job that enqueues itself, and after about 16 jobs in a row that have each enqueued the next. A job enqueues
-// itself if the record has its topic and key, and either its value or a due time. The entry "runnel" in the header
-// tracestate counts the jobs in a row. A suspension begins no new trace. Nor does a snooze in a share group, where it uses
-// one of at most 10 attempts.
+// So that no trace grows without end, a new trace begins, with a link to the old one:
+//   - at each attempt after a Snooze;
+//   - at each attempt of a job that has called job.Job.Continue;
+//   - at the send of a job that enqueues itself, which means a record with the job's topic and key, and either its value or a due time;
+//   - after about 16 jobs in a row that have each enqueued the next. The entry "runnel" in the header tracestate counts them.
+//
+// A suspension begins no new trace. Nor does a snooze in a share group, where it uses one of at most 10 attempts.
 //
 // After Receive, the records of Finish and Save are children of the span that sent the job, and no trace ends by itself.
 // There, as in a consumer, start a span with trace.WithNewRoot before you send a record that will come back to the same code.

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file ends the traces of jobs that could go on for ever. A backend shows a trace only up to some size and age.
+// This file ends the traces of jobs that could continue for ever. A backend shows a trace only up to some size and age.
 
 const (
 	// maxChain is how many jobs of one trace may each have enqueued the next. It ends the loops that enqueuesItself does

@@ -2,8 +2,10 @@
 //
 //	prometheus.MustRegister(prom.NewCollector(eng, nil))
 //
-// The metrics are those of stream.Metrics.Families, and so the same as those of Metrics.WritePrometheus. Each scrape
-// takes one snapshot. A closed engine keeps its counters, and reports runnel_metrics_incomplete.
+// The metrics are those of stream.Metrics.Families, and so the same as those of Metrics.WritePrometheus. Each scrape takes one snapshot.
+// A closed engine keeps its counters, and reports runnel_metrics_incomplete. See [the guide to monitoring].
+//
+// [the guide to monitoring]: https://github.com/runnelmq/runnel/blob/main/docs/operating/monitoring.md
 package prom
 
 import (
@@ -15,17 +17,17 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Source has metrics. An engine is one, and so is every other stream.Client.
+// Source provides metrics. Every stream.Client, including an engine, is a Source.
 type Source interface {
 	Metrics() stream.Metrics
 }
 
 // NewCollector returns a collector of the source's metrics, which is safe for concurrent use.
 //
-// labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the
-// same names and differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that
-// the metrics use themselves: group, le, producer, queue, state or topic. If labels has the name kind, the kinds of jobs get
-// the label job_kind. If it has the name outbox, outboxes get the label job_outbox, and likewise processors job_processor.
+// labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the same names and
+// differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that the metrics use themselves:
+// group, le, producer, queue, state or topic. If labels uses the name kind, outbox or processor, Runnel's own label of that name is
+// renamed to job_kind, job_outbox or job_processor.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
 	if source == nil {

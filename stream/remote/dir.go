@@ -48,7 +48,7 @@ func newDir(fsys vfs.FS, root string) *dirStore {
 
 func (d *dirStore) String() string { return d.root }
 
-// check begins each call. It returns nil if the root is a directory, or has never been there.
+// check returns nil if the store is usable: its root is a directory, or has never existed. Each method calls it first.
 func (d *dirStore) check(ctx context.Context) error {
 	if err := errors.Join(d.invalid, kafka.ContextError(ctx)); err != nil {
 		return err
@@ -148,7 +148,7 @@ func (d *dirStore) List(ctx context.Context, prefix, after string) iter.Seq2[Obj
 	}
 }
 
-// walk lists the objects below dir, which is empty or ends in a slash. It reports whether the listing goes on.
+// walk lists the objects below dir, which is empty or ends in a slash. It reports whether the listing should continue.
 func (d *dirStore) walk(ctx context.Context, dir, prefix, after string, yield func(Object, error) bool) bool {
 	entries, err := d.entries(dir)
 	if err != nil {

@@ -62,7 +62,7 @@ const (
 
 type encrypted struct {
 	Store
-	keys [][]byte // the first seals
+	keys [][]byte // the first encrypts new objects
 }
 
 // Format keeps the keys out of logs that print a store.
@@ -128,7 +128,8 @@ func checkHeader(name string, sealed []byte) error {
 	return nil
 }
 
-// headerCRC leaves out the magic, so that a damaged magic can be told from an object that is not sealed.
+// headerCRC returns the checksum of a header. It leaves out the magic, so that a damaged magic can be told from an object that is not
+// sealed.
 func headerCRC(header []byte) uint32 {
 	return crc32.Checksum(header[versionAt:crcAt], crc32.MakeTable(crc32.Castagnoli))
 }

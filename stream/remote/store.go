@@ -1,7 +1,9 @@
 // Package remote has the object stores that can hold an engine's remote copy; see stream.Remote.
 //
-// Package bucket opens a store in S3 or a compatible service. Dir keeps the objects in a directory, and Encrypt seals
-// those of any store.
+// Package bucket opens a store in S3 or a compatible service. Dir keeps the objects in a directory, and Encrypt encrypts the objects of
+// any store. See [the guide to the remote copy].
+//
+// [the guide to the remote copy]: https://github.com/runnelmq/runnel/blob/main/docs/operating/remote.md
 package remote
 
 import (
@@ -13,12 +15,12 @@ import (
 // MaxObjectBytes is the size of the largest object that an engine creates. Encrypt adds less than 1 KiB to it.
 const MaxObjectBytes = 8 << 20
 
-// Store holds the objects of one engine. Its methods must be safe for concurrent use, must return soon after ctx has
-// ended, and must show each Create and Delete that has returned to all later calls, also to those of other machines.
+// Store holds the objects of one engine. Its methods must be safe for concurrent use, must return soon after ctx has ended, and must be
+// strongly consistent: once a Create or Delete has returned, all later calls see it, also on other machines.
 //
-// Names consist of lower-case letters, digits, "-" and "/". An object never changes. The engine repeats calls that fail,
-// so a store need not. An error that matches fs.ErrPermission or stream.ErrInvalidConfig says that repeating is of no use
-// until the settings are corrected, and makes stream.Open fail at once.
+// Names consist of lower-case letters, digits, "-" and "/". An object never changes. The engine retries calls that fail, so a store need
+// not. An error that matches fs.ErrPermission or stream.ErrInvalidConfig says that retrying is of no use until the settings are
+// corrected, and makes stream.Open fail at once.
 type Store interface {
 	// Create stores an object, whole or not at all. If the name is taken, it changes nothing and returns an error that
 	// matches fs.ErrExist. Of concurrent calls with one name, at most one may succeed: this is what keeps two engines from

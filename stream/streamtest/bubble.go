@@ -98,8 +98,8 @@ func (w *stallWatch) sample(stacks []string) string {
 	return ""
 }
 
-// explainStall returns "" if no goroutine waits for I/O, a mutex or sarama's ticker. A wait for another channel from outside the bubble is the
-// test's own doing, and may be long.
+// explainStall says which goroutines keep virtual time from passing. It returns "" if none waits for I/O, a mutex or sarama's ticker. A
+// wait for another channel from outside the bubble is the test's own doing, and may be long.
 func explainStall(stacks []string) string {
 	if waiting := matching(stacks, stateMeter); len(waiting) > 0 {
 		return "sarama does not work in virtual time: its metrics use a ticker from outside, and it holds locks while it waits.\n" +

@@ -42,7 +42,7 @@ type ownWatch struct {
 	test string
 }
 
-// add watches the caller's bubble, unless that has a watch.
+// add watches the caller's bubble, unless it is watched already.
 func (ws *bubbleWatches) add(t testing.TB) {
 	bubble := currentBubble()
 	ws.mu.Lock()
@@ -55,7 +55,7 @@ func (ws *bubbleWatches) add(t testing.TB) {
 	}
 	ws.byBubble[bubble] = &ownWatch{stallWatch: stallWatch{limit: stallLimit}, test: t.Name()}
 
-	// A goroutine that is left can keep the bubble from ending. Otherwise no sample should disturb the tests that follow.
+	// A goroutine that is left can keep the bubble from ending. Otherwise no sample should disturb later tests.
 	t.Cleanup(func() {
 		if explainStall(stacksByBubble()[bubble]) == "" {
 			ws.mu.Lock()

@@ -13,9 +13,9 @@ import (
 // FailNextCommit makes the next commit fail with ErrMetaFailed, which is retriable. The commit has no effect, and a
 // transaction stays open. No other call fails, and there is no event; for an outage see FailMetadata.
 //
-// It hits a commit of offsets, even an automatic one or Admin.SetOffsets, or of a transaction. One with nothing to
-// commit does not count, nor does a queue's answer, except for a Delivery.Finish or Delivery.Save that has records. Several
-// faults for the next commit take one each, in order.
+// The fault hits a commit of a transaction or of offsets, including an automatic commit and Admin.SetOffsets. It ignores a commit that
+// has nothing to commit. It also ignores a queue's acknowledgements, except for a Delivery.Finish or Delivery.Save that has records. If
+// several faults are set for the next commit, each hits one commit, in the order in which they were set.
 func FailNextCommit(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	return setFault(t, eng, failedCommit())
@@ -34,8 +34,8 @@ func unknownCommit(applied bool) *fault {
 	return &fault{commit: &commitFault{run: applied, err: kafka.OutcomeUnknown(errStoreFailed)}}
 }
 
-// FenceNextTxn has another producer take the transactional id of the next transaction, just before it commits. The
-// transaction is aborted, and its producer gets ErrFenced from then on, also after lift. A new producer works.
+// FenceNextTxn makes another producer take the transactional id of the next transaction, just before it commits. The transaction is
+// aborted, and its producer gets ErrFenced from then on, also after lift. A new producer works.
 func FenceNextTxn(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	return setFault(t, eng, &fault{commit: &commitFault{fence: true}})

@@ -18,8 +18,8 @@ func (fs *faults) TimesOut(limit time.Duration) bool {
 
 // expireIf returns a context whose deadline has passed if ctx has one and expires agrees, and otherwise ctx.
 //
-// end then lets virtual time reach the deadline of ctx, if the caller is the program's only goroutine. Any other could come to wait for
-// a mutex that the caller holds, and the time would stand still for good. A timer can still start one; see tortureRun.inBubble.
+// end then lets virtual time reach the deadline of ctx, if the caller is the program's only goroutine. Another goroutine could block on a
+// mutex that the caller holds, and the time would stand still for good. A timer can still start one; see tortureRun.inBubble.
 func (fs *faults) expireIf(ctx context.Context, expires func(left time.Duration) bool) (_ context.Context, end func()) {
 	deadline, ok := ctx.Deadline()
 	if !ok || ctx.Err() != nil || !expires(time.Until(deadline)) {

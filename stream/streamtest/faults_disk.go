@@ -62,7 +62,7 @@ func unknownWrite(topic string, kept bool) *fault {
 	})
 }
 
-// refusedWrite has the disk full for the next write of records.
+// refusedWrite fails the next write of records as a full disk would.
 func refusedWrite() *fault { return failedWrite("", func(int) error { return errNoSpace }) }
 
 // failedWrite fails the next write of records to topic, or to any if topic is empty. failure gets the number of its bytes.
@@ -111,9 +111,9 @@ func topicOf(op vfs.Op) string {
 	return name[:max(strings.LastIndexByte(name, '-'), 0)]
 }
 
-// FailMetadata makes all writes of the metadata store fail. The first one stops the store, and its outcome is unknown.
-// From then on commits, a queue's answers, changes of topics and a partition's first use get ErrMetaFailed, and queues
-// deliver nothing. Other appends and reads still work.
+// FailMetadata makes all writes of the metadata store fail. The first one stops the store, and its outcome is unknown. From then on
+// commits, a queue's acknowledgements, changes of topics and a partition's first use get ErrMetaFailed, and queues deliver nothing. Other
+// appends and reads still work.
 func FailMetadata(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	s := new(failingStore)
@@ -139,8 +139,8 @@ func (s *failingStore) end(*instance) {
 	s.in = nil
 }
 
-// fail stops the store itself. The error of op takes a moment to get there, and a lift in that moment would find
-// nothing to recover.
+// fail fails a write of the store, and stops the store directly. The error of op alone would take a moment to stop it, and a lift in that
+// moment would find nothing to recover.
 func (s *failingStore) fail(op vfs.Op) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -234,7 +234,7 @@ func (f *flippedBit) flip(in *instance) error {
 	return in.disk.FlipBit(name, end-1)
 }
 
-// mended reports whether the batch is whole again. Recovery mends one that the engine's journal still has.
+// mended reports whether the batch is whole again. Recovery repairs a batch that the engine's journal still has.
 func (f *flippedBit) mended(disk *vfs.Sim) bool {
 	_, _, b := f.find(disk)
 	if b == nil {

@@ -115,7 +115,7 @@ type delayedSync struct {
 	ending    chans.Change
 }
 
-// wait is a broker.SyncFault. It holds back all that wait for the partition, since any of their syncs would cover the records.
+// wait is a broker.SyncFault. It blocks all callers that wait for the partition, since any of their syncs would cover the records.
 func (s *delayedSync) wait(ctx context.Context, tp stream.TopicPartition) error {
 	s.mu.Lock()
 	if tp.Topic == s.topic && s.partition.Topic == "" {

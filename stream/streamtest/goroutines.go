@@ -10,7 +10,7 @@ import (
 
 // This file finds out from their stacks what the other goroutines of a test are doing.
 
-// These are in real time.
+// These limits are in real time.
 const (
 	// maxRestWait bounds awaitRest, for goroutines that never block.
 	maxRestWait = time.Second
@@ -18,8 +18,8 @@ const (
 	longSystemCall = 50 * time.Millisecond
 )
 
-// So many samples in a row, a millisecond apart, must show no busy goroutine outside of a bubble. It takes more if one waits for a
-// socket, since a loaded machine may be late to deliver what has been sent.
+// Outside of a bubble, awaitRest needs this many samples in a row, a millisecond apart, without a busy goroutine. It needs more if a
+// goroutine waits for a socket, since a loaded machine may be late to deliver what has been sent.
 const (
 	realTimeRestSamples = 3
 	socketRestSamples   = 30
@@ -42,8 +42,8 @@ var (
 	}, "|"))
 )
 
-// awaitRest returns when the other goroutines of the caller's test are blocked, or after maxRestWait. No virtual time passes.
-// Unlike synctest.Wait, it works in real time, takes the wait for a mutex for a block too, and may have several callers at once.
+// awaitRest returns when the other goroutines of the caller's test are blocked, or after maxRestWait. No virtual time passes. Unlike
+// synctest.Wait, it works in real time, also counts a goroutine that waits for a mutex as blocked, and may have several callers at once.
 func awaitRest() {
 	needed := realTimeRestSamples
 	if inVirtualTime() {
@@ -94,8 +94,8 @@ func (c *realClock) tick() {
 	c.elapsed = now.Sub(c.began)
 }
 
-// isOnlyGoroutine reports whether the program in the caller's bubble has no other goroutine. One of the engine that waits for a mutex
-// counts, since it may be in a callback of the program.
+// isOnlyGoroutine reports whether the program in the caller's bubble has no other goroutine. A goroutine of the engine that waits for a
+// mutex counts, since it may be in a callback of the program.
 func isOnlyGoroutine() bool {
 	awaitRest() // the stack of a goroutine that has not started does not tell whose it is
 	return !slices.ContainsFunc(othersOfTest(), func(g goroutine) bool {
@@ -121,13 +121,14 @@ func parseGoroutine(stack string) goroutine {
 	return g
 }
 
-// isBusy reports whether the goroutine will go on by itself. That of os/signal stays in a system call for ever.
+// isBusy reports whether the goroutine will continue by itself. The goroutine of os/signal does not count, since it stays in a system
+// call for ever.
 func (g goroutine) isBusy() bool {
 	return !stateBlocked.MatchString(g.stack) && !strings.HasPrefix(g.creator, "os/signal.")
 }
 
-// othersOfTest returns the other goroutines of the caller's bubble. In real time it returns all that are in no bubble, apart from the
-// descendants of other tests than the caller's and those above it.
+// othersOfTest returns the other goroutines of the caller's bubble. In real time it returns all goroutines that are in no bubble, except
+// those that descend from a test other than the caller's test and its parents.
 func othersOfTest() (others []goroutine) {
 	stacks := allStacks()
 	caller := parseGoroutine(stacks[0])

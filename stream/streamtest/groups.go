@@ -63,8 +63,9 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 // for a scheduled job, first sleep until its NotBefore. A suspended job counts as not due until its time has come, it has
 // got a signal, or its last child has ended.
 //
-// For a processor of package state, pass its Name and the client that it runs on. WaitCaughtUp then also waits until its windows, timers
-// and keys that are due have fired, and until a View sees all that. It waits for a handler that fails.
+// For a processor of package state, pass its Name and the client that it runs on. WaitCaughtUp then also waits until the processor has
+// handled all its windows, timers and expiring keys that are due, and until a View sees the result. It keeps waiting while a handler
+// fails.
 //
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
@@ -231,5 +232,5 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 	if err != nil {
 		return err
 	}
-	return q.Flush(ctx) // a crash that follows must not bring the records back
+	return q.Flush(ctx) // a later crash must not bring the records back
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// awaitProcessor lets a processor of package state start that has run before. Its group may have caught up, while its timers are due.
+// awaitProcessor gives a processor of package state the time to start, if it has run before. Its group may have caught up already, while
+// its timers are still due.
 func (w groupWatch) awaitProcessor() {
 	if len(internals.ProcessorsOf(w.c).Named(w.group)) > 0 {
 		return
@@ -20,7 +21,7 @@ func (w groupWatch) awaitProcessor() {
 	}
 }
 
-// checkWithProcessors is check for a group that may be that of processors on the same client.
+// checkWithProcessors is check for a group that may belong to processors on the same client.
 func (w groupWatch) checkWithProcessors(ctx context.Context) error {
 	before, err := w.settleProcessors(ctx)
 	if err != nil {

@@ -26,10 +26,10 @@ import (
 //   - outside Torture, offsets that are missing altogether or belong to a transaction, because they may have expired.
 type History struct{ h history.History }
 
-// Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that
-// writes to the test's topics, deletes them, moves their offsets or opens their queues; after a restart, wrap the new
-// engine. Engine.Jobs of a wrapped engine may be used as it is, and stream.JobsOf takes the result. An engine that is
-// wrapped also reports the records of all calls of Delivery.Finish and Delivery.Save, each call as one transaction.
+// Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that writes to the test's
+// topics, deletes them, moves their offsets or opens their queues; after a restart, wrap the new engine. Engine.Jobs of a wrapped engine
+// may be used as it is, and stream.JobsOf accepts the client that Wrap returns. An engine that is wrapped also reports the records of all
+// calls of Delivery.Finish and Delivery.Save, each call as one transaction.
 func (h *History) Wrap(c stream.Client) stream.Client {
 	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
 		return c
@@ -60,7 +60,7 @@ func (h *History) Check(ctx context.Context, c stream.Client, rules ...Rule) err
 	return err
 }
 
-// check also returns what it has read, or nil.
+// check is Check, and also returns the snapshot that it has read, or nil.
 func (h *History) check(ctx context.Context, c stream.Client, rules []Rule) (*history.Snapshot, error) {
 	var inner []history.Rule
 	for _, r := range rules {
@@ -88,6 +88,6 @@ func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} 
 // number is checked. A job counts as replaced only if another record with Replace can have taken its id.
 func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
 
-// ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one
-// committed transaction has moved the group past it, in Client.Process or by Txn.SendOffsets. It also takes the Name of a processor.
+// ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one committed transaction has
+// moved the group past it, in Client.Process or by Txn.SendOffsets. group may also be the Name of a processor.
 func ExactlyOnce(group string) Rule { return Rule{history.ExactlyOnce(group)} }

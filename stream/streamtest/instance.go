@@ -62,8 +62,8 @@ func (in *instance) onOp(fn func(vfs.Op)) {
 	injection.NoteChange()
 }
 
-// halt is the moment of a crash: nothing more reaches the disk, the logger or the events. It does not block, and may
-// be called inside a storage operation. kill must follow, outside of one.
+// halt is the moment of a crash: nothing more reaches the disk, the logger or the events. It does not block, and may be called inside a
+// storage operation. The caller must then call kill, outside of any storage operation.
 func (in *instance) halt() {
 	in.halted.Store(true)
 	in.disk.Halt(errKilled)

@@ -36,7 +36,7 @@ type KafkaBroker struct {
 func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	t.Helper()
 	if inVirtualTime() {
-		ownBubbles.add(t) // first, so that its cleanup follows the engine's
+		ownBubbles.add(t) // first, so that its cleanup runs after the engine's
 	}
 	eng := New(t, opts...)
 	var ln net.Listener

@@ -14,8 +14,8 @@ import (
 
 // This file lets the services of Go start before Produce writes, since a consumer with the default Reset skips what it finds in a topic.
 //
-// Produce waits, and not Go, so a test can still set a fault or create a topic right after Go. And it waits only while a service is
-// busy. One that sleeps or blocks before it subscribes may be meant to miss the records.
+// The wait is in Produce and not in Go, so that a test can still set a fault or create a topic right after Go. Produce waits only while a
+// service is busy. A service that sleeps or blocks before it subscribes may be meant to miss the records.
 
 // services are the functions of Go that have not been stopped, in all tests.
 var services struct {
@@ -55,7 +55,8 @@ func servicesNewTo(t testing.TB, topic string) (found []*service) {
 	return found
 }
 
-// awaitServices lets services start before t first produces to a topic. One may subscribe only once it has read another.
+// awaitServices lets services start before t first produces to a topic. It does so for each topic, since a service may subscribe to one
+// topic only after it has read another.
 func awaitServices(t testing.TB, c stream.Client, topic string) {
 	t.Helper()
 	found := servicesNewTo(t, topic)
@@ -75,7 +76,7 @@ func awaitServices(t testing.TB, c stream.Client, topic string) {
 const lateGroupAdvice = "Produce waits for a function of Go only until that blocks or sleeps. " +
 	"Wait for the group before you produce, or set Reset to ResetEarliest."
 
-// explainLateGroups has the output of t, if that fails, name the groups that come to read topic only after now.
+// explainLateGroups arranges that, if t fails, its output names the groups that began to read topic only after this call.
 func explainLateGroups(t testing.TB, c stream.Client, topic string) {
 	t.Helper()
 	early, ok := groupsReading(c, topic)

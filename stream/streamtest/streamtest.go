@@ -1,5 +1,5 @@
-// Package streamtest gives tests an engine: in memory, closed when the test ends, and in virtual time if the test
-// wants that. It also has helpers, faults and crashes. docs/guides/testing.md shows them in use.
+// Package streamtest gives tests an engine: in memory, closed when the test ends, and in virtual time if the test wants that. It also has
+// helpers, faults and crashes. See [the guide to testing].
 //
 // New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, where time is virtual
 // and waiting costs nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use
@@ -23,8 +23,10 @@
 // the engine has recovered, as far as other faults allow. You may call it more than once and from any goroutine, but not from a
 // function of Options.Events or from a logger. Faults that are left are lifted before the engine is closed at the end of the test.
 //
-// Restart, PowerCut and LoseDisk crash an engine and return its successor. Torture crashes a whole program at random
-// moments, and History checks the calls on any client against the log.
+// Restart, PowerCut and LoseDisk crash an engine and return its successor. Torture crashes a whole program at random moments, and History
+// checks the calls on any client against the log.
+//
+// [the guide to testing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/testing.md
 package streamtest
 
 import (
@@ -96,9 +98,9 @@ func newConfig(opts []Option) (c config) {
 // the test and shows the goroutine. Use New for code that needs real I/O. Call t.Parallel before Run, not inside it.
 //
 // A test may sleep for a year, because an idle engine of this package checks its clock less often in virtual time. So
-// TopicConfig.DeleteFinished may remove a record up to an hour late, such as that of a job that outlives KeepDead while
-// its queue is not open. An unused transactional id may expire as late. In a bubble of your own, get the engine from New. One from stream.Open gives the same results,
-// but while a job is scheduled, its virtual year takes minutes.
+// TopicConfig.DeleteFinished may remove a record up to an hour late, such as the record of a job that outlives KeepDead while its queue
+// is not open. An unused transactional id may expire up to an hour late too. In a bubble of your own, get the engine from New. An engine
+// from stream.Open gives the same results, but while a job is scheduled, a virtual year takes it minutes.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
 	stall := inBubble(t, stallLimit, func(t *testing.T) {

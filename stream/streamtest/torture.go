@@ -18,13 +18,13 @@ import (
 // a zero S and its own testing/synctest bubble, so Torture cannot be called inside Run. A run goes like this:
 //
 //  1. workload starts. It ends by returning, or serves until its t.Context ends: see Trial.SetIdleTimeout.
-//  2. At a random step it is killed, or the power is cut, or the disk starts to fail and the kill follows a second
-//     later. A step is a storage operation, or the moment before or after a Trial.Do. From then on its errors, panics
-//     and failures do not count. After the crash its context has ended and its calls return ErrClosed.
-//     One run in four has a slow sync instead: the rest of the program gets as far as it can with the records that are not durable
-//     yet. Then that sync and the disk fail, and the power is cut a second later.
+//  2. At a random step it is killed, or the power is cut, or the disk starts to fail and the kill comes a second later. A step is a
+//     storage operation, or the moment before or after a Trial.Do. From then on its errors, panics and failures do not count. After the
+//     crash its context has ended and its calls return ErrClosed. One run in four has a slow sync instead: one sync blocks, while the
+//     rest of the program gets as far as it can with the records that are not durable yet. Then that sync and the disk fail, and the
+//     power is cut a second later.
 //  3. The engine is opened again, and History.Check judges all that the workload did.
-//  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows.
+//  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check then runs again.
 //
 // A crash wipes the program's memory. To test what it keeps there through aborts and errors, pass WithFaults. For workflows,
 // pass WithStepFaults.
@@ -71,7 +71,7 @@ func (t *Trial[S]) program() *program { return t.p }
 // after it. After the crash it returns ErrClosed without calling fn. fn must not keep s, or use t or the client.
 func (t *Trial[S]) Do(fn func(s *S)) error { return t.p.useState(true, func() { fn(t.state) }) }
 
-// View is like Do, but fn only reads. It is no step, and does not keep the workload from being idle.
+// View is like Do, but fn only reads. It is not a step at which a crash can come, and does not keep the workload from being idle.
 func (t *Trial[S]) View(fn func(s *S)) error { return t.p.useState(false, func() { fn(t.state) }) }
 
 // Go runs fn on a new goroutine, as part of the workload or check, which ends when all its parts have returned.
@@ -102,14 +102,14 @@ func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 // return the context's error. If it is still running an hour later, it hangs, and the run fails.
 //
 // Waiting for a scheduled or suspended job, or for a processor's timer or window, is idle time. So set it above the longest delay that
-// the workload should sit out.
-// Without a call of it, WithStepFaults sits out each job.Sleep of the first 32 days.
+// the workload should wait for. If SetIdleTimeout is not called, WithStepFaults waits for each job.Sleep that ends within the first 32
+// days.
 func (t *Trial[S]) SetIdleTimeout(d time.Duration) {
 	t.p.hasOwnTimeout.Store(true)
 	t.p.setIdleTimeout(max(d, time.Millisecond))
 }
 
-// LostPower reports whether the run's crash is a power cut, or a fault has failed a sync before it, which loses the same
+// LostPower reports whether the run's crash is a power cut, or a fault has failed a sync before the crash. Both can lose unsynced
 // records. Otherwise all written records survive the crash.
 func (t *Trial[S]) LostPower() bool { return t.p.run.crash.cutsPower() || t.p.run.syncFailed.Load() }
 
@@ -176,7 +176,7 @@ func newCampaign[S any](
 	}}
 }
 
-// readVariables has all runs repeat the one that the environment names, if any.
+// readVariables makes all runs repeat the run that the environment names, if any.
 func (c *campaign) readVariables(t *testing.T) {
 	t.Helper()
 	if text := os.Getenv(seedVariable); text != "" {
@@ -193,8 +193,8 @@ func (c *campaign) readVariables(t *testing.T) {
 	}
 }
 
-// nextSeed prefers the busy steps, because a workload may commit for a long time while it is idle. It goes a little
-// beyond the known steps, because other runs may be longer.
+// nextSeed chooses the seed of a run, and with it the crash. It prefers the busy steps, because a workload may commit for a long time
+// while it is idle. It goes a little beyond the known steps, because other runs may be longer.
 func (c *campaign) nextSeed(first bool) uint64 {
 	seed, steps := (1+uint64(rand.Uint32()))*stepModulus, c.steps
 	switch {

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 )
 
-// WithFaults has Torture mix faults into the time before each crash. It finds state in memory that is not rolled back after an abort,
-// and errors that are handled wrongly, such as by sending a record again that may be stored. The faults are:
+// WithFaults makes Torture inject faults before each crash. It finds state in memory that is not rolled back after an abort, and errors
+// that are handled wrongly, such as by sending a record again that may be stored. The faults are:
 //
 //   - Members are evicted.
 //   - A record is refused by a full disk, or a commit by the store.
@@ -24,9 +24,9 @@ import (
 // returns at once, and its context has not ended yet: virtual time could not pass while one of them waits for a mutex of the caller.
 // If a timer starts such a goroutine during the wait, that run is given up after 30 s of real time, and the later ones do not wait.
 //
-// A run has up to 5 faults, each set at a random call of the client or of Do. From the first on, the workload may give
-// up: its errors, panics and failures do not count, and the crash follows. The first run, the runs with a slow sync and
-// Trial.Resume have none.
+// A run has up to 5 faults, each set at a random call of the client or of Do. After the first fault, the workload may give up: its
+// errors, panics and failures do not count, and the crash comes next. The first run, the runs with a slow sync and Trial.Resume have no
+// faults.
 func WithFaults() Option { return func(c *config) { c.faults = true } }
 
 const maxRandomFaults = 5
@@ -72,7 +72,7 @@ var faultKinds = []faultKind{
 	{"the next change of the store fails, and is kept", func(in *instance) { in.faults.add(unknownStoreWrite(in, true)) }},
 }
 
-// onCall may set a fault, before a call of the program goes on.
+// onCall may set a fault, before a call of the program proceeds.
 func (f *randomFaults) onCall(p *program) {
 	if kind := f.draw(); kind != nil {
 		p.faulted.Store(true)

@@ -65,7 +65,7 @@ func (s *stepProbe) hasStruck() bool {
 	return s.victim != nil
 }
 
-// maxSleep is for how long a program goes on for the sake of workflows that sleep. Some do so for ever.
+// maxSleep limits how long a program is kept running for workflows that sleep. Some sleep again and again for ever.
 const maxSleep = 32 * 24 * time.Hour
 
 // busyUntil returns when the last workflow wakes, unless that is too long after the start of a program. s may be nil.
@@ -242,10 +242,12 @@ func (a *attemptProbe) keepForLater(call string, record func() client.Replay) {
 	}
 }
 
-// laterTimes follow a Saturday at midnight, at which virtual time begins. They change the minute, the hour, the weekday and the year.
+// laterTimes are the delays of the late replays. Virtual time begins on a Saturday at midnight, and these delays change the minute, the
+// hour, the weekday and the year.
 var laterTimes = []time.Duration{13*time.Hour + 37*time.Minute + 11*time.Second, 54 * time.Hour, 400 * 24 * time.Hour}
 
-// replayLater follows the run, whose engine has stopped. So the time that it lets pass disturbs nothing.
+// replayLater replays the recorded workflows after each of laterTimes, and fails the run if a replay makes other calls. Call it when the
+// run's engine has stopped, so that the time that it lets pass disturbs nothing.
 func (s *stepProbe) replayLater() {
 	began := time.Now()
 	for _, later := range laterTimes {
@@ -265,8 +267,8 @@ func (s *stepProbe) replayLater() {
 	}
 }
 
-// lineage returns a job and those above it, as far as they are open or dead. above leads on from the last, and is zero if that has no
-// parent.
+// lineage returns a job and those above it, as far as they are open or dead. above is the event that names the parent of the last job in
+// line, or zero if that job has no parent.
 func lineage(jobs *stream.Jobs, job *client.ProbedJob) (line []stream.Job, above stream.JobEvent) {
 	at := stream.Record{Topic: job.Topic, Partition: job.Partition, Offset: job.Offset}
 	for at.Topic != "" {
@@ -305,8 +307,8 @@ func (a *attemptProbe) cancelWorkflow() {
 	}
 }
 
-// reviveWorkflow removes the cause of a lasting failure and brings the workflow back, once all of that has died of it.
-// If it dies again, as after a failure that a step on another goroutine has gone past, the operator cancels it.
+// reviveWorkflow removes the cause of a lasting failure and brings the workflow back, once the whole workflow has died of the failure. If
+// it dies again, as after a failure that a step on another goroutine has gone past, the operator cancels it.
 func (s *stepProbe) reviveWorkflow() {
 	s.mu.Lock()
 	victim := s.victim
@@ -332,6 +334,6 @@ func (s *stepProbe) reviveWorkflow() {
 	for _, job := range line {
 		dead := filterOf(job)
 		dead.States = []stream.JobState{stream.JobDead}
-		_, _ = jobs.RunNow(context.Background(), dead) // it fails only at the crash, which another call follows
+		_, _ = jobs.RunNow(context.Background(), dead) // it fails only at the crash, after which reviveWorkflow is called again
 	}
 }

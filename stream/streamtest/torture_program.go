@@ -217,10 +217,10 @@ func (p *program) stopLocked() {
 	p.abort()
 }
 
-// progress needs mu.
+// progress returns a count that grows with the program's calls of Do and its client's progress. The caller must hold mu.
 func (p *program) progress() int { return p.effects + p.client.Progress() }
 
-// step is a moment at which the first workload may crash.
+// step counts a step of the first workload, and crashes the workload if this is the run's crash step.
 func (p *program) step(place func() string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

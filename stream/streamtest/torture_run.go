@@ -215,7 +215,7 @@ func (r *tortureRun) runAndCrash() *vfs.Sim {
 	if r.faults != nil {
 		r.faults.watchDeadlines(p)
 	}
-	synctest.Wait() // for the operations that follow Open, which would shift the steps
+	synctest.Wait() // for the background operations after Open, which would shift the steps
 	in.onOp(func(op vfs.Op) { p.step(func() string { return "after " + op.String() }) })
 	p.supervise(r.workload)
 	p.stop()
@@ -242,7 +242,7 @@ func (r *tortureRun) noteFailedSync() {
 	}
 }
 
-// resume runs on a goroutine of the check.
+// resume runs the workload again, for Trial.Resume. It is called on a goroutine of the check.
 func (r *tortureRun) resume(check *program) {
 	check.resuming.Add(1)
 	defer check.resuming.Add(-1)
@@ -261,7 +261,7 @@ func (r *tortureRun) resume(check *program) {
 	}
 }
 
-// checkHistory returns nil if it cannot read the log.
+// checkHistory fails the run for each finding of the history. It returns what it has read, or nil if it cannot read the log.
 func (r *tortureRun) checkHistory(rules ...Rule) *history.Snapshot {
 	r.noteFailedSync()
 	s, err := r.history.check(context.Background(), r.current.Load().eng, rules)

@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 )
 
-// WithStepFaults has Torture try every fault at every step of the workload's workflows; see package job. It learns the steps from
-// the first run, by their kinds and names. That run sits out each Sleep, but no other wait; see Trial.SetIdleTimeout.
-// Each step then gets five further runs, in which the first job that comes to it has one fault:
+// WithStepFaults makes Torture try every fault at every step of the workload's workflows; see package job. It learns the steps from the
+// first run, by their kinds and names. That run waits for each Sleep to end, but for no other wait; see Trial.SetIdleTimeout. Each step
+// then gets five further runs, in which the first job that comes to it has one fault:
 //
 //   - replay: the attempt ends once the step is saved, and the job runs again.
 //   - failure: the step fails once without being called, and the job runs again after its next call.
@@ -26,12 +26,12 @@ import (
 // the effects, such as that each order is either paid and shipped, or neither.
 //
 // Torture itself fails a run in which a replay asks for other calls than the attempt before, or for the same in another order. It
-// compares those on the handler's own goroutine. After the first run it also replays each workflow hours and weeks later, without an
-// effect, which finds a branch on the clock. A failure names the step and the fault, and prints how to repeat it.
+// compares only the calls on the handler's own goroutine. After the first run it also replays each workflow hours and weeks later,
+// without an effect, which finds a branch on the clock. A failure names the step and the fault, and prints how to repeat it.
 //
-// The cancel strikes the first round of a workflow. A cancel in a later one does not run the undos of rounds that have ended with
-// job.Job.Finish. A line on standard error names those, as does the report of any failure. It is no failure itself, since it is right
-// where each round is final, as in a subscription.
+// The cancel hits the first round of a workflow. A cancel in a later round would not run the undos of rounds that have ended with
+// job.Job.Finish. Torture names those undos in a line on standard error, and in the report of any failure. They are not a failure
+// themselves, since dropping them is right where each round is final, as in a subscription.
 func WithStepFaults() Option { return func(c *config) { c.stepFaults = true } }
 
 const (
@@ -71,7 +71,7 @@ var faultTexts = map[string]string{
 	faultPowerCut:       "a power cut between the effect and the note of %v",
 }
 
-// faultsAt returns those that a call can have.
+// faultsAt returns the faults that a call can have.
 func faultsAt(at kindCall) (faults []stepFault) {
 	names := []string{faultCancel}
 	switch verb, _ := callnote.Split(at.call); verb {
@@ -114,7 +114,8 @@ func (s *stepProbe) leftUndos(test string) string {
 	return lines.String()
 }
 
-// runStepFaults follows the first run, which has seen these calls. It returns the report of the first run that fails, or "".
+// runStepFaults performs one run for each fault at each of the calls that the first run has seen. It returns the report of the first run
+// that fails, or "".
 func (c *campaign) runStepFaults(t *testing.T, calls []kindCall) string {
 	t.Helper()
 	if len(calls) == 0 {

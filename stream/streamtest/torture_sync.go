@@ -59,7 +59,7 @@ func (w *syncWatch) count() syncCounts {
 	return w.counts
 }
 
-// beforeSync is a broker.SyncFault. Other partitions go on during the slow sync, so output can become durable before its input.
+// beforeSync is a broker.SyncFault. Other partitions keep working during the slow sync, so output can become durable before its input.
 func (w *syncWatch) beforeSync(_ context.Context, tp stream.TopicPartition) error {
 	hasRead := w.workload.client.HasRead()
 	w.mu.Lock()

@@ -54,9 +54,9 @@ func NewPublisher(client stream.Client, c PublisherConfig) (*Publisher, error) {
 // Publish writes messages one by one, and creates the topic if it is missing. It stops at the first error, which is one
 // of stream.Sender.ProduceSync or of Key. It does not keep the messages.
 //
-// The deadline of a message's context limits its write. Cancelling that context does not: the context of a received
-// message ends with its Ack, and the message can still be forwarded. Nor does a context that has ended before the write
-// begins, so that a message whose handler timed out reaches the poison queue, and one that outlives its request is kept.
+// The deadline of a message's context limits its write. Cancelling that context does not: the context of a received message ends with its
+// Ack, and the message can still be forwarded. A context that has ended before the write begins is ignored too. So a message whose
+// handler timed out reaches the poison queue, and a message that outlives its request is kept.
 func (p *Publisher) Publish(topic string, ms ...*message.Message) error {
 	for _, m := range ms {
 		if err := p.publish(topic, m); err != nil {

@@ -17,17 +17,17 @@ import (
 
 // SubscriberConfig configures a Subscriber. The zero value is valid: each subscription gets all new messages.
 type SubscriberConfig struct {
-	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and
-	// Reset to read older messages. Acknowledged messages are committed every CommitInterval, at a rebalance, and when
-	// the subscription ends. An InstanceID gets the topic as a suffix, and a number from the second subscription to that
-	// topic on. MaxPollInterval does not limit handlers. Topics, Borrow, Reuse and ManualCommit must not be set.
+	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and Reset to read
+	// older messages. Acknowledged messages are committed every CommitInterval, at a rebalance, and when the subscription ends. An
+	// InstanceID gets the topic as a suffix: "a" becomes "a-orders", and "a-orders-2" for a second subscription to that topic.
+	// MaxPollInterval does not limit handlers. Topics, Borrow, Reuse and ManualCommit must not be set.
 	Consumer stream.ConsumerConfig
 	// Topic configures the topics that Subscribe has to create. The default is one partition.
 	Topic stream.TopicConfig
 	// NackDelay is the pause between a Nack and the next delivery. The default is 100 ms; negative means none.
 	NackDelay time.Duration
-	// CloseTimeout is how long a subscription that ends waits for the answer to its last message, or to join its group,
-	// and then again for the commit. The message's context ends at once. The default is 5 s.
+	// CloseTimeout is how long a subscription that ends waits for the Ack or Nack of its last message, or to join its group, and then
+	// again for the commit. The message's context ends at once. The default is 5 s.
 	CloseTimeout time.Duration
 	// Logger receives the errors of subscriptions, which a channel cannot carry. The default is slog.Default.
 	Logger *slog.Logger
@@ -71,13 +71,13 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 	return createMissing(s.open, s.client.Admin(), topic, s.c.Topic)
 }
 
-// Subscribe delivers a topic's messages, one at a time: the next follows an Ack, and a Nack repeats the message. To
-// handle partitions in parallel, subscribe several times with a Group. The receiver owns the messages. A record that
-// Watermill did not write has an empty UUID.
+// Subscribe delivers a topic's messages, one at a time: an Ack releases the next message, and a Nack repeats the message. To handle
+// partitions in parallel, subscribe several times with a Group. The receiver owns the messages. A record that Watermill did not write has
+// an empty UUID.
 //
-// With ResetLatest, a new group gets the messages that are published after the call. Subscribe does not wait to join the
-// group, so a router's handlers start together. It creates a missing topic. If it may not, it logs that and waits for the
-// topic. Later errors are logged too: a failed partition is tried again each second, and a damaged one waits for
+// With ResetLatest, a new group gets the messages that are published after the call. Subscribe does not wait to join the group, so a
+// router's handlers start together. It creates a missing topic. If the client lacks the right to do so, Subscribe logs that and waits for
+// the topic. Later errors are logged too: a failed partition is tried again each second, and a damaged one waits for
 // stream.Engine.SkipCorrupt.
 //
 // A handler may take any time. If it takes more than a third of MaxPollInterval, a rebalance no longer waits for it. The
@@ -159,7 +159,7 @@ func (s *Subscriber) prepareTopic(ctx context.Context, topic string) error {
 	return nil
 }
 
-// claimInstanceID returns an InstanceID that no running subscription has, since it would fence that one. mu is held.
+// claimInstanceID returns an InstanceID that no running subscription has, since a duplicate would fence that subscription. mu is held.
 func (s *Subscriber) claimInstanceID(topic string) string {
 	if s.c.Consumer.InstanceID == "" {
 		return ""

@@ -30,8 +30,8 @@ type subscription struct {
 	logger   *slog.Logger
 }
 
-// consume relies on Records: a record whose loop body is running, or has returned, is not committed. It reports whether
-// there was any record.
+// consume delivers records until ctx ends or the consumer fails for good, and reports whether it has fetched any. It relies on Records,
+// which does not commit a record whose loop body is still running, or has left the loop with return.
 func (s *subscription) consume(ctx context.Context) (fetched bool) {
 	for r, err := range s.consumer.Records(ctx) {
 		fetched = fetched || err == nil
@@ -53,8 +53,8 @@ func (s *subscription) consume(ctx context.Context) (fetched bool) {
 	return fetched
 }
 
-// awaitStart polls, without taking records, until the member has joined and has positions to commit. Without those, the
-// group's next subscription would start at a later end. Never call it after a record: a poll would finish that.
+// awaitStart polls, without taking records, until the member has joined and has positions to commit. Without those, the group's next
+// subscription would start at a later end. Never call it after a record was fetched, since a poll would mark that record as processed.
 func (s *subscription) awaitStart(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.c.CloseTimeout)
 	defer cancel()
@@ -141,8 +141,8 @@ func (d *delivery) awaitLastAnswer(acked, nacked <-chan struct{}) bool {
 	return false
 }
 
-// keepAlive polls without taking records, and reports whether the member still has the partition. A poll lets automatic
-// commits cover all that is before the position, so that goes back first.
+// keepAlive polls without taking records, and reports whether the member still has the partition. A poll lets automatic commits cover
+// everything before the position, so keepAlive first moves the position back to the record.
 func (d *delivery) keepAlive(ctx context.Context) bool {
 	d.rewind()
 	_, err := d.consumer.PollInto(ctx, nil)

@@ -1,10 +1,13 @@
 // Package watermill is a Pub/Sub for Watermill (watermill.io) on any stream.Client. It is persistent, supports consumer
 // groups, keeps order within a partition, and delivers at least once.
 //
-// A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of
-// watermill-kafka's default marshaler. A job's id and due time arrive as the metadata runnel.id and runnel.due, which a
-// cluster without FullQueues refuses in an output. On a cluster, a publisher needs the rights of a producer, and a
-// subscriber those of a consumer.
+// A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of watermill-kafka's default
+// marshaler. A job's id and due time arrive as the metadata runnel.id and runnel.due. A cluster without FullQueues refuses a published
+// message that has them. On a cluster, a publisher needs the rights of a producer, and a subscriber the rights of a consumer.
+//
+// See [the guide to Watermill].
+//
+// [the guide to Watermill]: https://github.com/runnelmq/runnel/blob/main/docs/guides/watermill.md
 package watermill
 
 import (
@@ -81,8 +84,8 @@ func createMissing(ctx context.Context, a stream.Admin, topic string, c stream.T
 	return err
 }
 
-// checkExists asks for a partition's health, which the right to read or write includes. Admin.Topics also reads the
-// settings, and that takes a right of its own.
+// checkExists returns ErrUnknownTopic if a topic is missing or being deleted. It asks for a partition's health, which the right to read
+// or write permits. Admin.Topics also reads the settings, and that requires a right of its own.
 func checkExists(ctx context.Context, a stream.Admin, topic string) error {
 	health, err := a.Health(ctx, stream.TopicPartition{Topic: topic})
 	if err == nil && health[0].State == stream.PartitionDeleting {

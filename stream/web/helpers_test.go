@@ -122,7 +122,7 @@ func crawl(t *testing.T, h http.Handler, more ...string) map[string]*httptest.Re
 	return answers
 }
 
-// collect follows the links to the next page, and returns what the pattern finds on all pages.
+// collect returns what the pattern finds on a page and on all its next pages.
 func collect(t *testing.T, h http.Handler, address string, pattern *regexp.Regexp) (found []string) {
 	t.Helper()
 	for range 500 {

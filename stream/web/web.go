@@ -2,8 +2,10 @@
 //
 //	http.Handle("/runnel/", web.Handler(eng, web.WithPassword(os.Getenv("PAGE_PASSWORD"))))
 //
-// The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a
-// directory without changing a program, run "runnel web DIR". ClientHandler shows the queues of a cluster.
+// The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a directory without
+// changing a program, run "runnel web DIR". ClientHandler shows the queues of a cluster. See [the guide to the web page].
+//
+// [the guide to the web page]: https://github.com/runnelmq/runnel/blob/main/docs/operating/web.md
 package web
 
 import (
@@ -22,38 +24,38 @@ import (
 // The zero value is a read-only page for every user of the local machine. It refuses requests that show signs of a proxy,
 // but a proxy on the same machine can look like a local browser, and then all its visitors see the records.
 type Options struct {
-	// Name stands in the header and the window's title, to tell programs apart. The default is none.
+	// Name is shown in the header and the window's title, to tell programs apart. The default is none.
 	Name string
 
 	// AllowChanges lets every visitor run jobs and schedules now, cancel jobs, send and remove signals and messages, end sleeps, run
-	// workflows again from a step, and pause and resume queues. Each change asks first, and is logged to the engine's Logger. For some
-	// visitors only, mount a second Handler.
+	// workflows again from a step, and pause and resume queues. Each change asks first, and is logged to the engine's Logger. To allow
+	// changes to some visitors only, mount a second Handler for them.
 	AllowChanges bool
 
 	// AllowRemote answers any peer under any Host, also through a proxy. It needs Authenticate; without that, every request
 	// is refused. By default the peer and the Host must be loopback, and a request with a proxy's headers is refused.
 	AllowRemote bool
 
-	// Authenticate is called for each request, concurrently, and returns whether it may go on. Before it returns false, it
-	// can answer, such as with a redirect to a login; otherwise the answer is 403. If middleware has checked the request
-	// already, return true.
+	// Authenticate is called for each request, concurrently, and returns whether the request may proceed. Before it returns false, it can
+	// answer, such as with a redirect to a login; otherwise the answer is 403. If middleware has checked the request already, return
+	// true.
 	Authenticate func(w http.ResponseWriter, r *http.Request) bool
 
-	// TrustedOrigins are the addresses under which a proxy serves the page, without a path: "http://ops.example.com:8080".
-	// Changes from those origins are accepted. This is needed only behind a proxy without TLS that does not pass on the
-	// header Host. If an entry is no origin, every request is refused with the reason.
+	// TrustedOrigins are the addresses under which a proxy serves the page, without a path: "http://ops.example.com:8080". Changes from
+	// those origins are accepted. This is needed only behind a proxy without TLS that does not pass on the header Host. If an entry is
+	// not a valid origin, every request is refused with the reason.
 	TrustedOrigins []string
 
-	// Hide can change the key, value and headers of a record before it is shown, downloaded or searched. It is called
-	// concurrently, with a copy that it may overwrite and must not keep. A job's result, progress, steps, signals and
-	// messages pass it too, each as the value of the job's record. With Hide, a job's screen leaves out the ids and results of other jobs,
-	// and its timeline the values of 1024 bytes or more. Names, sizes on disk and the errors of jobs are not hidden.
+	// Hide can change the key, value and headers of a record before it is shown, downloaded or searched. It is called concurrently, with
+	// a copy that it may overwrite and must not keep. Hide is also called for a job's result, progress, steps, signals and messages, each
+	// as the value of the job's record. With Hide, a job's screen leaves out the ids and results of other jobs, and its timeline leaves
+	// out values of 1024 bytes or more. Names, sizes on disk and the errors of jobs are not hidden.
 	Hide func(r *stream.Record)
 
-	// SearchBytes and SearchTime end a search for records, which the visitor can then continue. SearchTime also ends one
-	// for jobs. The defaults are 1 GiB, counted after decompression, and 20 s. A search also ends after 100 results. Each keeps
-	// a core busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead ones,
-	// and the search in all queues also the finished ones.
+	// SearchBytes and SearchTime limit a search for records, which the visitor can then continue. SearchTime also limits a search for
+	// jobs. The defaults are 1 GiB, counted after decompression, and 20 s. A search also ends after 100 results. Each search keeps a core
+	// busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead jobs. The search in all queues reads
+	// the finished jobs too.
 	SearchBytes int64
 	SearchTime  time.Duration
 }
@@ -75,12 +77,13 @@ func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler
 // ClientHandler is Handler for any client: an engine, one from cluster.Connect, or a wrapper of either. It has the same options and
 // guards, and logs to the client's Logger. For any other client, each screen says that it is not supported.
 //
-// Of a cluster it shows all queues that the client may see, with their keepers, workers and jobs, and the schedules. It has no screens
-// for topics and consumer groups. Of a share group it shows only the backlog, and without cluster.Options.FullQueues it sees no other
-// queues. An open page refreshes at least every ten seconds.
+// For a cluster, the page shows the schedules, and all queues that the client may see, with their workers, jobs and keepers. A keeper is
+// the process that runs a queue for workers in other processes. The page has no screens for topics and consumer groups. For a share group
+// it shows only the backlog, and without cluster.Options.FullQueues it sees no other queues. An open page refreshes at least every ten
+// seconds.
 //
-// Looking at a queue on Kafka that has no keeper costs what it does for a cluster.Monitor. A change makes the client its keeper for a
-// minute, as any call of stream.Jobs does.
+// Viewing a queue on Kafka that has no keeper costs as much as it does through a cluster.Monitor. A change makes the client the queue's
+// keeper for a minute, as any call of stream.Jobs does.
 func ClientHandler(client stream.Client, o *Options) http.Handler {
 	if o == nil {
 		o = &Options{}

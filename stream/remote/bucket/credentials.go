@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// renewalLead is how long before their end credentials are renewed, or else after half of their life. The service judges them by
-	// its own clock, and may do so at the end of an upload.
+	// renewalLead is how long before their expiry credentials are renewed. Short-lived ones are renewed after half of their life. The
+	// service judges them by its own clock, and may do so at the end of an upload.
 	renewalLead = 15 * time.Minute
 	// renewalPause is the least time between two renewals of credentials that still work.
 	renewalPause = 10 * time.Second
 )
 
-// renewingCredentials renews those of a role early and in the background, so that an outage of the token service delays no request.
+// renewingCredentials renews a role's credentials early and in the background, so that an outage of the token service delays no request.
 // It turns the errors of its provider into a credentialsError.
 type renewingCredentials struct {
 	provider aws.CredentialsProvider
@@ -56,8 +56,8 @@ func (r *renewingCredentials) Retrieve(ctx context.Context) (aws.Credentials, er
 	return credentials, err
 }
 
-// prolong lets the service decide about keys that cannot be renewed. Those of an EC2 instance work for hours after the end that the
-// SDK gives them.
+// prolong extends the expiry of credentials that cannot be renewed, so that the service decides whether they still work. The credentials
+// of an EC2 instance work for hours after the expiry that the SDK gives them.
 func (r *renewingCredentials) prolong() (_ aws.Credentials, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +82,7 @@ func (r *renewingCredentials) renew() {
 	}
 }
 
-// invalidate has the SDK's cache ask its source again.
+// invalidate makes the SDK's cache ask its source again.
 func (r *renewingCredentials) invalidate() {
 	if cache, ok := r.provider.(*aws.CredentialsCache); ok {
 		cache.Invalidate()
@@ -119,8 +119,8 @@ func (r *renewingCredentials) fetch(ctx context.Context) (aws.Credentials, error
 	return aws.Credentials{}, failure
 }
 
-// isOutage reports whether a provider's error may pass by itself. On a machine without any credentials, the SDK's search ends at the
-// metadata service, so a failure to reach that counts only once it has worked.
+// isOutage reports whether a provider's error may be temporary. On a machine without any credentials, the SDK's search ends at the
+// metadata service, so a failure to reach that service is an outage only if the provider has worked before.
 func isOutage(err error, hasWorked bool) bool {
 	status := statusOf(err)
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {

@@ -119,7 +119,7 @@ func isHangUp(err error) bool {
 	return ok && !request.Timeout()
 }
 
-// isNoSuchKey goes by the code, since a missing bucket or a proxy has the status 404 too.
+// isNoSuchKey reports whether the object is missing. It checks the error code, since a missing bucket or a proxy has the status 404 too.
 func isNoSuchKey(err error) bool {
 	sent, ok := errors.AsType[smithy.APIError](err)
 	return ok && sent.ErrorCode() == "NoSuchKey"

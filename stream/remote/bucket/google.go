@@ -21,8 +21,8 @@ const googleEndpoint = "https://storage.googleapis.com"
 
 var googleKeyName = regexp.MustCompile(`^projects/[^/]+/locations/[^/]+/keyRings/[^/]+/cryptoKeys/[^/]+$`)
 
-// googleSigner turns requests into those of Google Cloud Storage. That ignores If-None-Match in a write, and has a header of its
-// own for it. A request with such a header must have none of Amazon's, so it needs Google's form of the signature too.
+// googleSigner turns requests into those of Google Cloud Storage. Google ignores If-None-Match in a write, and has a header of its own
+// for it. A request with such a header must have none of Amazon's, so it needs Google's form of the signature too.
 type googleSigner struct{}
 
 func (googleSigner) SignHTTP(

@@ -40,7 +40,8 @@ func mayMatch(prefix, after string) bool {
 	return beginsName && (after < prefix || strings.HasPrefix(after, prefix))
 }
 
-// listPages fails on a response that would pass for a shorter listing, since an engine takes what is not listed for absent.
+// listPages yields the objects of all pages of a listing. It fails on a response that could be mistaken for a shorter listing, since an
+// engine assumes that an object which is not listed does not exist.
 func (s *store) listPages(
 	ctx context.Context, request *s3.ListObjectsV2Input, after string, yield func(remote.Object, error) bool,
 ) error {

@@ -1,6 +1,8 @@
 // Package bucket opens a remote.Store in Amazon S3 or a compatible service.
 //
-// It is the only package of Runnel that links the AWS SDK.
+// It is the only package of Runnel that links the AWS SDK. See [the guide to the remote copy].
+//
+// [the guide to the remote copy]: https://github.com/runnelmq/runnel/blob/main/docs/operating/remote.md
 package bucket
 
 import (
@@ -47,16 +49,17 @@ const (
 //	unfenced        for a service that lacks If-None-Match. Nothing then keeps two processes from overwriting each
 //	                other's objects, so never run a standby or a second engine on such a store
 //
-// Credentials come from where the AWS SDK looks: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the shared files, or the role
-// of the container or instance. Those of a role are renewed before they end. A URL with credentials is refused, and no error
-// repeats a refused URL.
+// Credentials come from where the AWS SDK looks: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the shared files, or the role of the
+// container or instance. A role's credentials are renewed before they expire. A URL with credentials is refused, and no error repeats a
+// refused URL.
 //
-// Open sends no request to the bucket, and ctx covers only this call. Its errors match stream.ErrInvalidConfig. Those of
-// the store match fs.ErrPermission for missing or refused credentials, and stream.ErrInvalidConfig for an untrusted
-// certificate and for each setting that the service refuses, such as the bucket, the region or the KMS key. They quote the
-// service. An archived object gives stream.ErrCorrupt. The store does not repeat requests, and needs no closing.
+// Open sends no request to the bucket, and ctx covers only this call. Open's errors match stream.ErrInvalidConfig. The errors of the
+// store match fs.ErrPermission for missing or refused credentials, and stream.ErrInvalidConfig for an untrusted certificate and for each
+// setting that the service refuses, such as the bucket, the region or the KMS key. They quote the service. For an archived object, the
+// error matches stream.ErrCorrupt. The store does not retry requests, and needs no closing.
 //
-// If Google refuses the kms-key of a copy that exists, an engine goes on without it; see stream.RemoteMetrics.Err.
+// If Google refuses the kms-key for a remote copy that already exists, the engine continues without that key; see
+// stream.RemoteMetrics.Err.
 func Open(ctx context.Context, url string) (remote.Store, error) {
 	at, err := parseURL(url)
 	if err != nil {
@@ -102,7 +105,7 @@ func newClient(ctx context.Context, at location, credentials *renewingCredential
 			// Over a slow link an object takes longer than any fixed time, and its end waits in buffers long after it was written.
 			o.HTTPClient = client.WithTimeout(0).WithTransportOptions(func(t *http.Transport) { t.ResponseHeaderTimeout = 0 })
 		}
-		// The engine repeats calls. A repeat in the SDK would also turn a lost response into a taken name.
+		// The engine retries calls. A retry in the SDK would also turn a lost response into a taken name.
 		o.Retryer = aws.NopRetryer{}
 		// Other services refuse the SDK's newer checksums.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired

@@ -11,8 +11,8 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// passingCodes are those of faults that end by themselves, although a service may send them with the status 400. The SDK has further
-// ones, for throttling and timeouts.
+// passingCodes are the error codes of temporary faults, although a service may send them with the status 400. The SDK has further ones,
+// for throttling and timeouts.
 var passingCodes = []string{
 	// The upload was damaged or cut short on its way.
 	"BadDigest", "InvalidDigest", "CrcMismatch", "XAmzContentSHA256Mismatch", "XAmzContentChecksumMismatch", "IncompleteBody",

@@ -17,13 +17,15 @@ const (
 	minTieredAge   = 89 * 24 * time.Hour
 )
 
-// mayBeInArchiveTier reports whether an object can be archived without its listing saying so. That gives all tiers one storage class.
+// mayBeInArchiveTier reports whether an object can be archived without its listing saying so. A listing shows the same storage class for
+// all tiers of Intelligent-Tiering.
 func mayBeInArchiveTier(entry types.Object) bool {
 	return entry.StorageClass == types.ObjectStorageClassIntelligentTiering &&
 		aws.ToInt64(entry.Size) >= minTieredBytes && time.Since(aws.ToTime(entry.LastModified)) >= minTieredAge
 }
 
-// isInArchiveTier needs only the right to get the object. Unlike a get, it does not move the object back to the most expensive tier.
+// isInArchiveTier reports whether an object is archived, by a HEAD request. That needs only the right to get the object. Unlike a get, it
+// does not move the object back to the most expensive tier.
 func (s *store) isInArchiveTier(ctx context.Context, name string) (bool, error) {
 	head, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.bucket, Key: s.key(name)})
 	if statusOf(err) == http.StatusNotFound { // the next listing shows that

@@ -38,8 +38,8 @@ var (
 
 const credentialsHint = "credentials belong in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or in a role"
 
-// parseURL repeats no part of the text in its errors, since any part of a malformed URL may be a secret. That rules out
-// the errors of package url too.
+// parseURL parses the URL of a store. It repeats no part of the text in its errors, since any part of a malformed URL may be a secret.
+// That rules out the errors of package url too.
 func parseURL(text string) (location, error) {
 	scheme, rest, _ := strings.Cut(text, "://")
 	scheme = strings.ToLower(scheme)
