@@ -165,7 +165,7 @@ func (c call) end(ctx context.Context, err error) {
 }
 
 // guard runs the user's code. If that panics or calls runtime.Goexit, it ends the call and lets the goroutine continue unwinding. The
-// frames of the first panic are still on the stack for whoever logs the second.
+// frames of the first panic are still on the stack when the second is logged.
 func (c call) guard(ctx context.Context, userCode func()) {
 	returned := false
 	defer func() {
