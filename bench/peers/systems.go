@@ -92,12 +92,25 @@ var alternatives = []versus.System{
 		How: "franz-go over TCP, one replica, no compression. Synced: `flush.messages=1`.",
 	},
 	{
-		Name:   "River",
-		Module: "github.com/riverqueue/river", OpenQueue: river.OpenQueue, OpenInDatabase: river.OpenInDatabase,
-		OpenStyled: river.OpenQueue, Styles: []store.Style{store.Typed},
+		Name: "River, SQLite", OpenQueue: river.OpenOnSQLite, OpenStyled: river.OpenOnSQLite, Styles: []store.Style{store.Typed},
 		How: "On the same SQLite (`synchronous=full`), with one connection. `FetchCooldown` and `FetchPollInterval` are " +
 			"1 ms, their minimum; River adds up to 10 ms to each poll. It stores completions in batches, and a worker " +
-			"does not wait for them. Outbox: `InsertTx`, on PostgreSQL with pgx.",
+			"does not wait for them.",
+	},
+	{
+		Name: "River, PostgreSQL", Postgres: true, Only: hasNoQuota,
+		OpenQueue: river.OpenOnPostgres, OpenStyled: river.OpenOnPostgres, Styles: []store.Style{store.Typed},
+		How: "The same on PostgreSQL (`synchronous_commit=on`), with pgx and a connection for each caller. " +
+			"`FetchPollInterval` is 50 ms, which is faster there, since the database announces new jobs.",
+	},
+	{
+		Name: "River, PostgreSQL, batched", Postgres: true, Only: hasNoQuota,
+		OpenQueue: river.OpenOnPostgresBatching, OpenStyled: river.OpenOnPostgresBatching, Styles: []store.Style{store.Typed},
+		How: "The same, but callers that wait at the same time share one `InsertMany`.",
+	},
+	{
+		Name: "River", Module: "github.com/riverqueue/river", OpenInDatabase: river.OpenInDatabase,
+		How: "In the rows of the outbox it calls `InsertTx`, with the settings above for each database.",
 	},
 	{
 		Name:   "DBOS",
@@ -116,6 +129,9 @@ var alternatives = []versus.System{
 			"A transaction inserts one row of the application and one job. Handlers do not call `Once`.",
 	},
 }
+
+// hasNoQuota leaves a system with a server out of the rows that limit the CPU time, since the limit would not apply to the server.
+func hasNoQuota(r catalog.Row) bool { return r.Cores == 0 }
 
 func inProcess(r catalog.Row) bool { return r.Transport != store.Server }
 func asServer(r catalog.Row) bool  { return r.Transport == store.Server }

@@ -36,7 +36,7 @@ var recentSystems = []versus.System{
 		How: "On PostgreSQL, with unique jobs and a `FetchCooldown` of 5 ms. It does not run the jobs of a key one at a time.",
 	},
 	{
-		Name: "River, InsertMany", Suite: catalog.Workers, Postgres: true, Only: callersApart, OpenQueue: river.OpenBatching,
+		Name: "River, InsertMany", Suite: catalog.Workers, Postgres: true, Only: callersApart, OpenQueue: river.OpenInstancesBatching,
 		How: "The same, but callers that wait at the same time share one `InsertMany`.",
 	},
 	copySystem("Runnel, with a copy", versus.Subject, remotecopy.Runnel, "Default settings, on MinIO."),

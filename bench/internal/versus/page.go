@@ -18,14 +18,15 @@ var (
 	writtenKeys = strings.Fields("P4 P1 size/10B P3 size/100KiB P1/p16 partitions/100 P9 P11")
 	readKeys    = strings.Fields("P7 P8 P10")
 	jobKeys     = strings.Fields("jobs/1 jobs/4 jobs/4/half jobs/16 jobs/64 jobs/64/tracked jobs/idle")
+	riverKeys   = strings.Fields("jobs/1 jobs/4 jobs/4/half jobs/16 jobs/64 jobs/64/typed jobs/idle")
 	// The rows on PostgreSQL are left out of their table unless the run has had a server.
-	workflowKeys = strings.Fields("jobs/64/typed chain/64 chain/64/finish steps/sqlite/64 outbox/sqlite/64 outbox/sqlite/idle")
+	workflowKeys = strings.Fields("chain/64 chain/64/finish steps/sqlite/64 outbox/sqlite/64 outbox/sqlite/idle")
 	postgresKeys = strings.Fields("steps/postgresql/64 outbox/postgresql/64 outbox/postgresql/idle")
 	growthKeys   = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
 	quickKeys  = strings.Fields("P5/1 P5/1/p16 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
-	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64/typed P1 P7")
+	readmeKeys = strings.Fields("P5/1 P5/64/p16 P5/64/p256 jobs/64 jobs/64/typed P1 P7")
 )
 
 const (
@@ -73,7 +74,7 @@ func ManualRows(withRemote bool) ManualRuns {
 
 // diskKeys returns the rows that a run on the disk must have.
 func diskKeys() []string {
-	keys := slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed", idleKey})
+	keys := slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, riverKeys, workflowKeys, growthKeys, []string{"embed", idleKey})
 	return slices.DeleteFunc(keys, func(key string) bool { return key == quotaKey })
 }
 
@@ -96,7 +97,8 @@ func ManualTables(files ManualRuns) (map[string]string, error) {
 		"synced":    disk.beside(syncedKeys),
 		"written":   disk.beside(writtenKeys),
 		"reads":     disk.beside(readKeys),
-		"jobs":      disk.jobTable(),
+		"jobs":      disk.jobTable(jobKeys, "bbolt", "JetStream", "goqite"),
+		"river":     disk.jobTable(riverKeys, "River, SQLite", "River, PostgreSQL", "River, PostgreSQL, batched"),
 		"idle":      disk.idleSentence(),
 		"workers":   servers.workerTable(),
 		"remote":    servers.remoteTable(),
@@ -107,7 +109,7 @@ func ManualTables(files ManualRuns) (map[string]string, error) {
 		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.P999, harness.CPUPerRecord, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
 		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
-		"speed":     disk.readmeTable(),
+		"speed":     readmeTable(&disk, &memory),
 	}, nil
 }
 
@@ -170,9 +172,33 @@ func (r result) entry(system string) entry {
 	return entry{}
 }
 
-// ratio is Runnel's speed divided by that of the best alternative.
+// ratio is Runnel's median speed divided by that of the best alternative, followed by the range of the rounds.
 func (r result) ratio() string {
-	return fmt.Sprintf("%.2f", r.score(r.best(Subject))/r.score(r.best(Peer)))
+	return fmt.Sprintf("%.2f (%s)", r.score(r.best(Subject))/r.score(r.best(Peer)), formatRange(r.roundRatios()))
+}
+
+// roundRatios returns, for each round, Runnel's speed divided by the speed of the best alternative in that round.
+func (r result) roundRatios() (ratios []float64) {
+	for round, own := range r.best(Subject).Rounds {
+		var best float64
+		for _, e := range r.Entries {
+			if e.Role == Peer && round < len(e.Rounds) {
+				best = max(best, r.sampleScore(e.Rounds[round]))
+			}
+		}
+		if best > 0 {
+			ratios = append(ratios, r.sampleScore(own)/best)
+		}
+	}
+	return ratios
+}
+
+// formatRange shows the lowest and the highest of some ratios, or nothing if there are none.
+func formatRange(ratios []float64) string {
+	if len(ratios) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%.2f to %.2f", slices.Min(ratios), slices.Max(ratios))
 }
 
 func (rep *report) machineTable() string {
@@ -217,10 +243,10 @@ func (rep *report) beside(keys []string) string {
 	return table.Compact()
 }
 
-func (rep *report) jobTable() string {
-	queues := []string{"bbolt", "JetStream", "River", "goqite"}
+// jobTable has a column for Runnel and for each of the named queues.
+func (rep *report) jobTable(keys []string, queues ...string) string {
 	table := harness.Table{Head: slices.Concat([]string{"Work", "Runnel"}, queues, []string{"Key"})}
-	for _, key := range jobKeys {
+	for _, key := range keys {
 		r := rep.row(key)
 		if r.Name == "" {
 			continue
@@ -261,13 +287,15 @@ func quickTable(disk, memory *report) string {
 	return table.Compact()
 }
 
-func (rep *report) readmeTable() string {
-	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative"}}
+// readmeTable has the medians on the disk. Its ratios range over all rounds, including those on the quick disk if the row ran there.
+func readmeTable(disk, memory *report) string {
+	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative", "Ratio"}}
 	for _, key := range readmeKeys {
-		r := rep.row(key)
-		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure))
+		r := disk.row(key)
+		ratios := slices.Concat(r.roundRatios(), memory.row(key).roundRatios())
+		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios))
 	}
-	e := rep.Environment
+	e := disk.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
 }
 

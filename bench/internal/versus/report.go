@@ -89,8 +89,11 @@ func (rep *report) failures() (err error) {
 }
 
 // score is higher for a better entry, and 0 for one without figures.
-func (r result) score(e entry) float64 {
-	v := e.Median[r.headline()]
+func (r result) score(e entry) float64 { return r.sampleScore(e.Median) }
+
+// sampleScore is score for one round, or for the medians.
+func (r result) sampleScore(s harness.Sample) float64 {
+	v := s[r.headline()]
 	if v == 0 || r.headline() == harness.Rate {
 		return v
 	}

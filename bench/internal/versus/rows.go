@@ -43,7 +43,7 @@ func (r row) takes(s System) bool {
 	case r.OnlyRunnel():
 		return s.Role == Subject && !s.Wire && s.Open != nil
 	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
-		return s.OpenQueue != nil || s.Role == Limit && s.Only(r.Row)
+		return (s.OpenQueue != nil || s.Role == Limit) && (s.Only == nil || s.Only(r.Row))
 	case (r.Topics || r.Kind == catalog.Crash) && !s.Shares:
 		return false
 	}

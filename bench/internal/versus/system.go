@@ -44,7 +44,7 @@ type System struct {
 	OpenStyled     store.OpenQueue // for the jobs of Styles
 	Styles         []store.Style
 	Remove         func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
-	Only           func(catalog.Row) bool                    // the rows of a log or a suite that it takes part in; nil: all
+	Only           func(catalog.Row) bool                    // the rows of a log, a queue or a suite that it takes part in; nil: all
 
 	Suite    catalog.Suite // it takes part in the rows of this suite, and in no others
 	Postgres bool          // it needs the server of -postgres in each of its rows

@@ -20,8 +20,7 @@ const (
 	instanceConnections = 6
 	callerConnections   = 16
 	// The default cooldown would allow each worker ten jobs a second.
-	instanceCooldown     = 5 * time.Millisecond
-	instancePollInterval = 50 * time.Millisecond
+	instanceCooldown = 5 * time.Millisecond
 )
 
 var unique = &river.InsertOpts{UniqueOpts: river.UniqueOpts{ByArgs: true}}
@@ -61,7 +60,7 @@ func (q *spread) start(workersEach int) error {
 		if err != nil {
 			return err
 		}
-		if err := q.instances[i].connect(q.ctx, driver, workersEach, instanceCooldown, instancePollInterval); err != nil {
+		if err := q.instances[i].connect(q.ctx, driver, workersEach, instanceCooldown, postgresPollInterval); err != nil {
 			return err
 		}
 	}
@@ -108,56 +107,11 @@ func (q *spread) Close() error {
 	return q.database.Close()
 }
 
-// batching gives River what Runnel's producer does by itself: callers that wait at the same time share a request.
-type batching struct {
-	*spread
-	waiting chan insertion
-}
-
-type insertion struct {
-	job  []byte
-	done chan error
-}
-
-// OpenBatching is like OpenInstances, but the callers share InsertMany.
-func OpenBatching(ctx context.Context, c store.Config) (store.Queue, error) {
+// OpenInstancesBatching is like OpenInstances, but the callers share InsertMany.
+func OpenInstancesBatching(ctx context.Context, c store.Config) (store.Queue, error) {
 	q, err := openSpread(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	b := batching{q, make(chan insertion, c.Callers)}
-	go b.insertBatches()
-	return b, nil
-}
-
-func (b batching) Enqueue(job []byte) error {
-	done := make(chan error, 1)
-	b.waiting <- insertion{job, done}
-	return <-done
-}
-
-func (b batching) insertBatches() {
-	for first := range b.waiting {
-		batch := []insertion{first}
-		for range len(b.waiting) {
-			batch = append(batch, <-b.waiting)
-		}
-		params := make([]river.InsertManyParams, len(batch))
-		for i, in := range batch {
-			params[i] = river.InsertManyParams{Args: jobArgs{in.job}, InsertOpts: unique}
-		}
-		results, err := b.inserter.InsertMany(b.ctx, params)
-		for i, in := range batch {
-			if err == nil && results[i].UniqueSkippedAsDuplicate {
-				in.done <- store.ErrDuplicate
-			} else {
-				in.done <- err
-			}
-		}
-	}
-}
-
-func (b batching) Close() error {
-	close(b.waiting)
-	return b.spread.Close()
+	return newBatching(ctx, q, q.inserter, unique, c.Callers), nil
 }

@@ -37,8 +37,10 @@ type queue struct {
 	workers[*sql.Tx]
 }
 
-// OpenQueue is a store.OpenQueue.
-func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) { return openSQLite(ctx, c) }
+// OpenOnSQLite is a store.OpenQueue.
+func OpenOnSQLite(ctx context.Context, c store.Config) (store.Queue, error) {
+	return openSQLite(ctx, c)
+}
 
 func openSQLite(ctx context.Context, c store.Config) (*queue, error) {
 	db, err := sqlite.OpenOrders(c) // with one connection, as the driver's documentation recommends
@@ -46,7 +48,7 @@ func openSQLite(ctx context.Context, c store.Config) (*queue, error) {
 		return nil, err
 	}
 	q := &queue{DB: db}
-	if err := q.open(ctx, riversqlite.New(db), c.Callers); err != nil {
+	if err := q.open(ctx, riversqlite.New(db), c.Callers, river.FetchPollIntervalMin); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return q, nil
@@ -63,12 +65,12 @@ func migrate[Tx any](ctx context.Context, driver riverdriver.Driver[Tx]) error {
 	return err
 }
 
-func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int) error {
+func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int, poll time.Duration) error {
 	if err := migrate(ctx, driver); err != nil {
 		return err
 	}
 	// The cooldown limits the throughput, and on SQLite the poll interval decides the delay.
-	return w.connect(ctx, driver, count, river.FetchCooldownMin, river.FetchPollIntervalMin)
+	return w.connect(ctx, driver, count, river.FetchCooldownMin, poll)
 }
 
 func (w *workers[Tx]) connect(ctx context.Context, driver riverdriver.Driver[Tx], count int, cooldown, poll time.Duration) (err error) {
@@ -85,8 +87,8 @@ func (w *workers[Tx]) connect(ctx context.Context, driver riverdriver.Driver[Tx]
 	return err
 }
 
-func (q *queue) Enqueue(job []byte) error {
-	_, err := q.client.Insert(q.ctx, jobArgs{job}, nil)
+func (w *workers[Tx]) Enqueue(job []byte) error {
+	_, err := w.client.Insert(w.ctx, jobArgs{job}, nil)
 	return err
 }
 

@@ -1,0 +1,33 @@
+//go:build benchtests
+
+package versus
+
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// The README's range has Runnel's worst and best round on either disk, each against the best alternative of that round.
+func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
+	measured := func(system string, role Role, rates ...float64) entry {
+		e := entry{System: system, Role: role}
+		for _, rate := range rates {
+			e.Rounds = append(e.Rounds, harness.Sample{harness.Rate: rate})
+		}
+		e.Median = e.Rounds.Median()
+		return e
+	}
+	reportOf := func(entries ...entry) *report {
+		r := result{Entries: entries}
+		r.Name = "P5/1"
+		return &report{Results: []result{r}}
+	}
+	disk := reportOf(measured("Runnel", Subject, 100, 110, 150), measured("steady", Peer, 100, 100, 100),
+		measured("uneven", Peer, 10, 10, 125), measured("machine", Limit, 900, 900, 900))
+	quick := reportOf(measured("Runnel", Subject, 70, 90, 80), measured("steady", Peer, 100, 100, 100))
+
+	kit.Eq(t, "on the disk", disk.row("P5/1").ratio(), "1.10 (1.00 to 1.20)")
+	kit.Contains(t, readmeTable(disk, quick), "| 0.70 to 1.20 |")
+}
