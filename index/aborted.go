@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// AbortedTxn says that the records of a producer from FirstOffset to LastOffset are those of an aborted transaction.
+// AbortedTxn says that the records of a producer from FirstOffset to LastOffset belong to an aborted transaction.
 type AbortedTxn struct {
 	ProducerID       int64
 	FirstOffset      int64
@@ -14,9 +14,9 @@ type AbortedTxn struct {
 	LastStableOffset int64 // after this abort: no transaction is open below it. At most the offset after the marker
 }
 
-// Aborted is the index of the transactions whose abort markers lie in one segment, on the heap. One goroutine calls
-// Append; the methods that only read may be called at any time from any goroutine, and none of them allocates but
-// AppendTo and Collect when dst is too small.
+// Aborted is the in-memory index of the transactions whose abort markers lie in one segment. One goroutine calls Append. The methods
+// that only read may be called at any time from any goroutine. They do not allocate, except for AppendTo and Collect when dst is too
+// small.
 type Aborted struct {
 	base    int64
 	entries column[AbortedTxn]
@@ -25,9 +25,8 @@ type Aborted struct {
 // NewAborted returns an empty index of the segment whose first offset is base.
 func NewAborted(base int64) *Aborted { return &Aborted{base: base} }
 
-// LoadAborted builds an index from the content of its file, and does not retain that slice. The error matches ErrBroken
-// if the size is not a whole number of entries, if an entry has a version that is not 0, and if it is one that Append
-// refuses.
+// LoadAborted builds an index from the content of its file, and does not retain that slice. The error matches ErrBroken if the size is
+// not a whole number of entries, if an entry's version is not 0, or if Append would refuse an entry.
 func LoadAborted(base int64, data []byte) (*Aborted, error) {
 	if len(data)%AbortedEntrySize != 0 {
 		return nil, fmt.Errorf("%w: transaction index of %d bytes, which %d does not divide",
@@ -52,9 +51,11 @@ func LoadAborted(base int64, data []byte) (*Aborted, error) {
 	return x, nil
 }
 
-// Append adds a transaction and reports whether it was kept. It is not kept, and nothing changes, if its last offset
-// does not increase or is below the base, if its first offset is negative or above the last one, if its last stable
-// offset is negative or more than one above the last one, and if the producer id is negative.
+// Append adds a transaction and reports whether it was kept. It refuses the transaction, and changes nothing, in these cases:
+//   - The last offset does not increase, or is below the base.
+//   - The first offset is negative, or above the last offset.
+//   - The last stable offset is negative, or more than one above the last offset.
+//   - The producer id is negative.
 func (x *Aborted) Append(t AbortedTxn) bool {
 	last := int64(math.MinInt64)
 	if v := x.entries.view(); len(v) > 0 {
@@ -89,12 +90,12 @@ func lookupAborted(v []AbortedTxn, offset int64) int {
 	return lastTrue(len(v), func(i int) bool { return v[i].LastOffset < offset }) + 1
 }
 
-// Collect appends the transactions that have records in the offset range [from, upTo) and returns dst. done reports
-// that no later segment can hold another one, because all their transactions begin at upTo or later. A reader asks the
-// segment of from, then the following ones until one is done.
+// Collect appends the transactions that have records in the offset range [from, upTo) and returns dst. done reports that no later
+// segment can hold such a transaction, because all their transactions begin at upTo or later. A reader calls Collect for the segment
+// that holds from, and then for each later segment until done is true.
 func (x *Aborted) Collect(dst []AbortedTxn, from, upTo int64) (_ []AbortedTxn, done bool) {
 	v := x.entries.view()
-	// An entry that ends before from has a last stable offset that is not above from: none of those makes done true.
+	// Entries that end before from can be skipped. Their last stable offset is not above from, so they cannot make done true.
 	for _, t := range v[lookupAborted(v, from):] {
 		if t.FirstOffset < upTo {
 			dst = append(dst, t)
@@ -109,8 +110,7 @@ func (x *Aborted) Collect(dst []AbortedTxn, from, upTo int64) (_ []AbortedTxn, d
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Aborted) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
-// with Append.
+// AppendTo appends the entries from index from on to dst, in the file's format, and returns dst. It may run concurrently with Append.
 func (x *Aborted) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, t := range v[min(max(from, 0), len(v)):] {

@@ -49,7 +49,7 @@ func (c *column[E]) append(e E) {
 	c.count.Store(int64(n + 1))
 }
 
-// set makes entries the whole content and takes them over. Writer only, without readers.
+// set replaces the content with entries, and takes ownership of the slice. Writer only, without readers.
 func (c *column[E]) set(entries []E) {
 	c.slots.Store(&entries)
 	c.count.Store(int64(len(entries)))

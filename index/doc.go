@@ -31,9 +31,8 @@
 //	            | int16=0 | int64       | int64        | int64       | int64              |
 //	            +---------+-------------+--------------+-------------+--------------------+
 //
-// An offset or time index file may end in zeros, which is space that Kafka reserves ahead. The first entry of only
-// zeros ends the index. A real entry of only zeros would just say that the segment begins at its start, so it is never
-// appended.
+// An offset or time index file may end in zeros, which is space that Kafka reserves ahead. Loading drops these trailing entries of only
+// zeros. A real entry of only zeros would just say that the segment begins at its start, so it is never appended.
 //
 // A sparse index is full at a size that the log chooses, MaxBytes by default, and a full index makes the log roll its
 // segment. The time index keeps room for the last entry that is written as the segment is sealed.

@@ -30,9 +30,9 @@ func ConfirmsTime(b batch.Batch, e TimeEntry) bool {
 	return b.LastOffset() == e.Offset && b.MaxTimestamp() == e.Timestamp
 }
 
-// lastTrue returns the greatest i below n for which ok(i), -1 if there is none; ok is true up to some i and false from
-// there on. It gallops from the end: most reads are near the end of the log, and find their entry in the first steps,
-// on memory that is still in the cache.
+// lastTrue returns the greatest i below n for which ok(i) is true, or -1 if there is none. ok must be true up to some i and false from
+// there on. The search starts at the end and doubles its steps: most reads are near the end of the log, and find their entry in the
+// first steps, in memory that is still in the cache.
 func lastTrue(n int, ok func(i int) bool) int {
 	high, step := n, 1 // high: not ok, or n
 	low := high - step

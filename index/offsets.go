@@ -6,22 +6,22 @@ import (
 	"math"
 )
 
-// OffsetEntry says that the batch at position Pos of the segment has Offset as its last offset. This is Kafka's form.
-// The batch says the same of itself, so one read confirms an entry.
+// OffsetEntry says that the batch at position Pos of the segment has Offset as its last offset. This is Kafka's form. The batch's
+// header holds the same offset, so one read confirms an entry.
 type OffsetEntry struct {
 	Offset int64
 	Pos    int32 // bytes from the start of the segment
 }
 
-// Offsets is the offset index of one segment, on the heap. One goroutine calls Append; the methods that only read may
-// be called at any time from any goroutine, and none of them allocates but AppendTo when dst is too small.
+// Offsets is the in-memory offset index of one segment. One goroutine calls Append. The methods that only read may be called at any
+// time from any goroutine. They do not allocate, except for AppendTo when dst is too small.
 type Offsets struct {
 	base    int64
 	entries column[offsetSlot]
 }
 
-// offsetSlot is an entry as it is in the file: relative offset above, position below. Both increase, and both are
-// positive int32, so that slots compare as the entries do.
+// offsetSlot is an entry as it is in the file: the relative offset in the upper 32 bits, and the position in the lower 32. Both
+// increase, and both are non-negative int32 values, so slots compare as the entries do.
 type offsetSlot uint64
 
 func (s offsetSlot) relative() int64 { return int64(s >> 32) }
@@ -56,9 +56,13 @@ func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 	return x, nil
 }
 
-// Append adds an entry and reports whether it was kept. It is not kept, and nothing changes, if offset or position do
-// not increase, if the offset is below the base or 2^31 or more above it, if the position is negative, and if both are
-// the segment's start, as that adds no information. What is not kept costs a reader a longer scan and nothing else.
+// Append adds an entry and reports whether it was kept. It refuses the entry, and changes nothing, in these cases:
+//   - The offset or the position does not increase.
+//   - The offset is below the base, or 2^31 or more above it.
+//   - The position is negative.
+//   - Both are at the segment's start, which adds no information.
+//
+// A refused entry only costs a reader a longer scan.
 func (x *Offsets) Append(offset int64, pos int32) bool {
 	relative := offset - x.base
 	if offset < x.base || relative < 0 || relative > math.MaxInt32 || pos < 0 || relative == 0 && pos == 0 {
@@ -95,8 +99,8 @@ func (x *Offsets) Last() (OffsetEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose offset is at most offset. Without one, start at the segment's start. The
-// batch that holds offset does not lie before the entry's position.
+// Lookup returns the index of the last entry whose offset is at most offset. The batch that holds offset does not lie before that
+// entry's position. If ok is false, the reader starts at the segment's start.
 func (x *Offsets) Lookup(offset int64) (i int, ok bool) {
 	v := x.entries.view()
 	if offset < x.base {
@@ -117,8 +121,7 @@ func (x *Offsets) LookupPos(pos int32) (i int, ok bool) {
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Offsets) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
-// with Append.
+// AppendTo appends the entries from index from on to dst, in the file's format, and returns dst. It may run concurrently with Append.
 func (x *Offsets) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, s := range v[min(max(from, 0), len(v)):] {

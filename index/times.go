@@ -6,15 +6,15 @@ import (
 	"math"
 )
 
-// TimeEntry says that Timestamp is the greatest one of the segment up to Offset, and that Offset is the last offset of
-// the first batch that has it.
+// TimeEntry says that Timestamp is the greatest timestamp in the segment up to Offset, and that Offset is the last offset of the first
+// batch with that timestamp.
 type TimeEntry struct {
 	Timestamp int64 // ms since 1970
 	Offset    int64
 }
 
-// Times is the time index of one segment, on the heap. One goroutine calls Append; the methods that only read may be
-// called at any time from any goroutine, and none of them allocates but AppendTo when dst is too small.
+// Times is the in-memory time index of one segment. One goroutine calls Append. The methods that only read may be called at any time
+// from any goroutine. They do not allocate, except for AppendTo when dst is too small.
 type Times struct {
 	base    int64
 	entries column[timeSlot]
@@ -55,9 +55,11 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 	return x, nil
 }
 
-// Append adds an entry and reports whether it was kept. It is not kept, and nothing changes, if timestamp or offset do
-// not increase, if the timestamp is negative, if the offset is below the base or 2^31 or more above it, and if it is
-// the time 0 at the base, as that adds no information.
+// Append adds an entry and reports whether it was kept. It refuses the entry, and changes nothing, in these cases:
+//   - The timestamp or the offset does not increase.
+//   - The timestamp is negative.
+//   - The offset is below the base, or 2^31 or more above it.
+//   - The entry is the time 0 at the base, which adds no information.
 func (x *Times) Append(timestamp, offset int64) bool {
 	relative := offset - x.base
 	if timestamp < 0 || offset < x.base || relative < 0 || relative > math.MaxInt32 || timestamp == 0 && relative == 0 {
@@ -80,8 +82,8 @@ func (x *Times) Base() int64 { return x.base }
 // Len returns the number of entries.
 func (x *Times) Len() int { return x.entries.len() }
 
-// Full reports whether an index file of at most maxBytes bytes has no room for another entry but the one slot that is
-// kept for the segment's last. Append does not look at it.
+// Full reports whether an index file of at most maxBytes bytes has no room for another entry, apart from the slot that is kept for the
+// entry written when the segment is sealed. Append does not check this limit.
 func (x *Times) Full(maxBytes int) bool { return x.Len() >= maxBytes/TimeEntrySize-1 }
 
 // At returns entry i, which is below Len.
@@ -96,8 +98,8 @@ func (x *Times) Last() (TimeEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose timestamp is at most timestamp. Without one, start at the segment's start.
-// The first record of that timestamp or a greater one does not lie before the batch that the entry names.
+// Lookup returns the index of the last entry whose timestamp is at most timestamp. The first record with that timestamp or a greater
+// one does not lie before the batch that the entry names. If ok is false, the reader starts at the segment's start.
 func (x *Times) Lookup(timestamp int64) (i int, ok bool) {
 	v := x.entries.view()
 	i = lastTrue(len(v), func(i int) bool { return v[i].timestamp <= timestamp })
@@ -118,8 +120,7 @@ func (x *Times) LookupOffset(offset int64) (i int, ok bool) {
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Times) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
-// with Append.
+// AppendTo appends the entries from index from on to dst, in the file's format, and returns dst. It may run concurrently with Append.
 func (x *Times) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, s := range v[min(max(from, 0), len(v)):] {

@@ -43,8 +43,8 @@ type AbortFilter struct {
 	aborted  abortedSet
 	from, to int64 // offsets that the set covers
 	all      []index.AbortedTxn
-	// replaced is the reader's segment if compaction had replaced it when the set was filled. It may hold batches of
-	// aborted transactions that the log no longer knows.
+	// replaced is the reader's segment if compaction had already replaced that segment when aborted was filled. The old segment may
+	// hold batches of aborted transactions that the log no longer knows.
 	replaced *segment
 }
 

@@ -30,8 +30,8 @@ type Appended struct {
 // space.
 func (l *Log) Append(b batch.Batch) (Appended, error) { return l.AppendAfterLoss(b, 0) }
 
-// AppendAfterLoss is Append for a log that has lost acknowledged records from offset lostFrom on. A producer that has
-// appended nothing since may skip the sequences of its lost batches.
+// AppendAfterLoss appends like Append, to a log that has lost acknowledged records from offset lostFrom on. A producer that has
+// appended nothing since the loss may skip the sequence numbers of its lost batches.
 func (l *Log) AppendAfterLoss(b batch.Batch, lostFrom int64) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,7 +132,7 @@ func (l *Log) diskFull(err error) error {
 	return fmt.Errorf("%s: %w: %w", l.o.TopicPartition, kafka.ErrDiskFull, err)
 }
 
-// indexBatch adds index entries for the batch at pos if more than interval bytes follow the last entry. As in Kafka,
+// indexBatch adds index entries for the batch at pos if more than interval bytes have been written since the last entry. As in Kafka,
 // this batch is not counted yet, so the first batch of a segment never gets an entry.
 func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 	t := b.MaxTimestamp()

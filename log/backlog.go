@@ -8,10 +8,11 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
-// committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted and
-// the batches below the GC watermark, which may have holes, and all batches if the log has markers; but only once, see
-// cachedCount. The rest is counted by offsets.
+// Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. If committed is set,
+// aborted records do not count, and to must not exceed the last stable offset.
+//
+// Backlog subtracts offsets where it can. It has to read the batches that may have holes, because they were compacted or lie below the
+// GC watermark, and it has to read all batches if the log has markers. The counts of what it reads are cached; see cachedCount.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -114,7 +115,8 @@ func (l *Log) EstimateSize() (records, bytes int64) {
 	if newest == nil {
 		return 0, 0
 	}
-	// GC may have left few records in it. No record takes less than this, unless it is compressed.
+	// No record is smaller than this, unless it is compressed. The bound matters because GC may have left few records in the newest
+	// segment.
 	const minRecordBytes = 16
 	each := max(newestBytes/max(l.end.Load()-newest.base, 1), minRecordBytes)
 	return bytes / each, bytes

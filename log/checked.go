@@ -2,22 +2,24 @@ package log
 
 import "sync/atomic"
 
-// checkedSet holds the batches of a segment whose checksums have been verified since Open. Once is enough, and a read
-// without the checksum is twice as fast. Batches that this process appended are also verified on their first read. If
-// two readers race, an update may be lost, and that batch is verified again.
+// checkedSet holds the batches of a segment whose checksums have been verified since Open. Verifying once is enough, and a read without
+// verification is twice as fast. Batches that this process appended are also verified on their first read. If two readers race, an
+// update may be lost, and that batch is verified again.
 type checkedSet struct {
 	// scanned is a range of bytes, which serves readers that go in order. The positions, below 2 GiB, are packed as
 	// from<<32 | to.
 	scanned atomic.Uint64
-	// blocks serves random reads. It has a byte for each checkedBlock bytes, for the one batch of at least that size
-	// that can begin there: 256 KiB for 1 GiB. Smaller batches are quick to verify.
+	// blocks serves random reads. It has one byte for each block of checkedBlock bytes, so 256 KiB for a segment of 1 GiB. The byte
+	// describes the batch of at least checkedBlock bytes that begins in the block; there can be only one. Smaller batches are not
+	// recorded here, since they are quick to verify.
 	blocks atomic.Pointer[[]atomic.Uint64]
 }
 
 const checkedBlock = 4 << 10
 
-// blockTag returns the word and the mask of the byte for the batch at pos, and what it holds once that is verified: its
-// position in the block, in steps smaller than any batch. One bit would also vouch for a neighbour with a damaged length.
+// blockTag locates the byte of checkedSet.blocks for the batch at pos, by word and mask. tag is the value of that byte once the batch
+// is verified: the batch's position in its block, in steps smaller than any batch. A single bit would not do, because it would also
+// vouch for a neighbour with a damaged length.
 func blockTag(pos int64) (word int, mask, tag uint64) {
 	const step = 32
 	block, within := uint64(pos)/checkedBlock, uint64(pos)%checkedBlock/step
@@ -66,7 +68,7 @@ func (c *checkedSet) addBlock(pos, size int64) {
 	w.Store(w.Load()&^mask | tag)
 }
 
-// ForgetChecks has every batch verified again at its next read.
+// ForgetChecks discards the record of verified checksums, so that every batch is verified again at its next read.
 func (l *Log) ForgetChecks() {
 	l.segments.Load().each(func(s *segment) {
 		s.checked.scanned.Store(0)

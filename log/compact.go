@@ -16,11 +16,13 @@ type Compaction struct {
 	Now             int64         // wall clock in ms
 	DeleteRetention time.Duration // how long a tombstone is kept after the first pass that met it (delete.retention.ms)
 	MinLag          time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
-	// MergeSpan, if positive, keeps segments apart whose timestamps differ by more. Retention goes by a segment's newest.
+	// MergeSpan, if positive, prevents merging segments whose timestamps differ by more than this. A merge would delay retention, which
+	// uses the newest timestamp of a segment.
 	MergeSpan time.Duration
-	// EvenIfClean runs the pass also if no segment is new, for the tombstones that have expired since the last one.
+	// EvenIfClean runs the pass even if there is no new segment to compact, to remove the tombstones that have expired since the last
+	// pass.
 	EvenIfClean bool
-	// memory for the key map, 24 bytes a key; a bitmap of offsets takes a quarter more
+	// MapBytes is the memory for the key map, at 24 bytes a key. A bitmap of offsets takes another quarter of MapBytes.
 	MapBytes int64
 	// Pace is called for every n bytes that have been read or written. It may wait; its error ends the pass.
 	Pace func(n int) error
@@ -36,15 +38,15 @@ type Compacted struct {
 	Keyless       int64 // of those records, the ones that were removed because they have no key
 	Segments      int   // that were replaced
 	Damaged       []error
-	Unreadable    bool // some records stay because they cannot be read; Damaged has only what is newly found
+	Unreadable    bool // some records stay because they cannot be read; Damaged lists only newly found damage
 	More          bool // the key map was full: another pass would find more to do
 }
 
 // Uncompacted measures the work for the next pass.
 type Uncompacted struct {
 	Clean, Dirty int64 // bytes of segments that are compacted, and of those that could be
-	// Oldest is the timestamp in ms of the first dirty batch, -1 if none or unknown. Where that lies far in the future,
-	// the segment's modification time stands for it.
+	// Oldest is the timestamp in ms of the first dirty batch, -1 if none or unknown. If that timestamp lies far in the future, Oldest
+	// is the segment's greatest timestamp if plausible, and otherwise its modification time.
 	Oldest int64
 }
 

@@ -32,8 +32,8 @@ type cleaner struct {
 
 	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again
 	removedAborts []int64        // offsets of the abort markers that were removed, ascending
-	// met is set if it is unknown which transactions began before the group. It holds the producers whose first marker
-	// has been kept for that reason.
+	// met is non-nil if it is unknown which transactions began before the group. The first marker of each producer is then kept, and
+	// met holds the producers for which that has happened.
 	met map[int64]bool
 }
 
@@ -118,8 +118,8 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	return nil
 }
 
-// mergeAborted gives t the merged transaction indexes of the group, without the entries of the removed markers. The
-// checkpoints have no checksum for t's base offset from here until the swap has ended.
+// mergeAborted stores in t the merged transaction indexes of the group, without the entries of the removed markers. It also clears the
+// checksum that the checkpoints hold for t's base offset, which stays unknown until the swap has ended.
 func (l *Log) mergeAborted(group []*segment, t *segment, removed []int64) error {
 	if !l.hasMarkers.Load() {
 		t.txns.Store(&TxnIndex{})
@@ -152,7 +152,7 @@ func lenOf(x *index.Aborted) int {
 	return x.Len()
 }
 
-// createFile creates the file, if it has not yet, and copies the unchanged batches into it.
+// createFile creates the .cleaned file, unless it has done so already, and copies the unchanged batches into it.
 func (c *cleaner) createFile() (err error) {
 	if c.f != nil {
 		return nil
@@ -173,7 +173,7 @@ func (c *cleaner) createFile() (err error) {
 	return c.p.throttle(int(c.pos))
 }
 
-// createCleaned creates the .cleaned file. It refuses a closed log, whose directory may belong to another one.
+// createCleaned creates the .cleaned file. It fails if the log is closed, because the directory may belong to another log by then.
 func (l *Log) createCleaned(name string) (vfs.File, error) {
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
@@ -270,8 +270,8 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	return nil
 }
 
-// appendFiller writes an empty batch for the offsets of removed ones. Kafka leaves a gap instead. Without gaps, a
-// damaged base offset can always be recognized, for 61 bytes a run.
+// appendFiller writes an empty batch that covers the offsets of the removed batches. Kafka leaves a gap instead. Without gaps, a
+// damaged base offset can always be recognized. The cost is 61 bytes for each run of removed batches.
 func (c *cleaner) appendFiller() error {
 	if c.gap == c.due {
 		return nil

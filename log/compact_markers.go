@@ -7,10 +7,12 @@ import "github.com/runnelmq/runnel/internal/storage/batch"
 // swapped oldest first, so a marker with a horizon proves that the batches are durably gone. Replay therefore never
 // meets a batch without its marker, which it would take for aborted (see abortIfMarkerLost).
 //
-// GC removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later
-// one. No reader needs it for a batch that it has read already, and a job in a transaction would leave one behind.
+// GC removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later swap. A reader does
+// not need the marker for a batch that it has read already. Keeping commit markers would leave one behind for a job that was part of a
+// transaction.
 
-// filterMarker is pass.filterBatch for a control batch.
+// filterMarker returns what stays of a control batch: the marker unchanged, the marker with a delete horizon, or no record. Its results
+// have the same meaning as those of pass.filterBatch.
 func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err error) {
 	p, id := c.p, b.ProducerID()
 	m, err := b.Marker()
@@ -35,9 +37,9 @@ func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err er
 	return p.filter.Apply(b, func(*batch.Record) bool { return !expired }, p.horizon())
 }
 
-// keepMarkersOfSnapshot keeps the markers of the transactions that are open in the snapshot at the base of s, if there
-// is a usable one. Recovery may fall back to it, and would find no end for them. GC has not read the segments
-// before its group, so it also learns from that snapshot which markers their batches may need.
+// keepMarkersOfSnapshot makes the cleaner keep the markers of the transactions that are open in the snapshot at the base of s, if there
+// is a usable snapshot. Recovery may fall back to that snapshot, and without the markers it would find no end for these transactions.
+// GC also depends on the snapshot: it has not read the segments before its group, and learns here which markers their batches may need.
 func (c *cleaner) keepMarkersOfSnapshot(s *segment) {
 	if !c.p.l.hasMarkers.Load() {
 		return

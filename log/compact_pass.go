@@ -24,8 +24,9 @@ type pass struct {
 	end   int64 // records from here on stay; in a compaction, keys below are in the map
 	// superseded holds the offsets from plan.from on whose keys have a later record below end.
 	superseded offsetSet
-	// firstUnread is the first segment that had a read error but no known damage. The next pass starts there again: its
-	// tombstones must not go before the records that they delete.
+	// firstUnread is the offset at which the first segment begins that had a read error but no known damage, or plan.from if that is
+	// higher. The next pass starts there again, because the segment's tombstones must not be removed before the records that they
+	// delete.
 	firstUnread int64
 	failed      map[*segment]bool // could not be read in this pass
 	// firstSkipped is the first offset at which the pass had to keep records that it could not read. A tombstone may
@@ -34,7 +35,7 @@ type pass struct {
 	// repeatable holds the last offsets of batches that producers may retry.
 	repeatable map[int64]struct{}
 	aborted    abortedSet // the aborted transactions
-	// markerEpochs holds the epochs of unexpired producers that only a marker records, by producer id.
+	// markerEpochs holds, by producer id, the epochs that are recorded only in a marker. Expired producers are left out.
 	markerEpochs map[int64]int16
 	// needsMarker holds the producers whose current transaction has kept a batch, as of the last finished group.
 	needsMarker map[int64]bool
@@ -42,7 +43,7 @@ type pass struct {
 	filter       batch.Filter
 	plain        []byte
 	decompressor batch.Decompressor
-	// Of the batch that is being mapped.
+	// The key hashes and offsets of the batch that is being mapped.
 	hashes  []keyHash
 	offsets []int64
 	touched int64 // keeps the compiler from dropping the prefetch
@@ -82,8 +83,8 @@ func (d *segmentError) Unwrap() error { return d.err }
 // permanent reports whether another read of the source is expected to fail too.
 func (d *segmentError) permanent() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
 
-// readSegment calls fn with the batches of a segment in order. It fails unless valid batches cover all of the segment's
-// offsets. fn gets only the header of a batch for which dropsUnread holds.
+// readSegment calls fn with the batches of a segment in order. It fails unless valid batches cover all of the segment's offsets. If
+// dropsUnread reports true for a batch, fn gets only the batch's header.
 func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
@@ -118,7 +119,7 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 		}
 		paced := len(b)
 		if p.gc != nil {
-			paced = 0 // it has to read as fast as producers write
+			paced = 0 // GC has to read as fast as producers write
 		}
 		if err := p.throttle(paced); err != nil {
 			return err
@@ -208,7 +209,7 @@ func (p *pass) mapBatch(b batch.Batch) error {
 		}
 	}
 	if it.Err() != nil {
-		return nil // so does a batch that is partly unreadable
+		return nil // a batch that is partly unreadable stays too
 	}
 	p.touched += p.keys.prefetch(p.hashes)
 	for i, h := range p.hashes {
@@ -261,7 +262,8 @@ func (p *pass) metUnreadable() bool {
 // deleted reports whether a segment has been removed from the log.
 func (p *pass) deleted(s *segment) bool { return !p.l.segments.Load().has(s) }
 
-// findRepeatable collects the batches that producers may retry, and the epochs of producers that have none.
+// findRepeatable fills p.repeatable with the batches that producers may retry, and p.markerEpochs with the epochs of the producers that
+// have no such batch.
 func (p *pass) findRepeatable() {
 	p.repeatable, p.markerEpochs = map[int64]struct{}{}, map[int64]int16{}
 	p.l.mu.Lock()
@@ -315,7 +317,8 @@ func (p *pass) rewrite() error {
 	return nil
 }
 
-// group returns the segments from i on that merge into one. All are open meanwhile, so their number is bounded.
+// group returns the segments from index i on that are to be merged into one. Their number is bounded, because all of their files are
+// open during the merge.
 func (p *pass) group(i int) []*segment {
 	set := p.l.settings.Load()
 	first := p.segments[i]

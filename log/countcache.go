@@ -6,9 +6,9 @@ import "sync"
 const countInterval = 1024
 
 // A cachedCount is the number of records in a range of one segment. The range begins with a batch that holds a multiple of
-// countInterval, and ends before the next such batch. Backlog remembers these counts, so that a lag which is asked for
-// again and again reads only its two ends. A count cannot go stale: transactions are counted once they are decided, and
-// compaction makes new segments.
+// countInterval, and ends before the next such batch. Backlog caches these counts, so that repeated queries for a consumer's lag read
+// only the two ends of the backlog. A count cannot go stale: transactions are counted once they are decided, and compaction makes new
+// segments.
 type cachedCount struct {
 	next    int64 // base offset of the next range
 	records int64
@@ -39,7 +39,7 @@ func (c *countCache) add(k countKey, counted cachedCount) {
 	c.counted[k] = counted
 }
 
-// from joins the counts whose ranges follow each other from k on, as far as they end at or before limit.
+// from adds up the counts of consecutive ranges, starting at k. It stops at the first range that is not cached or ends after limit.
 func (c *countCache) from(k countKey, limit int64) cachedCount {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +53,7 @@ func (c *countCache) from(k countKey, limit int64) cachedCount {
 	}
 }
 
-// countWalk follows one call of Backlog through the ranges, and fills the caches.
+// countWalk tracks the range that one call of Backlog is counting, and caches the count when the range is complete.
 type countWalk struct {
 	segment *segment // of the range that is being counted; nil: none is
 	key     countKey

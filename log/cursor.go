@@ -12,7 +12,7 @@ import (
 // errMoved means that a segment has left the segment list, or that the log is closed.
 var errMoved = errors.New("segment was taken away")
 
-// moved reports whether errMoved holds for s.
+// moved reports whether s has left the segment list, or the log is closed. See errMoved.
 func (l *Log) moved(s *segment) bool { return l.closing.Load() || !l.segments.Load().has(s) }
 
 var errMissing = errors.New("the segment ends before its last offset")
@@ -45,7 +45,7 @@ const (
 // NewCursor returns a cursor at offset. An offset out of range is reported by Next.
 func (l *Log) NewCursor(offset int64) *Cursor { return &Cursor{l: l, next: offset} }
 
-// Offset is the offset that the next batch has to hold or follow.
+// Offset is the offset that the cursor wants next. Next returns the batch that holds it, or the first batch after it.
 func (c *Cursor) Offset() int64 { return c.next }
 
 // MoveTo moves the cursor.
@@ -67,7 +67,7 @@ func (c *Cursor) unrefSegment() {
 	c.w = walker{buf: c.w.buf}
 }
 
-// DropBuffer forgets the memory into which the cursor reads a file that is not mapped. The bytes that Next returned stay as they are.
+// DropBuffer releases the buffer that the cursor uses to read files that are not mapped. The bytes that Next returned stay valid.
 func (c *Cursor) DropBuffer() {
 	c.w.buf = nil
 	if c.w.copied {
@@ -92,7 +92,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 	if err := c.l.Err(); err != nil {
 		// After a failed sync, cached pages may differ from the disk, and the kernel may drop them at any time.
 		limit = min(limit, c.l.durable.Load())
-		if c.Check == CheckOnce { // it would not notice
+		if c.Check == CheckOnce { // CheckOnce would not notice that a verified page has changed
 			limit = min(limit, c.l.intactAfterFailure())
 		}
 		if c.next >= limit {
@@ -109,7 +109,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		c.unrefSegment()
 		return nil, c.outOfRange(c.l.end.Load())
 	}
-	if c.s != nil && c.s.retired.Load() { // it still has the records that compaction has removed, which may be erased ones
+	if c.s != nil && c.s.retired.Load() { // a retired segment still has the records that compaction removed, perhaps to erase them
 		c.unrefSegment()
 	}
 	b, err := c.step(limit)

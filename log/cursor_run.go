@@ -5,12 +5,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// NextRun returns the batches that follow the last one in one piece, and advances the cursor. A log that was written a
-// record at a time is read several times faster so. The run has at most the given records and bytes, and ends below the
-// offset limit. Its batches have one leader epoch, are not compressed, and are no part of a transaction.
+// NextRun returns a run of consecutive batches, starting after the last batch read, as one slice, and advances the cursor. This is
+// several times faster than Next for a log that was written one record at a time. The run has at most the given records and bytes, and
+// ends below the offset limit. Its batches have the same leader epoch, are not compressed, and are not transactional.
 //
-// The run may be empty. Whatever is unusual, errors included, is left to Next. The caller verifies the checksums, and
-// treats the bytes as those of Next.
+// The run may be empty: NextRun leaves every unusual case, errors included, to Next. The caller must verify the checksums. The rules
+// for the bytes that Next returns apply to the run too.
 func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 	if c.s == nil || c.s.retired.Load() || c.due != c.next || c.next < c.l.start.Load() || c.l.Err() != nil {
 		return nil
@@ -47,10 +47,10 @@ func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 	return p[:end:end]
 }
 
-// Prefetch starts to load the first n bytes after the last batch into the processor's cache, as far as it has not done
-// so yet. Checking a batch that comes from main memory takes several times as long as checking a cached one. A reader
-// hides that wait if it calls Prefetch now and then with its position in the last batch.
-// Without it, a consumer of borrowed records (the benchmark's row P8) loses more than a tenth of its speed.
+// Prefetch starts to load the first n bytes after the last batch into the processor's cache, skipping bytes that it has already
+// prefetched. Checking a batch that comes from main memory takes several times as long as checking a cached one. A reader hides that
+// wait by calling Prefetch now and then, with its position in the last batch as n. Without Prefetch, a consumer of borrowed records
+// (the benchmark's row P8) loses more than a tenth of its speed.
 func (c *Cursor) Prefetch(n int) {
 	const (
 		atOnce = 4 << 10  // the processor would stall on more

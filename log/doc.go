@@ -3,13 +3,17 @@
 //
 // # Terms
 //
-//   - The log end offset is that of the next record. Readers may see all records below it.
+//   - The log end offset is the offset that the next record will get. Readers may see all records below it.
 //   - Records below the durable end survive a power cut, because their segment or the journal has been synced.
 //   - Below the synced end, the segment itself has been synced.
-//   - The checkpoints are what the log keeps outside its files, in the metadata store. The recovery point is the last
-//     synced end that they have recorded.
+//   - The checkpoints are what the log keeps outside its files, in the metadata store. The recovery point is the last synced end that
+//     they have recorded.
 //   - The active segment is the last one, which takes appends. The others are sealed.
 //   - A marker is the batch that commits or aborts a transaction.
+//   - The journal is a file shared by the logs of an engine, so that one sync can make records of many logs durable. To stage records
+//     is to copy them into the journal.
+//   - A hint is data that only saves time and can be rebuilt, such as an index file.
+//   - The quarantine is the directory to which recovery moves bytes and files that it cannot use.
 //
 // # Invariants
 //
@@ -48,6 +52,7 @@
 //	  00000000000000000000.timeindex    time index, package index
 //	  00000000000000000000.txnindex     aborted transactions, package index, if the segment has abort markers
 //	  00000000000000000000.snapshot     producer state before this offset, see snapshot.go
+//	  00000000000000000000.start        empty: shows read-only logs a log start inside a segment, see startmark.go
 //	  00000000000000000000.log.cleaned  being written by compaction
 //	  00000000000000000000.log.swap     complete: replaces every segment whose offsets it covers
 //
@@ -66,8 +71,8 @@
 //
 // # Syncs
 //
-// One sync of a log runs at a time, and covers all callers that arrived during the last one (flush.go). Before it syncs,
-// their leader waits briefly for the callers of the last sync to return; see package gather.
+// Only one sync of a log runs at a time. It covers all callers that arrived during the previous sync (flush.go). The first of these
+// callers is the leader. Before it syncs, it waits briefly for the callers of the previous sync to call again; see package gather.
 //
 // # Reading
 //
@@ -110,7 +115,7 @@
 //
 //  1. Batches are read from the recovery point on. They come from the disk, and not from what a failed sync has left in
 //     the page cache. The log ends at the first torn batch. A bad batch that no crash can explain is damage: the log
-//     then goes on after it, or refuses the file (scan.go).
+//     then continues after it, or refuses the file (scan.go).
 //  2. The tail, which is any bytes after that end that are not zero, is copied to the quarantine directory, durably.
 //     Later segments are moved there.
 //  3. If there was a tail, the segment is cut and synced. Without the cut, a new batch of the same size could
@@ -118,7 +123,7 @@
 //     synced, so the durable end starts at the recovery point, even if the log ends later.
 //  4. Producer state and open transactions come from the newest snapshot at or below the end, and the batches after it.
 //  5. If the log ends below its recovery point, Open fails with *kafka.CorruptError and changes nothing. If the lost
-//     offsets have been given up (Options.Skips), the log goes on after them.
+//     offsets have been given up (Options.Skips), the log continues after them.
 //
 // After a crash in the middle of recovery, the next recovery gives the same result.
 //

@@ -30,7 +30,7 @@ type Fetched struct {
 	next    int64    // offset after the batches that were read, 0 without any
 }
 
-// Borrowed reports whether Bytes alias the file. They can then fault, and are only for system calls.
+// Borrowed reports whether Bytes alias the file. If so, accessing them can fault, so they may only be passed to system calls.
 func (f *Fetched) Borrowed() bool { return f.s != nil }
 
 // Close ends the use of Bytes.
@@ -62,8 +62,8 @@ func (h *fetchHints) get(offset int64) (pos int64, ok bool) {
 // Fetch reads from the batch that holds r.From on. It stops before damage, which the next Fetch reports. The caller
 // closes the result. The errors are those of Cursor.Next.
 //
-// Empty batches are left out: Kafka's logs have gaps there, and some clients fail on them. Only one that ends at
-// r.Limit is returned, so that the reader gets to that offset.
+// Empty batches are left out: Kafka's logs have gaps in their place, and some clients fail on them. The exception is an empty batch
+// that ends at r.Limit, which is returned so that the reader reaches that offset.
 func (l *Log) Fetch(r FetchRequest) (Fetched, error) {
 	for {
 		f, err := l.fetch(&r)
@@ -170,7 +170,8 @@ func (c *Cursor) fetchWindow(r *FetchRequest) (_ Fetched, err error) {
 		f.Aborted = slices.DeleteFunc(f.Aborted, func(t index.AbortedTxn) bool { return t.LastOffset <= c.due })
 	}
 	c.s.fetchHints.set(next-c.s.base, c.pos+int64(size))
-	// Each fetch has a cursor of its own, so it releases what the one before may have read. Borrowed bytes have yet to be sent.
+	// Each fetch has its own cursor, so this fetch also releases the pages that the previous fetch may have read. Borrowed bytes have
+	// yet to be sent.
 	passed := c.pos
 	if !borrowed || c.pos+int64(size) == c.s.sealedSize.Load() {
 		passed += int64(size)

@@ -8,9 +8,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// FileBudget bounds the open segment files of an engine's logs. Idle files are closed, and reopened on demand. Files
-// without unsynced data go first, because the others must be synced. A file in use is never closed, so the bound may be
-// exceeded for a moment.
+// FileBudget bounds the open segment files of an engine's logs. Idle files are closed, and reopened on demand. Files without unsynced
+// data are closed first, because the others would have to be synced. A file in use is never closed, so the bound may be exceeded for a
+// moment.
 type FileBudget struct {
 	files   *vfs.FileShare
 	onOpen  func()
@@ -27,7 +27,7 @@ const (
 	extraFiles = 1024
 	// evictAtOnce is how many files are closed at most for one that is opened. Trim closes the rest.
 	evictAtOnce = 8
-	// evictSample is how many more files are compared than are to be closed.
+	// evictSample is how many extra candidates evict compares, beyond twice the number of files to close.
 	evictSample = 32
 )
 
@@ -36,8 +36,8 @@ func NewFileBudget(most int) *FileBudget {
 	return NewSharedFileBudget(vfs.FixedFileShare(most), func() {})
 }
 
-// NewSharedFileBudget returns a budget whose limit follows the other engines of the process. It calls onOpen after it
-// has counted a file, perhaps under the lock of a log.
+// NewSharedFileBudget returns a budget whose limit comes from files, and so changes with the other engines of the process. The budget
+// calls onOpen after it has counted an opened file, perhaps under the lock of a log.
 func NewSharedFileBudget(files *vfs.FileShare, onOpen func()) *FileBudget {
 	f := &FileBudget{files: files, onOpen: onOpen}
 	f.mu.open, f.mu.logs = map[*segment]*Log{}, map[*Log]int{}
@@ -80,7 +80,7 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 // Trim closes idle files that exceed the limit.
 func (f *FileBudget) Trim() { f.evict(f.Count() - f.limit()) }
 
-// recount follows a change of mu.open. mu is held.
+// recount updates the atomic counters and the process's file share from mu.open and mu.logs. Call it after changing them, with mu held.
 func (f *FileBudget) recount() {
 	n := int64(len(f.mu.open))
 	f.files.Add(int(n - f.n.Swap(n)))
@@ -112,7 +112,7 @@ type victim struct {
 
 // The parts of victim.cost.
 const (
-	costUsed     = 1 // since the budget last looked, so it may soon be opened again
+	costUsed     = 1 // used since the budget last looked, so it may soon be opened again
 	costUnsynced = 2
 )
 

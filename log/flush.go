@@ -21,7 +21,7 @@ type groupCommit struct {
 	running chan struct{}
 	// The next three fields belong to the holder of running.
 	waiter      gather.Waiter
-	lastCallers int32 // that waited when the last sync ended, for it or for the next one
+	lastCallers int32 // the callers that were waiting when the last sync ended, for that sync or for the next
 	lastSync    time.Duration
 	// leaders counts the unfinished sync groups; Close waits for them.
 	leaders sync.WaitGroup
@@ -132,8 +132,8 @@ func (l *Log) lead(g *syncGroup) {
 	<-fl.running
 }
 
-// sync makes everything below the sync group's target durable. That was published before the call, so it is in the active
-// segment or in a sealed one, which roll has synced.
+// sync makes everything below the sync group's target durable. These records were published before the call, so they are in the active
+// segment, or in a sealed segment that roll has already synced.
 func (l *Log) sync(g *syncGroup) error {
 	target := g.target
 	if err := l.Err(); err != nil {
@@ -185,7 +185,7 @@ func (l *Log) ProbeSync() error {
 	return nil
 }
 
-// Fail fails the log as a failed write does.
+// Fail marks the log as failed with the given cause, as a failed write would.
 func (l *Log) Fail(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -13,20 +13,21 @@ import (
 // GC holds the parameters of Log.CollectGarbage.
 type GC struct {
 	Needed Needed // must begin at or below the last stable offset
-	// Quiet says that neither writers nor readers move. The segment that the readers are in is then rewritten too, and
-	// rolled first if it is the active one. Small segments lose all that is not needed.
+	// Quiet says that the log's writers and readers are idle. GC then also rewrites the segment that the readers are in, and rolls it
+	// first if it is the active one. From small segments it removes every record that is not needed.
 	Quiet bool
-	// Thorough, with Quiet, has segments of any size lose all that is not needed.
+	// Thorough, together with Quiet, removes every record that is not needed from segments of any size.
 	Thorough bool
 	Now      int64 // wall clock in ms
 	// DeleteRetention is how long an abort marker outlives its transaction's records (delete.retention.ms).
 	DeleteRetention time.Duration
-	// MergeSpan, if positive, keeps records apart whose timestamps differ by more. Retention goes by a segment's newest.
+	// MergeSpan, if positive, prevents merging records whose timestamps differ by more than this into one segment. A merge would delay
+	// retention, which uses the newest timestamp of a segment.
 	MergeSpan time.Duration
 	// Pace is called for every n bytes that have been written. It may wait; its error ends the GC run.
 	Pace func(n int) error
-	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must store to
-	// durably for Options.GCWatermark, unless that is higher already. Its error ends the GC run.
+	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must durably store the
+	// offset to as the next Open's Options.GCWatermark, unless the stored value is higher already. Its error ends the GC run.
 	Confirm func(from, to int64) error
 	// Ready is called after Confirm, while the segment list is locked. Its error ends the GC run.
 	Ready func() error
@@ -41,9 +42,9 @@ type GCResult struct {
 	More           bool // segments were left out because a neighbour was removed meanwhile
 }
 
-// CollectGarbage removes records that are not needed. Segments at the start that hold no needed record go by moving the log
-// start. Later ones are rewritten as by Compact, once a third of their bytes can go, and small neighbours are merged. So
-// the bytes that are written are in proportion to those that are freed, and a GC run without work reads no file.
+// CollectGarbage removes records that are not needed. It removes leading segments that hold no needed record by moving the log start.
+// It rewrites later segments as Compact does, once a third of their bytes is garbage, and merges small neighbours. So the bytes written
+// are proportional to the bytes freed, and a GC run without work reads no file.
 //
 // Damaged segments, concurrency and errors are as with Compact. While a compaction runs, no segment is rewritten.
 func (l *Log) CollectGarbage(ctx context.Context, s GC) (done GCResult, err error) {
@@ -68,7 +69,7 @@ func (l *Log) CollectGarbage(ctx context.Context, s GC) (done GCResult, err erro
 	return done, l.wrapDiskFull(errors.Join(err, rollErr))
 }
 
-// flagRemovals has Log.removing set from each call of Ready to the GC run's next step.
+// flagRemovals wraps the callbacks of s so that Log.removing is true from each call of Ready until the next call of Confirm or Pace.
 func (l *Log) flagRemovals(s GC) GC {
 	given := s
 	s.Ready = func() error {
@@ -91,7 +92,7 @@ func (l *Log) flagRemovals(s GC) GC {
 // GCWatermark is the offset below which GC may have removed records.
 func (l *Log) GCWatermark() int64 { return l.gcWatermark.Load() }
 
-// AwaitRemoval returns when no removal of segments is running that has passed its Ready.
+// AwaitRemoval blocks until the removal of segments that GC.Ready has approved is complete. It returns at once if there is none.
 func (l *Log) AwaitRemoval() {
 	if !l.removing.Load() {
 		return // a backup may hold the lock for long
@@ -116,7 +117,7 @@ func (l *Log) rollForGC(needed Needed) error {
 	return l.rollNow(s)
 }
 
-// confirmGC asks whether the records in [from, to) that are not needed may go, and notes that they may be gone.
+// confirmGC calls GC.Confirm for permission to remove the unneeded records in [from, to), and then raises the GC watermark.
 func (l *Log) confirmGC(s GC, from, to int64) error {
 	to = min(to, s.Needed.from)
 	if err := s.Confirm(from, to); err != nil {
@@ -199,7 +200,7 @@ func (p *pass) runGC() error {
 	return nil
 }
 
-// passOver returns nil for an error that concerns only some segments: they are damaged, or were removed meanwhile.
+// passOver returns nil if err concerns only some segments, which are damaged or were removed meanwhile, so that the GC run continues.
 func (p *pass) passOver(err error) error {
 	if errors.Is(err, errMoved) {
 		p.done.More = true
@@ -208,8 +209,9 @@ func (p *pass) passOver(err error) error {
 	return p.noteDamage(err)
 }
 
-// dropsUnread reports whether GC removes a whole batch by its header alone. A header that is damaged cannot take a
-// needed record with it, since the next batch must begin where this one ends. Nor can it hide a marker, whose size tells.
+// dropsUnread reports whether GC can remove a whole batch after reading only its header, without verifying the checksum. A damaged
+// header cannot cause the loss of a needed record, since the next batch must begin where this one ends. Nor can it hide a marker,
+// because batches of a marker's size are always read.
 func (p *pass) dropsUnread(header batch.Batch) bool {
 	if p.gc == nil || header.Control() || header.Empty() || header.Size() == batch.MarkerSize {
 		return false
@@ -223,7 +225,7 @@ func (p *pass) keepsWhole(b batch.Batch) bool {
 	return p.gc.Needed.Count(from, to) == to-from
 }
 
-// collectBatch is filterBatch for a GC run.
+// collectBatch returns the part of a data batch that GC needs. kept is -1 if the batch is unchanged, as in filterBatch.
 func (p *pass) collectBatch(b batch.Batch) (out batch.Batch, kept int) {
 	if p.keepsWhole(b) {
 		return b, -1

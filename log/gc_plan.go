@@ -7,28 +7,29 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// garbageEstimate is what a GC run has found in a sealed segment. While the number of needed offsets stays about the
-// same, later GC runs go by it and leave the file alone.
+// garbageEstimate is what a GC run has found in a sealed segment. While the number of needed offsets stays about the same, later GC
+// runs reuse the estimate and do not read the file.
 type garbageEstimate struct {
 	at      time.Time // zero: the segment has not been read
 	needed  int64     // offsets
 	garbage int64     // bytes that a rewrite would free
-	// lingering says that there may be markers or producers' last batches, which go with time and not with readers.
+	// lingering says that the segment may hold markers or producers' last batches. These become removable as time passes, not as
+	// readers advance.
 	lingering      bool
 	oldest, newest int64 // timestamps in ms of the batches that stay; oldest > newest if there is none
 }
 
 const (
-	// estimateLife is the age from which any change renews an estimate. Records differ in size, so a few can matter.
+	// estimateLife is the age after which any change makes an estimate outdated. Records differ in size, so a few can matter.
 	estimateLife = 24 * time.Hour
-	// smallShare is the part of a full segment below which one is merged into any rewritten neighbour.
+	// smallShare defines a tiny segment: one below 1/smallShare of a full segment is merged into any neighbour that is rewritten.
 	smallShare = 1024
 	// cheapBytes is the size up to which copying a segment costs about as much as the syncs of its swap. In a quiet log,
 	// such a segment is rewritten for a single record.
 	cheapBytes = 256 << 10
 )
 
-// outdated reports whether a segment has to be read again, now that so many of its offsets are needed.
+// outdated reports whether the segment has to be read again. needed is the number of its offsets that are needed now.
 func (c garbageEstimate) outdated(needed int64) bool {
 	if c.at.IsZero() || needed > c.needed || needed*4 < c.needed*3 {
 		return true
@@ -36,7 +37,7 @@ func (c garbageEstimate) outdated(needed int64) bool {
 	return (c.lingering || needed < c.needed) && time.Since(c.at) >= estimateLife
 }
 
-// gcGroup is adjacent segments that become one.
+// gcGroup is a run of adjacent segments that GC would merge into one.
 type gcGroup struct {
 	segments       []*segment
 	size, garbage  int64 // bytes
@@ -109,8 +110,8 @@ func (p *pass) worthMerging(a, b gcGroup) bool {
 		return false
 	}
 
-	// Survivors are copied again only if their segment grows by half, which happens a few times at most, or if that
-	// costs little beside what the neighbour frees.
+	// A group that is not due is copied only if the merge makes its segment grow by half, which happens a few times at most, or if the
+	// copy costs little compared with what the neighbour frees.
 	joins := func(g, neighbour gcGroup) bool {
 		return g.due || g.live() <= 2*neighbour.live()+neighbour.garbage/8+full/smallShare
 	}
@@ -124,7 +125,7 @@ func merged(a, b gcGroup) gcGroup {
 	}
 }
 
-// noteRewritten gives the segment that a group has become its garbage estimate, so that the next GC run need not read it.
+// noteRewritten stores a garbage estimate in the segment that has replaced g, so that the next GC run need not read the segment.
 func (p *pass) noteRewritten(g gcGroup) {
 	if s := p.l.segments.Load().at(g.base()); s != nil {
 		s.garbage = garbageEstimate{
@@ -134,7 +135,8 @@ func (p *pass) noteRewritten(g gcGroup) {
 	}
 }
 
-// estimateGarbage reads a segment, of which so many offsets are needed. It may overrate the garbage by some markers.
+// estimateGarbage reads a segment and estimates how many bytes a rewrite would free. needed is the number of its offsets that are
+// needed. The estimate may be too high by some markers.
 func (p *pass) estimateGarbage(s *segment, needed int64) (garbageEstimate, error) {
 	if p.repeatable == nil {
 		p.findRepeatable()
@@ -162,7 +164,7 @@ func (p *pass) estimateGarbage(s *segment, needed int64) (garbageEstimate, error
 	return c, err
 }
 
-// liveBytes estimates how much of a batch stays for its records, or for those of its transaction.
+// liveBytes estimates how many bytes of a batch a rewrite would keep. A marker is kept if records of its transaction are.
 func (p *pass) liveBytes(b batch.Batch, needsMarker map[int64]bool) int64 {
 	id := b.ProducerID()
 	if b.Control() {
@@ -188,7 +190,8 @@ func (p *pass) liveBytes(b batch.Batch, needsMarker map[int64]bool) int64 {
 	return live
 }
 
-// liveShare is liveBytes for a batch of which some offsets are needed. It takes all records to compress equally well.
+// liveShare estimates how many bytes a rewrite would keep of a batch in which only some offsets are needed. It assumes that all records
+// compress equally well.
 func (p *pass) liveShare(b batch.Batch) int64 {
 	plain, err := p.decompressor.Decompress(b, &p.plain, MaxDecompressed)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 // so a pause never waits for the disk. The zero value is open.
 type Gate struct{ paused atomic.Pointer[chan struct{}] }
 
-// Pause runs fn while no append passes the gate. In each log, one that has passed already may still be published. No
-// other append can depend on that one. fn must not wait for a lock, and calls must not be concurrent.
+// Pause runs fn while no append passes the gate. In each log, one append that has already passed may still be published, but no other
+// append can depend on it. fn must not wait for a lock, and calls must not be concurrent.
 func (g *Gate) Pause(fn func()) {
 	resume := make(chan struct{})
 	g.paused.Store(&resume)
@@ -36,8 +36,8 @@ func (g *Gate) pass() {
 	}
 }
 
-// Image is a log as it was at one instant, for a backup. Until Unpin, its files keep their names: retention,
-// compaction, TrimTo and closing wait. Appends and reads go on. An Image is not safe for concurrent use.
+// Image is a log as it was at one instant, for a backup. Until Unpin, its files keep their names: retention, compaction, TrimTo and
+// closing wait. Appends and reads continue. An Image is not safe for concurrent use.
 type Image struct {
 	l        *Log
 	unpinned bool
@@ -48,8 +48,8 @@ type Image struct {
 	end      int64
 }
 
-// Pin begins an image, beside any others. Without wait, it returns nil where it would have to wait, as it does while segments
-// are being removed or replaced.
+// Pin returns a new Image, and keeps the log from removing or replacing segments until Unpin. A log may have several images at once.
+// Pin has to wait while segments are being removed or replaced. If wait is false, it returns nil instead of waiting.
 func (l *Log) Pin(wait bool) *Image {
 	lock := func(mu *sync.Mutex) bool {
 		if !wait {
@@ -82,7 +82,7 @@ func (m *Image) Unpin() {
 	}
 }
 
-// Capture makes the present the image's instant. It takes no lock.
+// Capture records the current state of the log in the image. It takes no lock.
 func (m *Image) Capture() {
 	m.end = m.l.end.Load() // first: it is published last
 	m.start = m.l.start.Load()
@@ -125,14 +125,14 @@ type ImageFile struct {
 	Hint   bool          // it can be rebuilt, and Path may be removed or rewritten at any time
 	// A segment has the offsets [Base, End).
 	Base, End int64
-	// Segment is the segment that the file is or describes. It is zero for a file that may change while that stays.
+	// Segment is the segment that the file holds or describes. It is zero for a file that may change while its segment stays the same.
 	Segment SegmentID
 }
 
-// SegmentID tells a segment from all others of the process, also from the one that replaces it under the same name.
+// SegmentID identifies a segment within the process. A segment that replaces another under the same name has a different id.
 type SegmentID struct{ s *segment }
 
-// Stamp changes whenever the files of a log do, hints apart. It is zero for a log without files.
+// Stamp is a comparable value that changes whenever the files of a log change, except for hints. It is zero for a log without files.
 type Stamp struct {
 	segments  *segmentList
 	size, end int64
@@ -161,14 +161,14 @@ func (s Stamp) GrowthSince(earlier Stamp) (bytes int64, ok bool) {
 // Active returns the active segment, which the image must have. Call it before Unpin.
 func (m *Image) Active() ImageFile { return m.segmentFile(m.segments.active, 0) }
 
-// HasFile reports whether the path of a file of an earlier image still names that file: the log is open, and has not removed or
-// replaced the file's segment. The result holds until Unpin.
+// HasFile reports whether f, which comes from an earlier image, is still at its path: the log is open, and has not removed or replaced
+// f's segment. The result stays valid until Unpin.
 func (m *Image) HasFile(f ImageFile) bool {
 	s := f.Segment.s
 	return !m.l.closing.Load() && (s == nil || m.l.segments.Load().at(s.base) == s)
 }
 
-// Covering returns an offset that lies after all batches in the image's files, also after one that was being published.
+// Covering returns an offset after all batches in the image's files, including a batch that was being published during Capture.
 func (m *Image) Covering() int64 {
 	m.l.mu.Lock()
 	defer m.l.mu.Unlock()
@@ -219,8 +219,8 @@ func (f ImageFile) VerifyCopy(ctx context.Context, fsys vfs.FS, name string, pos
 	return nil
 }
 
-// Files lists the files of the image, FileMetadata first and segments in order. Call it before Unpin. Errors:
-// kafka.ErrClosed; that of a failed log; those of the file system.
+// Files lists the files of the image, FileMetadata first and segments in order. Call it before Unpin. It returns kafka.ErrClosed, the
+// error that failed the log, or an error of the file system.
 func (m *Image) Files() ([]ImageFile, error) {
 	l, active := m.l, m.segments.active
 	if l.closing.Load() {

@@ -154,7 +154,7 @@ func completeTimes(f vfs.File, x *indexes, limit int64) (end int64, err error) {
 // shortWalk is the number of bytes that completeTimes may read before a timeBound is worth storing.
 const shortWalk = 64 << 10
 
-// bytesAfterMaxTime is about how much of the active segment follows its greatest timestamp. Log.mu is held.
+// bytesAfterMaxTime estimates how many bytes of the active segment lie after the batch with its greatest timestamp. Log.mu is held.
 func (s *segment) bytesAfterMaxTime() int64 {
 	x := s.indexes.Load().offsets
 	if i, ok := x.Lookup(s.maxTime.Offset); ok {
@@ -166,8 +166,8 @@ func (s *segment) bytesAfterMaxTime() int64 {
 // timeBound says that no batch of a segment below offset has a timestamp above ms. The zero value says nothing.
 type timeBound struct{ offset, ms int64 }
 
-// completeTimes is the function of that name, but passes over the batches that the bound vouches for. So the walk is
-// short even if timestamps do not rise.
+// completeTimes makes the same check as the function completeTimes, but skips the batches that the bound covers. So the walk is short
+// even if timestamps do not rise.
 func (b timeBound) completeTimes(f vfs.File, x *indexes, limit int64) error {
 	last := greatest(x)
 	from := last.Offset

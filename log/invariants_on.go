@@ -24,7 +24,8 @@ func (l *Log) assertOffsets(recoveryPoint int64) {
 		"recovery point, synced end, durable end and log end are out of order", recoveryPoint, synced, durable, end)
 }
 
-// assertPublishable precedes the store that publishes b, which ends the active segment s. mu is held.
+// assertPublishable checks that b continues the log inside the active segment s, and that a transactional b is not yet stable. Call it
+// after writing b and before the store that publishes it, with mu held.
 func (l *Log) assertPublishable(s *segment, b batch.Batch) {
 	base := b.BaseOffset()
 	end := l.end.Load()
@@ -39,20 +40,21 @@ func (l *Log) assertPublishable(s *segment, b batch.Batch) {
 	}
 }
 
-// assertStableMoves precedes the change of the first unstable offset that a marker makes. mu is held.
+// assertStableMoves checks that a marker does not move the last stable offset back. Call it before storing firstUnstable, with mu held.
 func (l *Log) assertStableMoves(firstUnstable int64) {
 	stable := min(l.firstUnstable.Load(), l.end.Load())
 	l.assert(firstUnstable >= stable, "the last stable offset goes back", stable, firstUnstable)
 }
 
-// assertStartMoves precedes a change of the log start. segmentsMu is held.
+// assertStartMoves checks that the new log start lies between the old one and the synced end. Call it before storing start, with
+// segmentsMu held.
 func (l *Log) assertStartMoves(start int64) {
 	old := l.start.Load()
 	synced := l.synced.Load()
 	l.assert(old <= start && start <= synced, "old log start, new one and synced end are out of order", old, start, synced)
 }
 
-// assertRemovable precedes the removal of segments from the start of the log. segmentsMu is held.
+// assertRemovable checks that the segments that are about to be removed end at or before the log start. segmentsMu is held.
 func (l *Log) assertRemovable(old []*segment) {
 	start := l.start.Load()
 	for _, s := range old {
@@ -60,7 +62,7 @@ func (l *Log) assertRemovable(old []*segment) {
 	}
 }
 
-// assertReplaces precedes the swap of adjacent segments for s. segmentsMu is held.
+// assertReplaces checks that s covers the same offsets as the adjacent segments that it is about to replace. segmentsMu is held.
 func (l *Log) assertReplaces(s *segment, old []*segment) {
 	from := old[0].base
 	to := old[len(old)-1].next

@@ -26,9 +26,9 @@ type staging struct {
 	mu struct {
 		sync.Mutex
 		group   *journal.SyncGroup // of the last copy; nil before the first
-		segment *segment           // that it was taken from
-		pos     int64              // after it in that segment
-		end     int64              // the offset after it
+		segment *segment           // the segment that the last copy came from
+		pos     int64              // the position after the last copy in that segment
+		end     int64              // the offset after the last copy
 	}
 }
 
@@ -39,7 +39,8 @@ func (l *Log) joinJournal() {
 	}
 }
 
-// protectJournal makes the journal as private as the log, before it gets any of its records.
+// protectJournal restricts the journal's permissions to those of the log's files. Call it before the journal gets any of the log's
+// records.
 func (l *Log) protectJournal() {
 	if l.staging.writer == nil {
 		return
@@ -55,8 +56,8 @@ func (l *Log) journalTarget(s *segment) journal.Target {
 	return journal.Target{Partition: l.staging.dir, TopicID: l.o.TopicID, Number: s.base}
 }
 
-// WaitDurable returns nil once every offset below upto survives a power cut. While other files are waited for too, or
-// this one by many callers with small records, it shares a sync of the journal with them. Otherwise it is WaitSynced.
+// WaitDurable returns nil once every offset below upto survives a power cut. It shares a sync of the journal with other callers if they
+// are waiting for other files, or if many of them are waiting for small records of this log. Otherwise it calls WaitSynced.
 func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil
@@ -83,9 +84,9 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	return l.WaitSynced(ctx, upto)
 }
 
-// Stage copies the records below upto into the journal, and waits for nothing. After true, they become durable with the
-// journal's next sync group at the latest, and no reopening of the log loses them. It returns false if the unsynced end is
-// large, or if the log or the journal has failed.
+// Stage copies the records below upto into the journal, without waiting for a sync. If it returns true, the records become durable with
+// the journal's next sync group at the latest, and reopening the log cannot lose them. It returns false if the log has too many
+// unsynced bytes to copy, or if the log or the journal has failed.
 func (l *Log) Stage(upto int64) bool {
 	if l.durable.Load() >= upto {
 		return true
@@ -97,8 +98,8 @@ func (l *Log) Stage(upto int64) bool {
 	return !group.Failed()
 }
 
-// StageAhead is Stage for records that another goroutine is going to wait for. It counts as a caller of the sync group, so
-// the leader waits for as many next time.
+// StageAhead copies records into the journal like Stage, on behalf of another goroutine that is going to wait for them. The call counts
+// as a caller of the sync group, so the leader of the next sync waits for as many callers.
 func (l *Log) StageAhead(upto int64) {
 	if l.durable.Load() >= upto {
 		return
@@ -108,7 +109,8 @@ func (l *Log) StageAhead(upto int64) {
 	}
 }
 
-// findSyncGroup returns the sync group that has the records below upto. Without one, it reports whether stage may succeed.
+// findSyncGroup returns the journal's sync group that covers the records below upto. If there is none, worthCopying reports whether
+// stage may succeed.
 func (l *Log) findSyncGroup(upto int64) (group *journal.SyncGroup, worthCopying bool) {
 	if l.staging.writer == nil {
 		return nil, false
@@ -123,7 +125,8 @@ func (l *Log) findSyncGroup(upto int64) (group *journal.SyncGroup, worthCopying 
 	return nil, worthCopying
 }
 
-// smallEnd returns the bytes of s that are neither synced nor staged, if those are known and few. staging.mu is held.
+// smallEnd returns the range of bytes of s that are neither synced nor staged. ok is false if the range is unknown, or too large for
+// the journal. staging.mu is held.
 func (l *Log) smallEnd(s *segment) (from, to int64, ok bool) {
 	if s == nil {
 		return 0, 0, false
@@ -142,8 +145,8 @@ func (l *Log) smallEnd(s *segment) (from, to int64, ok bool) {
 // copyBuffers holds the buffers of stage, as *[]byte.
 var copyBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// stage copies the log's unsynced end into the journal, unless that has the records below upto already. It returns
-// their sync group, or nil.
+// stage copies the log's unsynced bytes into the journal, unless the journal already has the records below upto. It returns the sync
+// group of these records, or nil.
 func (l *Log) stage(upto int64) *journal.SyncGroup {
 	if l.staging.writer == nil {
 		return nil
@@ -228,18 +231,18 @@ func firstBatch(data []byte) (batch.Batch, error) {
 // Journalled reports whether some durable records rely on the journal.
 func (l *Log) Journalled() bool { return l.synced.Load() < l.durable.Load() }
 
-// NeedsJournal reports whether the journal is kept for records of the log, durable or not.
+// NeedsJournal reports whether the journal must be kept because it holds records of this log, durable or not.
 func (l *Log) NeedsJournal() bool { return l.staging.writer != nil && l.staging.writer.NeedsJournal() }
 
-// LeaveJournal frees the log's records in the journal. It is for a log whose deletion is durable.
+// LeaveJournal frees the log's records in the journal. Call it only once the deletion of the log is durable.
 func (l *Log) LeaveJournal() {
 	if l.staging.writer != nil {
 		l.staging.writer.Free()
 	}
 }
 
-// WriteBack makes the segment of a failed log durable as far as it was staged, from the journal's copy. It must succeed
-// between Quiesce and the next Open: a staged record may come back after any crash, so no other may take its place.
+// WriteBack writes the staged records of a failed log from the journal back into the segment, and makes them durable there. It must
+// succeed between Quiesce and the next Open: a staged record may come back after any crash, so no other record may take its place.
 func (l *Log) WriteBack() error {
 	staged := &l.staging.mu
 	staged.Lock()
@@ -269,8 +272,8 @@ func (l *Log) WriteBack() error {
 	return nil
 }
 
-// dropUnsynced cuts s where its last successful sync has ended. Pages after that cannot be mended by writing them
-// again; see TrustedEnd. What follows the staged records, at this position and offset, is a torn tail.
+// dropUnsynced truncates s to the end of its last successful sync. Later pages cannot be repaired by writing them again; see
+// TrustedEnd. pos and offset are the end of the staged records. Any bytes after that end are quarantined as a torn tail.
 func (l *Log) dropUnsynced(s *segment, pos, offset int64) (err error) {
 	f, err := l.o.FS.Open(s.name(suffixLog), 0)
 	if err != nil {
@@ -291,13 +294,15 @@ func (l *Log) dropUnsynced(s *segment, pos, offset int64) (err error) {
 // Errors of FindJournalled.
 var (
 	ErrNoTopicID = errors.New("partition.metadata is missing or damaged")
-	// ErrNoSegment may pass: the directory may be a volume that is not mounted yet.
+	// ErrNoSegment may be temporary: the directory may be a volume that is not mounted yet.
 	ErrNoSegment = errors.New("the segment is missing")
 )
 
-// FindJournalled returns the file in dir that the journal's bytes of a segment belong in. It returns "" if they are
-// obsolete: the directory is another topic's, or the segment was sealed, which syncs it. Compaction may have given its
-// name to other bytes since. assumedID stands for a topic id that cannot be read; without one, that is ErrNoTopicID.
+// FindJournalled returns the segment file in dir into which the journal's bytes for t must be written. It returns "" if these bytes are
+// obsolete: either the directory belongs to another topic, or the segment was sealed, and therefore synced. Compaction may have reused
+// the name of a sealed segment for other bytes.
+//
+// If the directory's topic id cannot be read, assumedID is used. If assumedID is empty too, the error is ErrNoTopicID.
 func FindJournalled(fsys vfs.FS, dir string, t journal.Target, assumedID string) (string, error) {
 	infos, err := fsys.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

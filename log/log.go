@@ -46,7 +46,7 @@ type Checkpoints interface {
 type Events struct {
 	// TailCut: recovery has removed bytes after the log end.
 	TailCut func(tp kafka.TopicPartition, c Cut)
-	// Damaged: recovery has found damage after the recovery point, and has kept what follows it.
+	// Damaged: recovery has found damage after the recovery point, and has kept the batches after the damage.
 	Damaged func(d *kafka.CorruptError)
 	// Quarantined: recovery has moved this file, which cannot be used, to the quarantine.
 	Quarantined func(tp kafka.TopicPartition, file, to string, reason error)
@@ -87,14 +87,14 @@ type Options struct {
 	// CacheIntact says that the page cache has lost nothing since the log was marked dirty (see vfs.FS.CacheID). Only
 	// the last batch can be torn then.
 	CacheIntact bool
-	// JournalledEnd is the offset up to which the journal of the last run still stands for the segment, which is not
-	// synced. The caller has dropped its clean pages, and found those bytes in it. Recovery takes the offset for the
-	// recovery point, except that the next sync must cover the bytes.
+	// JournalledEnd is the offset up to which records are durable only through the journal of the last run, because the segment is not
+	// synced. The caller has dropped the segment's clean pages from the cache, and has found the journal's bytes in the segment.
+	// Recovery treats this offset as the recovery point, except that the next sync must still cover these bytes.
 	JournalledEnd int64
 
 	Settings
 	MinFree int64 // bytes of the file system that appends leave free
-	// Reserve, if set, returns what appends of records leave free in place of MinFree. It is called with the log locked.
+	// Reserve, if set, returns how many bytes appends of records must leave free, overriding MinFree. It is called with the log locked.
 	Reserve func() int64
 
 	// Now is the wall clock in ms, for Settings.AppendTime.
@@ -176,8 +176,8 @@ type Log struct {
 	firstUnstable atomic.Int64
 	hasMarkers    atomic.Bool // the log has or had markers
 	hasTopicID    atomic.Bool // read-only: partition.metadata has had a topic id
-	// segmentsWithAborts lists the segments that have abort markers, by the checkpoints. If one is missing and was not
-	// merged into another, its aborts are unknown. Set by Open.
+	// segmentsWithAborts lists the base offsets of the segments that have abort markers, according to the checkpoints. If such a
+	// segment is missing and was not merged into another, its aborts are unknown. Set by Open.
 	segmentsWithAborts []int64
 	// segments is immutable, and its last one is the active one. It is replaced under mu, before end moves into a new
 	// segment.
@@ -218,7 +218,7 @@ type Log struct {
 		appended  int64     // the last log append time
 		recent    *producer // of the last append, and most likely of the next
 		snapshot  int64     // position in the active segment at which a producer snapshot was last taken
-		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
+		// offset of the newest snapshot, -1 if none; the next snapshot replaces it unless it is at a segment's base
 		lastSnapshot  int64
 		spareSnapshot spareSnapshot
 		hasOrphans    bool // there may be files of segments that were taken out of the segment list
@@ -260,7 +260,7 @@ func (l *Log) fail(err error) error {
 	return l.Err()
 }
 
-// failSync is fail for a sync of the log itself.
+// failSync records that a sync of the log's own segment has failed, and fails the log.
 func (l *Log) failSync(err error) error {
 	l.syncFailed.Store(true)
 	return l.fail(err)
@@ -285,9 +285,9 @@ func (l *Log) Quiesce() {
 	<-l.flush.running
 }
 
-// TrustedEnd is the offset up to which a failed log may be reopened in the same process; nil means all of it. After a
-// failed sync it is the durable end, unless NeedsReread. Later pages that a reader has mapped stay in memory, look
-// clean and differ from the disk, even after another write and sync.
+// TrustedEnd returns the offset up to which a failed log may be reopened in the same process, or nil if all of the log can be trusted.
+// After a failed sync it is the durable end, unless NeedsReread reports true. The reason is that later pages that a reader has mapped
+// stay in memory, look clean and differ from the disk, even after another write and sync.
 func (l *Log) TrustedEnd() *int64 {
 	if l.syncFailed.Load() && !l.NeedsReread() {
 		end := l.durable.Load()
@@ -296,8 +296,8 @@ func (l *Log) TrustedEnd() *int64 {
 	return nil
 }
 
-// NeedsReread reports whether the first sync after recovery has failed. The records after the recovery point may have
-// been durable for long, and only the disk knows. It can be read once no reader maps the file: see Unreferenced.
+// NeedsReread reports whether the first sync after recovery has failed. The records after the recovery point may have been durable long
+// before, and only reading the disk can tell. The disk can be read once no reader maps the file: see Unreferenced.
 func (l *Log) NeedsReread() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
 
 // DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
@@ -354,8 +354,8 @@ func (l *Log) closeActive(s *segment) error {
 	return nil
 }
 
-// Abandon closes the files without flushing anything, as a crash of the process would. For logs that failed, that are
-// being deleted, and for tests.
+// Abandon closes the files without flushing anything, as a crash of the process would. It is used for logs that have failed or are
+// being deleted, and in tests.
 func (l *Log) Abandon() {
 	defer l.flush.stop()
 	l.segmentsMu.Lock()

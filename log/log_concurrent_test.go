@@ -155,7 +155,7 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-// A failed sync fails the log: no acknowledgement, retry or roll follows, and the durable end stays. The reopened log
+// A failed sync fails the log: there is no later acknowledgement, retry or roll, and the durable end stays. The reopened log
 // does not trust the page cache, so a later power cut loses no acknowledged record. (A2, F4)
 func TestFailedSync(t *testing.T) {
 	for _, forever := range []bool{false, true} {

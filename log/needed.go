@@ -7,14 +7,15 @@ import (
 	"sort"
 )
 
-// Needed is a set of offsets that a GC run must keep: all from one on, and ranges below it. The zero value is all.
+// Needed is a set of offsets that a GC run must keep: every offset from a given one on, plus ranges below it. The zero value contains
+// all offsets.
 type Needed struct {
 	from   int64
 	ranges []Range // ascending, apart from each other, and below from
 }
 
-// NewNeeded returns the offsets from from on, and those in ranges. These may be in any order and overlap; the result
-// takes over their memory.
+// NewNeeded returns the set of all offsets at or above from, plus the offsets in ranges. The ranges may be in any order and may
+// overlap. The result takes ownership of the slice.
 func NewNeeded(from int64, ranges []Range) Needed {
 	slices.SortFunc(ranges, func(a, b Range) int { return cmp.Compare(a.From, b.From) })
 	joined := ranges[:0]

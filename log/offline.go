@@ -20,9 +20,10 @@ type Span struct {
 	Err       error       // why this is no batch
 }
 
-// ScanFile calls fn with every span of a segment file, which holds offsets in [from, to). Leader epochs and records are
-// not checked. No checksum covers a base offset, so a gap counts only if the next batch confirms it. With sparse, as
-// for a Kafka broker's files, it counts unless the next batch refutes it. The error is fn's or the file's.
+// ScanFile calls fn with every span of a segment file, which holds offsets in [from, to). Leader epochs and records are not checked. No
+// checksum covers a base offset, so a jump in the offsets counts as a gap only if the next batch confirms it. Set sparse for files that
+// are expected to have gaps, such as a Kafka broker's: a jump then counts as a gap unless the next batch contradicts it. ScanFile
+// returns the error of fn or of reading the file.
 func ScanFile(f vfs.File, from, to int64, sparse bool, fn func(Span) error) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: f.Size()}
@@ -92,7 +93,7 @@ type Indexer struct {
 	pos int64
 }
 
-// NewIndexer uses TopicID, TopicPartition and IndexInterval of o.
+// NewIndexer returns an Indexer for a log. Of o, it uses TopicID, TopicPartition and IndexInterval.
 func NewIndexer(o Options) *Indexer {
 	l := &Log{o: o}
 	l.Configure(o.Settings)
@@ -100,7 +101,7 @@ func NewIndexer(o Options) *Indexer {
 	return &Indexer{l: l}
 }
 
-// Add takes the log's next batch. The first one after Seal begins a segment.
+// Add indexes the log's next batch. The first batch after Seal begins a new segment.
 func (x *Indexer) Add(b batch.Batch) {
 	l := x.l
 	if x.s == nil {

@@ -26,7 +26,7 @@ func (o *openTxns) add(first int64, p *producer) {
 	txnTreeOf(o).ReplaceOrInsert(openTxn{first, p})
 }
 
-// remove takes the first offset of a transaction.
+// remove removes the transaction that begins at offset first.
 func (o *openTxns) remove(first int64) {
 	if o.tree != nil {
 		txnTreeOf(o).Delete(openTxn{first: first})

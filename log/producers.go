@@ -40,7 +40,7 @@ type batchMetadata struct {
 
 func (q *batchMetadata) base() int64 { return q.lastOffset - int64(q.offsetDelta) }
 
-// firstSequence undoes the wrap after 2^31-1.
+// firstSequence returns the sequence number of the batch's first record, allowing for the wrap after 2^31-1.
 func (q *batchMetadata) firstSequence() int32 {
 	return (q.lastSequence - q.offsetDelta) & math.MaxInt32
 }
@@ -53,7 +53,7 @@ func (p *producer) remember(q batchMetadata) {
 	p.n = min(p.n+1, retainedBatches)
 }
 
-// nextSequence follows seq, wrapping as Kafka does.
+// nextSequence returns the sequence number after seq. It wraps to 0 after 2^31-1, as Kafka does.
 func nextSequence(seq int32) int32 {
 	if seq == 1<<31-1 {
 		return 0
@@ -105,7 +105,8 @@ func (p *producer) checkSequence(b batch.Batch) (dup *batchMetadata, err error) 
 	return nil, nil
 }
 
-// skipsLostBatches reports whether b is ahead of the producer's last batch, and that lies below offset lostFrom.
+// skipsLostBatches reports whether the gap before b can be explained by lost batches: b's sequence or epoch is ahead of the producer's
+// last batch, and that last batch lies below offset lostFrom.
 func (p *producer) skipsLostBatches(b batch.Batch, lostFrom int64) bool {
 	if p.n == 0 || p.last().lastOffset >= lostFrom {
 		return false
@@ -148,7 +149,8 @@ func (l *Log) LastOffset(producerID int64) int64 {
 	return -1
 }
 
-// NextSequence is the sequence that follows the last batch of a producer in this epoch; 0 if the log remembers none.
+// NextSequence returns the sequence number that the producer's next batch must have in this epoch, or 0 if the log remembers no batch
+// of the epoch.
 func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,9 +169,9 @@ type forgottenProducers struct {
 // keptForgotten is how many forgotten producers stay, so that Producers still shows the recent writers.
 const keptForgotten = 16
 
-// ForgetProducer says that a producer id will never be used again. Its state is dropped after keptForgotten more calls,
-// unless it has an open transaction. The call does not wait for a writer, which may hang in a sync. The state then goes
-// with a later call or snapshot.
+// ForgetProducer says that a producer id will never be used again. Its state is dropped after keptForgotten more calls, unless it has
+// an open transaction. The call does not wait for a writer, which may hang in a sync. If a writer holds the lock, a later call or
+// snapshot drops the state.
 func (l *Log) ForgetProducer(id int64) {
 	l.forgotten.Lock()
 	l.forgotten.ids = append(l.forgotten.ids, id)
@@ -180,7 +182,8 @@ func (l *Log) ForgetProducer(id int64) {
 	}
 }
 
-// dropForgotten completes the calls of ForgetProducer. mu is held.
+// dropForgotten drops the state of the producers passed to ForgetProducer, except the last keptForgotten and any with an open
+// transaction. mu is held.
 func (l *Log) dropForgotten() {
 	l.forgotten.Lock()
 	defer l.forgotten.Unlock()
@@ -218,7 +221,7 @@ func (l *Log) ExpireProducers(now int64, checkpoint func() error) error {
 	return nil
 }
 
-// expiredProducers returns the producers that have been idle for ProducerExpiry, with their progress.
+// expiredProducers returns the producers that have been idle for ProducerExpiry, each with the offset of its last batch or marker.
 func (l *Log) expiredProducers(now int64) map[*producer]int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -130,7 +130,8 @@ func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 	return name, l.o.FS.SyncDir(l.o.Quarantine)
 }
 
-// quarantineName includes the epoch, which rises with each recovery, so only a repeated recovery reuses a name.
+// quarantineName returns the path in the quarantine for bytes from the given offset. The name includes the leader epoch, which rises
+// with each recovery, so only a repeated recovery reuses a name.
 func (l *Log) quarantineName(offset int64, suffix string) string {
 	rest := fmt.Sprintf("-%d.epoch-%d.%0*d%s", l.o.TopicPartition.Partition, l.o.Epoch, digits, offset, suffix)
 	return path.Join(l.o.Quarantine, vfs.FitName(l.o.TopicPartition.Topic, rest))

@@ -21,7 +21,7 @@ import (
 // UnknownStart is Options.LogStart of a read-only log without checkpoints.
 const UnknownStart = -1
 
-// refreshTries is how often a directory that keeps changing is listed.
+// refreshTries is how many times Refresh lists a directory that keeps changing.
 const refreshTries = 10
 
 // Refresh updates a read-only log with the writer's changes. Removed records are kafka.ErrOffsetOutOfRange from then
@@ -180,8 +180,9 @@ func (l *Log) checkSameFile(s *segment) error {
 	return nil
 }
 
-// follow resumes the scan of a segment. later holds the base offsets of the segments after it, and snapshots the
-// offsets of all producer snapshots. Like recovery, the first scan passes over what lies below the recovery point.
+// follow scans a segment of a read-only log for batches, continuing where the previous scan ended. later holds the base offsets of the
+// segments after s, and snapshots the offsets of all producer snapshots. Like recovery, the first scan skips what lies below the
+// recovery point.
 func (l *Log) follow(s *segment, later, snapshots []int64) error {
 	s.acquire()
 	defer s.unref()
@@ -232,8 +233,8 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 	return nil
 }
 
-// ReadProducers is Producers for a read-only log. Each call reads the newest producer snapshot and the batches after
-// it. Like recovery, it skips damaged batches.
+// ReadProducers returns the producer states of a read-only log, which Producers cannot. Each call reads the newest producer snapshot
+// and the batches after it. Like recovery, it skips damaged batches.
 func (l *Log) ReadProducers() ([]ProducerState, error) {
 	end := l.end.Load()
 	ps, from, err := l.newestSnapshot(end)
@@ -263,7 +264,7 @@ func (l *Log) ReadProducers() ([]ProducerState, error) {
 	}
 }
 
-// updateFromMapped is update for a mapped batch, whose bytes may fault.
+// updateFromMapped applies a mapped batch to ps, and returns an error if accessing the batch faults.
 func updateFromMapped(ps producers, f vfs.File, b batch.Batch) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	ps.update(ps[b.ProducerID()], b)

@@ -6,10 +6,10 @@ import (
 	"github.com/runnelmq/runnel/index"
 )
 
-// Outcome is how a transaction ends that has no marker in a read-only log.
+// Outcome says how a transaction will end for which a read-only log has no marker.
 type Outcome uint8
 
-// The outcomes. An undecided transaction holds the last stable offset.
+// The outcomes. An undecided transaction holds back the last stable offset.
 const (
 	Undecided Outcome = iota
 	Committed
@@ -24,8 +24,7 @@ type Outcomes interface {
 	Current() error
 }
 
-// resolvedTxns is what a read-only log has found out about its transactions in Open. It holds until a writer changes
-// the log.
+// resolvedTxns is what a read-only log has found out about its transactions in Open. It is valid until a writer changes the log.
 type resolvedTxns struct {
 	err      error              // why they are unknown; only readers of committed records get it
 	unmarked []index.AbortedTxn // aborted, but without a marker
@@ -71,7 +70,7 @@ func (l *Log) resolveTxns() error {
 	return l.o.Outcomes.Current()
 }
 
-// abortedReadOnly is Aborted for a log with Options.Outcomes.
+// abortedReadOnly implements Aborted for a log with Options.Outcomes. It adds the aborted transactions that have no marker yet.
 func (l *Log) abortedReadOnly(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	if l.resolved.err != nil {
 		return dst, l.resolved.err

@@ -259,7 +259,8 @@ func (l *Log) recoverAsSynced(end int64) {
 	}
 }
 
-// trustTxnIndex gives a segment below the recovery point the checksum that the checkpoints know.
+// trustTxnIndex copies the checksum of a segment's transaction index from the checkpoints into s, which lies below the recovery point.
+// If the checksum is lost or unknown, the index is rebuilt later.
 func (l *Log) trustTxnIndex(s *segment, c contents) {
 	t, recorded := l.o.TxnIndexes[s.base]
 	lost := !recorded && slices.Contains(c.aborted, s.base)
@@ -270,9 +271,9 @@ func (l *Log) trustTxnIndex(s *segment, c contents) {
 	s.txns.Store(&t)
 }
 
-// syncCopiedIn syncs the segments from base on and moves the recovery point to the log end. Files that were copied in may
-// never have been synced. And damage must get below the recovery point before anything is appended: after a loss of
-// power it would pass for a torn tail, and all later records would be cut with it.
+// syncCopiedIn syncs the segments from base on and moves the recovery point to the log end. This is needed in two cases. Files that
+// were copied into the directory may never have been synced. And damage must lie below the recovery point before anything is appended:
+// otherwise, after a power cut, it would look like a torn tail, and all later records would be cut with it.
 func (l *Log) syncCopiedIn(base int64) error {
 	r := l.segments.Load()
 	for s := r.at(base); s != nil; s = r.after(s.base) {
@@ -482,7 +483,7 @@ func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	return next, err
 }
 
-// locate is position for callers without a cursor.
+// locate returns where to start reading s for offset. It wraps position for callers that have no cursor.
 func (l *Log) locate(s *segment, f vfs.File, offset int64) (pos, due int64, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	return l.position(s, &walker{f: f, limit: s.written.Load()}, offset)

@@ -39,8 +39,8 @@ func (l *Log) completeSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	return l.o.FS.List(l.o.Dir)
 }
 
-// distrustTxnIndex drops the checksum of a segment that was being replaced. Earlier versions recorded that of the new
-// segment before the swap.
+// distrustTxnIndex drops the recorded checksum of the transaction index of a segment that was being replaced. Earlier versions recorded
+// the new segment's checksum before the swap.
 func (l *Log) distrustTxnIndex(base int64) error {
 	if t, recorded := l.o.TxnIndexes[base]; !recorded || !t.Known() {
 		return nil
@@ -116,7 +116,7 @@ func lastSegment(infos []vfs.Info) int64 {
 	return last
 }
 
-// followed reports whether a segment begins at the end of the one that starts at base.
+// followed reports whether a segment begins at offset end, and so continues the non-empty range [base, end).
 func followed(infos []vfs.Info, base, end int64) bool {
 	return end > base && slices.ContainsFunc(infos, func(i vfs.Info) bool {
 		b, suffix, ok := parseName(i.Name)

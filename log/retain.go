@@ -16,16 +16,16 @@ type Retention struct {
 	Now   int64         // wall clock in ms
 	Age   time.Duration // segments whose greatest timestamp is older are removed (retention.ms); negative: no limit
 	Bytes int64         // old segments are removed while the rest hold this many bytes (retention.bytes); negative: no limit
-	// Skew is how far Now may be ahead. Segments that have not expired at Now-Skew are removed slowly: Most at a time,
-	// and never the active one.
+	// Skew is how far Now may be ahead of the true time. Segments that have expired at Now but not at Now-Skew are removed slowly: each
+	// call removes no more than Most of them, and never the active one.
 	Skew time.Duration
 	Most int
-	// EarlyRolls seal the active segment before Settings.SegmentAge. One of them is enough.
+	// EarlyRolls are rules that seal the active segment before Settings.SegmentAge. The segment is sealed if any of them applies.
 	EarlyRolls []EarlyRoll
 }
 
-// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by skew. If
-// that is unknown, it returns a time so early that nothing has expired and no delete horizon is set.
+// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by skew. If the skew is
+// unknown, it returns a time so early that nothing has expired and no delete horizon is set.
 func TrustedNow(now int64, skew time.Duration) int64 { return clockguard.TrustedNow(now, skew) }
 
 // Removed is the result of Retain.
@@ -219,7 +219,8 @@ func (l *Log) rollIdle(r Retention) error {
 	return l.rollNow(s)
 }
 
-// began returns the time from which the active segment's age counts: its first record's timestamp, if plausible.
+// began returns the time from which the active segment's age counts: its first record's timestamp if that is plausible, and otherwise
+// the time at which Retain first saw the segment.
 func (s *segment) began(now int64) int64 {
 	if !isPlausible(s.firstTime, now) {
 		return s.seen
@@ -241,7 +242,7 @@ func (l *Log) lastTime(s *segment, now int64) int64 {
 }
 
 const (
-	// farFuture is how far ahead of the wall clock a timestamp may be: clocks differ, and time goes on.
+	// farFuture is how far ahead of the wall clock a timestamp may be: clocks differ, and time passes.
 	farFuture = time.Hour
 	// modTimeLag is how far the modification time of a mapped file may lag.
 	modTimeLag = time.Minute

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// EarlyRoll is a rule by which Retain seals the active segment before Settings.SegmentAge, so that retention or compaction can reach its
-// records. The segment must meet all its limits, which keep a slow log from getting a file for each record.
+// EarlyRoll is a rule by which Retain seals the active segment before Settings.SegmentAge, so that retention or compaction can reach
+// its records. The segment must meet all three limits of the rule, which keep a slow log from getting a file for each record.
 type EarlyRoll struct {
 	Age     time.Duration // since the segment's first record
 	Offsets int64         // that the segment holds

@@ -107,8 +107,8 @@ func (l *Log) seal(s *segment) error {
 	return nil
 }
 
-// sealProducers writes the snapshot at the end of s, and syncs it. An empty segment keeps the one at its base: a crash during
-// the rewrite would lose it, and a replay of older segments lacks the batches that compaction has removed.
+// sealProducers writes the producer snapshot at the end of s, and syncs it. If s is empty, the existing snapshot at its base is kept: a
+// crash during a rewrite would lose that snapshot, and a replay of older segments would miss the batches that compaction has removed.
 func (l *Log) sealProducers(s *segment) error {
 	if s.written.Load() == 0 && l.mu.lastSnapshot == s.base && s.base > 0 {
 		return nil

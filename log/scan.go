@@ -13,8 +13,8 @@ import (
 
 // scanner finds the end of a segment's batches. An invalid batch is one of three things:
 //
-//   - Damage, if no crash can have left it: it lies below the recovery point, or a later segment follows, or whole
-//     batches follow in an intact page cache. It stays in place, and the log goes on after it.
+//   - Damage, if no crash can have left it: it lies below the recovery point, or there is a later segment, or there are whole batches
+//     after it in an intact page cache. It stays in place, and the log continues after it.
 //   - Unsupported, if it is whole and readers would refuse it: after a gap, of a leader epoch above the engine's, or
 //     of an old message format. A Kafka broker writes such files. The log is not opened, and no segment is changed.
 //   - Otherwise a torn tail. The log ends there.
@@ -29,7 +29,7 @@ type scanner struct {
 
 	damage []*kafka.CorruptError // skipped after the recovery point
 	tail   bool                  // bytes that are not known to be zeros follow the last batch
-	sealed bool                  // the log goes on in the next segment
+	sealed bool                  // the log continues in the next segment
 }
 
 func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64) *scanner {
@@ -76,8 +76,8 @@ func (l *Log) scan(s *segment, later, snapshots []int64) (*scanner, error) {
 	return sc, err
 }
 
-// distrustCache has the rest of the scan read the disk: after a failed sync, clean pages in the cache may differ from
-// that. Those below the recovery point have been synced, so an intact cache may supply them first.
+// distrustCache drops the cached pages, so that the rest of the scan reads from the disk. After a failed sync, clean pages in the cache
+// may differ from the disk. Pages below the recovery point have been synced, so if the cache is intact they are scanned first.
 func (sc *scanner) distrustCache() error {
 	if sc.l.o.CacheIntact {
 		if err := sc.scanSynced(); err != nil {
@@ -88,7 +88,7 @@ func (sc *scanner) distrustCache() error {
 	return sc.w.f.DropCache(sc.pos)
 }
 
-// scanSynced is scanBatches up to the recovery point, or to anything that is not a valid batch in its place.
+// scanSynced indexes batches up to the recovery point. It stops early at anything but a valid batch with the expected offset.
 func (sc *scanner) scanSynced() (err error) {
 	defer vfs.Catch(vfs.Arm(), sc.w.f, &err)
 	for sc.next < sc.l.o.RecoveryPoint {
@@ -161,8 +161,9 @@ func (sc *scanner) skipDurable() (bool, error) {
 	return true, nil
 }
 
-// lastDurableSize returns the size of the damaged batch if its header shows it to be the last one below the recovery
-// point, and otherwise 0. The checksum is asked first: with a damaged length, the batch's end would pass for a tail.
+// lastDurableSize returns the size of the damaged batch if its header shows it to be the last one below the recovery point, and
+// otherwise 0. It prefers a size that the checksum confirms to the length field: if the length is damaged, the rest of the batch would
+// be mistaken for a tail.
 func (sc *scanner) lastDurableSize() (int64, error) {
 	left := sc.w.limit - sc.pos
 	if left < batch.HeaderSize {
@@ -265,7 +266,7 @@ func (sc *scanner) keepDamage(at, next int64, reason error) {
 	sc.pos, sc.next = at, next
 }
 
-// scanEnd classifies what follows the last batch, in this segment and in later ones.
+// scanEnd classifies the bytes after the last batch, in this segment and in later ones.
 func (sc *scanner) scanEnd() error {
 	tail, err := nonZero(sc.w.f, sc.pos, sc.dataEnd)
 	sc.tail = tail || err != nil // bytes that cannot be read are cut like any others

@@ -43,7 +43,7 @@ type segment struct {
 	// refs counts the log's own reference and one for each reader; the last unref closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.
 	refs atomic.Int64
-	used atomic.Bool // since the file budget last looked
+	used atomic.Bool // the file was used since the file budget last looked
 	// retired is set when the segment has left the segment list.
 	retired atomic.Bool
 
@@ -74,7 +74,7 @@ type segment struct {
 type indexes struct {
 	offsets *index.Offsets
 	times   *index.Times
-	// holes says that they were built from a damaged segment, so its greatest timestamp is unknown.
+	// holes says that the indexes were built from a damaged segment, so the segment's greatest timestamp is unknown.
 	holes bool
 }
 
@@ -132,7 +132,7 @@ func (s *segment) markSealed(next int64) {
 	s.sealedSize.Store(s.written.Load())
 }
 
-// end returns the segment's end offset, given the log's.
+// end returns the offset after the segment. For the active segment that is the argument, the log end offset.
 func (s *segment) end(end int64) int64 {
 	if s.sealedSize.Load() >= 0 {
 		return s.next
@@ -160,7 +160,8 @@ func (s *segment) retire() {
 	s.drop()
 }
 
-// drop gives up the log's own reference, and the files' names: after a deletion they may belong to a new topic.
+// drop releases the log's own reference to the segment. The segment also stops using its file names, which may belong to a new topic
+// after a deletion.
 func (s *segment) drop() {
 	s.mu.Lock() // not while closeIdle works
 	defer s.mu.Unlock()
@@ -309,8 +310,8 @@ func writeFile(fsys vfs.FS, name string, b []byte, sync bool) (err error) {
 	return nil
 }
 
-// removeFile removes a file of a log, which may be missing or open. On Windows an open one waits beside the log's
-// directory until it is closed; the owner of the logs calls vfs.RemoveLeftovers there.
+// removeFile removes a file of a log, which may be missing or open. On Windows an open file is moved next to the log's directory and
+// stays there until it is closed. The owner of the logs cleans up there with vfs.RemoveLeftovers.
 func removeFile(fsys vfs.FS, name string) error {
 	err := vfs.RemoveOpen(fsys, name, path.Join(path.Dir(name), ".."))
 	if errors.Is(err, fs.ErrNotExist) {

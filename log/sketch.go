@@ -14,11 +14,11 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// An offset sketch estimates what Log.Backlog reads from the files: how many records follow an offset, and how old
-// the first is. It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the
-// spans. When there are too many, the two neighbours are merged that lose the least precision for their age.
+// A sketch estimates from memory what Log.Backlog reads from the files: how many records come after an offset, and how old the first of
+// them is. It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the spans. When there are
+// too many spans, it merges the two neighbours that lose the least precision for their age.
 //
-// It is only a hint. Nothing but metrics depends on it, and one that is missing, stale or damaged costs precision.
+// The sketch is only a hint. Nothing but metrics depends on it, and a missing, stale or damaged sketch only costs precision.
 type sketch struct {
 	mu    sync.Mutex // no other lock is taken under it
 	spans []span     // by offset
@@ -30,7 +30,7 @@ type span struct {
 	from, to int64
 	records  int64 // less than to - from after a merge across markers, or a compaction
 	time     int64 // of its first record, in ms
-	producer int64 // whose open transaction has all its records, or noTxn
+	producer int64 // the producer whose open transaction contains all its records, or noTxn
 	asked    int64 // estimates that began in it, up to maxAsked
 }
 
@@ -46,8 +46,8 @@ const (
 	noTxn       = -1
 )
 
-// add notes a batch. One that it knows already changes nothing. Unknown offsets before it get the time earlier, or
-// else the batch's.
+// add records a batch in the sketch, unless the sketch already covers it. If there are unknown offsets before the batch, they get the
+// timestamp earlier, or the batch's own timestamp if earlier is negative.
 func (d *sketch) add(b batch.Batch, earlier int64) {
 	// b may be mapped, and a fault must not happen under the lock.
 	next := span{
@@ -104,8 +104,8 @@ func (d *sketch) push(next span) {
 // distance is the time between two timestamps, which may be any that a producer has chosen.
 func distance(a, b int64) float64 { return math.Abs(float64(a) - float64(b)) }
 
-// mergeTwo frees a span. The records of the second of the two then look as old as the first's. A span that is asked
-// for again and again is where a reader is stuck, so it is the last to lose its time. mu is held.
+// mergeTwo merges two neighbouring spans to make room for a new one. The records of the second span then look as old as those of the
+// first. A span in which many estimates begin is where a reader is stuck, so it is the last to lose its timestamp. mu is held.
 func (d *sketch) mergeTwo(now int64) {
 	best, least := 1, math.Inf(1)
 	for i := 1; i < len(d.spans)-recentSpans; i++ {
@@ -124,7 +124,8 @@ func (d *sketch) mergeTwo(now int64) {
 	d.spans = slices.Delete(d.spans, best, best+1)
 }
 
-// endTxn follows a producer's marker. mu is held.
+// endTxn applies a producer's marker to the spans of its open transaction. An abort deletes them, and a commit turns them into ordinary
+// spans. mu is held.
 func (d *sketch) endTxn(producer int64, aborted bool) {
 	if aborted && producer != noTxn {
 		d.spans = slices.DeleteFunc(d.spans, func(s span) bool { return s.producer == producer })
@@ -137,8 +138,8 @@ func (d *sketch) endTxn(producer int64, aborted bool) {
 	}
 }
 
-// moveEnd makes the sketch agree with a log that ends elsewhere. Each offset that it does not know counts as a record
-// of that time. mu is held, unless the sketch is not shared yet.
+// moveEnd extends or truncates the sketch to the given log end. Each added offset counts as one record with the given time. mu is held,
+// unless the sketch is not shared yet.
 func (d *sketch) moveEnd(end, time int64) {
 	if end == d.end {
 		return
@@ -158,7 +159,8 @@ func (d *sketch) moveEnd(end, time int64) {
 	d.end = end
 }
 
-// correct gives a span the records that are left of it. The span may have grown since it was old, or be gone.
+// correct updates a span with the result of recounting it. old is the copy of the span that was counted; since then the span may have
+// grown, or be gone.
 func (d *sketch) correct(old span, records, oldest int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -176,7 +178,7 @@ func (d *sketch) correct(old span, records, oldest int64) {
 	}
 }
 
-// estimate returns at least the number of records in [from, to), and the time of the span with the first of them.
+// estimate returns an upper bound for the number of records in [from, to), and the time of the span that holds the first of them.
 func (d *sketch) estimate(from, to int64) (records, oldest int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -216,7 +218,7 @@ func (d *sketch) encode(start, bytes int64) []byte {
 	return stored
 }
 
-// decode fills an empty sketch, and returns the bytes of the log. Without ok, the sketch is still empty.
+// decode fills an empty sketch from its stored form, and returns the stored size of the log. If ok is false, the sketch is still empty.
 func (d *sketch) decode(stored []byte) (bytes int64, ok bool) {
 	ok = true
 	next := func() int64 {
@@ -249,7 +251,8 @@ func (d *sketch) decode(stored []byte) (bytes int64, ok bool) {
 	return bytes, true
 }
 
-// alignSketch follows recovery and Refresh, which move the log end without reading every batch.
+// alignSketch moves the end of the sketch to the log end. Open and Refresh need it, because they move the log end without reading every
+// batch.
 func (l *Log) alignSketch() {
 	newest := int64(kafka.NoTimestamp)
 	if s := l.segments.Load().active; s != nil {
@@ -263,8 +266,8 @@ func (l *Log) alignSketch() {
 	l.sketch.moveEnd(l.end.Load(), newest)
 }
 
-// RecountSketch corrects the sketch after a compaction or GC run. It reads what Backlog does for the part of the log
-// that those have passed. A span that cannot be read stays as it is.
+// RecountSketch corrects the sketch after a compaction or GC run. It uses Backlog to recount the spans in the part of the log that
+// compaction or GC has processed. A span that cannot be read stays as it is.
 func (l *Log) RecountSketch(ctx context.Context) {
 	l.sketch.mu.Lock()
 	spans := slices.Clone(l.sketch.spans)
@@ -284,17 +287,18 @@ func (l *Log) RecountSketch(ctx context.Context) {
 // Sketch returns the value for Options.Sketch and NewUnloaded, which the caller owns. It may be called after Close.
 func (l *Log) Sketch() []byte { return l.sketch.encode(l.StartOffset(), l.BatchBytes()) }
 
-// EstimateBacklog is Backlog from memory, for the part of [from, to) that the log has.
+// EstimateBacklog estimates the result of Backlog from memory, for the part of [from, to) that the log holds.
 //
-// The count is never too low, and is 0 after the last record. It leaves out markers and aborted records, unless they lie
-// in a span that was merged. It includes what compaction and GC have removed from the span that from lies in.
-// The time is that of a record at or before the first one.
-// Only where the sketch was missing is it that of a later one.
+// The count is never too low, and is 0 after the last record. It leaves out markers and aborted records, unless they lie in a span that
+// was merged. It includes the records that compaction and GC have removed from the span that contains from.
+//
+// oldest is the timestamp of the first record or of an earlier one. Only where the sketch was missing can it be the timestamp of a
+// later record.
 func (l *Log) EstimateBacklog(from, to int64) (records, oldest int64) {
 	return l.sketch.estimate(max(from, l.StartOffset()), min(to, l.EndOffset()))
 }
 
-// Unloaded is what is known of a log that is not open. Its methods are those of Log.
+// Unloaded is what is known of a log that is not open. Its methods stand in for the methods of Log with the same names.
 type Unloaded struct {
 	start, bytes int64
 	sketch       sketch
@@ -324,12 +328,12 @@ func NewUnloaded(fsys vfs.FS, dir string, stored []byte, start, end int64) (*Unl
 	return u, nil
 }
 
-// EstimateBacklog is Log.EstimateBacklog.
+// EstimateBacklog estimates the number of records in [from, to) and the time of the first; see Log.EstimateBacklog.
 func (u *Unloaded) EstimateBacklog(from, to int64) (records, oldest int64) {
 	return u.sketch.estimate(max(from, u.start), to)
 }
 
-// BatchBytes is Log.BatchBytes.
+// BatchBytes is the size of the log's segments; see Log.BatchBytes.
 func (u *Unloaded) BatchBytes() int64 { return u.bytes }
 
 // LastStableOffset is the log end offset: open transactions are known only once the log is open.

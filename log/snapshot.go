@@ -181,9 +181,9 @@ type snapshot struct {
 	state []byte // encoded; nil: not taken
 }
 
-// takeSnapshot returns the producer state at the log end. s is the active segment, and inside says that it stays so.
-// Only then may its greatest timestamp be stored: older versions discard such a snapshot, and fall back to the one at
-// the segment's base. mu is held.
+// takeSnapshot returns the producer state at the log end. s is the active segment, and inside says that s stays active. Only then may
+// the snapshot include the segment's greatest timestamp: older versions discard such a snapshot, and fall back to the snapshot at the
+// segment's base. mu is held.
 func (l *Log) takeSnapshot(s *segment, inside bool) snapshot {
 	l.dropForgotten()
 	end := l.end.Load()
@@ -221,8 +221,8 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	return l.removeSnapshot(old)
 }
 
-// spareSnapshot is an older snapshot inside the active segment. The newest is not synced, and is replaced too soon to
-// reach the disk by itself. Without a spare, a power cut would cause a replay of the whole segment.
+// spareSnapshot is an older snapshot inside the active segment, kept as a fallback. The newest snapshot is not synced, and is replaced
+// too soon to reach the disk by itself. Without a spare, a power cut would cause a replay of the whole segment.
 type spareSnapshot struct {
 	offset int64 // 0 or less: none
 	pos    int64 // size of the segment when it became the spare
@@ -240,7 +240,8 @@ func (l *Log) removeSnapshot(offset int64) error {
 // With many producers, keeping all would take more space than the records.
 const keptSnapshots = 3
 
-// dropSnapshot removes the snapshot that exceeds keptSnapshots, now that there is one after s.
+// dropSnapshot removes the snapshot at an older segment's base that exceeds keptSnapshots, now that a snapshot has been written at the
+// end of s.
 func (l *Log) dropSnapshot(s *segment) error {
 	old := l.segments.Load().before(s.base, keptSnapshots-1)
 	if old == nil || l.pins.Load() > 0 { // an Image may need it; it goes with its segment, or at the next Open

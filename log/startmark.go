@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// A read-only log beside a writer cannot read the checkpoints. So while the log start lies inside a segment, the writer shows it by the
-// name of an empty file, the start mark. Recovery does not use it.
+// A read-only log cannot read the checkpoints while a writer has the directory open. So while the log start lies inside a segment, the
+// writer publishes it in the name of an empty file, the start mark. Recovery does not use the start mark.
 
-// markStart makes the directory have the start mark that is due, and no other. The records are hidden from the writer's own readers
-// either way, so a failure is left to the next call. segmentsMu is held, or the log is being opened.
+// markStart creates the start mark for the current log start, if one is needed, and removes all other start marks. It ignores failures
+// and leaves them to the next call, since the writer's own readers do not depend on the mark. segmentsMu is held, or the log is being
+// opened.
 func (l *Log) markStart() {
 	start := l.start.Load()
 	first := l.segments.Load().first()

@@ -89,8 +89,8 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bo
 // tailEntries is how many entries at the end of each index endsBefore reads.
 const tailEntries = 64
 
-// endsBefore reports whether the ends of a sealed segment's indexes show, and the log confirms, that all its records
-// are older than t. It spares a read-only log, which is often opened for one lookup, the loading of all indexes.
+// endsBefore reports whether all records of a sealed segment are older than t. It reads only the ends of the segment's indexes, and
+// confirms them against the log. This saves loading whole indexes in a read-only log, which is often opened for a single lookup.
 func (l *Log) endsBefore(s *segment, f vfs.File, t int64) bool {
 	offsetBytes, offsetsErr := readTail(l.o.FS, s.name(suffixIndex), tailEntries*index.OffsetEntrySize)
 	timeBytes, timesErr := readTail(l.o.FS, s.name(suffixTimeIndex), tailEntries*index.TimeEntrySize)

@@ -45,8 +45,9 @@ func stableAfter(b batch.Batch) int64 {
 	return b.BaseOffset()
 }
 
-// abortIfMarkerLost ends the open transaction if b, a batch that is being replayed, belongs to a later one. Damage has
-// taken its marker then, and the next marker must not commit it. It counts as aborted at b's base offset. p may be nil.
+// abortIfMarkerLost ends the producer's open transaction if b, a batch that is being replayed, belongs to a later transaction. In that
+// case the marker was lost to damage, and the next marker must not commit the old transaction. The old transaction counts as aborted at
+// b's base offset. p may be nil.
 func (p *producer) abortIfMarkerLost(b batch.Batch) (t txnChange) {
 	if p == nil || p.first < 0 {
 		return t
@@ -95,8 +96,8 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 	})
 }
 
-// LastStableOffset is the offset up to which every transaction is decided: that of the oldest open one, or the log end
-// offset. It never goes back.
+// LastStableOffset is the offset up to which every transaction is decided: the first offset of the oldest open transaction, or the log
+// end offset. It never goes back.
 func (l *Log) LastStableOffset() int64 {
 	// The order matters: a transaction is added before its first batch is published, and removed after its marker is.
 	end := l.end.Load()

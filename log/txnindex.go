@@ -14,7 +14,7 @@ type TxnIndex struct {
 	CRC     uint32 // CRC-32C of the entries
 }
 
-// unknownTxnIndex stands for the checksum while a segment is being replaced, so that the checkpoints are right whichever
+// unknownTxnIndex is recorded in place of the checksum while a segment is being replaced, so that the checkpoints are right whichever
 // of the two segments a crash leaves. The next Open derives the index from the log.
 var unknownTxnIndex = TxnIndex{Entries: -1}
 
@@ -65,7 +65,8 @@ func (l *Log) abortedByMarkers(dst []index.AbortedTxn, from, upTo int64) ([]inde
 	}
 }
 
-// abortedIn is Aborted for one segment list. It returns errMoved if one of the segments was removed meanwhile.
+// abortedIn appends to dst the aborted transactions that the segment list r has for [from, upTo). It returns errMoved if one of the
+// segments was removed meanwhile.
 func (l *Log) abortedIn(r *segmentList, dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	s := r.find(from)
 	if s == nil {

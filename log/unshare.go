@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// Unshare prepares a file for changes in place. If a backup may share it by a hard link, a copy of its first keep bytes
-// durably takes its name. Each file that existed before is passed here before it is opened for writing.
+// Unshare prepares a file for changes in place. If a backup may share the file through a hard link, Unshare durably replaces it with a
+// copy of its first keep bytes. Every existing file must pass through Unshare before it is opened for writing.
 func Unshare(fsys vfs.FS, name string, keep int64) error {
 	if shared, err := vfs.Shared(fsys, name); !shared {
 		return err
@@ -29,8 +29,9 @@ func Unshare(fsys vfs.FS, name string, keep int64) error {
 	return fsys.SyncDir(path.Dir(name))
 }
 
-// replaceByCopy renames tmp over name. Windows refuses that while the file is open, as it is in a failed log that still
-// serves reads. A segment then goes the way of a compaction's result, which recovery finishes. A hint may get lost.
+// replaceByCopy renames tmp over name. Windows refuses that while the file is open, as it is in a failed log that still serves reads. A
+// segment is then replaced through a .swap file, as in compaction, so that recovery can finish the job after a crash. Other files are
+// hints, and a crash may lose them.
 func replaceByCopy(fsys vfs.FS, tmp, name string) error {
 	err := fsys.Rename(tmp, name)
 	if err == nil || !vfs.HasWindowsRules(fsys) {
@@ -73,8 +74,8 @@ func copyHead(fsys vfs.FS, to, from string, n int64) (err error) {
 	return dst.Sync()
 }
 
-// keepPrivate makes a new file or directory as private as those whose bytes it gets. That fails only on a file system
-// without permissions, and for a directory that another user has provided.
+// keepPrivate restricts the permissions of a new file or directory to those of the originals, whose bytes it will hold. It ignores
+// errors, which occur only on a file system without permissions, and for a directory that another user has provided.
 func keepPrivate(fsys vfs.FS, name string, originals ...string) {
 	_ = vfs.Restrict(fsys, name, vfs.PrivacyOf(fsys, originals...))
 }

@@ -161,7 +161,7 @@ type batchChecker struct {
 	decompressor batch.Decompressor
 }
 
-// check is walker.wholeAt, and also reads the batch's records.
+// check returns the batch at pos if it passes walker.wholeAt and all its records can be decoded.
 func (c *batchChecker) check(w *walker, pos, due int64, maxEpoch int32) (b batch.Batch, err error) {
 	defer vfs.Catch(vfs.Arm(), w.f, &err)
 	if b, err = w.wholeAt(pos, due, maxEpoch); err != nil {

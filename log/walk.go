@@ -27,11 +27,11 @@ type walker struct {
 // readAhead is how much is read at once where the file is not mapped.
 const readAhead = 128 << 10
 
-// releaseAfter is how far a walker goes before it releases what it has passed. A read at random does not get so far.
+// releaseAfter is how many bytes a walker passes before it releases their pages. A random read does not get that far.
 const releaseAfter = 64 << 10
 
-// releaseBehind releases the bytes that the walker has passed on its way to the window [pos, end). The last window goes with them,
-// since there may be no later call.
+// releaseBehind releases the pages that the walker has passed on its way to the window [pos, end). If the window ends at the walker's
+// limit, it is released too, since there may be no later call.
 func (w *walker) releaseBehind(pos, end int64) {
 	if w.win == nil || pos < w.kept {
 		w.kept = pos
@@ -159,8 +159,8 @@ func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) b
 	return missed, nil
 }
 
-// walkTxns is walk for the state of producers. It also gives fn a marker that has one damaged byte: without it, the
-// producer's next marker would decide the transaction.
+// walkTxns calls fn with every valid batch, like walk, for rebuilding producer state. It also restores a marker that has one damaged
+// byte and passes it to fn. Without that marker, the producer's next marker would decide the transaction.
 func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	var readErr error
 	passedOver := func(upTo int64) {
@@ -223,8 +223,8 @@ func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 	}
 }
 
-// endByChecksum finds the batch after the one at pos, where offset due is expected, if that one is damaged only outside
-// its checksum: in its offset, its magic byte, or one bit of its length.
+// endByChecksum finds the batch after the damaged batch at pos, which should begin at offset due. It succeeds only if the damage lies
+// outside what the checksum covers: in the base offset, the magic byte, or one bit of the length.
 func (w *walker) endByChecksum(pos, due int64) (at, base int64, ok bool) {
 	h, err := w.bytes(pos, max(min(batch.HeaderSize, w.limit-pos), 0))
 	if err != nil || len(h) < batch.HeaderSize || allZero(h) {
