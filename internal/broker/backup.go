@@ -18,9 +18,9 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// This file is the broker as package backup sees it: as the source of a backup, and as the reader of one.
+// This file connects the broker to package backup, both as the source of a backup and as the reader of one.
 
-// Backups takes backups of a broker, and reads the directory if that is a backup itself.
+// Backups takes backups of a broker. If the broker's directory is itself a backup, it also checks the files against the backup's list.
 type Backups struct {
 	b          *Broker
 	gate       log.Gate
@@ -56,7 +56,7 @@ func (bs *Backups) Backup(caller context.Context, o backup.Options) (backup.Info
 // backupSource implements backup.Engine.
 type backupSource struct{ b *Broker }
 
-// run waits for its turn, and keeps the broker open during the backup.
+// run takes a backup once no other backup is running, and keeps the broker open until it is done.
 func (s backupSource) run(ctx context.Context, o backup.Options) (backup.Info, error) {
 	b := s.b
 	select {
@@ -189,8 +189,8 @@ func (c backupCopy) VerifyLog(ctx context.Context, id meta.PartitionID) (damage 
 	return damage, err
 }
 
-// viewBackup limits a read-only broker on a backup to the listed files. It does nothing in another directory, and in
-// one that is being written.
+// viewBackup makes a read-only broker that has opened a backup see only the files that the backup lists. It does nothing if the
+// directory is not a backup, or is being written.
 func (bs *Backups) viewBackup() error {
 	dir := bs.b.o.dataDir()
 	before, _ := bs.b.o.stamp()

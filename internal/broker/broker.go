@@ -29,7 +29,7 @@ type Options struct {
 	Logger       *slog.Logger
 	SyncInterval time.Duration // from the first unsynced append to the background sync
 	SyncBytes    int64         // unsynced bytes of a partition that start it earlier
-	SpareBursts  bool          // SyncBytes applies only if the last background sync covered as many
+	SpareBursts  bool          // SyncBytes applies only if the last background sync also covered SyncBytes
 	MinFree      int64         // bytes of the file system that appends leave free; 0: none
 	Clean        CleanOptions
 	// OffsetRetention is how long unused committed offsets are kept; 0: forever.
@@ -137,7 +137,7 @@ func newBroker(o Options) *Broker {
 // Open opens the directory, and creates it if it is missing.
 func Open(o Options) (*Broker, error) { return OpenContext(context.Background(), o) }
 
-// OpenContext is Open with a context that ends its waits for other instances and for the remote store.
+// OpenContext opens the directory like Open. When ctx ends, it stops waiting for other instances and for the remote store.
 func OpenContext(ctx context.Context, o Options) (*Broker, error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
@@ -147,7 +147,7 @@ func OpenContext(ctx context.Context, o Options) (*Broker, error) {
 		return nil, err
 	}
 	if b.Transactions.coordinator.HasOngoing() {
-		b.queues.MarkArrivals() // only now, since it makes calls, which wait for the end of openForWriting
+		b.queues.MarkArrivals() // not earlier: its calls would block until openForWriting returns
 	}
 	b.Remote.start()
 	return b, nil
@@ -376,7 +376,7 @@ func (b *Broker) recoverPartitions() error {
 
 func unknownTopic(name string) error { return fmt.Errorf("%w: %q", kafka.ErrUnknownTopic, name) }
 
-// beginWriteCall is beginCall for calls that change something.
+// beginWriteCall keeps the broker open until endCall, for a call that changes something. It fails in a read-only broker.
 func (b *Broker) beginWriteCall() error {
 	if b.o.ReadOnly {
 		return kafka.ErrReadOnly

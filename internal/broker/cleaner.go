@@ -30,9 +30,9 @@ const NoCleaning = time.Duration(math.MinInt64)
 // jumpRemovalInterval is the time between two removals of segments that have expired only because of a clock jump.
 const jumpRemovalInterval = 5 * time.Minute
 
-// cleaner runs retention, garbage collection and compaction on one background goroutine. It runs a round for one topic
-// when a segment is sealed or settings change, and for all topics every Interval while one has a policy. Retention also
-// runs during the other two, and GC during a compaction.
+// cleaner runs retention, garbage collection and compaction on one background goroutine. It runs a round for one topic when a segment
+// is sealed or the topic's settings change. It runs a round for all topics every Interval, as long as some topic has a cleanup policy.
+// Long passes pause for other work: retention can run during GC or compaction, and GC during compaction.
 type cleaner struct {
 	b      *Broker
 	timer  wheel.Timer
@@ -68,7 +68,7 @@ type cleanerState struct {
 	rolled          atomic.Bool // changed since the last compaction check
 	trimmed         atomic.Bool // the log start is above 0: earlier segments are removed under any policy
 	due             int64       // time of the next retention check in ms, unless something changes
-	expires         int64       // log.Removed.Next of the last one
+	expires         int64       // log.Removed.Next of the last retention check
 	lastJumpRemoval time.Time   // when the clock jump was noticed, or when it last caused a removal
 }
 
@@ -114,7 +114,7 @@ func (c *cleaner) wake() {
 	c.signal()
 }
 
-// wakeFor requests a round for one topic, whose cost does not depend on the others.
+// wakeFor requests a round for one topic. The cost of that round does not depend on the number of other topics.
 func (c *cleaner) wakeFor(t *Topic) {
 	if !c.enabled() {
 		return
@@ -130,7 +130,7 @@ func (c *cleaner) wakeFor(t *Topic) {
 
 func (c *cleaner) signal() { chans.Signal(c.kick) }
 
-// takeRequests returns the topics of the next round, by name, and whether they are all.
+// takeRequests returns the topics of the next round, sorted by name, and whether the round is for all topics.
 func (c *cleaner) takeRequests() (topics []*Topic, all bool) {
 	c.requested.Lock()
 	all, some := c.requested.all, c.requested.topics
@@ -143,7 +143,8 @@ func (c *cleaner) takeRequests() (topics []*Topic, all bool) {
 	return slices.SortedFunc(maps.Keys(some), compareTopics), false
 }
 
-// onRoll is called, with the log locked, when a segment of p has been sealed.
+// onRoll asks the cleaner to check p, if the topic has a cleanup policy or p was trimmed. The log calls it, with its lock held, when it
+// has sealed a segment.
 func (c *cleaner) onRoll(p *Partition) {
 	if cfg := p.t.config.Load(); cfg.Expires() || cfg.Compact || cfg.DeleteFinished || p.clean.trimmed.Load() {
 		p.clean.markPending()
@@ -197,7 +198,7 @@ func (c *cleaner) call(ctx context.Context, fn func(context.Context) error) erro
 	return err
 }
 
-// resumeOwedRound asks again for the round of which a pass has run only a part.
+// resumeOwedRound requests a full round if a pass has consumed such a request and run only a part of the round.
 func (c *cleaner) resumeOwedRound() {
 	if c.roundOwed {
 		c.roundOwed = false
@@ -205,7 +206,8 @@ func (c *cleaner) resumeOwedRound() {
 	}
 }
 
-// scheduleRound sets the timer for the next round for all topics. Rounds for single topics must not put that off.
+// scheduleRound sets the timer for the next round for all topics. It leaves a running timer alone, so that rounds for single topics do
+// not postpone the full round.
 func (c *cleaner) scheduleRound() {
 	if !c.scheduled {
 		c.setTimer()

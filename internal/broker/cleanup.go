@@ -52,7 +52,8 @@ func (cl *cleanup) hasStray(name string) bool {
 	return slices.ContainsFunc(cl.strays, func(s string) bool { return strings.EqualFold(s, name) })
 }
 
-// start makes the first attempt, in Open. A read-only broker only reports what it finds.
+// start loads the pending deletions and makes the first attempt at the cleanup, during Open. A read-only broker only reports what it
+// finds.
 func (cl *cleanup) start() {
 	topics, err := cl.b.meta.Deletions()
 	if err != nil {

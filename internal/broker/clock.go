@@ -10,7 +10,7 @@ import (
 )
 
 // clock returns wall time in milliseconds, for timestamps. It reads the monotonic clock, which costs half as much, and
-// rereads the wall clock once per millisecond. So it follows a step of the wall clock within a millisecond.
+// rereads the wall clock once per millisecond. So it reflects a step of the wall clock within a millisecond.
 type clock struct {
 	wall   func() time.Time     // nil: time.Now
 	asleep func() time.Duration // nil: vfs.Asleep
@@ -39,7 +39,7 @@ func (c *clock) millis() int64 {
 	return now.UnixMilli()
 }
 
-// timeAsleep is vfs.Asleep.
+// timeAsleep returns the result of vfs.Asleep, or of its replacement in c.asleep.
 func (c *clock) timeAsleep() time.Duration {
 	if c.asleep != nil {
 		return c.asleep()
@@ -47,7 +47,7 @@ func (c *clock) timeAsleep() time.Duration {
 	return vfs.Asleep()
 }
 
-// reading completes a reading of the wall clock in ms.
+// reading combines now, a wall clock time in ms, with the current monotonic time and the time asleep.
 func (c *clock) reading(now int64) clockguard.Reading {
 	return clockguard.Reading{Wall: now, At: time.Now(), Asleep: c.timeAsleep()}
 }

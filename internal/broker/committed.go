@@ -18,9 +18,8 @@ type committedReader struct {
 	aborts log.AbortFilter
 }
 
-// decode takes the batch that the cursor has just returned, or a copy of it. For a marker or a batch of an aborted
-// transaction it returns nil. With any other it does what batch.Decompressor.EachRecord does. limit must be after the
-// batch, and must not exceed the last stable offset.
+// decode decodes the batch that the cursor has just returned, or a copy of it, with batch.Decompressor.EachRecord. It returns nil for a
+// marker or a batch of an aborted transaction. limit must be after the batch, and must not exceed the last stable offset.
 func (r *committedReader) decode(
 	b batch.Batch, limit int64, decompressor *batch.Decompressor, buf *[]byte, visit func(*batch.Record) bool,
 ) (plain batch.Batch, err error) {

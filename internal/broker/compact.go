@@ -89,8 +89,8 @@ func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, evenIfClea
 	}
 }
 
-// compactionSpan is log.Compaction.MergeSpan. A merge then keeps a record at most a tenth of the retention longer. Unlike mergeSpan it
-// ignores segment.ms, which max.compaction.lag.ms may have made very short.
+// compactionSpan returns the value for log.Compaction.MergeSpan. With it, merging segments keeps a record for at most a tenth of the
+// retention longer. Unlike mergeSpan it ignores segment.ms, which max.compaction.lag.ms may have made very short.
 func (c *Config) compactionSpan() time.Duration {
 	if c.mergeSpan() == 0 {
 		return 0
@@ -138,8 +138,8 @@ func (c *cleaner) compactionFailed(p *Partition, err error) {
 	c.b.o.Logger.Warn("cannot compact partition; will retry", "partition", p.tp, "error", err)
 }
 
-// beforeSwap runs before a segment is replaced. The removed records may hold the only copy of a named producer's
-// sequence, so it checkpoints them.
+// beforeSwap checkpoints the named producers before compaction replaces a segment, because the removed records may hold the only copy
+// of a producer's sequence. It ends the pass if compaction has been turned off.
 func (c *cleaner) beforeSwap(p *Partition) error {
 	if !p.t.config.Load().Compact {
 		return errCompactionOff
@@ -147,7 +147,8 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 	return p.checkpointProducers()
 }
 
-// throttleCompaction leaves disk bandwidth for other work, and runs retention and GC, and makes room, if that is requested.
+// throttleCompaction rate-limits a compaction, to leave disk bandwidth for other work. It first runs retention, GC and makeRoom if they
+// have been requested, so that a long compaction does not hold them up.
 func (c *cleaner) throttleCompaction(n int) error {
 	if c.retainIfRequested() {
 		c.collectGarbage(c.b.Catalog.sortedTopics(), c.throttleGC)
@@ -160,7 +161,7 @@ func (c *cleaner) throttleCompaction(n int) error {
 	return c.limiter.Wait(c.ctx, n)
 }
 
-// throttleGC is throttleCompaction without GC.
+// throttleGC rate-limits a GC run. It first runs retention if a round has been requested.
 func (c *cleaner) throttleGC(n int) error {
 	c.retainIfRequested()
 	return c.limiter.Wait(c.ctx, n)

@@ -9,13 +9,13 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// CompactInfo is stream.CompactInfo.
+// CompactInfo is the result of CompactNow. See stream.CompactInfo for its fields.
 type CompactInfo struct {
 	Freed, TooYoung int64
 }
 
-// CompactNow removes from the disk all that compaction and runnel.delete.finished let go of the topic's records so far;
-// see stream.Engine.Compact. It works with NoCleaning too.
+// CompactNow immediately removes from the disk all existing records of the topic that compaction and runnel.delete.finished allow to be
+// removed; see stream.Engine.Compact. It works with NoCleaning too.
 func (t *Topic) CompactNow(ctx context.Context) (info CompactInfo, err error) {
 	if t.b.o.ReadOnly {
 		return info, kafka.ErrReadOnly
@@ -43,7 +43,7 @@ func (t *Topic) CompactNow(ctx context.Context) (info CompactInfo, err error) {
 	return info, kafka.Storage(cmp.Or(firstErr, err))
 }
 
-// compactNow is CompactNow for one partition, and adds to info.
+// compactNow does the work of CompactNow in one partition, and adds the result to info.
 func (p *Partition) compactNow(ctx context.Context, info *CompactInfo) error {
 	f, err := p.Log()
 	if err != nil {
@@ -62,7 +62,7 @@ func (p *Partition) compactNow(ctx context.Context, info *CompactInfo) error {
 	return f.explainClosed(err)
 }
 
-// roll is log.Log.Roll.
+// roll seals the active segment while keeping the broker open; see log.Log.Roll.
 func (f *LogHandle) roll() (sealedEnd, bytes int64, err error) {
 	if err := f.p.b.beginWriteCall(); err != nil {
 		return 0, 0, err
@@ -92,8 +92,7 @@ func (f *LogHandle) waitStable(ctx context.Context, offset int64) error {
 	return nil
 }
 
-// cleanNow collects the garbage of a log and compacts it. It is for a log whose sealed segments have only ended
-// transactions below sealedEnd.
+// cleanNow collects the garbage of a log and compacts it. All transactions that began below sealedEnd must have ended.
 func (c *cleaner) cleanNow(ctx context.Context, f *LogHandle, sealedEnd int64, info *CompactInfo) error {
 	c.checkClock(c.b.clock.millis())
 	unreadable := false

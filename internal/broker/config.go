@@ -53,8 +53,8 @@ const (
 	leastFinishedSegment    = 1 << 20
 )
 
-// logSettings returns the settings of a topic's logs. GC must find room in the reserve to copy a segment, and a segment is the
-// least that the history of a queue can give up.
+// logSettings returns the settings for a topic's logs. With DeleteFinished, it lowers the default segment size on a small disk, for two
+// reasons: GC must find room in the reserve to copy a segment, and a queue's history can free no less than a segment at a time.
 func (b *Broker) logSettings(cfg *topicConfig) log.Settings {
 	settings := cfg.Settings
 	if _, isGiven := cfg.given["segment.bytes"]; isGiven || !cfg.DeleteFinished || b.o.MinFree <= 0 {

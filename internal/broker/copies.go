@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 )
 
-// Copies describes the places that may hold records of the topic, and that CompactNow does not reach. It reads no records,
-// so it names a place whether or not that has any, and also one that it cannot look at.
+// Copies describes the places that may hold records of the topic, and that CompactNow does not reach. It reads no records, so it names
+// a place whether or not the place holds any. It also names places that it cannot inspect.
 func (t *Topic) Copies() []string {
 	copies := t.filesSetAside()
 	if t.Settings().MinLag > 0 && slices.ContainsFunc(t.UsedPartitions(), (*Partition).hidesUncompacted) {
@@ -36,7 +36,7 @@ func (t *Topic) Copies() []string {
 	return copies
 }
 
-// hidesUncompacted reports whether records before the log start may still be in a segment. If in doubt, they are.
+// hidesUncompacted reports whether records before the log start may still be in a segment. If in doubt, it reports true.
 func (p *Partition) hidesUncompacted() bool {
 	f, err := p.Log()
 	if err != nil {
@@ -47,9 +47,9 @@ func (p *Partition) hidesUncompacted() bool {
 	return err != nil || start > 0 && cleaned <= start
 }
 
-// filesSetAside returns the names in the directory below which records of the topic may lie outside of its logs.
+// filesSetAside returns the paths in the data directory that may hold records of the topic outside its logs.
 func (t *Topic) filesSetAside() (names []string) {
-	const shortenedFrom = 180 // a longer topic's name may be cut short in that of a file
+	const shortenedFrom = 180 // a longer topic name may be truncated in a file's name
 	ofTopic := func(name string) bool {
 		prefix := t.Name() + "-"
 		return strings.HasPrefix(name, prefix[:min(len(prefix), shortenedFrom)])

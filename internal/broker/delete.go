@@ -31,10 +31,10 @@ type deletion struct {
 	topic       meta.Topic
 	recorded    bool                            // step 1 is known to be durable
 	inDoubt     atomic.Bool                     // step 1 has failed, so the store may still have the topic
-	partitions  []*Partition                    // until then, the journal keeps their records
-	keysDropped bool                            // ahead of step 4
+	partitions  []*Partition                    // the journal keeps their records until step 1 is durable
+	keysDropped bool                            // the partitions' keys were dropped ahead of step 4
 	last        atomic.Pointer[deletionAttempt] // nil before the first
-	lookedUp    []vfs.Info                      // if not nil, it stands for a listing of topics/ in the next attempt
+	lookedUp    []vfs.Info                      // if not nil, the next attempt uses it instead of listing topics/
 }
 
 // deletionAttempt is the result of steps 2 and 3, by partition number. It does not change once it is published.
@@ -315,7 +315,7 @@ func (cl *cleanup) syncTopics(dirs []deletedDir, a *deletionAttempt) bool {
 	return false
 }
 
-// removeDir performs step 3 for one directory. One that holds a log without the topic's id is set aside instead.
+// removeDir performs step 3 for one directory. A directory that holds a log without the topic's id is set aside instead.
 func (cl *cleanup) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
 	name := cl.inTopics(dir.name)
 	left, err := log.Remove(cl.b.o.FS, name, d.topic.ID.String())
@@ -367,7 +367,8 @@ func (cl *cleanup) publishAttempt(d *deletion, a *deletionAttempt) {
 	}
 }
 
-// reportDeleted ends PartitionDeleting. The event is left out if it would hide the state of a new partition.
+// reportDeleted reports that a partition has left the state PartitionDeleting. The event is left out if it would hide the state of a
+// new partition with the same name.
 func (cl *cleanup) reportDeleted(tp kafka.TopicPartition) {
 	cl.b.o.Logger.Info("partition deletion finished", "partition", tp)
 	if p, err := cl.b.Catalog.Partition(tp); err == nil {

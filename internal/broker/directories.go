@@ -44,8 +44,8 @@ func (p *Partition) dirMissing() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// setAsideStrays sets aside the directories that belong to no partition and no pending deletion. A retry only takes up
-// those that failed before.
+// setAsideStrays sets aside the directories that belong to no partition and no pending deletion. If retry is set, it handles only the
+// directories that failed before.
 func (cl *cleanup) setAsideStrays(retry bool) {
 	infos, err := cl.b.o.FS.List(cl.inTopics(""))
 	if err != nil {
@@ -125,8 +125,8 @@ func (cl *cleanup) setAside(name string) error {
 	}
 }
 
-// findStoredPartitions marks, at Open, the partitions that have a directory or have had records. It keeps those that
-// lack their directory for reportMissingDirs.
+// findStoredPartitions marks, at Open, the partitions that have a directory or have had records. It remembers the partitions whose
+// directory is missing, for reportMissingDirs.
 func (cl *cleanup) findStoredPartitions() {
 	infos, err := cl.b.o.FS.List(cl.inTopics(""))
 	if err != nil {
@@ -173,8 +173,8 @@ func (cl *cleanup) reportMissingDirs() {
 	cl.withoutDirectory = nil
 }
 
-// checkDir runs before the log is opened. It refuses a directory that may hold another topic's records, and a missing
-// one that the log would take for an empty partition. skipped says that SkipCorrupt has been called.
+// checkDir checks the partition's directory before the log is opened. It refuses a directory that may hold another topic's records, and
+// a missing directory that the log would mistake for an empty partition. skipped says that SkipCorrupt has been called.
 func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	if err := p.b.Backups.survey.CheckPartition(p.tp); err != nil {
 		return err
@@ -205,8 +205,9 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	return b.cleanup.setAside(name)
 }
 
-// checkRenamed tells a directory that was moved from one that was never created, after a crash before the first
-// recovery point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
+// checkRenamed returns an error if the partition's missing directory was moved or removed, and nil if it was never created. After a
+// crash before the first recovery point, the two cases look the same in the checkpoints. So checkRenamed looks for the log under a
+// longer name, and for a stored cache id, which shows that the directory existed.
 func (p *Partition) checkRenamed() error {
 	b, name := p.b, p.tp.String()
 	infos, err := b.o.FS.List(b.cleanup.inTopics(""))

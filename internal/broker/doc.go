@@ -2,8 +2,17 @@
 // on raw batches. Broker has a field for each subject, such as Catalog for topics. Partitions take appends and reads, and
 // wake long polls. In the background it syncs logs and runs retention and compaction.
 //
-// Pass a function only the subject that it needs. The subjects are embedded, so keep the names of their exported methods
-// distinct.
+// Pass a function only the subject that it needs. The subjects are embedded, so keep the names of their exported methods distinct.
+//
+// # Terms
+//
+//   - The store, or meta, is the metadata store. Package log defines the durable end, the recovery point, the journal and staging.
+//   - The incarnation is the engine's leader epoch. It rises after a crash, and when a failed partition is reopened.
+//   - A partition is dirty from its first append until it is closed cleanly. Open recovers the dirty partitions.
+//   - A stray is a directory in topics/ that belongs to no partition. To set it aside is to rename it.
+//   - Damaged data is given up when the user accepts its loss, with SkipCorrupt or SkipCorruptMetadata.
+//   - The cleaner is the goroutine that runs retention, garbage collection (GC) and compaction. The flusher is the goroutine that syncs
+//     appends for which no caller waits.
 //
 // # Invariants
 //
@@ -53,9 +62,10 @@
 //
 // # Waiting for the remote copy
 //
-// With Remote.Sync, a call waits for the object store at the edge of the API, under no lock (remote_sync.go). The durable
-// end stays a matter of the disk, since the copy waits for it. So each call that promises durability needs a wait of its
-// own. A produced batch takes a Remote.Barrier when it is appended, and its acker waits until an upload covers that.
+// With Remote.Sync, a call waits for the object store at the edge of the API, while it holds no lock (remote_sync.go). The durable end
+// still refers only to the local disk, because the remote copy itself waits for it. So each call that promises durability must wait for
+// the object store separately. A produced batch takes a Remote.Barrier when it is appended, and is acknowledged only once an upload
+// covers that barrier.
 //
 // # Goroutines
 //

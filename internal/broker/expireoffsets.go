@@ -136,10 +136,11 @@ func (ga *GroupAdmin) expireGroup(d group.Description, old []oldOffset, all int,
 	return removed, nil
 }
 
-// renewalsPerRetention is how often noteUse writes within an OffsetRetention, at most.
+// renewalsPerRetention is the most times that noteUse writes to the store within one OffsetRetention.
 const renewalsPerRetention = 20
 
-// noteUse lets the age of an empty group count from now. That is stored, since the first check after a restart comes before any consumer.
+// noteUse restarts the expiry time of an empty group's offsets. It stores the time, because the first expiry check after a restart runs
+// before any consumer has started.
 func (ga *GroupAdmin) noteUse(name string) error {
 	now := ga.b.clock.millis()
 	return ga.b.groups.WithLock(name, func(d group.Description) (removed bool, _ error) {
@@ -166,8 +167,8 @@ type offsetHolds struct {
 	byGroup map[string]int
 }
 
-// Hold keeps a group's offsets from expiring until release is called. It is for a consumer that is no member, and commits nothing while
-// its partitions are quiet.
+// Hold keeps a group's offsets from expiring until release is called. A consumer that is not a member of the group needs this, because
+// it commits nothing while its partitions get no records.
 func (of *Offsets) Hold(group string) (release func()) {
 	of.holds.add(group, 1)
 	return func() { of.holds.add(group, -1) }

@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Fetch is log.Log.Fetch. It borrows nothing while too many files are open.
+// Fetch reads stored batches for a Kafka client; see log.Log.Fetch. It ignores r.Borrow while too many files are open.
 func (f *LogHandle) Fetch(r log.FetchRequest) (log.Fetched, error) {
 	r.Borrow = r.Borrow && !f.AtFileLimit()
 	got, err := f.l.Fetch(r)
@@ -26,7 +26,7 @@ func (p *Partition) leaderEpoch() int32 {
 	return p.b.Epoch()
 }
 
-// allEpochStarts returns epochStarts, and those of earlier runs that have appended, in no order.
+// allEpochStarts returns f.epochStarts together with the stored epoch starts of earlier runs that have appended, in no order.
 func (f *LogHandle) allEpochStarts() ([]epochStart, error) {
 	b := f.p.b
 	if err := b.beginCall(); err != nil {

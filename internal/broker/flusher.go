@@ -16,8 +16,8 @@ import (
 // unsynced. It is one goroutine, which sleeps on kick while everything is synced. It also closes files that other
 // engines of the process need, because that may take a sync.
 //
-// Partitions that use the journal are durable already, and there may be hundreds. Their own syncs are postponed until
-// the journal needs the space, or for journalRest.
+// Partitions that use the journal are durable already, and there may be hundreds of them. Syncing their own files is postponed until
+// the journal needs the space, or for journalRest at most.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
@@ -43,10 +43,10 @@ type flusher struct {
 // journalRest is how long the sync of a partition is postponed at most. It bounds what Open has to write back.
 const journalRest = 10 * time.Second
 
-// trimInterval is how often an engine with many open files checks whether its share has shrunk.
+// trimInterval is how often an engine with many open files checks whether its share of the process's files has shrunk.
 const trimInterval = time.Second
 
-// scheduleTrim schedules that check if it is needed.
+// scheduleTrim schedules a check of the engine's share of open files, if the engine has many open and no check is scheduled.
 func (f *flusher) scheduleTrim() {
 	if f.b.fileShare.Large() && f.trim.scheduled.CompareAndSwap(false, true) {
 		f.b.wheel.Schedule(&f.trim.timer, trimInterval)
@@ -128,7 +128,7 @@ func (f *flusher) run() {
 	}
 }
 
-// withPostponed adds the postponed partitions to a round's.
+// withPostponed returns queue with the postponed partitions added, and empties the set of postponed partitions.
 func (f *flusher) withPostponed(queue []*Partition) []*Partition {
 	f.b.wheel.Cancel(&f.postponed.timer)
 	for _, p := range queue {
@@ -139,7 +139,8 @@ func (f *flusher) withPostponed(queue []*Partition) []*Partition {
 	return queue
 }
 
-// postponeJournalled makes the partitions that use the journal durable with one sync of that, and returns the others.
+// postponeJournalled makes the partitions in queue that use the journal durable with one sync of the journal, and postpones the syncs
+// of their own files. It returns the other partitions.
 func (f *flusher) postponeJournalled(queue []*Partition) (others []*Partition) {
 	ends := map[*LogHandle]int64{}
 	for _, p := range queue {
@@ -190,8 +191,8 @@ func (f *flusher) flushAll(queue []*Partition) {
 	}
 }
 
-// flush makes a partition durable and moves its checkpoints; it reports whether it has. Errors have taken the partition
-// offline, or will show at the next append.
+// flush makes a partition durable and moves its checkpoints, and reports whether it succeeded. It returns no error, because an error
+// has either taken the partition offline or will show at the next append.
 func (f *flusher) flush(p *Partition) bool {
 	handle := p.handle.Load()
 	if handle == nil || p.t.Deleted() {

@@ -102,7 +102,7 @@ func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 	})
 }
 
-// With SpareBursts, SyncBytes starts a sync only while heavy traffic goes on.
+// With SpareBursts, SyncBytes starts a sync only while heavy traffic continues.
 func TestBurstWaitsForTheSyncInterval(t *testing.T) {
 	withFlusher(t, func(t *testing.T, _ *syncHook, p *Partition, write func()) {
 		p.b.o.SyncBytes, p.b.o.SpareBursts = 100, true // two batches

@@ -20,7 +20,7 @@ type Servers struct {
 	}
 }
 
-// AttachServer makes Close close c first, while the broker still works. A read-only broker refuses: it has no
+// AttachServer registers c, so that Broker.Close closes it first, while the broker still works. A read-only broker refuses: it has no
 // coordinators, and cannot tell committed records from others.
 func (s *Servers) AttachServer(c io.Closer) error {
 	if s.b.o.ReadOnly {
@@ -45,8 +45,8 @@ func (s *Servers) DetachServer(c io.Closer) {
 	delete(s.mu.open, c)
 }
 
-// closeAll closes the servers. One of their requests may be blocked in the application's code, such as a check of a
-// password or an assignor. It is left behind, and finds the broker closed if it goes on.
+// closeAll closes the servers, and waits up to CloseTimeout for them. A request may be blocked in the application's code, such as a
+// password check or an assignor. Such a request is left behind, and finds the broker closed if it continues.
 func (s *Servers) closeAll() {
 	s.mu.Lock()
 	open := s.mu.open
@@ -81,8 +81,8 @@ func (ct *Catalog) AutoCreate() *TopicTemplate { return ct.b.o.AutoCreate }
 // ClusterID returns the id by which Kafka clients tell this directory from others.
 func (b *Broker) ClusterID() string { return b.clusterID }
 
-// TopicOrCreate is Topic, but creates a missing topic if Options.AutoCreate is set. It creates none of Kafka's internal
-// topics: a lag monitor would read an empty __consumer_offsets, and report that all is well.
+// TopicOrCreate returns the named topic, and creates it if it is missing and Options.AutoCreate is set. It creates none of Kafka's
+// internal topics: a lag monitor would read an empty __consumer_offsets, and report that all is well.
 func (ct *Catalog) TopicOrCreate(name string) (*Topic, error) {
 	t, err := ct.Topic(name)
 	c := ct.b.o.AutoCreate

@@ -16,21 +16,22 @@ import (
 
 // Garbage collection (GC) removes the records that all readers have finished, in a topic with runnel.delete.finished:
 //
-//  1. The cleaner asks the readers what they need, and the log plans by that.
+//  1. The cleaner asks the readers what they need, and the log plans its removals from their answers.
 //  2. Before each removal it asks again, since a reader may have joined or gone back. Then it makes the answers durable.
 //  3. A reader that arrives after that stops the removal or, if it has begun, waits for it: see AdmitReader.
 //
-// To make the answers durable, the cleaner flushes the queues and syncs the GC watermark, which covers the groups'
-// commits too. Gaps are normal below the watermark, so a queue reports no lost jobs there. The cleaner point does not
-// move, since queues would then read all their waiting jobs again.
+// To make the answers durable, the cleaner flushes the queues and syncs the GC watermark. That sync covers the groups' commits too.
+// Gaps are normal below the watermark, so a queue reports no lost jobs there. The cleaner point does not move, since queues would then
+// read all their waiting jobs again.
 
 const (
-	// quietAfter is how long a partition's end and its slowest reader must stand still, until it counts as quiet.
+	// quietAfter is how long a partition's end and its slowest reader must stay unchanged before the partition counts as quiet.
 	quietAfter = time.Minute
-	// Asking a queue takes about a microsecond for each unfinished job. A partition rests so long for each, after a
-	// GC run that freed something and after one that did not.
+	// Asking a queue what it needs takes about a microsecond for each unfinished job. So GC pauses after a run, for this long for each
+	// such job: restAfterWork if the run freed something, and restAfterNothing if it did not.
 	restAfterWork, restAfterNothing = 10 * time.Microsecond, 100 * time.Microsecond
-	// leastJobs is the number of unfinished jobs below which a rest saves little, and would let full segments wait.
+	// leastJobs is the number of unfinished jobs below which GC does not pause. A pause would save little, and delay freeing full
+	// segments.
 	leastJobs = 100_000
 )
 
@@ -59,7 +60,7 @@ func (s *gcState) isQuiet(end, from int64) bool {
 	return time.Since(s.since) >= quietAfter
 }
 
-// rest puts off the next GC run by what this one has cost the queues.
+// rest postpones the next GC run, in proportion to the work that this run has caused in the queues.
 func (s *gcState) rest(readers []Reader, freed bool) {
 	var jobs int64
 	for _, r := range readers {
@@ -74,8 +75,8 @@ func (s *gcState) rest(readers []Reader, freed bool) {
 	}
 }
 
-// AdmitReader is called when Topic.Readers has begun to show a new reader, or one that has gone back. When it returns,
-// no GC run removes a record that this reader needs and can still find.
+// AdmitReader protects a new reader, or a reader that has moved back, from a GC run that was planned without it. Call it once
+// Topic.Readers shows the change. When it returns, no GC run removes a record that this reader needs and can still find.
 func (p *Partition) AdmitReader() {
 	if !p.t.DeletesFinished() {
 		return
@@ -86,7 +87,8 @@ func (p *Partition) AdmitReader() {
 	}
 }
 
-// admitCommit is AdmitReader for a committed offset that has become visible. Most only move forward, and stop no GC run.
+// admitCommit calls AdmitReader if a committed offset that has just become visible lies below the end of the running removal. Most
+// commits only move forward, and so stop no GC run.
 func (p *Partition) admitCommit(offset int64) {
 	if offset < p.gc.removesBelow.Load() {
 		p.AdmitReader()
@@ -138,7 +140,7 @@ const (
 	gcThorough
 )
 
-// collectLog is one GC run.
+// collectLog runs GC once in a log, keeping what its readers need, and logs the result.
 func (c *cleaner) collectLog(
 	ctx context.Context, f *LogHandle, all Readers, pace func(n int) error, effort gcEffort,
 ) (log.GCResult, error) {
@@ -172,7 +174,8 @@ func (c *cleaner) collectLog(
 	return done, err
 }
 
-// mergeSpan is log.GC.MergeSpan. Without it, new survivors would keep old ones from expiring.
+// mergeSpan returns the value for log.GC.MergeSpan. Without that limit, newer records merged into a segment would keep its older
+// records from expiring.
 func (c *Config) mergeSpan() time.Duration {
 	if !c.Delete || c.Retention < 0 {
 		return 0
@@ -200,7 +203,8 @@ type collector struct {
 	arrivals int64      // as of the last confirm
 }
 
-// confirm is log.GC.Confirm.
+// confirm implements log.GC.Confirm. It checks that the plan keeps all that the readers now need in [from, to), and then makes the
+// readers' progress and the GC watermark durable.
 func (s *collector) confirm(from, to int64) error {
 	p := s.f.p
 	p.gc.removesBelow.Store(to)
@@ -227,7 +231,8 @@ func (s *collector) confirm(from, to int64) error {
 	return asDefiniteFailure(p.b.meta.SetGCWatermark(p.id, max(to, s.f.l.GCWatermark())))
 }
 
-// ready is log.GC.Ready. Like compaction, it saves the sequences of named producers.
+// ready implements log.GC.Ready. It ends the GC run if a reader has arrived since confirm, or GC has been turned off. Otherwise it
+// saves the sequences of named producers, as compaction does.
 func (s *collector) ready() error {
 	p := s.f.p
 	if !p.t.DeletesFinished() || p.gc.arrivals.Load() != s.arrivals {
@@ -236,8 +241,8 @@ func (s *collector) ready() error {
 	return p.checkpointProducers()
 }
 
-// stopGCAfterLoss turns off DeleteFinished where a repair may make a reader unknown, whose records would go next.
-// admin is held.
+// stopGCAfterLoss turns off DeleteFinished in the topics for which a repair of the store may lose a reader. GC would otherwise remove
+// the records that this reader needs. Catalog.admin is held.
 func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
 	for _, t := range b.Catalog.sortedTopics() {
 		lostOffsets := slices.ContainsFunc(loss.Offsets, func(tp kafka.TopicPartition) bool { return tp.Topic == t.Name() })

@@ -146,7 +146,7 @@ func (ga *GroupAdmin) TopicOffsets(t *Topic) (map[string][]GroupOffset, error) {
 	return offsets, ga.b.meta.TopicOffsets(t.ID(), ga.collectOffsets(offsets))
 }
 
-// DescribeGroup is DescribeGroups for one.
+// DescribeGroup describes one group, like DescribeGroups. It fails if the name belongs to a queue.
 func (ga *GroupAdmin) DescribeGroup(name string) (d DescribedGroup, err error) {
 	if err := ga.b.QueueAdmin.CheckNotQueue(name); err != nil {
 		return d, err
@@ -158,7 +158,8 @@ func (ga *GroupAdmin) DescribeGroup(name string) (d DescribedGroup, err error) {
 	return d, err
 }
 
-// beginGroupRead is beginCall for calls that read group data from meta.
+// beginGroupRead keeps the broker open until endCall, for a call that reads group data from meta. It returns kafka.ErrLocked if the
+// broker has no metadata because another engine holds the directory.
 func (ga *GroupAdmin) beginGroupRead() error {
 	if err := ga.b.beginCall(); err != nil {
 		return err
@@ -206,8 +207,8 @@ func (ga *GroupAdmin) DeleteGroup(name string) error {
 	})
 }
 
-// SetOffsets is CommitOffsets for a group without members. With members it is kafka.ErrGroupNotEmpty. It opens no
-// log to set an unused partition to its start.
+// SetOffsets commits offsets on behalf of an operator, for a group without members. If the group has members, it returns
+// kafka.ErrGroupNotEmpty. Setting an unused partition to its start does not open the partition's log.
 func (of *Offsets) SetOffsets(ctx context.Context, name string, cs []Commit) error {
 	for i, c := range cs {
 		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.External

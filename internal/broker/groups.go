@@ -57,8 +57,8 @@ type Commit struct {
 	EpochUnset  bool  // see meta.UnsetEpoch
 	Metadata    string
 	Log         *LogHandle // the handle that the offset was read through; nil: the current one
-	// External accepts any offset, as Kafka does, but see lowerIfLost. One past the log end is kept until the log is next
-	// opened. A negative one removes the committed offset, and has no effect in a transaction.
+	// External marks the commit of a Kafka client. Any offset is accepted, as in Kafka, but see lowerIfLost. An offset past the log end
+	// is kept until the log is next opened. A negative offset removes the committed offset, and has no effect in a transaction.
 	External bool
 
 	needsNoLog bool           // the offset is 0 in an unused partition: valid and durable whatever is appended
@@ -68,15 +68,15 @@ type Commit struct {
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
 const MaxMetadata = 4096
 
-// CommitOffsets commits a group's offsets durably and atomically. The logs are durable up to them no later, so a
-// committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
-// member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See
-// Commit.External for the offsets of Kafka clients.
+// CommitOffsets commits a group's offsets durably and atomically. The logs become durable up to the offsets no later than the commit
+// does, so a committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. CommitOffsets refuses
+// a member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See Commit.External for the
+// offsets of Kafka clients.
 func (of *Offsets) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	return of.commitOffsets(ctx, id, cs, false)
 }
 
-// commitOffsets is CommitOffsets. isReset says that an operator sets the offsets, and not a consumer.
+// commitOffsets implements CommitOffsets and SetOffsets. isReset says that an operator sets the offsets, and not a consumer.
 func (of *Offsets) commitOffsets(ctx context.Context, id group.Identity, cs []Commit, isReset bool) error {
 	if err := of.checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
@@ -172,8 +172,8 @@ func (of *Offsets) commitFenced(ctx context.Context, id group.Identity, cs []Com
 	return wait()
 }
 
-// PrepareLogs makes sure that the logs can be durable up to the offsets when those are. It stages small ends in the
-// journal, and waits in parallel for the syncs of the others. It returns one result per commit.
+// PrepareLogs makes sure that each log will be durable up to its offset by the time the commit is durable. If a log has few unsynced
+// bytes, it stages them in the journal. It waits for the syncs of the other logs in parallel. It returns one result per commit.
 func PrepareLogs(ctx context.Context, cs []Commit) []error {
 	errs := make([]error, len(cs))
 	var unstaged []int
@@ -259,7 +259,7 @@ func (of *Offsets) CommittedOffset(group string, p *Partition) (o meta.Offset, o
 	return o.AsGiven(), ok, err
 }
 
-// OffsetWithSafeEpoch is CommittedOffset for a Kafka client; see safeEpoch.
+// OffsetWithSafeEpoch returns a committed offset for a Kafka client, with the leader epoch that safeEpoch chooses.
 func (of *Offsets) OffsetWithSafeEpoch(group string, p *Partition) (o meta.Offset, ok bool, err error) {
 	o, ok, err = of.storedOffset(group, p)
 	if ok && err == nil {

@@ -77,7 +77,8 @@ func (p *Partition) clearDamage() {
 	p.clearState(kafka.PartitionDamaged)
 }
 
-// clearState ends the state from, if the partition is in it.
+// clearState takes the partition out of the state from, if it is in that state. The new state is PartitionDamaged if damage is known,
+// and otherwise PartitionOK.
 func (p *Partition) clearState(from kafka.PartitionState) {
 	p.health.Lock()
 	defer p.health.Unlock()

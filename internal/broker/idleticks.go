@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// longestSkip bounds how late a round comes that neither a change nor retention asks for, such as the one that dismisses
-// the dead jobs of a closed queue. It also keeps the stored retention clock younger than clockguard.MaxDowntime.
+// longestSkip is the longest time for which the cleaner skips rounds. It bounds the delay of work that neither a change nor retention
+// asks for, such as expiring the dead jobs of a closed queue. It also keeps the stored retention clock younger than
+// clockguard.MaxDowntime.
 const longestSkip = time.Hour
 
-// idleTicks lets the cleaner leave out the rounds of an idle engine under Injection.VirtualTime. The rounds that remain
-// come at the same times as without it. It stays because the manual promises that a test can sleep for a year: with one
-// topic that has a retention, that year takes 0.3 s of processor time, and 21 s with all its million rounds.
+// idleTicks lets the cleaner skip the rounds of an idle engine under Injection.VirtualTime. The remaining rounds run at the same times
+// as they would without skipping. It is needed because the manual promises that a test can sleep for a year: with one topic that has a
+// retention, that year takes 0.3 s of processor time, against 21 s with all its million rounds.
 type idleTicks struct {
 	sync.Mutex // only the wheel's lock is taken under it
 
@@ -20,8 +21,8 @@ type idleTicks struct {
 	since      time.Time // when the timer was set for more than one interval; zero: it was not
 }
 
-// NoteChange lets the cleaner skip idle ticks in virtual time. The caller owns the disk, and from now on calls it after
-// each change to the disk, under any lock.
+// NoteChange tells the cleaner that the disk has changed, so that it resumes its regular rounds. The first call also allows the cleaner
+// to skip idle rounds in virtual time, so the caller must own the disk and report every later change. It may be called under any lock.
 func (in *Injection) NoteChange() {
 	c := &in.b.cleaner
 	c.idle.Lock()
@@ -42,7 +43,7 @@ func (c *cleaner) setTimer() {
 
 	c.idle.Lock()
 	defer c.idle.Unlock()
-	// Each partition has been checked since the last change by then, and has been found quiet.
+	// After this long without a change, each partition has been checked again and found quiet.
 	isSettled := !c.idle.lastChange.IsZero() && time.Since(c.idle.lastChange)-2*interval > maxRetentionInterval
 	if rest > interval && isSettled {
 		c.idle.since = time.Now()
@@ -53,7 +54,8 @@ func (c *cleaner) setTimer() {
 	c.b.wheel.Schedule(&c.timer, interval)
 }
 
-// timeWithoutWork returns for how long time alone brings no work, up to longestSkip; 0 if that is not known.
+// timeWithoutWork returns how long the cleaner will have no work if nothing changes, up to longestSkip. It returns 0 if that is
+// unknown.
 func (c *cleaner) timeWithoutWork() time.Duration {
 	if !c.b.Injection.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 {
 		return 0

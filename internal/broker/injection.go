@@ -19,7 +19,8 @@ type Injection struct {
 	Injector any     // the state of the code that injects faults; nil in an ordinary engine
 
 	Steps client.StepProbe // nil unless the steps of workflows are disturbed
-	// BeforeGroupStep is called, if set, between a poll's choice of a step in its group and that step. No lock is held.
+	// BeforeGroupStep, if set, is called after a poll has chosen its next step in its group, and before it takes that step. No lock is
+	// held.
 	BeforeGroupStep func()
 
 	// VirtualTime says that the engine runs in a testing/synctest bubble. It then sets no timers only to watch the wall
@@ -30,11 +31,11 @@ type Injection struct {
 	syncFault    atomic.Pointer[SyncFault]
 
 	b                *Broker
-	journalSuspended bool // see Injection.SuspendJournal, whose calls take turns
+	journalSuspended bool // see Injection.SuspendJournal, whose calls are not concurrent
 }
 
-// ObserveJobs has an observer hear of each later call of stream.Delivery's Finish and Save. Package stream has the method
-// that it needs. ObserveJobs may be called at any time.
+// ObserveJobs registers an observer of all later calls of stream.Delivery's Finish and Save. Package stream defines the methods that
+// the observer must have. ObserveJobs may be called at any time.
 func (in *Injection) ObserveJobs(observer any) {
 	for {
 		old := in.jobObservers.Load()
@@ -56,11 +57,11 @@ func (in *Injection) JobObservers() []any {
 	return nil
 }
 
-// SyncFault is called when a goroutine is about to wait for the sync of records in tp. They can be read, and are not durable. It may
-// block. An error ends the wait without a sync.
+// SyncFault injects a delay or an error into the wait for a sync. It is called when a goroutine is about to wait for records in tp that
+// are readable but not yet durable. It may block. An error ends the wait without a sync.
 type SyncFault func(ctx context.Context, tp kafka.TopicPartition) error
 
-// SetSyncFault has fault called from now on. It may be called at any time.
+// SetSyncFault installs fault for all later waits for a sync. It may be called at any time.
 func (in *Injection) SetSyncFault(fault SyncFault) { in.syncFault.Store(&fault) }
 
 // injectSyncFault calls the SyncFault, if there is one and the records below upto are not durable.
@@ -90,7 +91,8 @@ type Clients interface {
 	ResumeDamaged(tp kafka.TopicPartition)
 }
 
-// Faults are those that a disk cannot aim at one call. Besides, a slow write would hold Log.mu, which stops virtual time.
+// Faults injects the faults that a simulated disk cannot aim at one call. It also injects delays, because a slow write to the disk
+// would hold Log.mu, which stops virtual time.
 type Faults interface {
 	// Commit is called before a commit of a transaction, or of offsets if txnID is empty. It returns whether the
 	// commit runs, and the error to report unless the commit has one of its own.
@@ -100,14 +102,14 @@ type Faults interface {
 	// Delay is called once for each batch before its append. If it returns true, the batch waits until another
 	// goroutine calls resume.
 	Delay(topic string, records int, resume func()) bool
-	// Expire is called when a call has had its effect, and is about to wait until that is durable. It returns ctx, or a context whose
-	// deadline has passed. The caller calls end when its outcome is decided, and holds no lock then.
+	// Expire lets a call time out after it has taken effect, just before it waits for the effect to be durable. It returns ctx, or a
+	// context whose deadline has passed. The caller calls end when its outcome is decided, and must hold no lock then.
 	Expire(ctx context.Context) (_ context.Context, end func())
-	// TimesOut is called before a wait for a sync that has this limit. It reports whether the wait ends as if that had passed.
+	// TimesOut reports whether a wait for a sync should end as if its time limit had passed. It is called before the wait.
 	TimesOut(limit time.Duration) bool
 }
 
-// Expire is Faults.Expire, if there are faults.
+// Expire calls Faults.Expire. Without Faults it returns ctx.
 func (in *Injection) Expire(ctx context.Context) (_ context.Context, end func()) {
 	if in.Faults == nil {
 		return ctx, func() {}
@@ -115,7 +117,7 @@ func (in *Injection) Expire(ctx context.Context) (_ context.Context, end func())
 	return in.Faults.Expire(ctx)
 }
 
-// TimesOut is Faults.TimesOut, if there are faults.
+// TimesOut calls Faults.TimesOut. Without Faults it reports false.
 func (in *Injection) TimesOut(limit time.Duration) bool {
 	return in.Faults != nil && in.Faults.TimesOut(limit)
 }
@@ -143,7 +145,7 @@ func (in *Injection) RepairNow() {
 	if in.b.o.ReadOnly {
 		return
 	}
-	_ = in.b.repair.retrier.attempt() // the retriers go on after an error
+	_ = in.b.repair.retrier.attempt() // after an error the retriers keep trying
 	for _, t := range in.b.Catalog.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if p.state.Load() == int32(kafka.PartitionFailed) {
@@ -174,7 +176,7 @@ func (p *Partition) TakeOffline(cause error) (release func(), err error) {
 	}, nil
 }
 
-// Checkpoint durably moves the recovery point to the log end, so that recovery takes no damage for a torn tail.
+// Checkpoint durably moves the recovery point to the log end, so that recovery does not mistake damage for a torn tail.
 func (p *Partition) Checkpoint() error {
 	if err := p.b.beginWriteCall(); err != nil {
 		return err
@@ -190,7 +192,8 @@ func (p *Partition) Checkpoint() error {
 	return p.b.meta.Sync()
 }
 
-// ForgetChecks is log.Log.ForgetChecks, if the log is open. Queues drop the batches that they have read ahead.
+// ForgetChecks makes readers verify every batch of the log again, if the log is open. Queues drop the batches that they have read
+// ahead.
 func (p *Partition) ForgetChecks() {
 	if f := p.handle.Load(); f != nil {
 		f.l.ForgetChecks()

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// This file joins the journal to a running broker. replay.go reads that of a crashed one.
+// This file connects the journal to a running broker. replay.go reads the journal of a crashed broker.
 
 // recovery is the journal of the last run, from openJournal to finishReplay.
 type recovery struct {
@@ -22,8 +22,8 @@ type recovery struct {
 	outcomes map[journal.Target]outcome
 }
 
-// openJournal writes back the journal of the last run, and prepares that of this one. It runs before the store is
-// opened. A segment that cannot be written fails only its partition.
+// openJournal writes back the journal of the last run, and prepares the journal of this run. Call it before the store is opened. A
+// segment that cannot be written fails only its partition.
 func (b *Broker) openJournal() error {
 	dir := b.o.dataDir()
 	if vfs.IsVolatile(dir.FS) || b.IsCache() {
@@ -45,7 +45,7 @@ func (b *Broker) openJournal() error {
 	return nil
 }
 
-// JournalFileBytes is journal.Options.FileBytes of all brokers. Tests lower it, so that the files take turns often.
+// JournalFileBytes is journal.Options.FileBytes for all brokers. Tests lower it, so that the journal switches files often.
 var JournalFileBytes int64
 
 func (b *Broker) writeBackJournal(id uint64) error {
@@ -95,7 +95,8 @@ func (o *Options) journalCorrupt(damage []*kafka.CorruptError) {
 	}
 }
 
-// unwritten is what the journal of the last run has for a partition, and its segment may lack on the disk.
+// unwritten stands for the bytes of a partition that are in the journal of the last run, and may be missing from its segment on the
+// disk.
 type unwritten struct {
 	replay *Replay
 	target journal.Target
@@ -103,8 +104,8 @@ type unwritten struct {
 	cached bool // the page cache has all of it, and the log has yet to be opened
 }
 
-// finishReplay ends the journal of the last run, once the topics are known. Partitions that are not written back and
-// synced keep it until they are.
+// finishReplay releases the journal of the last run, once the topics are known. A partition that is not yet written back and synced
+// keeps that journal alive until it is.
 func (b *Broker) finishReplay() error {
 	left := b.recovery
 	b.recovery = recovery{}
@@ -129,7 +130,8 @@ func (b *Broker) finishReplay() error {
 	return nil
 }
 
-// finishReplay is Broker.finishReplay for one of the partition's segments.
+// finishReplay handles the journal's bytes for one of the partition's segments. If the segment is synced, it raises the recovery point.
+// Otherwise it records the bytes as unwritten, for when the log is opened.
 func (p *Partition) finishReplay(replay *Replay, t journal.Target, result outcome) error {
 	// A segment may wait for its sync only if recovery is going to open it, and if its cached pages can be trusted.
 	if stored, _ := p.b.meta.Partition(p.id); result.unsynced && !(stored.Dirty && p.cacheIntact()) {
@@ -171,14 +173,15 @@ func (p *Partition) raiseRecoveryPoint(replay *Replay, t journal.Target) error {
 	return asDefiniteFailure(p.b.meta.SetRecoveryPoint(p.id, end, false))
 }
 
-// writeBackUnwritten makes up for what Open has not written back. It must succeed before the log is opened. If a
-// segment is missing, opening the log reports the loss, and fails until that is given up. It returns
-// log.Options.JournalledEnd; unless that is 0, the log keeps the journal until its first sync. mu is held.
+// writeBackUnwritten writes back the journal's bytes that Open has left unwritten. It must succeed before the log is opened. A missing
+// segment is no error here: opening the log reports the loss, and fails until the lost records are given up.
+//
+// It returns the value for log.Options.JournalledEnd. Unless that is 0, the log needs the journal until its first sync. mu is held.
 func (p *Partition) writeBackUnwritten() (journalledEnd int64, err error) {
 	for i := range p.mu.unwritten {
 		u := &p.mu.unwritten[i]
 		cached := u.cached
-		u.cached = false // a second attempt to open the log follows a failure
+		u.cached = false // if this attempt to open the log fails, the next one writes the bytes back
 		if cached {
 			last, err := u.replay.LastPatch(u.target)
 			if err != nil {
@@ -207,7 +210,7 @@ func (p *Partition) freeUnwritten() {
 	p.awaitsFirstSync.Store(false)
 }
 
-// onSynced is called when the log is synced as far as it was recovered.
+// onSynced releases the partition's hold on the journal of the last run. Call it once the log is synced as far as it was recovered.
 func (p *Partition) onSynced() {
 	if p.awaitsFirstSync.Load() {
 		p.mu.Lock()
@@ -226,14 +229,15 @@ func (p *Partition) leaveJournal() {
 	}
 }
 
-// Stage is log.Log.Stage.
+// Stage copies the records below upto into the journal, and reports whether it could; see log.Log.Stage.
 func (f *LogHandle) Stage(upto int64) bool { return f.l.Stage(upto) }
 
-// StageAhead is log.Log.StageAhead.
+// StageAhead stages records that another goroutine is going to wait for; see log.Log.StageAhead.
 func (f *LogHandle) StageAhead(upto int64) { f.l.StageAhead(upto) }
 
-// Precede lets the records below upto share the sync of a metadata batch, which must get the condition; see
-// meta.Batch.After. That is nil if they are durable. If ok is false, the caller waits for them before it commits.
+// Precede stages the records below upto, so that they can share the sync of a metadata batch. The caller must pass condition to that
+// batch's meta.Batch.After. condition is nil if the records are already durable. If ok is false, the records could not be staged, and
+// the caller must wait until they are durable before it commits.
 func (f *LogHandle) Precede(upto int64) (condition meta.Condition, ok bool) {
 	if !f.Stage(upto) {
 		return nil, false
@@ -244,8 +248,9 @@ func (f *LogHandle) Precede(upto int64) (condition meta.Condition, ok bool) {
 	return func() error { return f.WaitDurable(context.Background(), upto) }, true
 }
 
-// SuspendJournal makes each file take its own syncs, or ends that. So a fault that is aimed at a file meets the next
-// call that waits for it. Logs that have only journalled records to sync do that first, and do not use up the fault.
+// SuspendJournal suspends the journal if on is set, or resumes it. While it is suspended, each file is synced by itself, so a fault that
+// is aimed at a file hits the next call that waits for that file. Logs whose unsynced records are all in the journal are synced first,
+// so that their background sync does not use up the fault.
 func (in *Injection) SuspendJournal(on bool) {
 	if in.b.journal == nil || in.journalSuspended == on {
 		return

@@ -41,7 +41,7 @@ func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
 // Append appends a sealed batch; see log.Log.Append. It is synced in the background; WaitDurable waits for that.
 func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) { return f.append(bt, 0) }
 
-// append is Append with the lostFrom of log.Log.AppendAfterLoss.
+// append appends a batch and updates the partition's state. See log.Log.AppendAfterLoss for lostFrom.
 func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error) {
 	p := f.p
 	if p.b.closed.Load() {
@@ -73,7 +73,7 @@ func (f *LogHandle) onAppended(a log.Appended, n int64) {
 	if a.Duplicate {
 		return
 	}
-	// A sync competes with the writer, so a burst ends sooner without it. Traffic that goes on gains from the overlap.
+	// A sync competes with the writer, so a burst of appends ends sooner without one. Sustained traffic gains from overlapping the two.
 	urgent := p.unsynced.Add(n) >= p.b.o.SyncBytes && (p.sustained.Load() || !p.b.o.SpareBursts)
 	if urgent || !p.queued.Load() {
 		p.b.flusher.enqueue(p, urgent)
@@ -89,7 +89,8 @@ func (f *LogHandle) WaitDurable(ctx context.Context, upto int64) error {
 	return f.explainClosed(f.l.WaitDurable(ctx, upto))
 }
 
-// WaitSynced is WaitDurable without the journal, for records that come in bulk; see log.Log.WaitSynced.
+// WaitSynced waits until the segment itself is synced up to offset upto, without using the journal. It suits records that come in bulk;
+// see log.Log.WaitSynced.
 func (f *LogHandle) WaitSynced(ctx context.Context, upto int64) error {
 	if err := f.injectSyncFault(ctx, upto); err != nil {
 		return err
@@ -97,7 +98,7 @@ func (f *LogHandle) WaitSynced(ctx context.Context, upto int64) error {
 	return f.explainClosed(f.l.WaitSynced(ctx, upto))
 }
 
-// NextSequence is the sequence that follows the last batch of a producer in this epoch.
+// NextSequence returns the sequence number that the producer's next batch must have in this epoch.
 func (f *LogHandle) NextSequence(producerID int64, epoch int16) int32 {
 	return f.l.NextSequence(producerID, epoch)
 }
@@ -105,14 +106,14 @@ func (f *LogHandle) NextSequence(producerID int64, epoch int16) int32 {
 // DurableEnd is the offset up to which nothing can be lost any more.
 func (f *LogHandle) DurableEnd() int64 { return f.l.DurableEnd() }
 
-// Backlog is log.Log.Backlog.
+// Backlog counts the records in [from, to) and returns the timestamp of the first; see log.Log.Backlog.
 func (f *LogHandle) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	records, oldest, err = f.l.Backlog(from, to, committed)
 	return records, oldest, f.ReadError(err)
 }
 
-// GroupBacklog is Backlog up to the log end for a group, whose isolation is not known. Aborted records do not count, since a reader of
-// committed records never commits them. Those of open transactions do.
+// GroupBacklog counts the records up to the log end for a group whose isolation level is unknown, and returns the timestamp of the
+// first. Aborted records do not count, since a reader of committed records never commits them. Records of open transactions do count.
 func (f *LogHandle) GroupBacklog(from int64) (records, oldest int64, err error) {
 	stable := f.LastStableOffset()
 	start, end, _ := f.Bounds()
@@ -128,7 +129,7 @@ func (f *LogHandle) GroupBacklog(from int64) (records, oldest int64, err error) 
 	return records + undecided, oldest, err
 }
 
-// BytesFrom is log.Log.BytesFrom.
+// BytesFrom returns the bytes from the batch that holds offset to the log end; see log.Log.BytesFrom.
 func (f *LogHandle) BytesFrom(offset int64) (int64, error) {
 	n, err := f.l.BytesFrom(offset)
 	return n, f.ReadError(err)
@@ -208,7 +209,7 @@ func (p *Partition) DeletedError() error {
 	return fmt.Errorf("%w: %q was deleted", kafka.ErrUnknownTopic, p.tp.Topic)
 }
 
-// BatchBytes is log.Log.BatchBytes.
+// BatchBytes returns the size of the log's batches; see log.Log.BatchBytes.
 func (f *LogHandle) BatchBytes() int64 {
 	f.refresh()
 	return f.l.BatchBytes()

@@ -13,10 +13,12 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A restore, a power cut or a failed sync can take the end of a log while Kafka clients run on. Their positions then
-// stand for other records, and their sequences are ahead. This file keeps them from skipping records or getting stuck.
+// After a restore, a power cut or a failed sync, a log may have lost its end while Kafka clients keep running. Their positions then
+// refer to other records, and their sequence numbers are ahead of the log. This file keeps such clients from skipping records or
+// getting stuck.
 
-// openStore opens the metadata store, and lets that of a backup catch up.
+// openStore opens the metadata store. If the directory was restored from a backup, it moves epochs and ids ahead; see
+// meta.Store.CatchUp.
 func (b *Broker) openStore() (err error) {
 	labelled := b.o.hasBackupLabel()
 	if b.meta, err = b.openMeta(); err != nil {
@@ -36,8 +38,8 @@ func (o Options) hasBackupLabel() bool {
 	return err == nil
 }
 
-// noteLostEnds records a loss for each log whose page cache has gone since it was written. Nothing shows whether that
-// held records. It runs before recovery, whose appends replace the evidence.
+// noteLostEnds records a possible loss for each dirty log whose page cache has been lost since it was written. There is no way to tell
+// whether that cache held unsynced records. Call it before recovery, whose appends replace the evidence.
 func (b *Broker) noteLostEnds() error {
 	dirty, err := b.meta.DirtyPartitions()
 	if err != nil {
@@ -75,9 +77,9 @@ func (p *Partition) lastLoss() (meta.Loss, error) {
 	return loss, err
 }
 
-// expelIfAhead removes a member that commits an offset which it may have reached through a lost end. The commit then
-// fails, and the member joins again and starts from the committed offsets. Clients that do not follow leader epochs
-// have no other way to notice the loss. The others go back by themselves, and their commits show a later epoch.
+// expelIfAhead removes a member from its group if it commits an offset that it may have reached by reading records that are now lost.
+// The commit then fails, and the member joins again and starts from the committed offsets. Clients that do not track leader epochs have
+// no other way to notice the loss. Clients that do track them move back by themselves, and their commits show a later epoch.
 func (of *Offsets) expelIfAhead(ctx context.Context, id group.Identity, cs []Commit) error {
 	if id.MemberID == "" {
 		return nil
@@ -121,15 +123,15 @@ func (of *Offsets) expelIfAhead(ctx context.Context, id group.Identity, cs []Com
 	return nil
 }
 
-// lateCommitWindow is how long after a loss a commit counts as late without a sure sign of it.
+// lateCommitWindow is how long after a loss lowerIfLost suspects a commit of referring to lost records, without sure evidence.
 const lateCommitWindow = 10 * time.Minute
 
 // lowerIfLost lowers a Kafka client's offset that may lie in a lost end, to where the loss begins. Otherwise the group
 // would skip the records that have those offsets now. c is bound to its log.
 //
-// An old epoch does not prove that. Some clients repeat the epoch that OffsetFetch gave them, and many leave it at 0. So
-// it counts only for lateCommitWindow, and never for a member that has joined since. Nor does the offset go back to the
-// end of that epoch, which may be far below the loss.
+// An old leader epoch in the commit does not prove that the offset lies in the lost end. Some clients repeat the epoch that OffsetFetch
+// gave them, and many leave it at 0. So an old epoch counts as evidence only for lateCommitWindow, and never for a member that has
+// joined since the loss. For the same reason the offset is not lowered to the end of that epoch, which may be far below the loss.
 func (of *Offsets) lowerIfLost(ctx context.Context, id group.Identity, c *Commit) error {
 	pastEnd := c.Offset > c.Log.EndOffset()
 	if !pastEnd && (c.LeaderEpoch < 0 || c.LeaderEpoch >= c.Log.epoch) {
@@ -158,9 +160,9 @@ func (of *Offsets) lowerIfLost(ctx context.Context, id group.Identity, c *Commit
 	return err
 }
 
-// safeEpoch returns the leader epoch that Kafka clients are shown with a committed offset. They go back to the end
-// of that epoch if the offset is beyond it, and some send it again with later offsets. A committed offset is never in
-// a lost end, so -1 is always safe. It stands for an epoch that was not given, does not fit, or precedes a loss.
+// safeEpoch returns the leader epoch to show to Kafka clients with a committed offset. Clients move back to the end of that epoch if
+// the offset is beyond it, and some send the epoch again with later offsets. A committed offset is never in a lost end, so -1 is always
+// safe. safeEpoch returns -1 if the epoch was not given, does not match the offset, or is older than a loss.
 func (p *Partition) safeEpoch(o meta.Offset) int32 {
 	f := p.handle.Load()
 	if f == nil || o.LeaderEpoch < 0 || o.LeaderEpoch > f.epoch {
@@ -177,8 +179,8 @@ func (p *Partition) safeEpoch(o meta.Offset) int32 {
 	return o.LeaderEpoch
 }
 
-// AppendAfterRestore is Append for a Kafka client. After a restore, an idempotent producer goes on with the
-// sequence that it has reached: some clients would take the gap for a fatal error.
+// AppendAfterRestore appends the batch of a Kafka client. After a restore, it lets an idempotent producer continue with the sequence
+// number that it has reached, because some clients would treat the gap as a fatal error.
 func (f *LogHandle) AppendAfterRestore(bt batch.Batch) (log.Appended, error) {
 	a, err := f.Append(bt)
 	restored := f.p.b.restored

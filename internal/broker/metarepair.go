@@ -48,7 +48,7 @@ func isMetaDamage(err error) bool {
 	return errors.As(err, &d) && d.Topic == ""
 }
 
-// restoreMeta writes lost keys again that the engine has in memory. The next Open would fail without them.
+// restoreMeta rewrites the lost keys of the store whose values the engine still has in memory. The next Open would fail without them.
 func (sr *storeRepair) restoreMeta() error {
 	if !sr.b.meta.NeedsRestore() {
 		return nil
@@ -58,7 +58,7 @@ func (sr *storeRepair) restoreMeta() error {
 	return sr.restoreMetaLocked(sr.b.meta.NewRepair())
 }
 
-// restoreMetaLocked is restoreMeta with Catalog.admin held.
+// restoreMetaLocked restores the incarnation and the topics from memory. Catalog.admin is held.
 func (sr *storeRepair) restoreMetaLocked(r *meta.Repair) error {
 	var topics []meta.Topic
 	for _, t := range sr.b.Catalog.sortedTopics() {
@@ -73,7 +73,7 @@ func (sr *storeRepair) restoreMetaLocked(r *meta.Repair) error {
 func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
 	loss, err := b.repair.repairMeta(ctx)
 	if len(loss.Damage) > 0 {
-		err = errors.Join(err, b.queues.Repaired(context.WithoutCancel(ctx))) // they must not go on with lost keys
+		err = errors.Join(err, b.queues.Repaired(context.WithoutCancel(ctx))) // the queues must not continue with lost keys
 	}
 	return loss, err
 }
@@ -205,7 +205,7 @@ func (ps *Producers) openNamedProducers() map[string]meta.ProducerIdentity {
 	return open
 }
 
-// clearMetaDamage lets a partition that lost keys have kept closed be opened again.
+// clearMetaDamage allows the partition to be opened again, if lost keys of the store have kept it closed.
 func (p *Partition) clearMetaDamage() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -215,8 +215,9 @@ func (p *Partition) clearMetaDamage() {
 	}
 }
 
-// checkTxnsEnded makes sure that the log needs no stored decision. Without one, an open transaction is aborted at the
-// next Open, and that would hide its records if it had been committed.
+// checkTxnsEnded returns an error if an open transaction in the log depends on a decision that the store may have lost. Without its
+// decision, the transaction would be aborted at the next Open, which would hide its records if it had been committed. If there is no
+// such transaction, checkTxnsEnded makes the log durable.
 func (p *Partition) checkTxnsEnded(ctx context.Context) error {
 	f, err := p.ensureOpen()
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 
 // Nothing in this file opens a log or reads one.
 
-// EstimateLag is log.Log.EstimateBacklog from an offset to the end of partition n.
+// EstimateLag estimates the number of records from an offset to the end of partition n, and the time of the first; see
+// log.Log.EstimateBacklog.
 func (t *Topic) EstimateLag(n int32, from int64) (records, oldest int64, err error) {
 	p := t.UsedPartition(n)
 	if p == nil {
@@ -49,8 +50,8 @@ func (h queueHost) Estimate(id meta.PartitionID, from, to int64) (records, first
 	return records, first, nil
 }
 
-// Measure returns the size of the topic's batches, and adds its partitions to the counts of their states. The size
-// leaves out the partitions that the error is about.
+// Measure returns the size of the topic's batches, and counts its partitions in states. A partition whose size is unknown is left out
+// of the size, and the first such error is returned.
 func (t *Topic) Measure(states map[kafka.PartitionState]int) (bytes int64, err error) {
 	used := t.UsedPartitions()
 	states[kafka.PartitionOK] += t.PartitionCount() - len(used)
@@ -72,7 +73,7 @@ type DiskUse struct {
 	Free, Capacity int64 // of the file system; 0 if it cannot tell
 }
 
-// DiskUse returns what it could find out, also with an error.
+// DiskUse measures the store and the file system. Even with an error, it returns what it could find out.
 func (b *Broker) DiskUse() (space DiskUse, err error) {
 	if err := b.beginCall(); err != nil {
 		return space, err

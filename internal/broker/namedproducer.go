@@ -173,7 +173,7 @@ func (p *Partition) checkpointProducers() error {
 	return p.b.meta.Sync()
 }
 
-// CheckEpoch returns the producer id, or kafka.ErrFenced if epoch is not that of the live instance.
+// CheckEpoch returns the producer id, or kafka.ErrFenced if epoch is not the live instance's epoch.
 func (n *NamedProducer) CheckEpoch(epoch int16) (id int64, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -389,7 +389,7 @@ func (p *Partition) saveNamed(states []savedState) error {
 	return b.Commit(false)
 }
 
-// LastSequences returns the last sequence of each named producer that has one in the partition. It fences none.
+// LastSequences returns the last sequence of each named producer that has one in the partition. It does not fence any producer.
 func (p *Partition) LastSequences() (map[string]int64, error) {
 	if err := p.b.beginWriteCall(); err != nil {
 		return nil, err

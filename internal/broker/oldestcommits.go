@@ -7,10 +7,10 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// A group without a stored subscription has only the times of its commits to tell which partitions have been added since it ran.
+// If a group has no stored subscription, only the times of its commits can tell which partitions have been added since it last ran.
 
-// OldestCommits returns, for each topic in which a group has offsets, the time of the oldest among their commits, in ms. An offset that
-// SetOffsets has written counts as the commits before it.
+// OldestCommits returns, for each topic in which a group has offsets, the time in ms of the oldest commit. For an offset that
+// SetOffsets has written, it uses the time of the commits from before that call.
 func (of *Offsets) OldestCommits(group string) (map[meta.TopicID]int64, error) {
 	if err := of.b.GroupAdmin.beginGroupRead(); err != nil {
 		return nil, err
@@ -36,8 +36,8 @@ func (of *Offsets) oldestCommits(group string) (map[meta.TopicID]int64, error) {
 	return oldest, cmp.Or(offsetsErr, err)
 }
 
-// keepCommitTimes stores the times of the commits that cs is about to replace at the time now, where a partition has been added since.
-// The caller has called beginWriteCall.
+// keepCommitTimes stores the time of the group's oldest commit in each topic of cs, before SetOffsets overwrites the commits at the
+// time now. It does so only for topics that have gained partitions since that commit. The caller has called beginWriteCall.
 func (of *Offsets) keepCommitTimes(group string, cs []Commit, now int64) error {
 	if !slices.ContainsFunc(cs, func(c Commit) bool { return len(*c.Partition.t.additions.Load()) > 0 }) {
 		return nil

@@ -37,7 +37,7 @@ type Partition struct {
 		err     error // why the log cannot be opened
 		closed  bool
 		offline int // calls of TakeOffline that are not released
-		// epochStarts is that of the last handle. It outlives a handle that has no successor until SkipCorrupt.
+		// epochStarts is a copy from the last handle. It is kept here because a damaged partition has no handle until SkipCorrupt.
 		epochStarts []epochStart
 		unwritten   []unwritten
 	}
@@ -70,8 +70,8 @@ func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 // CreatedAtChange is the value that Catalog.Changes reached when the partition was created.
 func (p *Partition) CreatedAtChange() int64 { return p.createdAt }
 
-// AddedAt returns when the partition was added to its topic, in ms. ok is false if the topic was created with it, or if a release has
-// added it that kept no such time.
+// AddedAt returns when the partition was added to its topic, in ms. ok is false if the topic was created with the partition, or if it
+// was added by an older release that did not record the time.
 func (p *Partition) AddedAt() (at int64, ok bool) {
 	for _, addition := range slices.Backward(*p.t.additions.Load()) {
 		if addition.From <= int(p.tp.Partition) {
@@ -130,9 +130,9 @@ func (p *Partition) ensureOpen() (*LogHandle, error) {
 // producerExpiryInterval is the time between two checks for idle producers.
 const producerExpiryInterval = time.Hour
 
-// maxSparedProducers is the number of producers up to which a newly opened log skips the first check. That check can
-// only go by record timestamps, and an external producer may be about to retry a batch of old records. The limit is for
-// engines that never run until the second check.
+// maxSparedProducers is the number of producers up to which a newly opened log skips the first check for idle producers. That check can
+// only use record timestamps, and an external producer may be about to retry a batch of old records. Above the limit the check runs
+// anyway, because an engine may never run long enough to reach the second check.
 const maxSparedProducers = 1000
 
 // expireProducers drops the log's state of long-idle producers, at most once per producerExpiryInterval.
@@ -147,7 +147,7 @@ func (p *Partition) expireProducers(f *LogHandle) {
 	}
 }
 
-// ForgetProducer is log.Log.ForgetProducer, if the log is open.
+// ForgetProducer tells the log, if it is open, that a producer id will never be used again; see log.Log.ForgetProducer.
 func (p *Partition) ForgetProducer(id int64) {
 	if f := p.handle.Load(); f != nil {
 		f.l.ForgetProducer(id)
@@ -171,8 +171,8 @@ func (p *Partition) installLog(f *LogHandle) {
 	}
 }
 
-// open opens the log. last is the previous handle, or nil. It knows better than meta what is durable, and how much of
-// the rest can be trusted.
+// open writes back the journal and opens the log. last is the previous handle, or nil. The previous handle knows better than meta what
+// is durable, and how much of the rest can be trusted.
 func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	journalledEnd, err := p.writeBackUnwritten()
 	if err != nil {
@@ -184,7 +184,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		p.awaitsFirstSync.Store(true)
 	case err == nil:
 		p.freeUnwritten()
-	case journalledEnd > 0: // a log that stays closed must not keep the journal from all others
+	case journalledEnd > 0: // a log that stays closed must not keep the other logs from using the journal
 		if _, err := p.writeBackUnwritten(); err == nil {
 			p.freeUnwritten()
 			p.b.flusher.wake()
@@ -193,7 +193,8 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	return f, err
 }
 
-// openLog is open, once the segment has all that the journal has.
+// openLog builds the log's options from meta, opens the log and returns a new handle. The segment must already have all of the
+// journal's bytes.
 func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, error) {
 	b := p.b
 	st, err := b.meta.Partition(p.id)
@@ -430,7 +431,8 @@ func (p *Partition) abandon() {
 	p.watchers.wake()
 }
 
-// storedState returns kafka.ErrLocked in a read-only broker whose copy of the metadata may be out of date.
+// storedState returns the partition's entry in meta. It returns kafka.ErrLocked in a read-only broker whose copy of the metadata may be
+// out of date.
 func (p *Partition) storedState() (meta.Partition, error) {
 	if err := p.b.beginCall(); err != nil {
 		return meta.Partition{}, err

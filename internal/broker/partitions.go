@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// partitionTable holds a topic's partitions. A Partition is loaded when it is first asked for, so the others cost
-// nothing. Open loads those that have a directory or have had records: one that is not loaded is empty and healthy.
+// partitionTable holds a topic's partitions. A Partition is loaded when it is first asked for, so unused partitions cost nothing. Open
+// loads the partitions that have a directory or have had records, so a partition that is not loaded is empty and healthy.
 type partitionTable struct {
 	count atomic.Int32 // changed with mu held
 
@@ -111,7 +111,7 @@ func (p *Partition) unused() bool {
 // hasFiles reports whether the partition is known to have a directory, or to have had one.
 func (p *Partition) hasFiles() bool { return p.stored.Load() || p.appended.Load() }
 
-// LeaderEpoch is Partition.LeaderEpoch of partition n, which it does not load.
+// LeaderEpoch returns the leader epoch of the next batch of partition n, without loading the partition.
 func (t *Topic) LeaderEpoch(n int32) int32 {
 	epoch := t.b.Epoch() // first: a log that is opened from now on has at least this one
 	if p := t.loadedPartition(n); p != nil {

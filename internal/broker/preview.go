@@ -18,7 +18,8 @@ func (t *Topic) PreviewConfig(set map[string]string, unset []string) (before, af
 	return t.config.Load().Config, after, err
 }
 
-// PreviewAdvice returns the segment.ms that the logger would advise after AlterTopic, or 0.
+// PreviewAdvice returns the segment.ms that a warning in the log would recommend after AlterTopic, or 0 if there would be no such
+// warning.
 func (t *Topic) PreviewAdvice(set map[string]string, unset []string) time.Duration {
 	given, err := t.configWith(set, unset)
 	if err != nil {

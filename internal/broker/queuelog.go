@@ -54,8 +54,8 @@ func (r *queueLog) OpenTxns() (txns []jobtable.OpenTxn) {
 	return txns
 }
 
-// GCWatermark returns the offset below which records may have left the log because all its readers had finished them.
-// A queue that came later, or was set back, has not lost those. Bounds must have succeeded.
+// GCWatermark returns the offset below which GC may have removed records that all readers had finished. A queue that was created later,
+// or was set back, does not count these records as lost. Bounds must have succeeded.
 func (r *queueLog) GCWatermark() int64 { return r.handle.l.GCWatermark() }
 
 // errChecksum says that the copy of a batch is not valid.
@@ -128,7 +128,8 @@ func (r *queueLog) Watch(on bool) {
 	}
 }
 
-// current returns the partition's log. One that is open is returned while the broker closes too, which saves the queues.
+// current returns the partition's log. Unlike Partition.Log, it returns an open log even while the broker closes, because Close saves
+// the queues.
 func (r *queueLog) current() (*LogHandle, error) {
 	if f := r.partition.handle.Load(); f != nil {
 		return f, nil

@@ -96,7 +96,8 @@ func (qa *QueueAdmin) CheckNotQueue(name string) error {
 	return nil
 }
 
-// clampQueues is clampOffsets for queues.
+// clampQueues durably lowers the positions of queues that are past the end of a log that is being opened. See clampOffsets for the
+// reason.
 func (p *Partition) clampQueues(end int64) error {
 	reached, err := p.b.meta.ClampQueues(p.id, end)
 	for name, offset := range reached {
@@ -163,7 +164,8 @@ func (h queueHost) Reserve(name, fromGroup string, settings meta.Queue, register
 	})
 }
 
-// startQueueAtLogStarts adds a queue's floors to the batch, for the partitions of the topics that have lost records.
+// startQueueAtLogStarts adds to the batch a floor for the queue at the log start of each partition of the topics that has been trimmed
+// or compacted.
 func (qa *QueueAdmin) startQueueAtLogStarts(batch *meta.Batch, queue string, topics []string) {
 	for _, name := range topics {
 		t, err := qa.b.Catalog.Topic(name)
@@ -179,13 +181,13 @@ func (qa *QueueAdmin) startQueueAtLogStarts(batch *meta.Batch, queue string, top
 	}
 }
 
-// checkNoGroup returns an error if a name, whose group is held, is in use as a consumer group's.
+// checkNoGroup returns an error if a consumer group uses the name. The caller holds the group's lock.
 func (qa *QueueAdmin) checkNoGroup(name string, d group.Description) error {
 	_, used, err := qa.b.meta.Group(name)
 	if err != nil {
 		return err
 	}
-	used = used || qa.b.Transactions.coordinator.HasPending(name) // before the offsets, which these turn into
+	used = used || qa.b.Transactions.coordinator.HasPending(name) // check first: a commit turns pending offsets into stored ones
 	offsets, err := qa.b.GroupAdmin.offsetsOf(name)
 	if err != nil {
 		return err
@@ -196,7 +198,7 @@ func (qa *QueueAdmin) checkNoGroup(name string, d group.Description) error {
 	return nil
 }
 
-// copyOffsetsToQueue adds the committed offsets of a group that is held to the batch, as the floors of a queue.
+// copyOffsetsToQueue adds the committed offsets of a group to the batch, as the floors of a queue. The caller holds the group's lock.
 func (qa *QueueAdmin) copyOffsetsToQueue(
 	batch *meta.Batch, name string, d group.Description, queue string,
 ) ([]GroupOffset, error) {
@@ -215,7 +217,8 @@ func (qa *QueueAdmin) copyOffsetsToQueue(
 	return offsets, err
 }
 
-// replaceGroup is copyOffsetsToQueue for a queue of the group's own name. The batch also deletes the group.
+// replaceGroup adds to the batch the changes that turn a group into a queue of the same name: it copies the group's offsets to the
+// queue, and deletes the group.
 func (qa *QueueAdmin) replaceGroup(batch *meta.Batch, name string, d group.Description) error {
 	offsets, err := qa.copyOffsetsToQueue(batch, name, d, name)
 	for _, o := range offsets {
@@ -225,7 +228,8 @@ func (qa *QueueAdmin) replaceGroup(batch *meta.Batch, name string, d group.Descr
 	return err
 }
 
-// SetQueueOffsets is SetOffsets for a queue; see queue.Queue.SetOffsets.
+// SetQueueOffsets sets a queue's positions, after checking the offsets and making the logs durable up to them; see
+// queue.Queue.SetOffsets.
 func (qa *QueueAdmin) SetQueueOffsets(ctx context.Context, q *queue.Queue, commits []Commit) error {
 	if qa.b.o.ReadOnly {
 		return kafka.ErrReadOnly

@@ -18,8 +18,8 @@ type Reader struct {
 	Name        string
 	Queue       *queue.Queue // nil for a group
 	From        int64        // it needs all records from here on
-	Open, Dead  []meta.Range // and a queue these earlier ones
-	Finished    []meta.Range // and these for its history
+	Open, Dead  []meta.Range // a queue also needs these earlier records
+	Finished    []meta.Range // and it needs these for its history
 	Uncommitted bool         // the group has no offset in the partition
 
 	spans int64 // see query.Unfinished
@@ -125,8 +125,8 @@ func (t *Topic) subscribers() (subscribed []string, err error) {
 	return subscribed, nil
 }
 
-// Of returns what each reader needs of a partition, the one that is furthest behind first. That may not be durable
-// yet. It takes the queues' locks, so the caller holds none.
+// Of returns what each reader needs of a partition, starting with the reader that is furthest behind. The readers' progress may not be
+// durable yet. Of takes the queues' locks, so the caller must hold no lock.
 func (r Readers) Of(p *Partition) ([]Reader, error) {
 	var all []Reader
 	for name, offsets := range r.committed {
@@ -146,7 +146,7 @@ func (r Readers) Of(p *Partition) ([]Reader, error) {
 	return all, nil
 }
 
-// NeededBy returns the offsets that stay for these readers. Without a reader, all do.
+// NeededBy returns the offsets that GC must keep for these readers. If there is no reader, it returns all offsets.
 func (f *LogHandle) NeededBy(readers []Reader) log.Needed {
 	if len(readers) == 0 {
 		return log.Needed{}

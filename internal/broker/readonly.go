@@ -162,8 +162,9 @@ func copyDir(dst vfs.FS, to string, src vfs.FS, from string) error {
 	return nil
 }
 
-// worthBorrowing reports whether a file of the store is better kept open than copied, after so many others. A table
-// never changes, and stays readable when an engine removes it. On Windows that removal would not finish.
+// worthBorrowing reports whether a file of the store should be kept open instead of copied. others is the number of files that are
+// already kept open. Only tables qualify: a table never changes, and stays readable when an engine removes it. On Windows that removal
+// would not finish, so nothing is borrowed there.
 func worthBorrowing(fsys vfs.FS, file vfs.Info, others int) bool {
 	const leastBytes, shareOfFiles = 64 << 10, 16
 	limit := fsys.MaxOpen()
@@ -262,10 +263,11 @@ func (f *LogHandle) refresh() {
 	})
 }
 
-// throttle spaces the looks at another engine's files. The zero value is due.
+// throttle rate-limits the checks of another engine's files. With the zero value, a check is due.
 type throttle struct{ next atomic.Int64 } // in ns
 
-// run calls look if it is due and not running. With many files that is slow, so it gets at most a tenth of the time.
+// run calls look if a check is due and none is running. The next check is due after interval, or later if look was slow, as it is with
+// many files: checks get at most a tenth of the time.
 func (t *throttle) run(interval time.Duration, look func()) {
 	now := time.Now().UnixNano()
 	due := t.next.Load()

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// followInterval is the minimum time between two looks of FollowWriterIfDue.
+// followInterval is the minimum time between two checks by FollowWriterIfDue.
 const followInterval = 100 * time.Millisecond
 
 // findTopics derives the topics from the partition directories. The store stays empty.
@@ -74,7 +74,7 @@ func (ct *Catalog) FollowWriter() error {
 	return nil
 }
 
-// FollowWriterIfDue is FollowWriter for frequent callers. It logs an error.
+// FollowWriterIfDue calls FollowWriter at a limited rate, for frequent callers. It logs errors instead of returning them.
 func (ct *Catalog) FollowWriterIfDue() {
 	if !ct.b.o.ReadOnly {
 		return

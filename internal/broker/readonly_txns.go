@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/txn"
 )
 
-// CheckReadCommitted returns an error if the outcomes of transactions are unknown, because another engine has them.
+// CheckReadCommitted returns an error if the outcomes of transactions are unknown, because another engine has the directory open.
 func (ts *Transactions) CheckReadCommitted() error {
 	if ts.b.lockedByOther {
 		return fmt.Errorf("%w: ReadCommitted on a read-only engine: %w", kafka.ErrUnsupported, kafka.ErrLocked)
@@ -74,7 +74,7 @@ func (ts *Transactions) readOutcomes() (map[txnPart]log.Outcome, error) {
 	})
 }
 
-// storedOutcomes implements log.Outcomes. It is resolveOpenTxns for a read-only broker.
+// storedOutcomes implements log.Outcomes for a read-only broker. It predicts how resolveOpenTxns will end each open transaction.
 type storedOutcomes struct{ p *Partition }
 
 func (s storedOutcomes) Current() error { return s.p.b.CheckUnchanged() }

@@ -23,7 +23,7 @@ type Remote struct {
 	syncs     bool
 	assurance struct {
 		sync.Mutex
-		ctx context.Context // ends when the writer's assurance does; only set if syncs
+		ctx context.Context // ends when replica.Writer.IsAssured turns false; only set if syncs
 		end context.CancelCauseFunc
 
 		ready   context.Context // see WhileReady
@@ -100,7 +100,8 @@ func (r *Remote) recorder() meta.Recorder {
 	return r.writer.Recorder()
 }
 
-// rewritten returns log.Options.Rewritten.
+// rewritten returns the value for log.Options.Rewritten, which uploads a rewritten segment before it is swapped in. It is nil without a
+// remote copy.
 func (r *Remote) rewritten() func(log.ImageFile) (done func()) {
 	if r.writer == nil {
 		return nil
@@ -121,7 +122,8 @@ func (r *Remote) start() {
 	}
 }
 
-// release is replica.Writer.Release.
+// release sends the last changes to the remote copy, if there is one, so that a standby can take over at once; see
+// replica.Writer.Release.
 func (r *Remote) release(closeLogs func() error) error {
 	if r.writer == nil {
 		return nil

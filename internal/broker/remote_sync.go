@@ -11,7 +11,8 @@ import (
 // Syncs reports whether acknowledgements wait for the object store.
 func (r *Remote) Syncs() bool { return r.syncs }
 
-// Barrier returns what an acknowledgement of the writes that are visible now has to wait for. It is 0 unless Syncs.
+// Barrier returns the point that the remote copy must reach before the writes that are visible now may be acknowledged. It returns 0
+// unless Syncs reports true.
 func (r *Remote) Barrier() replica.Barrier {
 	if !r.syncs {
 		return 0
@@ -22,8 +23,9 @@ func (r *Remote) Barrier() replica.Barrier {
 // Covers reports whether Wait would return nil at once.
 func (r *Remote) Covers(t replica.Barrier) bool { return t == 0 || r.writer.Covers(t) }
 
-// Wait waits until the object store has the writes of a barrier. That syncs their logs too, but a log that has failed meanwhile may
-// have lost them, so the caller asks the log afterwards. It must hold no lock, and must not be within beginCall.
+// Wait waits until the object store has the writes of a barrier. This syncs their logs too, but a log that has failed meanwhile may
+// have lost the writes, so the caller must check the log afterwards. The caller must hold no lock, and must not be between beginCall
+// and endCall.
 func (r *Remote) Wait(ctx context.Context, t replica.Barrier) error {
 	if t == 0 {
 		return nil
@@ -34,7 +36,7 @@ func (r *Remote) Wait(ctx context.Context, t replica.Barrier) error {
 	return nil
 }
 
-// Explain adds to the error of a wait why the copy does not advance, if that is known.
+// Explain adds to the error of a wait the reason why the remote copy does not advance, if the reason is known.
 func (r *Remote) Explain(err error) error {
 	if r.writer == nil {
 		return err
@@ -45,8 +47,8 @@ func (r *Remote) Explain(err error) error {
 	return err
 }
 
-// Await is Wait for the changes that are durable now. An error matches kafka.ErrOutcomeUnknown.
-// All calls that promise durability end with it, apart from those that send records, so a test can let their deadline pass here.
+// Await waits until the object store has the changes that are durable locally now. An error matches kafka.ErrOutcomeUnknown. All calls
+// that promise durability end with Await, except the calls that send records, so this is where a test can make their deadline pass.
 func (r *Remote) Await(ctx context.Context) error {
 	expired, end := r.b.Injection.Expire(ctx)
 	defer end()
@@ -62,7 +64,7 @@ func (r *Remote) Await(ctx context.Context) error {
 var errNotAssured = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
 	"take over", kafka.ErrLeaseLost)
 
-// CheckAssurance implements ledger.Fence. Without Syncs it returns nil.
+// CheckAssurance implements ledger.Fence. It returns an error if a standby may have taken over. Without Syncs it returns nil.
 func (r *Remote) CheckAssurance() error {
 	if r.syncs && !r.writer.IsAssured() {
 		return r.Explain(errNotAssured)
@@ -70,8 +72,8 @@ func (r *Remote) CheckAssurance() error {
 	return nil
 }
 
-// ConfirmAttempts implements ledger.Fence. For a while after the last writer has died, attempts wait for the object store, so that
-// a job which kills machines uses them up.
+// ConfirmAttempts implements ledger.Fence. For a while after this writer has taken over from one that died, it waits until the object
+// store has the attempts. A job that kills its machine then still uses up its attempts.
 func (r *Remote) ConfirmAttempts() error {
 	if r.writer.HasJustTakenOver() {
 		r.assurance.Lock()
@@ -84,8 +86,8 @@ func (r *Remote) ConfirmAttempts() error {
 	return r.CheckAssurance()
 }
 
-// WhileReady returns a context that ends when clients should go to a standby, since that may have taken over. It has ended already
-// while that is so.
+// WhileReady returns a context that ends when clients should move to a standby, because the standby may have taken over. While that is
+// the case, the returned context has already ended.
 func (r *Remote) WhileReady() context.Context {
 	if !r.syncs {
 		return context.Background()

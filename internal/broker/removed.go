@@ -6,11 +6,12 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A reader that has finished all records can still lie before the log start, if markers or aborted records have followed them. So when
-// the start moves, the store keeps where the last removed records ended. It has no entry if they ended at the start itself.
+// A reader that has finished all records can still have a position before the log start, if markers or aborted records came after them.
+// So when the log start moves, the store records where the removed records ended. It writes no entry if they ended at the log start
+// itself.
 
-// RemovedEnd returns the offset after the last record before start, the log start, that a reader would have got. A reader of committed
-// records gets no aborted ones. It returns start if that offset is unknown. Its errors are those of a store that has failed or closed.
+// RemovedEnd returns the offset after the last record that a reader would have received before start, the log start. If isCommittedOnly
+// is set, aborted records do not count. It returns start if the offset is unknown. It fails only if the store has failed or is closed.
 func (p *Partition) RemovedEnd(start int64, isCommittedOnly bool) (int64, error) {
 	if err := p.b.beginCall(); err != nil {
 		return start, err
@@ -74,7 +75,7 @@ func raiseEnds(l *log.Log, from, to int64, ends *meta.RemovedEnds) error {
 	return nil
 }
 
-// raiseEndsForNext does that for the cursor's next batch. The records of an open transaction count as committed.
+// raiseEndsForNext raises the ends for the cursor's next batch. The records of an open transaction count as committed.
 func raiseEndsForNext(l *log.Log, cursor *log.Cursor, aborts *log.AbortFilter, to int64, ends *meta.RemovedEnds) (err error) {
 	b, err := cursor.Next(to)
 	if b == nil || err != nil {

@@ -32,7 +32,7 @@ func ReadJournal(dir datadir.Dir, id uint64) (*Replay, error) {
 	return &Replay{Contents: contents, dir: dir}, nil
 }
 
-// SettleJournal is ReadJournal for a locked directory that is going to be written back; see journal.Settle.
+// SettleJournal reads the journal of a locked directory and prepares it for WriteBack; see journal.Settle.
 func SettleJournal(dir datadir.Dir, id uint64) (*Replay, error) {
 	contents, err := journal.Settle(dir, id)
 	if err != nil {
@@ -54,14 +54,14 @@ func (r *Replay) find(t journal.Target, assumedID string) (string, error) {
 	return name, err
 }
 
-// outcome is what WriteBack has made of a target.
+// outcome is the result of WriteBack for one target.
 type outcome struct {
-	unsynced bool // the segment had all bytes, and is as it was
+	unsynced bool // the segment already had all bytes, and was neither written nor synced
 	err      error
 }
 
-// WriteBack durably writes the bytes of all targets into their files, except for the segments that lack none. After a
-// kill those are all, and Open need not wait for their syncs. r is from SettleJournal.
+// WriteBack durably writes the journal's bytes for all targets into their files. It skips segments that already have all their bytes.
+// After a kill of the process that is every segment, so Open need not wait for their syncs. r must come from SettleJournal.
 func (r *Replay) WriteBack() map[journal.Target]outcome {
 	var mu sync.Mutex
 	outcomes := map[journal.Target]outcome{}
@@ -86,8 +86,8 @@ func (r *Replay) isWholeSegment(t journal.Target) bool {
 	return name != "" && r.IsIn(t, name)
 }
 
-// WriteBackAll is WriteBack for a caller without a store. It stops at the first error. Like View, it takes a directory
-// without a topic id for that of the journal's records, and a missing segment for one of a deleted topic.
+// WriteBackAll durably writes back all targets, for a caller without a store. It stops at the first error. Like View, it assumes that a
+// directory without a topic id belongs to the topic that the journal names, and that a missing segment belongs to a deleted topic.
 func (r *Replay) WriteBackAll() error {
 	for _, t := range r.Targets() {
 		if err := r.writeBack(t, t.TopicID); err != nil && !errors.Is(err, log.ErrNoSegment) {

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// Working off jobs with ids or due times makes the store grow before GC frees their records. So appends leave room for
-// that besides Options.MinFree, and a disk that such jobs have filled can still be drained.
+// Processing jobs that have ids or due times makes the store grow before GC frees their records. So appends leave room for that growth
+// in addition to Options.MinFree. A disk that such jobs have filled can then still be drained.
 
 const (
 	// storeBytesPerJob is about what such a job takes in the store's tables. Their compaction needs as much again.
@@ -22,7 +22,7 @@ const (
 	storeRoom = 16 << 20
 )
 
-// jobReserve knows the partitions that have such jobs, as far as this process has seen.
+// jobReserve lists the partitions that have jobs with ids or due times, as far as this process has seen them.
 type jobReserve struct {
 	mu         sync.Mutex // held to change partitions
 	partitions atomic.Pointer[[]*Partition]
@@ -67,10 +67,11 @@ func (b *Broker) reserve() int64 {
 	return b.o.MinFree + collected + min(kept, maxUntilGC)
 }
 
-// exhaustedBelow returns the bytes that must be free, or the space is ledger.SpaceExhausted.
+// exhaustedBelow returns the number of free bytes below which the disk counts as ledger.SpaceExhausted.
 func (b *Broker) exhaustedBelow() int64 { return min(b.o.MinFree/4, storeRoom) }
 
-// Space also has the cleaner collect garbage each second while the disk is full, since the queue is using up the reserve.
+// Space tells the queues how full the disk is. While the disk is full it also wakes the cleaner once a second to collect garbage, since
+// the queue is using up the reserve.
 func (h queueHost) Space() ledger.Space {
 	b := h.b
 	if b.o.MinFree <= 0 || b.o.ReadOnly {

@@ -128,8 +128,8 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	}
 }
 
-// warnOfUnread names the groups that had not committed the offsets [from, to), which retention has removed. A group of Kafka clients
-// gets no other warning.
+// warnOfUnread logs a warning for each group that had not committed the offsets [from, to), which retention has removed. A group of
+// Kafka clients gets no other warning.
 func (c *cleaner) warnOfUnread(p *Partition, from, to int64) {
 	if from == to || c.b.beginCall() != nil {
 		return
@@ -150,7 +150,7 @@ func (c *cleaner) warnOfUnread(p *Partition, from, to int64) {
 	}
 }
 
-// retain keeps the broker open while retention runs, because removals are recorded in meta.
+// retain runs retention in one log. It keeps the broker open meanwhile, because removals are recorded in meta.
 func (c *cleaner) retain(f *LogHandle, r log.Retention) (log.Removed, error) {
 	if err := c.b.beginCall(); err != nil {
 		return log.Removed{}, err

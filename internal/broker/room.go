@@ -12,20 +12,20 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// When work finds the disk short of room, the cleaner has the oldest history of the queues give way, and frees its records and
-// its keys. A disk that fills while nothing is appended and no job ends costs no history.
+// When an append or a job finds the disk short of room, the cleaner drops the oldest history of the queues, and frees its records and
+// its keys in the store. If the disk fills while nothing is appended and no job ends, no history is dropped.
 
 const (
-	// maxRoomMargin bounds how early the history begins to give way, so that an append is rarely refused.
+	// maxRoomMargin limits the margin by which dropping history starts early. The margin makes refused appends rare.
 	maxRoomMargin = 32 << 20
 	// refusalInterval is how often refused appends ask for room.
 	refusalInterval = 100 * time.Millisecond
-	// The store is compacted once the history has left that part of it, and at least so many bytes.
+	// The store is compacted once the dropped history is 1/compactedPart of it, and at least leastCompacted bytes.
 	compactedPart  = 16
 	leastCompacted = 256 << 10
 )
 
-// roomRequests is what work asks of the cleaner. Its methods may be called under any lock.
+// roomRequests holds the requests to the cleaner to make room on the disk. Its methods may be called under any lock.
 type roomRequests struct {
 	signal      chan struct{} // capacity 1
 	refused     atomic.Int64  // bytes of the last append that has asked
@@ -42,10 +42,11 @@ func (r *roomRequests) askForAppend(bytes int64) {
 	}
 }
 
-// makesRoom reports whether the history ever gives way. Without a reserve, there would be no room to do that in.
+// makesRoom reports whether the broker ever drops history to make room. That needs a reserve (Options.MinFree) to work in.
 func (b *Broker) makesRoom() bool { return b.cleaner.enabled() && b.o.MinFree > 0 }
 
-// noteHistoryGrowth is queue.Options.HistoryGrew.
+// noteHistoryGrowth implements queue.Options.HistoryGrew. It reports whether the disk is short of room, and if so asks the cleaner to
+// make some.
 func (b *Broker) noteHistoryGrowth() (isShort bool) {
 	if !b.makesRoom() {
 		return false
@@ -92,7 +93,7 @@ func (r *room) measure() error {
 	return err
 }
 
-// lacks returns how many more bytes would have to be free for a kind of work. It is negative if there are more.
+// lacks returns how many more bytes would have to be free for a kind of work. It is negative if more than enough are free.
 func (r *room) lacks(need roomNeed) int64 {
 	bytes := r.b.exhaustedBelow()
 	if need >= roomForCompactions {
@@ -104,12 +105,12 @@ func (r *room) lacks(need roomNeed) int64 {
 	return bytes - r.free
 }
 
-// margin is how far above a need the history begins to give way. It stops at twice that.
+// margin is the headroom above a need. Dropping history starts when less than the margin is left, and stops at twice the margin.
 func (r *room) margin() int64 { return min(r.b.o.MinFree/2, maxRoomMargin) }
 
 func (r *room) isShortFor(need roomNeed) bool { return r.lacks(need)+r.margin() > 0 }
 
-// toFree returns how many bytes the history still has to give up, once it has begun.
+// toFree returns how many bytes of history still have to be dropped, once dropping has begun.
 func (r *room) toFree(need roomNeed) int64 { return r.lacks(need) + 2*r.margin() }
 
 // roomMaker is one run of makeRoom.
@@ -117,10 +118,10 @@ type roomMaker struct {
 	c       *cleaner
 	room    room // as last measured
 	history *history.All
-	holding []*Partition // those that lose records as the history gives way
+	holding []*Partition // the partitions whose records GC can remove when history is dropped
 }
 
-// makeRoom answers the roomRequests.
+// makeRoom drops history if the disk is short of room, and then lets the queues that were waiting for room continue.
 func (c *cleaner) makeRoom() {
 	if !c.b.makesRoom() {
 		return
@@ -152,8 +153,9 @@ func (m *roomMaker) run(jobsWait bool) error {
 	})
 }
 
-// chooseNeed returns the greatest need that can be met if the history frees at most so many bytes. If something else has filled
-// the disk there may be none, and the history stays until jobs wait for its room.
+// chooseNeed returns the greatest need that can be met if dropping history frees up to most bytes, and whether to drop any. If
+// something else has filled the disk, it may be that no need can be met. The history is then kept until jobs are blocked for lack of
+// room.
 func (m *roomMaker) chooseNeed(most int64, jobsWait bool) (_ roomNeed, isWorthIt bool) {
 	without := m.room
 	without.free += most
@@ -199,7 +201,7 @@ func (f *LogHandle) bytesBefore(offset int64) int64 {
 	return int64(float64(f.l.BatchBytes()) * float64(min(offset, end)-start) / float64(end-start))
 }
 
-// reclaim frees the records and the keys that the history has left, and measures again.
+// reclaim frees the records and the keys of the dropped history, and measures the disk again.
 func (m *roomMaker) reclaim() error {
 	for _, p := range m.holding {
 		// A large segment may find no room for its copy until more of it can go.

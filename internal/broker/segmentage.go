@@ -11,9 +11,10 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Retention and compaction leave out the segment that is being written, which by default lasts for a week. So a topic that is created
-// with one of them gets younger segments, unless it has a segment.ms of its own or serves a queue. The engine rolls them by earlyRolls.
-// Kafka has only segment.ms, which takes no account of how few records a segment has, so it gets the coarser FittingSegmentAge.
+// Retention and compaction leave out the active segment, which by default lasts for a week. So a topic that is created with retention
+// or compaction gets its segments rolled sooner, unless it has its own segment.ms or serves a queue. This is called fitting their age.
+// The engine rolls them by the rules of earlyRolls. Kafka has only segment.ms, which ignores how few records a segment has, so a topic
+// on Kafka gets the coarser FittingSegmentAge.
 
 // The limits of earlyRolls.
 const (
@@ -35,8 +36,8 @@ func (c *Config) limitsAge() bool { return c.Delete && c.Retention >= 0 }
 // asksForAge reports whether a topic that is created with these settings has the age of its segments fitted.
 func (c *Config) asksForAge() bool { return c.limitsAge() || c.Compact }
 
-// earlyRolls returns the rules by which the engine fits segments to the retention and the compaction. A roll for compaction waits until
-// it starts one, so that a large topic does not collect small files.
+// earlyRolls returns the rules by which the engine fits segments to the retention and the compaction. A segment is rolled for
+// compaction only when it is large enough to trigger a compaction, so that a large topic does not collect small files.
 func (c *Config) earlyRolls() (rules []log.EarlyRoll) {
 	if c.limitsAge() {
 		rules = append(rules, log.EarlyRoll{Age: max(c.Retention/segmentsPerLimit, leastRetentionAge), Offsets: leastRetentionOffsets})
@@ -63,8 +64,8 @@ func (c *Config) FittingSegmentAge() time.Duration {
 	return age
 }
 
-// FittedSegmentMillis returns FittingSegmentAge as a value of segment.ms, or "" if the default suits. It is a millisecond less, which
-// tells it from a value that a program has chosen.
+// FittedSegmentMillis returns FittingSegmentAge as a value of segment.ms, or "" if the default suits. The value is one millisecond less
+// than the age, so that it can be told from a value that a program has chosen.
 func (c *Config) FittedSegmentMillis() string {
 	if age := c.FittingSegmentAge(); age > 0 {
 		return strconv.FormatInt(age.Milliseconds()-1, 10)
@@ -85,8 +86,8 @@ func WarnOfOldSegments(logger *slog.Logger, topic string, advised time.Duration)
 		"set segment.ms, unless a queue reads the topic", "topic", topic, "segment.ms", advised.Milliseconds())
 }
 
-// mayFitAge reports whether nothing speaks against younger segments if the topic has these settings. The topics of queues keep their
-// segments, since retention also deletes unfinished jobs.
+// mayFitAge reports whether the topic's segments may be rolled early under these settings. The topics of queues are excluded, since
+// retention also deletes unfinished jobs.
 func (t *Topic) mayFitAge(cfg *topicConfig) bool {
 	_, isGiven := cfg.given["segment.ms"]
 	return !isGiven && !cfg.DeleteFinished && !kafka.IsRunnelTopic(t.Name()) && !t.servesQueue()
@@ -98,7 +99,7 @@ func (t *Topic) servesQueue() bool {
 	return len(t.b.queues.QueuesOf(t.Name())) > 0 || slices.ContainsFunc(t.b.queues.Queues(), hasDeadLettersHere)
 }
 
-// FitsAge reports whether the age of the topic's segments follows its retention and compaction.
+// FitsAge reports whether the engine rolls the topic's segments early, to suit its retention and compaction.
 func (t *Topic) FitsAge() bool { return t.info.FitsAge && t.mayFitAge(t.config.Load()) }
 
 // advisedSegmentAge returns the segment.ms that the topic should be given along with these settings, or 0 if it needs none.
@@ -109,7 +110,8 @@ func (t *Topic) advisedSegmentAge(cfg *topicConfig) time.Duration {
 	return 0
 }
 
-// newAdvice is advisedSegmentAge for a change of the settings, but 0 if that was the advice before too. before is nil at Open.
+// newAdvice returns the segment.ms to recommend after a change of the settings. It returns 0 if none is needed, or if the advice was
+// the same before the change. before is nil at Open.
 func (t *Topic) newAdvice(before, after *topicConfig) time.Duration {
 	if age := t.advisedSegmentAge(after); before == nil || age != t.advisedSegmentAge(before) {
 		return age

@@ -5,7 +5,7 @@ import (
 	"maps"
 )
 
-// Retention removes whole segments, so a limit of size holds only as closely as segments are small.
+// Retention removes whole segments, so the smaller the segments are, the more closely a topic keeps to retention.bytes.
 const (
 	segmentsPerLimit   = 4
 	leastFittedSegment = 1 << 20
@@ -30,7 +30,7 @@ func (c *Config) WarnOfLargeSegments(logger *slog.Logger, topic string) {
 	}
 }
 
-// parseFitting is ParseConfig. If fits is set, the default of segment.bytes follows retention.bytes.
+// parseFitting parses settings like ParseConfig. If fits is set, it lowers the default of segment.bytes to suit retention.bytes.
 func parseFitting(given map[string]string, fits bool) (Config, error) {
 	c, err := ParseConfig(given)
 	if _, isGiven := given["segment.bytes"]; fits && !isGiven && c.LimitsBytes() {

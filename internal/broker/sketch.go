@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// sketchInterval is the least time between two stores of a log's offset sketch while it is open. After a crash, the times of
-// the records of that long are guessed.
+// sketchInterval is the least time between two writes of an open log's sketch to the store. After a crash, the timestamps of the
+// records appended since the last write are guessed.
 const sketchInterval = time.Minute
 
 // sketchState keeps a log's offset sketch over restarts, so that metrics need not open the log.
@@ -46,20 +46,21 @@ func (p *Partition) summary() (logSummary, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !p.b.lockedByOther { // whose writer goes on
+	if !p.b.lockedByOther { // otherwise the other engine keeps writing, and a cached value would go stale
 		p.sketch.unloaded.Store(unloaded)
 	}
 	return unloaded, nil
 }
 
-// loadSketch returns nil if there is none, or it cannot be read. The log does without it.
+// loadSketch returns the stored sketch, or nil if there is none or it cannot be read. The log works without it.
 func (p *Partition) loadSketch() []byte {
 	stored, _ := p.b.meta.Sketch(p.id)
 	p.sketch.checksum.Store(crc32.ChecksumIEEE(stored))
 	return stored
 }
 
-// storeSketchIfDue precedes a checkpoint. It may be called under the log's locks.
+// storeSketchIfDue stores the log's sketch, at most once per sketchInterval. It is called just before the recovery point is written,
+// and may be called under the log's locks.
 func (p *Partition) storeSketchIfDue() {
 	f, now := p.handle.Load(), p.b.clock.millis()
 	since := now - p.sketch.storedAt.Load()
@@ -69,7 +70,7 @@ func (p *Partition) storeSketchIfDue() {
 	}
 }
 
-// storeSketch stores the sketch if it has changed. A failure of the store is left to the write that follows.
+// storeSketch stores the sketch if it has changed. It ignores a failure of the store, which the next write reports.
 func (p *Partition) storeSketch(f *LogHandle) {
 	if p.b.o.ReadOnly || f.l.EndOffset() == 0 || p.t.Deleted() {
 		return
@@ -81,7 +82,7 @@ func (p *Partition) storeSketch(f *LogHandle) {
 	}
 }
 
-// recountSketch follows a compaction or GC run that has removed records.
+// recountSketch corrects the log's sketch and stores it. Call it after a compaction or GC run has removed records.
 func (c *cleaner) recountSketch(f *LogHandle) {
 	f.l.RecountSketch(c.ctx)
 	if err := c.b.beginCall(); err == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// Subscriptions stores what the local members of each group subscribe to. That tells which partitions were created for a group that
-// was waiting for them, even if it was down at the time. A subscription lists the partitions that are older than it.
+// Subscriptions stores what the local members of each group subscribe to. This tells which partitions were created after the group had
+// subscribed, even if the group was down at the time. A stored subscription lists the partitions that are older than the subscription.
 //
 // A run of a group lasts while it has local members. What is stored is the union of the subscriptions of its last run.
 type Subscriptions struct {
@@ -25,8 +25,8 @@ type Subscriptions struct {
 	}
 }
 
-// startTime is for how long the subscriptions of a group's last run still count in the next one. Its members may differ in their
-// topics, and do not start at one moment.
+// startTime is how long the subscriptions of a group's last run still count in the next run. The reason is that members may subscribe
+// to different topics, and do not all start at the same moment.
 const startTime = 5 * time.Minute
 
 // groupRun is one run of a group. The lock of Subscriptions guards it.
@@ -37,7 +37,8 @@ type groupRun struct {
 	earlier Selection // of the last run
 	left    Selection // of the members that have left this one
 	members map[*Subscriber]Selection
-	// inDoubt is nil unless the group has run before, and has left no subscription. It has the topics with which this run has started.
+	// inDoubt is nil unless the group has run before without leaving a stored subscription. It then holds the topics with which this
+	// run started, whose partitions have an unknown age.
 	inDoubt   map[meta.TopicID]bool
 	mayBeLost bool // the sync of stored has failed
 }
@@ -87,8 +88,9 @@ type Subscriber struct {
 	isChosen func(topic string) bool
 }
 
-// Subscribe stores a member's subscription, before that joins its group. previous is nil, or the member's earlier result. The result
-// replaces that even with an error, and the caller must call Leave on the last one.
+// Subscribe stores a member's subscription. Call it before the member joins its group. previous is nil, or the Subscriber that the
+// member got from its last call. The result replaces previous even if there is an error, and the caller must call Leave on the last
+// result.
 func (ss *Subscriptions) Subscribe(group string, to Selection, previous *Subscriber) (*Subscriber, error) {
 	if err := ss.b.beginWriteCall(); err != nil {
 		return previous, err
@@ -106,7 +108,8 @@ func (ss *Subscriptions) Subscribe(group string, to Selection, previous *Subscri
 	return s, err
 }
 
-// add is the first half of Subscribe, and wait the second.
+// add registers a member's subscription and writes it to the store, under the lock. The caller then calls wait, which waits for the
+// sync.
 func (ss *Subscriptions) add(group string, to Selection, previous *Subscriber) (s *Subscriber, wait func() error, err error) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -149,7 +152,7 @@ func (ss *Subscriptions) add(group string, to Selection, previous *Subscriber) (
 	return s, wait, nil
 }
 
-// loadRun returns a run without members that follows what is stored. The lock is held.
+// loadRun returns a new run without members, initialized from the group's stored subscription. The lock is held.
 func (ss *Subscriptions) loadRun(group string, hasOffsets bool) (run *groupRun, isNewGroup bool, err error) {
 	stored, err := ss.b.meta.Subscription(group)
 	if err := ignoreDamage(err); err != nil {
@@ -171,7 +174,8 @@ func (ss *Subscriptions) loadRun(group string, hasOffsets bool) (run *groupRun, 
 	return run, isNewGroup, nil
 }
 
-// ignoreDamage returns nil for the error of a key that is lost. That must not keep a group from running.
+// ignoreDamage returns nil if err says that a key of the store is lost, and otherwise err. A lost key must not keep a group from
+// running.
 func ignoreDamage(err error) error {
 	if errors.Is(err, kafka.ErrCorrupt) {
 		return nil
@@ -179,7 +183,8 @@ func ignoreDamage(err error) error {
 	return err
 }
 
-// with returns the subscriptions of the run, once one has been added in place of that of a member, which may be nil.
+// with returns the union of the run's subscriptions, with added in place of the subscription of the member replaced. replaced may be
+// nil.
 func (r *groupRun) with(added Selection, replaced *Subscriber) Selection {
 	if replaced == nil && len(r.members) > 0 { // so that the joins of a large group do not go through all its members
 		return union(selectionOf(r.stored), added)
@@ -193,7 +198,7 @@ func (r *groupRun) with(added Selection, replaced *Subscriber) Selection {
 	return union(parts...)
 }
 
-// markOld marks the partitions of the topics that are in added, and that the group has not been subscribed to so far.
+// markOld marks the existing partitions as old in each topic that added selects and that the group has not subscribed to so far.
 func (ss *Subscriptions) markOld(run *groupRun, sub meta.Subscription, added Selection) {
 	covered := selectionOf(run.stored)
 	isStarting := time.Since(run.began) < startTime
@@ -212,7 +217,7 @@ func (ss *Subscriptions) markOld(run *groupRun, sub meta.Subscription, added Sel
 	}
 }
 
-// selectTopics returns the chosen topics that exist. It goes through all only for a pattern.
+// selectTopics returns the existing topics that s selects. It scans all topics only if s has a pattern.
 func (ss *Subscriptions) selectTopics(s Selection) (topics []*Topic) {
 	if len(s.Patterns) > 0 {
 		isChosen := s.matcher()
@@ -226,10 +231,11 @@ func (ss *Subscriptions) selectTopics(s Selection) (topics []*Topic) {
 	return topics
 }
 
-// retire is for the start of a run. It marks the partitions that need no longer be read from their start.
+// retire marks as old the partitions that no longer need to be read from their start. It is called at the start of a run.
 //
-// Those are the partitions with offsets, which a repair may lose. They are also those of a topic that the group has read to its end
-// and evidently does not commit, since it has no offsets at all or later ones elsewhere. It would otherwise repeat them in each run.
+// These are, first, the partitions that have offsets, since a repair may lose the offsets. Second, they are the partitions of a topic
+// that the group has read to its end and evidently does not commit in: the group has no offsets at all, or has later commits elsewhere.
+// The group would otherwise read such a topic again in each run.
 func retire(sub meta.Subscription, offsets []meta.PartitionOffset) {
 	committed := map[meta.PartitionID]bool{}
 	var lastCommit int64
@@ -275,7 +281,7 @@ func (ss *Subscriptions) store(run *groupRun, next meta.Subscription, sync bool)
 	return wait, err
 }
 
-// update changes a group's subscription without a sync, so that it is durable with the next write that has one. The caller has called
+// update changes a group's subscription without a sync. The change becomes durable with the next synced write. The caller has called
 // beginWriteCall.
 func (ss *Subscriptions) update(group string, change func(meta.Subscription)) error {
 	ss.mu.Lock()
@@ -294,7 +300,8 @@ func (ss *Subscriptions) update(group string, change func(meta.Subscription)) er
 	return err
 }
 
-// forget precedes the removal of a group's offsets in some topics, after which it must start there by its reset policy.
+// forget marks all partitions of the topics as old for the group, so that the group will start in them by its reset policy. It also
+// drops the record of an operator's resets there. Call it before removing the group's offsets in these topics.
 func (ss *Subscriptions) forget(group string, topics []*Topic) error {
 	if len(topics) == 0 {
 		return nil
@@ -309,7 +316,8 @@ func (ss *Subscriptions) forget(group string, topics []*Topic) error {
 	})
 }
 
-// Leave ends the member's part in the run, unless that has ended or s is nil. Its subscription stays, since the member may come back.
+// Leave removes the member from the run. It does nothing if s is nil or has already left. The member's subscription stays stored, since
+// the member may come back.
 func (s *Subscriber) Leave() {
 	if s == nil {
 		return
@@ -338,7 +346,7 @@ const (
 	AgeUnknown
 )
 
-// Age returns the age of a partition. One of a topic that the member does not subscribe to is old.
+// Age returns the age of a partition. A partition of a topic that the member does not subscribe to is old.
 func (s *Subscriber) Age(p *Partition) Age {
 	s.all.mu.Lock()
 	defer s.all.mu.Unlock()
@@ -355,8 +363,8 @@ func (s *Subscriber) Age(p *Partition) Age {
 	return AgeUnknown // it may have been imported, or found by a repair
 }
 
-// NoteCaughtUp stores that a member with manual commits has read new topics to their end, and has committed nothing there; see retire.
-// That is not synced, and a failure is ignored: the next run then reads them once more.
+// NoteCaughtUp records that a member with manual commits has read new topics to their end without committing in them; see retire. The
+// write is not synced, and a failure is ignored: the next run then reads the topics once more.
 func (s *Subscriber) NoteCaughtUp(topics []*Topic) {
 	ss := s.all
 	if ss.b.beginWriteCall() != nil {

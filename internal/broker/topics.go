@@ -189,8 +189,9 @@ func (ct *Catalog) CreateTopic(name string, partitions int, config map[string]st
 	return err
 }
 
-// EnsureTopic creates a topic, or gives it the settings in set and the number of partitions in one durable step. With 0
-// partitions a topic keeps its number, and a new one gets one. It returns the topic as it was: zero if it is new.
+// EnsureTopic creates a topic, or updates an existing one with the settings in set and the number of partitions, in one durable step.
+// If partitions is 0, an existing topic keeps its number of partitions, and a new topic gets one partition. EnsureTopic returns the
+// topic as it was before, or the zero value if it is new.
 func (ct *Catalog) EnsureTopic(name string, partitions int, set map[string]string) (old meta.Topic, err error) {
 	if err := ct.b.beginWriteCall(); err != nil {
 		return old, err
@@ -237,7 +238,7 @@ func (ct *Catalog) checkNewTopic(name string, s TopicSpec) error {
 	return nil
 }
 
-// createTopic is CreateTopic; Catalog.admin is held.
+// createTopic validates a new topic, stores it durably and registers it. Catalog.admin is held.
 func (ct *Catalog) createTopic(name string, s TopicSpec) error {
 	if err := ct.checkNewTopic(name, s); err != nil {
 		return err
@@ -371,7 +372,7 @@ func (ct *Catalog) updateTopic(t *Topic, partitions int, config map[string]strin
 	return ct.applySpec(t, TopicSpec{Partitions: partitions, Config: config, Inert: *t.inert.Load()})
 }
 
-// applySpec is updateTopic with the inert settings.
+// applySpec stores and applies a valid TopicSpec, including its inert settings. Catalog.admin is held.
 func (ct *Catalog) applySpec(t *Topic, s TopicSpec) error {
 	info := t.toMeta()
 	if s.Partitions > info.Partitions {
@@ -499,7 +500,8 @@ func (t *Topic) configure(given map[string]string) error {
 	return nil
 }
 
-// storeConfig makes settings the topic's own, and warns if its retention will keep more than they seem to say.
+// storeConfig parses settings and makes them the topic's current ones. It logs a warning if retention will keep more than the settings
+// suggest.
 func (t *Topic) storeConfig(given map[string]string) error {
 	c, err := parseFitting(given, t.info.FitsSegments)
 	if err != nil {

@@ -13,7 +13,7 @@ type TopicSpec struct {
 	Inert map[string]string
 
 	keepsSegmentSize bool // the topic exists, and was created without a limit of size
-	keepsSegmentAge  bool // the topic exists, and not Topic.FitsAge
+	keepsSegmentAge  bool // the topic exists, and Topic.FitsAge is false
 }
 
 // Spec returns a copy that the caller may change. Its maps are not nil.
@@ -27,7 +27,8 @@ func (t *Topic) Spec() TopicSpec {
 	return s
 }
 
-// CreateTopicFrom is CreateTopic, and returns the topic's id. A dry run only validates. The broker keeps the maps.
+// CreateTopicFrom durably creates a topic from a spec, and returns the topic's id. A dry run only validates. The broker keeps the maps
+// of s.
 func (ct *Catalog) CreateTopicFrom(name string, s TopicSpec, dryRun bool) (id [16]byte, err error) {
 	if err := ct.b.beginWriteCall(); err != nil {
 		return id, err
@@ -73,7 +74,7 @@ func (ct *Catalog) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) e
 	})
 }
 
-// DeleteExactTopic is DeleteTopic, but spares a later topic of the same name.
+// DeleteExactTopic deletes t like DeleteTopic, but never a later topic of the same name.
 func (ct *Catalog) DeleteExactTopic(t *Topic) error {
 	return ct.changeTopic(t.Name(), func(now *Topic) error {
 		if now != t {

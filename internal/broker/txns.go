@@ -116,7 +116,7 @@ func (p *Partition) resolveOpenTxns(f *LogHandle) {
 	}
 }
 
-// InitTxn is txn.Coordinator.Init.
+// InitTxn makes the caller the only instance of a transactional id, and returns its producer; see txn.Coordinator.Init.
 func (ts *Transactions) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Producer, error) {
 	if err := ts.b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
@@ -129,7 +129,7 @@ func (ts *Transactions) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Pro
 	return p, err
 }
 
-// AddToTxn is txn.Coordinator.AddPartitions.
+// AddToTxn adds partitions to a producer's transaction; see txn.Coordinator.AddPartitions.
 func (ts *Transactions) AddToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
 	if err := ts.b.beginWriteCall(); err != nil {
 		return err
@@ -138,7 +138,8 @@ func (ts *Transactions) AddToTxn(ctx context.Context, id string, producer txn.Pr
 	return ts.coordinator.AddPartitions(ctx, id, producer, partitionIDs(ps)...)
 }
 
-// AddSyncedToTxn is txn.Coordinator.AddSyncedPartitions.
+// AddSyncedToTxn adds partitions to a transaction whose records are acknowledged only once they are durable; see
+// txn.Coordinator.AddSyncedPartitions.
 func (ts *Transactions) AddSyncedToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
 	if err := ts.b.beginWriteCall(); err != nil {
 		return err
@@ -155,11 +156,11 @@ func partitionIDs(ps []*Partition) []meta.PartitionID {
 	return ids
 }
 
-// TxnSynced is txn.Coordinator.Synced.
+// TxnSynced reports whether the producer has an open transaction that could commit after a crash.
 func (ts *Transactions) TxnSynced(producer txn.Producer) bool { return ts.coordinator.Synced(producer) }
 
-// abortCutTxns aborts the open transactions of Kafka clients that may have records below an offset. Their producers
-// would not learn that those are given up.
+// abortCutTxns aborts the open transactions of Kafka clients that may have records below an offset. Their producers would otherwise not
+// learn that these records have been given up.
 func (p *Partition) abortCutTxns(below int64) error {
 	return p.b.Transactions.coordinator.AbortCut(context.Background(), p.id, func(producer txn.Producer) bool {
 		f := p.handle.Load()
@@ -169,7 +170,7 @@ func (p *Partition) abortCutTxns(below int64) error {
 	})
 }
 
-// CheckTxnOpen is txn.Coordinator.CheckOpen.
+// CheckTxnOpen returns nil if producer is the id's current producer and has an open transaction; see txn.Coordinator.CheckOpen.
 func (ts *Transactions) CheckTxnOpen(ctx context.Context, id string, producer txn.Producer) error {
 	if err := ts.b.beginWriteCall(); err != nil {
 		return err
@@ -191,7 +192,8 @@ func (ts *Transactions) CommitOffsetsInTxn(
 	if err := ts.b.Offsets.checkCommits(ctx, member, cs); err != nil {
 		return err
 	}
-	// A Kafka client's offsets are stored at once. Those of a local producer wait for the decision, and so can their logs.
+	// A Kafka client's offsets are stored at once, so their logs must be durable now. A local producer's offsets are stored with the
+	// decision, so the syncs of their logs can wait until then.
 	for _, c := range cs {
 		if c.External && c.condition != nil {
 			if err := c.Log.WaitDurable(ctx, c.neededEnd()); err != nil {
@@ -218,7 +220,7 @@ func (ts *Transactions) CommitOffsetsInTxn(
 	})
 }
 
-// EndTxn is txn.Coordinator.End.
+// EndTxn commits or aborts a transaction, and returns the producer for the next one; see txn.Coordinator.End.
 func (ts *Transactions) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
 	if !r.Commit {
 		return ts.endTxn(ctx, r)
@@ -238,7 +240,7 @@ func (ts *Transactions) endTxn(ctx context.Context, r txn.EndRequest) (next txn.
 	return ts.coordinator.End(ctx, r)
 }
 
-// LeaveTxn is txn.Coordinator.Leave.
+// LeaveTxn aborts the open transaction of a local producer that closes; see txn.Coordinator.Leave.
 func (ts *Transactions) LeaveTxn(ctx context.Context, id string, producer txn.Producer) error {
 	if err := ts.b.beginWriteCall(); err != nil {
 		return err

@@ -129,7 +129,7 @@ func (v *Verifier) verifyMeta(ctx context.Context, report func(*kafka.CorruptErr
 	return err
 }
 
-// findMetaDamage calls no code of the application, because Close waits for it.
+// findMetaDamage verifies the store and returns its damage. It calls no code of the application, because Close waits for it.
 func (v *Verifier) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, error) {
 	if err := v.b.beginCall(); err != nil {
 		return nil, err
@@ -145,8 +145,8 @@ func (v *Verifier) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, e
 	return found, err
 }
 
-// verifyQuarantine logs every file in the quarantine, and reports those that may hold records. A torn batch alone is
-// what any crash leaves, and programs take each report for damage.
+// verifyQuarantine logs every file in the quarantine, and reports the files that may hold records. It does not report a file with only
+// a torn batch: any crash can leave one, and programs treat each report as damage.
 func (v *Verifier) verifyQuarantine(ctx context.Context, report func(*kafka.CorruptError)) error {
 	return log.ListQuarantine(ctx, v.b.o.FS, path.Join(v.b.o.Dir, datadir.Quarantine), func(q log.Quarantined) {
 		v.b.o.Logger.Info("file in quarantine", "file", q.File, "whole_batches", q.Batches, "records", q.Records)
