@@ -6,13 +6,13 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// balanceAroundBusy runs a balancing assignor. Among equally good targets it picks one that needs little of busy members.
+// balanceAroundBusy runs a balancing assignor. Among equally good targets it picks one that asks few changes of busy members.
 func (g *group) balanceAroundBusy(assignor Assignor) map[string][]kafka.TopicPartition {
 	members, counts := g.assignorInput(assignor.Name())
 	rank := make(map[string]int, len(members))
 	for _, m := range g.members {
 		if !m.away && m.isBusy() {
-			rank[m.id] = -1 // the first members keep the odd partitions
+			rank[m.id] = -1 // in an uneven split, the first members keep the extra partitions
 		}
 	}
 	slices.SortStableFunc(members, func(x, y Member) int { return rank[x.ID] - rank[y.ID] })

@@ -136,7 +136,7 @@ func (c *Coordinator) lockGroup(name string, create bool) (*group, error) {
 	}
 }
 
-// find is lockGroup without the lock. The group may be evicted by the time that the caller has locked it.
+// find returns a group as lockGroup does, but does not lock it. The group may be evicted by the time the caller has locked it.
 func (r *registry) find(name string, create bool) (*group, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -157,7 +157,7 @@ func (r *registry) find(name string, create bool) (*group, error) {
 // restore builds a group from its stored record and adds it to the map. r.mu is held.
 func (r *registry) restore(name string, stored meta.Group) *group {
 	g := newGroup(r, name)
-	g.mu.Lock() // against the timers that load starts
+	g.mu.Lock() // keeps out the timers that load starts
 	g.load(stored)
 	g.mu.Unlock()
 	r.mu.groups[name] = g

@@ -20,7 +20,7 @@ type Description struct {
 	Members      []MemberDescription
 
 	Incremental bool             // it follows KIP-848, or did before it became empty
-	TargetEpoch int32            // behind Generation while the target is missing
+	TargetEpoch int32            // less than Generation while the new target has not been computed
 	Assigning   string           // id of the member whose request runs an application's assignor
 	Topics      map[string]Topic // the topics of the members' partitions; read only
 }

@@ -29,10 +29,13 @@ func (c *Coordinator) Fence(id Identity, tps []kafka.TopicPartition, fn func() e
 	return c.fence(id, tps, false, fn)
 }
 
-// FenceRemoteTxn is Fence for offsets in an external producer's transaction, with Kafka's weaker checks. The generation
-// need not have its assignment yet. A caller without a member id may commit even if the group has members, because
-// older clients cannot send one (KIP-447). An empty group takes generation -1 under any member id, because librdkafka
-// has an id even if it never joins (KIP-848). It never returns ErrStaleEpoch.
+// FenceRemoteTxn calls fn if an external producer may add offsets in tps to its transaction. It works like Fence, with Kafka's weaker
+// checks:
+//   - The generation need not have its assignment yet.
+//   - A caller without a member id may commit even if the group has members, because older clients cannot send an id (KIP-447).
+//   - An empty group accepts generation -1 under any member id, because librdkafka has an id even if it never joins (KIP-848).
+//
+// FenceRemoteTxn never returns ErrStaleEpoch.
 func (c *Coordinator) FenceRemoteTxn(id Identity, tps []kafka.TopicPartition, fn func() error) error {
 	return c.fence(id, tps, true, fn)
 }
@@ -146,8 +149,8 @@ func (c *Coordinator) CheckReader(id Identity) error {
 	return nil
 }
 
-// JoinedIn returns Options.LeaderEpoch as it was when a member joined, or when its instance took over. The member has
-// read nothing for the group before.
+// JoinedIn returns the value that Options.LeaderEpoch had when a member joined, or when its instance took over. The member has read
+// nothing for the group before that epoch.
 //
 // Errors: kafka.ErrUnknownMember, ErrFencedInstance, ErrInvalidGroup, ErrClosed.
 func (c *Coordinator) JoinedIn(id Identity) (leaderEpoch int32, err error) {

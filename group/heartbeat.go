@@ -29,7 +29,7 @@ type HeartbeatRequest struct {
 	Regexp               *string // RE2, matched against whole topic names; "": none
 	ServerAssignor       string  // an external member's vote: "uniform" or "range"
 	Owned                []kafka.TopicPartition
-	MaxSize              int    // if not 0, replaces that of Options
+	MaxSize              int    // if not 0, overrides Options.MaxSize
 	Local                *Local // set by a member in this process, except in a leave
 	// Since holds, by topic, the value of Topics.Changes when a local member subscribed.
 	Since map[string]int64
@@ -46,7 +46,8 @@ type Local struct {
 	Notify func(surplus bool)
 	// Busy returns how long the member has been running the application's code; 0 while it polls.
 	Busy func() time.Duration
-	// InHand, if not nil, returns the partition that the member works on while it could give up others, or nil.
+	// InHand, if not nil, returns the partition that the member is working on and so cannot give up now, although it could give up
+	// others. It returns nil if there is none.
 	InHand func() *kafka.TopicPartition
 }
 
@@ -54,7 +55,8 @@ type Local struct {
 type HeartbeatResponse struct {
 	MemberID string
 	Epoch    int32
-	// Assignment is what the member may use, sorted. It must give up all else, and report that in Owned.
+	// Assignment lists the partitions that the member may use, sorted. It must give up all others, and report that in its next
+	// HeartbeatRequest.Owned.
 	Assignment []kafka.TopicPartition
 	Changed    bool             // Assignment or Epoch may be new to the member
 	Waiting    bool             // the member has not reached its target yet, or a small group waits for one
@@ -186,8 +188,8 @@ func (g *group) joinByHeartbeat(req *HeartbeatRequest) (*member, error) {
 	return m, nil
 }
 
-// addOrReplace adds a member if m is nil. Otherwise the caller takes the place of m, with its partitions. If that
-// changes the id, m is a static member, and its earlier instance is fenced.
+// addOrReplace adds a new member if m is nil. Otherwise the sender of the request takes the place of m, with its partitions. If that
+// changes the member id, m is a static member, and its earlier instance is fenced.
 func (g *group) addOrReplace(m *member, id, instanceID string, joinsAs kind) *member {
 	g.forgetPending(id)
 	if m == nil {
@@ -213,8 +215,8 @@ func (g *group) addOrReplace(m *member, id, instanceID string, joinsAs kind) *me
 	return m
 }
 
-// checkEpoch returns the sender of a heartbeat. Its epoch may be behind, because the coordinator advances a member that
-// has nothing to give up, and because responses get lost. It never goes back.
+// checkEpoch returns the sender of a heartbeat, after checking its epoch. The epoch may lag, because the coordinator advances a member
+// that has nothing to give up, and because responses get lost. It must not be lower than an epoch that the member has sent before.
 func (g *group) checkEpoch(id Identity, local bool) (*member, error) {
 	m, err := g.identify(id)
 	switch {
@@ -323,8 +325,8 @@ func (g *group) leaveOrDetach(m *member, detach bool) {
 	g.trySave()
 }
 
-// GiveUp is for a local member that is too busy for a heartbeat. It unassigns tps, and returns the partitions that the
-// member has yet to give up. It hands out nothing.
+// GiveUp unassigns tps from a local member that is too busy to send a heartbeat, and returns the partitions that the member has yet to
+// give up. It gives the member no new partitions.
 func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus []kafka.TopicPartition) {
 	g, _ := c.lockGroup(id.Group, false) // the next heartbeat reports errors
 	if g == nil {

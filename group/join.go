@@ -29,7 +29,7 @@ type JoinRequest struct {
 	// RequireMemberID: a new member that is not static gets kafka.ErrMemberIDRequired and the id to join with (version 4
 	// and above).
 	RequireMemberID bool
-	// InitialDelay and MaxSize, if not 0, replace those of Options for this request.
+	// InitialDelay and MaxSize, if not 0, override the same fields of Options for this request.
 	InitialDelay time.Duration
 	MaxSize      int
 }
@@ -84,7 +84,7 @@ func (g *group) checkName() error {
 	return g.options.CheckName(g.name)
 }
 
-// join is Join with the group locked. After an error the caller answers done.
+// join handles a Join with the group locked. If it returns an error, the caller must pass the error to done.
 func (g *group) join(req *JoinRequest, done func(Joined)) (memberID string, err error) {
 	if err := g.checkName(); err != nil {
 		return "", err
@@ -142,7 +142,7 @@ func (g *group) forgetPending(id string) bool {
 	return true
 }
 
-// checkSize checks that there is room for one more member. A limit of 0 stands for that of Options.
+// checkSize checks that there is room for one more member. If limit is 0, Options.MaxSize applies.
 func (g *group) checkSize(limit int) error {
 	maxSize := cmp.Or(limit, g.options.MaxSize)
 	if maxSize > 0 && len(g.members)+len(g.pendingIDs) >= maxSize {
@@ -237,7 +237,7 @@ func (g *group) rejoin(m *member, req *JoinRequest, done func(Joined)) {
 		return
 	}
 
-	if !m.isNew { // for a new member, newMemberTimeout runs on
+	if !m.isNew { // for a new member, newMemberTimeout keeps running
 		m.sessionTimer.cancel()
 	}
 	m.waitingJoin = done
@@ -357,7 +357,8 @@ func (g *group) prepareRebalance() {
 	g.tryCompleteJoin()
 }
 
-// onPhaseTimeout runs when the initial delay, the join phase or the sync phase of a classic group has had its time.
+// onPhaseTimeout ends the current phase of a classic group when its time is up: the initial delay, the join phase or the sync phase. It
+// may extend the initial delay instead.
 func (g *group) onPhaseTimeout() {
 	switch {
 	case g.state == PreparingRebalance && g.inInitialDelay:

@@ -118,7 +118,7 @@ func TestGroupSize(t *testing.T) {
 		kit.Check(b, next.join().answer().Err)
 		joins := []*call[Joined]{p.join(), a.join(), next.join()}
 		for _, j := range joins {
-			kit.Check(b, j.answer().Err) // members of a full group go on
+			kit.Check(b, j.answer().Err) // members of a full group are not affected
 		}
 		kit.Is(b, b.steady("more").join().answer().Err, kafka.ErrGroupFull)
 		kit.Check(b, a.leave())

@@ -9,20 +9,20 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// A target and a save each take time in proportion to the group. A small group pays that for each change, and so
-// answers a join with its partitions. In a large one, n joins would take n² steps.
+// Computing a target and saving a group each take time proportional to the group's size. A small group pays that for each change, and
+// so can answer a join with the member's partitions. In a large group, n joins would then take n² steps.
 
 // largeGroup is the number of members from which a group postpones targets and amends its stored state.
 const largeGroup = 128
 
-// targetPause is the least time between two targets of a large group, for each member. So targets take the same share
-// of the time at any size. Kafka waits a second (group.consumer.assignment.interval.ms).
+// targetPause, multiplied by the number of members, is the least time between two targets of a large group. So computing targets takes
+// the same share of the time at any size. Kafka waits a second (group.consumer.assignment.interval.ms).
 const targetPause = time.Millisecond
 
 func (g *group) isLarge() bool { return len(g.members) >= g.registry.largeFrom }
 
-// postponeTarget reports whether it is too early for the next target. Members go on with the old one meanwhile, and new
-// members with nothing.
+// postponeTarget reports whether it is too early to compute the next target, and sets a timer for it if one is needed. Meanwhile
+// members keep the old target, and new members have no partitions.
 func (g *group) postponeTarget() bool {
 	if !g.isLarge() {
 		return false
@@ -49,7 +49,7 @@ func (g *group) onTargetDue() {
 	}
 }
 
-// amendments tracks how a group differs from what was last saved of it as a whole.
+// amendments tracks how a group differs from its last full save. An amendment is a write of a single member.
 type amendments struct {
 	savedHeader  header              // as it was saved then
 	amendable    bool                // single members may be written; see meta.Group
@@ -92,8 +92,8 @@ func (g *group) amend() error {
 	return nil
 }
 
-// SaveAmended durably writes each group that has amendments as a whole. Call it before lost keys of the store are
-// given up, since nothing shows afterwards that an amendment is missing.
+// SaveAmended durably writes in full each group that is saved by amendments. Call it before lost keys of the store are given up, since
+// nothing shows afterwards that an amendment is missing.
 func (c *Coordinator) SaveAmended() error {
 	c.mu.Lock()
 	groups := slices.Collect(maps.Values(c.mu.groups))

@@ -60,9 +60,9 @@ func (g *group) unassignedClaims(m *member) []kafka.TopicPartition {
 	})
 }
 
-// migrateAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments.
-// These become the target, unless a partition is left over, shared, or with a member that does not subscribe to it.
-// revoking returns the partitions that a member owns beside its assignment, and is giving up.
+// migrateAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments. The assignments
+// become the target. A new target is requested if a partition is unassigned, shared, or assigned to a member that does not subscribe to
+// it. revoking returns the partitions that a member owns beyond its assignment, and is giving up.
 func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition) {
 	g.incremental = true
 	g.state = Stable
@@ -192,15 +192,16 @@ func (g *group) syncMixed(m *member, req *SyncRequest) Synced {
 	}
 }
 
-// heartbeatMixed answers a Heartbeat. The member has its rebalance timeout for a Join or Sync that it owes.
+// heartbeatMixed answers the Heartbeat of a classic member in an incremental group. If the member needs to send a Join or a Sync, it
+// must do so within its rebalance timeout.
 func (g *group) heartbeatMixed(m *member) error {
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
 
 	allClassic := !g.anyMember(func(other *member) bool { return other.kind != kindClassic })
-	// An eager member stops for a Join, so a new epoch alone is no reason for one. But a leader trusts only the claims
-	// of the latest generation, so all members reach the same one before a downgrade.
+	// An eager member stops consuming for a Join, so a new epoch alone is no reason to ask for a Join. But a leader trusts only the
+	// claims of the latest generation, so all members must reach the same generation before a downgrade.
 	mustCatchUp := allClassic && m.seenEpoch != g.generation
 	mustJoin := m.mustBeTold || m.surplus > 0 || g.canTake(m) || mustCatchUp
 	if !mustJoin && m.synced {
@@ -218,8 +219,8 @@ func (g *group) heartbeatMixed(m *member) error {
 	return nil
 }
 
-// tryDowngrade returns a group of classic members to their protocol once all have the current target. The rebalance
-// then gives them a leader, and their own assignor.
+// tryDowngrade switches a group that has only classic members back to the classic protocol, once all of them have the current target.
+// It reports whether it did. The rebalance then gives the group a leader, and the members' own assignor.
 func (g *group) tryDowngrade() bool {
 	isBehind := func(m *member) bool {
 		return m.seenEpoch != g.generation || !m.atTarget() || !m.synced || m.mustBeTold

@@ -161,8 +161,8 @@ func (mv moves) apply() (moved bool) {
 	return len(mv) > 0
 }
 
-// reassignOrphans runs when a member may have become busy. If orphans are left, it notifies the busy members, so that
-// the first of them to poll takes them.
+// reassignOrphans moves orphans away from members that have become busy. If orphans are left, it notifies the busy members, so that the
+// first of them to poll takes the orphans. It is called when a member may have become busy.
 func (g *group) reassignOrphans() {
 	g.settleReassignments(nil)
 	if len(g.orphans) == 0 {

@@ -10,7 +10,7 @@ import (
 
 // progress is how far a member of an incremental group has got towards its target.
 type progress struct {
-	epoch     int32 // the member epoch: that of the latest target for which it had nothing to give up
+	epoch     int32 // the member epoch: the epoch of the latest target for which it had nothing to give up
 	seenEpoch int32 // the latest epoch that the member is known to have received
 
 	target  []kafka.TopicPartition              // what it should own, sorted
@@ -28,7 +28,7 @@ type progress struct {
 type ownership struct {
 	epoch        int32     // the member epoch in which it began
 	surplusSince time.Time // since when the member has to give the partition up; zero: it keeps it
-	revoking     bool      // the member has been told. It then ends even if the target changes back.
+	revoking     bool      // the member has been told to give it up; the ownership then ends even if the target changes back
 }
 
 // These are filters for progress.partitions.
@@ -100,7 +100,8 @@ func (g *group) compareWithTarget(m *member) {
 	}
 }
 
-// announceTarget makes the members' targets those of the group epoch.
+// announceTarget declares the members' targets valid for the current group epoch, compares each member with its target, and notifies
+// the local members.
 func (g *group) announceTarget() {
 	g.targetEpoch = g.generation
 	for _, m := range g.members {
@@ -112,9 +113,9 @@ func (g *group) announceTarget() {
 	}
 }
 
-// reconcile takes the partitions that m has given up, or tells it which to give up. Once none is left, m gets the free
-// partitions of its target. Only a member's own request gets it partitions, so a busy member owns none that it does
-// not know of. A nil owned has not changed.
+// reconcile moves m towards its target. It unassigns the partitions that m has given up, and marks the rest of its surplus for
+// revoking. Once no surplus is left, m gets the free partitions of its target. A member gets partitions only in its own request, so a
+// busy member owns none that it does not know of. owned lists what m reports to own; nil means unchanged.
 func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	if m.atTarget() && m.epoch == g.targetEpoch && m.epoch != JoinEpoch {
 		return
@@ -165,15 +166,16 @@ func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 	}
 }
 
-// onRebalanceTimeout removes a member of an incremental group that has not done its duty in time.
+// onRebalanceTimeout removes a member of an incremental group that has not rejoined or given up partitions in time. duty says which,
+// for the log.
 func (g *group) onRebalanceTimeout(m *member, duty string) {
 	g.options.Logger.Info("removing consumer group member: it did not "+duty+" within the rebalance timeout",
 		"group", g.name, "member", m.id)
 	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 }
 
-// isFree reports whether a member of tp's target may take it. An application's assignor may give a partition to several
-// members, so owners that keep it are no obstacle.
+// isFree reports whether a member that has tp in its target may take it now. An application's assignor may give a partition to several
+// members, so owners that keep tp are no obstacle.
 func (g *group) isFree(tp kafka.TopicPartition) bool {
 	return !slices.ContainsFunc(g.owners[tp], func(m *member) bool { return isSurplus(m.owned[tp]) })
 }
@@ -218,7 +220,7 @@ func (g *group) unassign(m *member, tps []kafka.TopicPartition) {
 	}
 }
 
-// drop is unassign without the notifications.
+// drop ends m's ownership of tps, without notifying other members.
 func (g *group) drop(m *member, tps []kafka.TopicPartition) {
 	for _, tp := range tps {
 		delete(m.owned, tp)

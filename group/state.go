@@ -249,7 +249,7 @@ func (g *group) renewSession(m *member) {
 	}
 }
 
-// expire runs when a member's session times out.
+// expire removes a member whose session has timed out, unless the member is waiting for the group.
 func (g *group) expire(m *member) {
 	if g.byID(m.id) != m {
 		return
@@ -295,7 +295,7 @@ func (g *group) becomeEmpty() {
 	g.evictIfEmpty()
 }
 
-// setEmpty is becomeEmpty without the eviction. As in Kafka, the empty group has a generation of its own.
+// setEmpty moves the group to Empty, without evicting it from memory. As in Kafka, the empty group has a generation of its own.
 func (g *group) setEmpty() {
 	g.state = Empty
 	g.protocol = ""

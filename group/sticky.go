@@ -22,8 +22,8 @@ type uniform struct{ cooperativeSticky }
 
 func (uniform) Name() string { return "uniform" }
 
-// maxOptimized is the largest group with overlapping subscriptions that gets the best assignment. A larger one gets one
-// that no single move improves, because the search is cubic.
+// maxOptimized is the size of the largest group with overlapping subscriptions that gets the optimal assignment, because the search is
+// cubic. A larger group gets an assignment that no single move improves.
 const maxOptimized = 256
 
 type sticky struct{}

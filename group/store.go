@@ -11,11 +11,12 @@ import (
 // This file keeps groups over a restart. It stores every member that can outlive the process: external members, classic
 // ones, and static local ones, which come back under their instance id.
 
-// epochReserve is how many epochs one write sets aside, so that transient members come and go without the disk. A
-// crash skips those that are left.
+// epochReserve is how many epochs one write reserves, so that transient members can join and leave without a write to the disk. After a
+// crash, the unused epochs are skipped.
 const epochReserve = 256
 
-// lastEpoch is where a stored group starts over, because clients take a negative epoch for a leave.
+// lastEpoch is the epoch above which a group starts over at 0 when it is loaded. An overflow must be avoided, because clients treat a
+// negative epoch as a leave.
 const lastEpoch = math.MaxInt32 - 1<<20
 
 // isTransient reports whether the member ends with this process: it is local and not static. Such a member is not stored.
@@ -45,7 +46,8 @@ func (g *group) saveIfDue() error {
 	return g.save(true)
 }
 
-// trySave is saveIfDue for changes that no response reveals yet. The next heartbeat tries again.
+// trySave saves the group if that is due, and only logs a failure. Use it for changes that no response reveals yet. The next heartbeat
+// tries again.
 func (g *group) trySave() {
 	if err := g.saveIfDue(); err != nil {
 		g.options.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)

@@ -9,20 +9,20 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// outdateTarget asks for a new target, by starting a new group epoch. If the current epoch has no target yet it will do,
-// unless an assignor is already at work on the state before the change.
+// outdateTarget asks for a new target, by starting a new group epoch. If the current epoch has no target yet, no new epoch is needed,
+// unless an assignor is already working on the state from before the change.
 func (g *group) outdateTarget() {
 	if !g.needsTarget() || g.assigning != nil {
 		g.generation++
 	}
 }
 
-// needsTarget reports whether the members' targets are those of an earlier group epoch.
+// needsTarget reports whether the members' targets were computed for an earlier group epoch.
 func (g *group) needsTarget() bool { return g.targetEpoch != g.generation }
 
-// updateTarget computes the target of the group epoch if it is missing. An application's assignor may block or call the
-// engine, so it runs without the lock, and only in the request of a member, the caller. The others go on with the old
-// target meanwhile. Without a caller there is no error.
+// updateTarget computes the target of the group epoch if it is missing. caller is the member whose request is being handled, or nil. An
+// application's assignor may block or call the engine, so it runs without the lock, and only if there is a caller. The other members
+// keep the old target meanwhile. If caller is nil, the error is always nil.
 func (g *group) updateTarget(caller *member) error {
 	if g.postponeTarget() {
 		return nil
@@ -67,9 +67,9 @@ type assignorRun struct {
 	owner  *member // the assignor is from its configuration
 }
 
-// assignUnlocked runs an application's assignor. The result counts only if the group has not changed meanwhile. The
-// request fails if a later one of the caller has overtaken it, because what it reports is out of date. ok says that the
-// caller may go on to compute targets.
+// assignUnlocked runs an application's assignor, and releases the lock meanwhile. The result is used only if the group has not changed.
+// The request fails if a later request of the same member has overtaken it, because what it reports is out of date. ok says that the
+// request may continue to compute targets.
 func (g *group) assignUnlocked(assignor Assignor, caller *member) (ok bool, err error) {
 	id := Identity{MemberID: caller.id, InstanceID: caller.instanceID}
 	epoch := g.generation
@@ -206,8 +206,8 @@ func (g *group) checkAssignors(local *Local, except *member) error {
 	return fmt.Errorf("%w: %s %v", kafka.ErrInconsistentProtocol, ConsumerProtocol, names)
 }
 
-// selectAssignor returns the assignor that most members prefer, or nil if all members are away. Local members must all
-// support it, and if possible the others do too. It is the caller's own value if the caller has one.
+// selectAssignor returns the assignor that most members prefer, or nil if all members are away. All local members must support it, and
+// if possible the other members do too. If caller is a local member, the result is one of caller's own Assignor values.
 func (g *group) selectAssignor(caller *member) Assignor {
 	if !g.anyMember(func(m *member) bool { return !m.away }) {
 		return nil
@@ -246,7 +246,7 @@ func (g *group) assignorOwner(caller *member) *member {
 	return nil
 }
 
-// voteAmong is vote for the protocols that all matching members support.
+// voteAmong holds a vote among the protocols that all matching members support, and returns the winner, or "".
 func (g *group) voteAmong(match func(*member) bool) string {
 	supported := map[string]bool{} // remembers allSupport, which reads all members
 	return g.vote(func(_ *member, name string) bool {

@@ -134,8 +134,8 @@ func (c *Coordinator) ownerTxn(p Producer) *txn {
 	return nil
 }
 
-// Verify reports whether a partition is part of the open transaction of a producer. It may be called with the log
-// locked. Errors: kafka.ErrInvalidTxnState.
+// Verify returns nil if a partition is part of the open transaction of a producer, and otherwise kafka.ErrInvalidTxnState. It may be
+// called with the log locked.
 func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 	if t := c.ownerTxn(p); t != nil {
 		t.mu.Lock()

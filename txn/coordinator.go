@@ -60,7 +60,8 @@ type Log interface {
 
 // StagingLog is a Log whose records can share the sync of the decision.
 type StagingLog interface {
-	// Precede reports whether the records below upto will be durable no later than a batch that has the condition.
+	// Precede stages the records below upto. If ok is true, they will be durable no later than a store batch that is given condition
+	// through meta.Batch.After.
 	Precede(upto int64) (condition meta.Condition, ok bool)
 }
 
@@ -80,8 +81,8 @@ type Producer struct {
 
 func (p Producer) String() string { return fmt.Sprintf("producer %d epoch %d", p.ID, p.Epoch) }
 
-// Coordinator manages transactional ids. Its methods are safe for concurrent use. Those with a context wait for the
-// disk and for other calls on the same id.
+// Coordinator manages transactional ids. Its methods are safe for concurrent use. The methods that take a context wait for the disk and
+// for other calls on the same id.
 type Coordinator struct {
 	options Options
 	mu      struct {
@@ -208,7 +209,7 @@ func (c *Coordinator) find(id string, create bool) (*txn, error) {
 	}
 }
 
-// findOnce is find, but returns errEvicted if what it has read from the store may be out of date.
+// findOnce makes one attempt of find. It returns errEvicted if what it has read from the store may be out of date.
 func (c *Coordinator) findOnce(id string, create bool) (*txn, error) {
 	c.mu.Lock()
 	t, closed := c.mu.ids[id], c.mu.closed
@@ -281,7 +282,7 @@ func (c *Coordinator) withTxn(ctx context.Context, id string, create bool, fn fu
 	}
 }
 
-// withProducer is withTxn for a request of p. The id must exist, unless a restore may have taken it.
+// withProducer calls fn with an id's txn, for a request of p. The id must exist, unless it may have been lost in a restore.
 func (c *Coordinator) withProducer(ctx context.Context, id string, p Producer, fn func(t *txn) error) error {
 	return c.withTxn(ctx, id, c.predatesRestore(p.ID), func(t *txn) error {
 		err := fn(t)
@@ -325,7 +326,7 @@ func (c *Coordinator) Init(ctx context.Context, req InitRequest) (p Producer, er
 	return p, err
 }
 
-// init is Init with t.busy held. own is InitRequest.Own.
+// init fences earlier instances of the id, and stores and returns its next producer. own is InitRequest.Own. t.busy is held.
 func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (Producer, error) {
 	stored := t.record()
 	current := Producer{stored.ProducerID, stored.Epoch}

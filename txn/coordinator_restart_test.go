@@ -215,7 +215,7 @@ func (b *fixture) recovers(im image) {
 			}
 		})
 	}
-	for _, d := range external { // it goes on, if it has heard that it may
+	for _, d := range external { // it continues, if it has heard that it may
 		if im.had[d.ID] != d.Producer || d.ID != "f" {
 			continue
 		}

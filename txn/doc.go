@@ -33,11 +33,12 @@
 // If the outcome of T4 is unknown, the next call or a timer reads the store to find out. An offline partition gets its
 // marker when it is reopened, before any read. A repeated marker has no effect.
 //
-// A local producer runs in this process, and its transaction ends with the process. So nothing about the transaction is
-// stored before T4. If the next process finds it open in a log, no decision can come, and AbortOrphan aborts it. A
-// external producer is a Kafka client and may outlive the process, so its partitions and offsets are synced to the store
-// before the call that adds them returns. Its open transaction goes on after a restart, even after a crash, if every
-// acknowledged record was durable. Otherwise, and after a restore, Recover aborts it (restart.go).
+// A local producer runs in this process, and its transaction ends with the process. So nothing about the transaction is stored before
+// T4. If the next process finds it open in a log, no decision can come, and AbortOrphan aborts it.
+//
+// An external producer is a Kafka client and may outlive the process, so its partitions and offsets are synced to the store before the
+// call that adds them returns. Its open transaction continues after a restart, even after a crash, if every acknowledged record was
+// durable. Otherwise, and after a restore, Recover aborts it (restart.go).
 //
 // Every commit and abort bumps the producer's epoch (KIP-890). The markers carry the new epoch, so a late append or End
 // of that transaction is refused. External clients of older protocols keep their epoch, and get Kafka's weaker guarantee.

@@ -49,7 +49,7 @@ func (c *Coordinator) End(ctx context.Context, req EndRequest) (next Producer, e
 		}
 
 		last, commit, ok := t.lastEnded()
-		hasBegunAnother := req.Producer == t.current() && t.state() == Ongoing // with an epoch that stays
+		hasBegunAnother := req.Producer == t.current() && t.state() == Ongoing // possible if the producer keeps its epoch
 		if ok && req.Producer == last && !hasBegunAnother {                    // a repeated request
 			if commit != req.Commit {
 				if err := t.checkProducer(req.Producer); err != nil && !commit {
@@ -102,7 +102,8 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	return t.endWith(ctx, commit, bump, nil)
 }
 
-// endWith is end with EndRequest.AlsoWrite.
+// endWith decides the open transaction and writes its markers. For a commit, alsoWrite may add to the batch of the decision; it may be
+// nil.
 func (t *txn) endWith(ctx context.Context, commit, bump bool, alsoWrite func(*meta.Batch)) error {
 	batch := t.options.Store.NewBatch()
 	if commit {
@@ -254,7 +255,8 @@ type logEnd struct {
 	upto int64
 }
 
-// precede reports whether the log is durable that far when the batch is, without a sync of its own.
+// precede stages the log up to e.upto, so that it becomes durable no later than the batch b, without a sync of its own. It reports
+// whether that worked.
 func (e logEnd) precede(b *meta.Batch) bool {
 	staging, ok := e.log.(StagingLog)
 	if !ok {
@@ -275,8 +277,8 @@ func (t *txn) prepareLogs(ctx context.Context, decision *meta.Batch) error {
 	return forEachParallel(ends, func(e logEnd) error { return e.log.WaitDurable(ctx, e.upto) })
 }
 
-// neededEnds returns the ends of the transaction's records, and its offsets. It fails if a log was reopened after its
-// partition was added, since records may be lost.
+// neededEnds returns the offsets up to which logs must be durable for a commit: the ends of the transaction's records, and the group
+// offsets that it commits. It fails if a log was reopened after its partition was added, since records may be lost.
 func (t *txn) neededEnds() (ends []logEnd, err error) {
 	t.mu.Lock()
 	parts := t.mu.partitions
@@ -330,7 +332,7 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 	return t.writeIn(t.options.Store.NewBatch(), r, offsets, sync)
 }
 
-// writeIn is write with a batch that may have conditions.
+// writeIn adds r and the offsets to b, and commits it. b may already have conditions. If the outcome is unknown, it sets t.inDoubt.
 func (t *txn) writeIn(b *meta.Batch, r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error {
 	t.assertMayWrite(r, len(offsets), sync)
 	if err := b.SetTxn(t.name, r); err != nil {

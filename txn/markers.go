@@ -16,7 +16,7 @@ type pendingMarker struct {
 	partition meta.PartitionID
 	end       meta.TxnEnd
 	wait      func(ctx context.Context) error // returns when it is durable; nil: it has not been written
-	log       Log                             // as it was before the write; nil if unknown
+	log       Log                             // the log's handle from before the write; nil if unknown
 	staged    bool                            // it becomes durable with the decision that is being written
 	logged    bool                            // a failed write has been logged
 	slow      bool                            // a wait for it has timed out
@@ -108,8 +108,8 @@ func (t *txn) markerFor(e meta.TxnEnd) Marker {
 	}
 }
 
-// awaitMarkers waits until the written markers are durable or ctx ends. For markers whose wait has timed out before, it
-// uses slow instead, and skips them if slow is nil. A marker that a failure has lost becomes unwritten again.
+// awaitMarkers waits until the written markers are durable or ctx ends. For a marker whose wait has timed out before, it uses the
+// context slow instead, or does not wait if slow is nil. A marker that was lost in a failure of its log counts as unwritten again.
 func (t *txn) awaitMarkers(ctx, slow context.Context) {
 	done := make([]bool, len(t.markers))
 	indexes := make([]int, len(t.markers))
@@ -173,8 +173,9 @@ func (t *txn) flushMarkers(ctx context.Context) error {
 	return nil
 }
 
-// requireMarkers makes sure that a partition has the markers of earlier transactions before it joins a new one. If the
-// producer keeps its epoch they must be durable: rewritten later, they would end the new transaction.
+// requireMarkers makes sure that a partition has the markers of earlier transactions before it joins a new transaction. If the producer
+// is external or keeps its epoch, the markers must also be durable: with an unchanged epoch, a marker that is written again later would
+// end the new transaction.
 func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
 	waits := func(m pendingMarker) bool {
 		return m.partition == p && (m.wait == nil || t.external || m.end.MarkerEpoch == m.end.Epoch)
@@ -223,7 +224,7 @@ func (t *txn) finish(ctx, slow context.Context) error {
 	return nil
 }
 
-// finishAfter delays finishing a transaction in the background. If the next one ends sooner, it does that work.
+// finishAfter is the delay before a transaction is finished in the background. If the next transaction ends sooner, it does that work.
 const finishAfter = time.Second
 
 // probeTimeout bounds the wait that checks whether a hung log has recovered.

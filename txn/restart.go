@@ -11,11 +11,11 @@ import (
 
 // This file decides what becomes of external producers and their open transactions when the process starts again.
 
-// ErrRecordsLost is matched, beside kafka.ErrTxnAborted, if a transaction was aborted because it may have lost records.
-// Its producer is not fenced: it aborts, and goes on.
+// ErrRecordsLost is matched, together with kafka.ErrTxnAborted, if a transaction was aborted because it may have lost records. Its
+// producer is not fenced: it can abort the transaction and continue.
 var ErrRecordsLost = errors.New("records of the transaction may be lost")
 
-// recordsLost returns the error for a transaction that a cause may have cut.
+// recordsLost returns the error for a transaction that may have lost records. cause names the event during which it was open.
 func recordsLost(cause string) error {
 	return fmt.Errorf("%w: %w: it was open during %s", kafka.ErrTxnAborted, ErrRecordsLost, cause)
 }
@@ -60,9 +60,9 @@ func (t *txn) abortAsLost(ctx context.Context, cause error) error {
 	return t.abort(ctx)
 }
 
-// AbortCut aborts the open transactions of external producers that include a partition, and for which cut is true. Call
-// it before records of that partition are given up. One from before the restart is aborted in any case: if its first
-// batch is damaged, the log does not know where it began.
+// AbortCut aborts the open transactions of external producers that include a partition, and for which cut reports true. Call it before
+// records of that partition are given up. A transaction from before the restart is aborted whatever cut reports: if its first batch is
+// damaged, the log does not know where it began.
 func (c *Coordinator) AbortCut(ctx context.Context, part meta.PartitionID, cut func(Producer) bool) error {
 	for _, t := range c.all() {
 		err := t.exclusive(ctx, func() error {
@@ -89,9 +89,9 @@ func (c *Coordinator) predatesRestore(producerID int64) bool {
 	return producerID >= 0 && producerID < c.options.FirstProducerID
 }
 
-// survivedRestore reports whether p may be the instance that had the id when the directory went back to a backup. The
-// store cannot know its epoch, or its producer id, or even the transactional id. Nor does it know what p has written
-// since, so p must abort. The first instance to do so, or to call Init, gets a new producer id, which fences all others.
+// survivedRestore reports whether p may be the instance that was using the id when the directory was restored from a backup. The
+// restored store may not know that instance's epoch, its producer id, or even the transactional id. Nor does it know what p has written
+// since the backup, so p must abort. The first instance to abort, or to call Init, gets a new producer id, which fences all others.
 func (t *txn) survivedRestore(p Producer) bool {
 	if !t.coordinator.predatesRestore(p.ID) {
 		return false
@@ -116,22 +116,23 @@ func (t *txn) initializedBy(p Producer) bool {
 	return before != nil && p == Producer{before.ProducerID, before.Epoch}
 }
 
-// endAfterRestore is End for an instance that has survived a restore.
+// endAfterRestore handles End for an instance that has survived a restore. A commit fails unless the backup already has it. An abort
+// gives the instance a new producer, unless it keeps its epoch.
 func (t *txn) endAfterRestore(ctx context.Context, req EndRequest) (next Producer, err error) {
 	last, committed, ok := t.lastEnded()
 	switch {
 	case req.Commit && ok && committed && req.Producer == last && last != t.current():
-		// The backup has this commit. With an epoch that stays, it could be that of an earlier transaction.
+		// The backup has this commit. If the producer kept its epoch, the stored commit could belong to an earlier transaction.
 		return t.current(), nil
 	case req.Commit:
 		return Producer{}, recordsLost("a restore")
 	case req.KeepEpoch:
-		return req.Producer, nil // Init follows
+		return req.Producer, nil // the client calls Init next
 	}
 
 	timeout := t.timeout()
 	if t.state() == none {
-		timeout = MaxTimeout // only Init tells the producer's own, and a shorter one could abort all its work
+		timeout = MaxTimeout // only Init carries the real timeout, and a shorter one could abort all the producer's work
 	}
 	t.external = true
 	return t.init(ctx, timeout, &req.Producer)

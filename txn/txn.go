@@ -239,9 +239,9 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 	return c.addPartitions(ctx, id, p, parts, false)
 }
 
-// AddSyncedPartitions is AddPartitions for a caller that acknowledges records only once they are durable. An external
-// producer's transaction can commit after a crash unless AddPartitions was called for it. So call that before the first
-// record that is acknowledged earlier; it need not name a partition.
+// AddSyncedPartitions adds partitions like AddPartitions, for a caller that acknowledges records only once they are durable. An
+// external producer's transaction can still commit after a crash, unless AddPartitions was called for it. So call AddPartitions before
+// acknowledging any record that is not yet durable; that call need not name a partition.
 func (c *Coordinator) AddSyncedPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
 	return c.addPartitions(ctx, id, p, parts, true)
 }
@@ -292,8 +292,8 @@ func (c *Coordinator) addPartitions(
 	})
 }
 
-// saveOngoing stores the partitions and offsets of an external producer's open transaction. Once it has been saved
-// without synced, it stays so.
+// saveOngoing stores the partitions and offsets of an external producer's open transaction. A transaction that has once been saved with
+// synced false stays unsynced.
 func (t *txn) saveOngoing(parts []meta.PartitionID, synced bool) error {
 	if !t.external {
 		return nil
@@ -321,9 +321,11 @@ func (t *txn) saveOngoing(parts []meta.PartitionID, synced bool) error {
 	return t.write(next, nil, true)
 }
 
-// CommitOffsets adds a group's offsets to the transaction. The logs must be durable up to them. fence calls hold if the
-// caller may commit for the group now (see group.Coordinator.Fence); external tells it that the producer is outside this
-// process. The offsets are then Pending until the transaction is decided.
+// CommitOffsets adds a group's offsets to the transaction. The logs must be durable up to them. The offsets are then Pending until the
+// transaction is decided.
+//
+// fence must call hold if the caller may commit for the group now (see group.Coordinator.Fence). Its argument external says that the
+// producer is outside this process.
 //
 // Errors: those of AddPartitions; fence's.
 func (c *Coordinator) CommitOffsets(

@@ -161,7 +161,7 @@ func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	})
 }
 
-// A restart discards a local producer's pending offsets. An external producer's stay pending if it can go on (D5).
+// A restart discards a local producer's pending offsets. An external producer's stay pending if it can continue (D5).
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
 		eachKind(t, func(b *fixture, p *producer) {
