@@ -16,7 +16,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Explain tells what the brokers know. They do not see a member's position, its pauses or its last poll.
+// Explain describes each partition of a group, as far as the brokers know its state. They do not see a member's position, its
+// pauses or its last poll.
 func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanation, err error) {
 	ctx = usercode.OrBackground(ctx)
 	g, err := a.group(ctx, group)
@@ -41,7 +42,7 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	var hanging []elected.HangingTxn
 	if led := append(slices.DeleteFunc(subscribed.partitions(), subscribed.lacksLeader), partitionsOf(g.Lag)...); len(led) > 0 {
 		slices.SortFunc(led, stream.TopicPartition.Compare)
-		hanging, _ = a.hangingTxns(ctx, slices.Compact(led)...) // it takes Read on the topics, and the rest helps without that
+		hanging, _ = a.hangingTxns(ctx, slices.Compact(led)...) // needs Read on the topics; the rest helps without it
 	}
 	var starts stream.Offsets
 	if g.Queue == nil && len(g.Members) == 0 {
@@ -74,7 +75,8 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	return out, nil
 }
 
-// hasStateTopic reports whether a processor is known to have a group's name. It needs no member, as the name of the assignor does.
+// hasStateTopic reports whether a processor's state topic exists for the group. Unlike the name of the assignor, the topic
+// identifies a processor even while the group has no members.
 func (a admin) hasStateTopic(ctx context.Context, group string) bool {
 	_, err := a.Topics(ctx, kafka.StateTopicPrefix+group)
 	return err == nil

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// groupDescription is a group's state and members. A queue's has Queue.Open.
+// groupDescription is a group's state and members. For a queue, Queue is not nil, and only its field Open is set.
 type groupDescription struct {
 	stream.GroupInfo
 	topics       []string             // to which members subscribe by name; may repeat
@@ -33,7 +33,8 @@ type groupDescription struct {
 // describer describes one type of group.
 type describer func(ctx context.Context, name string) (groupDescription, error)
 
-// describeBy tries the requests in order. Each knows one type of group, and calls the others unknown.
+// describeBy describes a group with the first of the requests that finds it. Each request knows one type of group, and reports
+// groups of other types as unknown.
 func describeBy(ctx context.Context, name string, requests ...describer) (groupDescription, error) {
 	if name != "" && checkLength("the group", name) == nil {
 		for _, describe := range requests {
@@ -58,7 +59,8 @@ func (a admin) describe(ctx context.Context, name string) (groupDescription, err
 	return describeBy(ctx, name, c.describeConsumerGroup, c.describeClassicGroup, c.describeShareGroup)
 }
 
-// describeClassicGroup leaves out the leader and the generation, which Kafka does not show.
+// describeClassicGroup describes a group of the classic protocol. It leaves out the leader and the generation, which Kafka does not
+// show.
 func (c *conn) describeClassicGroup(ctx context.Context, name string) (info groupDescription, err error) {
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.DescribeGroupsResponse) error {
@@ -133,7 +135,7 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 	return info, err
 }
 
-// topicWithID returns the one among the topics that has the id, or "" if that is not known.
+// topicWithID returns the name of the topic among topics that has this id, or "" if it finds none.
 func (c *conn) topicWithID(ctx context.Context, id [16]byte, topics []string) string {
 	known, _ := c.metadata(ctx, topics)
 	for name, t := range known {
@@ -144,7 +146,8 @@ func (c *conn) topicWithID(ctx context.Context, id [16]byte, topics []string) st
 	return ""
 }
 
-// Groups without names leaves out the groups that it cannot describe. With names, each must be described.
+// Groups describes the named groups, and fails if it cannot describe one of them. Without names it describes all groups, and skips
+// those that are unknown or that the client may not describe.
 func (a admin) Groups(ctx context.Context, names ...string) (_ []stream.GroupInfo, err error) {
 	ctx = usercode.OrBackground(ctx)
 	all := len(names) == 0
@@ -174,7 +177,8 @@ func (c *conn) listGroups(ctx context.Context) (groups []kmsg.ListGroupsResponse
 	return groups, err
 }
 
-// describeEach is Groups for the names that the caller has given, or for all that the cluster has listed.
+// describeEach calls describe for each name, and collects the results. all says that the cluster has listed the names, and not the
+// caller. Unknown groups, and those that the client may not describe, are then skipped.
 func describeEach(
 	ctx context.Context, names []string, all bool, describe func(context.Context, string) (stream.GroupInfo, error),
 ) (out []stream.GroupInfo, _ error) {
@@ -344,7 +348,7 @@ func (a admin) ResetOffsets(
 	return o, nil
 }
 
-// resolveOffsets returns the new offsets of these partitions, or without any of those that have an old one.
+// resolveOffsets returns the offsets that the spec selects in tps. If tps is empty, it uses the partitions of old.
 func (a admin) resolveOffsets(
 	ctx context.Context, to stream.OffsetSpec, old stream.Offsets, tps []stream.TopicPartition,
 ) (stream.Offsets, error) {

@@ -48,7 +48,8 @@ func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...stream.To
 	return a.listOffsets(ctx, atTime(t), tps)
 }
 
-// DeleteRecords raises each offset to its log start, so that a repeated call succeeds.
+// DeleteRecords deletes the records below the given offsets. It raises an offset that is below the log start to the log start, so
+// that a repeated call succeeds.
 func (a admin) DeleteRecords(ctx context.Context, before map[stream.TopicPartition]int64) error {
 	ctx = usercode.OrBackground(ctx)
 	starts, err := a.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(before))

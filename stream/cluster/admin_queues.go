@@ -33,7 +33,7 @@ func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupD
 	return info, err
 }
 
-// sharePosition is a share group's stored state in a partition. Both figures are -1 until a record is answered.
+// sharePosition is a share group's stored state in a partition. start and lag are -1 until a record has been acknowledged.
 type sharePosition struct {
 	start int64 // all records below it are finished
 	lag   int64 // unfinished offsets up to the log end
@@ -103,8 +103,8 @@ func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
 	if g.Lag, err = a.client.lag(ctx, g.Offsets, stream.ReadCommitted); err != nil {
 		return err
 	}
-	// The stored start is one answer behind, so its record may have been finished days ago. The age is taken from the
-	// last offset at which the first unfinished record can be.
+	// The stored start is one acknowledgement behind, so its record may have been finished days ago. The age is therefore measured
+	// at the highest offset that the first unfinished record can have.
 	held, firstHeld := a.client.heldRecords(g.Group)
 	later := stream.Offsets{}
 	for tp, start := range g.Offsets {
@@ -150,8 +150,8 @@ func addStats(s, o stream.QueueStats) stream.QueueStats {
 	return s
 }
 
-// heldRecords counts the records that this client's Queue values of a name have in work or delay, and finds each
-// partition's first.
+// heldRecords counts, for each partition, the records that this client's Queue values with this name are running or are holding for
+// a retry. It also returns the lowest leased offset of each partition.
 func (c *clusterClient) heldRecords(
 	name string,
 ) (held map[stream.TopicPartition]stream.QueueStats, first map[stream.TopicPartition]int64) {

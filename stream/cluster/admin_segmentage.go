@@ -10,10 +10,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Kafka's default of segment.ms cannot follow the retention or the compaction, so the client sets it on a new topic, and changes it
-// along with them. It knows its own value by broker.IsFittedSegmentMillis. The topic works either way, so errors are only logged.
+// Kafka's default for segment.ms does not adapt to a topic's retention or compaction. So the client sets a fitting value on a new
+// topic, and updates the value when those settings change. It recognizes its own value by broker.IsFittedSegmentMillis. The topic
+// works either way, so errors are only logged.
 
-// ageSettings are the settings from which the fitted segment.ms follows.
+// ageSettings are the settings from which the fitted segment.ms is computed.
 var ageSettings = []string{"cleanup.policy", "retention.ms", "max.compaction.lag.ms", broker.DeleteFinished}
 
 // affectsAge reports whether a change of these settings can change the segment.ms that a topic should have.
@@ -29,7 +30,8 @@ func affectsAge(changed map[string]string) bool {
 // hasFittedAge reports whether the client has set the segment.ms among a topic's own settings.
 func hasFittedAge(own map[string]string) bool { return broker.IsFittedSegmentMillis(own["segment.ms"]) }
 
-// lacksAge reports whether a topic with these settings needs younger segments, and has left their age to the client.
+// lacksAge reports whether a topic with these settings needs a lower segment.ms, and the program has left that choice to the
+// client.
 func (a admin) lacksAge(topic string, all, own map[string]string) bool {
 	if own["segment.ms"] != "" || a.client.options.leftToCluster["segment.ms"] || kafka.IsRunnelTopic(topic) {
 		return false
@@ -38,13 +40,13 @@ func (a admin) lacksAge(topic string, all, own map[string]string) bool {
 	return !c.DeleteFinished && c.FittingSegmentAge() > 0 && c.SegmentAge > c.FittingSegmentAge()
 }
 
-// isOfQueue reports whether the call is for a queue's topic, or the client has opened a queue with this one.
+// isOfQueue reports whether topic belongs to a queue: either ctx says so, or the client has opened a queue with the topic.
 func (a admin) isOfQueue(ctx context.Context, topic string) bool {
 	_, hasQueue := a.client.queueTopics.Load(topic)
 	return hasQueue || client.IsForQueue(ctx)
 }
 
-// fitNewAge gives a topic that has just got these settings the segment.ms that suits them.
+// fitNewAge sets a fitting segment.ms on a topic that has just been given these settings, if the topic needs one.
 func (a admin) fitNewAge(ctx context.Context, topic string, settings map[string]string) {
 	if a.isOfQueue(ctx, topic) || !a.lacksAge(topic, settings, settings) {
 		return
@@ -57,8 +59,8 @@ func (a admin) fitNewAge(ctx context.Context, topic string, settings map[string]
 	a.reportUnfittedAge(topic, err)
 }
 
-// updateSegmentAge makes the segment.ms that the client has set suit the settings that a topic has now. If the cluster refuses the new value,
-// the topic gets the default, since the old value may be far too low.
+// updateSegmentAge adapts a segment.ms that the client has set earlier to the topic's current settings. If the cluster refuses the
+// new value, the topic returns to the default, since the old value may be far too low.
 func (a admin) updateSegmentAge(ctx context.Context, topic string, all, own map[string]string) {
 	c := segmentSettings(all)
 	fitted := c.FittedSegmentMillis()
@@ -72,7 +74,7 @@ func (a admin) updateSegmentAge(ctx context.Context, topic string, all, own map[
 	a.reportUnfittedAge(topic, err)
 }
 
-// followAgeChange is checkAge for a topic whose settings have just changed.
+// followAgeChange reads a topic's settings again after a change, and passes them to checkAge.
 func (a admin) followAgeChange(ctx context.Context, topic string, isFitted bool) {
 	all, own, err := a.conn.settings(ctx, topicResource(topic))
 	if err == nil {
@@ -82,7 +84,8 @@ func (a admin) followAgeChange(ctx context.Context, topic string, isFitted bool)
 	}
 }
 
-// checkAge refits an existing topic if its segment.ms is the client's. Otherwise it warns if the topic lacksAge, once for each topic.
+// checkAge updates the segment.ms of an existing topic if isFitted says that the client has set it. Otherwise it warns, once for
+// each topic, if the topic needs a lower segment.ms.
 func (a admin) checkAge(ctx context.Context, topic string, all, own map[string]string, isFitted bool) {
 	if isFitted {
 		a.updateSegmentAge(ctx, topic, all, own)
@@ -97,7 +100,8 @@ func (a admin) checkAge(ctx context.Context, topic string, all, own map[string]s
 	}
 }
 
-// unfitQueueTopics takes the fitted segment.ms from the topics of a queue, since retention also deletes unfinished jobs.
+// unfitQueueTopics removes the fitted segment.ms from the topics of a queue. Retention also deletes unfinished jobs, and would
+// reach them sooner with short segments.
 func (a admin) unfitQueueTopics(ctx context.Context, c stream.QueueConfig) {
 	if a.client.keeperLink.Load() != nil { // a Runnel knows its queues
 		return
@@ -126,7 +130,7 @@ func (a admin) setAge(ctx context.Context, topic, millis string) error {
 	return a.alterSettings(ctx, topicResource(topic), map[string]string{"segment.ms": millis})
 }
 
-// reportUnfittedAge logs err, unless that is nil.
+// reportUnfittedAge warns that a topic's segment.ms could not be fitted. It does nothing if err is nil.
 func (a admin) reportUnfittedAge(topic string, err error) {
 	if err != nil {
 		a.client.ageAdvised.Store(topic, true)

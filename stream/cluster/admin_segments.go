@@ -8,11 +8,11 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Kafka's default of segment.bytes cannot follow retention.bytes, so the client sets it. Its value has one byte more than the engine's,
-// which tells it from a size that the program has chosen.
+// Kafka's default for segment.bytes does not adapt to retention.bytes, so the client sets a fitting value. That value is one byte
+// more than the engine would use, so that the client can tell it from a size that the program has chosen.
 
-// fittedSize returns the segment.bytes that the client gives a topic with these settings, or "" if that needs none. all may lack
-// settings that have their defaults.
+// fittedSize returns the segment.bytes that the client sets on a topic with these settings, or "" if the topic needs none. all may
+// lack the settings that have their defaults.
 func fittedSize(all map[string]string) string {
 	c := segmentSettings(all)
 	if !c.LimitsBytes() || c.FittingSegmentBytes() >= log.DefaultSegmentBytes {
@@ -45,8 +45,8 @@ func affectsSegments(changed map[string]string) bool {
 	return hasLimit || hasBatch
 }
 
-// fitSegments follows the creation or a change of a topic. If mayFit allows, it makes segment.bytes suit retention.bytes, and otherwise
-// warns if that is needed. The topic works either way, so an error is only logged.
+// fitSegments sets a topic's segment.bytes to suit its retention.bytes, if mayFit allows that. Otherwise it warns if the segments
+// are too large. Call it after creating or changing the topic. The topic works either way, so an error is only logged.
 func (a admin) fitSegments(ctx context.Context, topic string, mayFit func(all, own map[string]string) bool) {
 	all, own, err := a.conn.settings(ctx, topicResource(topic))
 	if size := fittedSize(all); err == nil && mayFit(all, own) && size != own["segment.bytes"] {
@@ -63,7 +63,7 @@ func (a admin) fitSegments(ctx context.Context, topic string, mayFit func(all, o
 	c.WarnOfLargeSegments(a.client.options.Logger, topic)
 }
 
-// fitNewTopic is fitSegments for a topic that has just been created with these settings.
+// fitNewTopic fits segment.bytes for a topic that has just been created with these settings, if they limit its size.
 func (a admin) fitNewTopic(ctx context.Context, topic string, settings map[string]string) {
 	if c := segmentSettings(settings); c.LimitsBytes() {
 		// A Runnel fits the segments itself.
@@ -74,12 +74,12 @@ func (a admin) fitNewTopic(ctx context.Context, topic string, settings map[strin
 	}
 }
 
-// alterTopicSettings is alterSettings for a topic. Segments that the client has fitted follow the change.
+// alterTopicSettings changes a topic's settings. If the client has fitted segment.bytes or segment.ms, it updates them to match.
 func (a admin) alterTopicSettings(ctx context.Context, topic string, want map[string]string) error {
 	if !affectsSegments(want) && !affectsAge(want) {
 		return a.alterSettings(ctx, topicResource(topic), want)
 	}
-	all, own, unread := a.conn.settings(ctx, topicResource(topic)) // that takes a right of its own
+	all, own, unread := a.conn.settings(ctx, topicResource(topic)) // reading needs a separate right
 	if err := a.alterSettings(ctx, topicResource(topic), want); err != nil || unread != nil {
 		return err
 	}

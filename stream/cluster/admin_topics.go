@@ -65,7 +65,8 @@ func deletesFinished(c stream.TopicConfig) bool {
 	return c.DeleteFinished || given.DeleteFinished
 }
 
-// namedSettings returns the settings that c names, by Kafka's names. before has those that the topic would have otherwise.
+// namedSettings returns the settings that c sets explicitly, by Kafka's names. before has the settings that the topic would have
+// without c.
 func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map[string]string {
 	m := map[string]string{}
 	maps.Copy(m, c.Config)
@@ -92,8 +93,9 @@ func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map
 	return m
 }
 
-// translateDeleteFinished replaces a setting that Kafka does not know by elected.FinishedRetention. Without FullQueues it is off; see
-// checkConfig. A retention that the topic had before stays, and so does one that the program leaves to the cluster.
+// translateDeleteFinished replaces the setting DeleteFinished, which Kafka does not know, with a retention.ms of
+// elected.FinishedRetention. It does not override a retention that the topic had before, or that the program leaves to the cluster.
+// Without FullQueues, checkConfig has made sure that DeleteFinished is off. For a Runnel with FullQueues, it changes nothing.
 func (a admin) translateDeleteFinished(settings, before map[string]string) {
 	if a.client.keeperLink.Load() != nil {
 		return
@@ -138,7 +140,7 @@ func (a admin) createChecked(ctx context.Context, name string, c stream.TopicCon
 	optional := a.optionalSettings(name, settings)
 	err := a.requestTopic(ctx, name, partitions, settings, mode)
 
-	// Only the controller can tell which settings it takes: it may have a policy, or during an upgrade be older than the brokers.
+	// Only the controller can tell which settings it accepts: it may have a policy, or be older than the brokers during an upgrade.
 	for isAny(err, kerr.InvalidConfig, kerr.PolicyViolation) && len(optional) > 0 {
 		i := max(slices.IndexFunc(optional, func(setting string) bool { return strings.Contains(err.Error(), setting) }), 0)
 		delete(settings, optional[i])
@@ -151,11 +153,11 @@ func (a admin) createChecked(ctx context.Context, name string, c stream.TopicCon
 	return a.awaitPartitions(ctx, name, partitions)
 }
 
-// tuningSettings are those of Runnel's own topics that it can do without.
+// tuningSettings are the settings that Runnel's own topics can do without.
 var tuningSettings = []string{"segment.ms", "segment.bytes", "unclean.leader.election.enable"}
 
-// optionalSettings returns those of a new topic that give way if the cluster refuses them, the least important first. It removes those
-// that the program leaves to the cluster.
+// optionalSettings returns the settings of a new topic that may be dropped if the cluster refuses them, the least important first.
+// For Runnel's own topics, it also deletes from settings the tuningSettings that the program leaves to the cluster.
 func (a admin) optionalSettings(topic string, settings map[string]string) (optional []string) {
 	if settings[maxAheadSetting] == engineDefaults[maxAheadSetting] {
 		optional = append(optional, maxAheadSetting)
@@ -225,7 +227,8 @@ func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 	})
 }
 
-// EnsureTopic takes several requests, so another client may create or grow the topic between them. That is no error.
+// EnsureTopic creates or updates a topic. It sends several requests, so another client may create or grow the topic between them.
+// EnsureTopic does not treat that as an error.
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
 	ctx = usercode.OrBackground(ctx)
 	var none stream.TopicChange
@@ -297,8 +300,8 @@ func settingChanges(old, set map[string]string) (changes []stream.SettingChange)
 	return changes
 }
 
-// newValues returns what a request for these changes names. A policy may refuse other settings, even with the values
-// that they have.
+// newValues returns the new value of each changed setting. A request should name only these, since a policy may refuse other
+// settings even with the values that they already have.
 func newValues(changes []stream.SettingChange) map[string]string {
 	values := map[string]string{}
 	for _, c := range changes {
@@ -324,7 +327,8 @@ func withoutDefaults(settings map[string]string) map[string]string {
 	return m
 }
 
-// DeleteTopic waits until no broker shows the old topic id. The name may be in use again by then.
+// DeleteTopic deletes a topic, and waits until no broker shows the topic's id. It compares ids, because a new topic may have the
+// name by then.
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
 	ctx = usercode.OrBackground(ctx)
 	old, err := a.conn.lookup(ctx, partition(name, 0))
@@ -413,7 +417,8 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 	return a.awaitPartitions(ctx, topic, total)
 }
 
-// AlterTopic returns an unset setting to Options.TopicDefaults, if that has it, and not to the cluster's default.
+// AlterTopic changes a topic's settings. A setting in unset returns to its value in Options.TopicDefaults if it has one there, and
+// otherwise to the cluster's default.
 func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error {
 	ctx = usercode.OrBackground(ctx)
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
@@ -439,7 +444,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	return a.alterTopicSettings(ctx, topic, want)
 }
 
-// wantedSettings checks the arguments of AlterTopic, and returns them as those of alterSettings.
+// wantedSettings checks the arguments of AlterTopic, and converts them to the map that alterSettings takes.
 func (a admin) wantedSettings(set map[string]string, unset []string) (map[string]string, error) {
 	errs := []error{a.checkConfig(stream.TopicConfig{Config: set})} // Kafka reports only the first fault
 	want := map[string]string{}
@@ -469,8 +474,8 @@ func (a admin) alterSettings(ctx context.Context, of resource, want map[string]s
 	return err
 }
 
-// settingsDelay is how long after a change a broker may still apply a topic's old settings. Kafka shows the new ones
-// before the partitions' logs have them, and no request tells when those do.
+// settingsDelay is how long after a change a broker may still apply a topic's old settings. Kafka shows the new settings before the
+// partitions' logs use them, and no request tells when the logs have caught up.
 const settingsDelay = 5 * time.Second
 
 // mayHaveOldSettings reports whether this client has just changed the settings of a topic.

@@ -81,7 +81,7 @@ func toTxnInfo(t kmsg.DescribeTransactionsResponseTransactionState) stream.TxnIn
 	return info
 }
 
-// Producers without tps leaves out the partitions that have no leader.
+// Producers describes the producers that the partitions know. Without tps it covers all partitions that have a leader.
 func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) (out []stream.ProducerInfo, err error) {
 	ctx = usercode.OrBackground(ctx)
 	all := len(tps) == 0
@@ -131,8 +131,9 @@ func toProducerInfo(
 	return info
 }
 
-// AbortTransaction asks the coordinator for a new epoch on the producer's behalf. It writes a marker itself only if no coordinator can
-// have the transaction, since its commit would succeed without the records.
+// AbortTransaction aborts a producer's open transaction, by asking the coordinator for a new epoch on the producer's behalf. It
+// writes an abort marker itself only if no coordinator can have the transaction. Otherwise the producer's commit could succeed
+// without the aborted records.
 func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, id int64) error {
 	ctx = usercode.OrBackground(ctx)
 	open, err := a.openTxns(ctx, tp)

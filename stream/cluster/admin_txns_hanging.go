@@ -18,7 +18,8 @@ import (
 
 // A transaction hangs if a partition has it open and its coordinator does not (KIP-664). No timeout ends it.
 
-// hangingTxns returns those in the partitions. It leaves out the producers whose coordinators this client may not ask.
+// hangingTxns returns the hanging transactions in the partitions. It leaves out the producers whose coordinators this client may
+// not ask.
 func (a admin) hangingTxns(ctx context.Context, tps ...stream.TopicPartition) (hanging []elected.HangingTxn, _ error) {
 	open, err := a.openTxns(ctx, tps...)
 	if err != nil || len(open) == 0 {
@@ -42,12 +43,12 @@ func (a admin) hangingTxns(ctx context.Context, tps ...stream.TopicPartition) (h
 		return nil, nil
 	}
 
-	// Only one that is still open has been so while the coordinators were asked.
+	// A transaction may have ended normally while the coordinators were asked. It hangs only if it is still open now.
 	open, err = a.openTxns(ctx, tps...)
 	return slices.DeleteFunc(hanging, func(h elected.HangingTxn) bool { return !hasTxn(open, h.ProducerInfo) }), err
 }
 
-// openTxns returns the producers that have one, by the word of the partitions.
+// openTxns returns the producers that have an open transaction, according to the partitions.
 func (a admin) openTxns(ctx context.Context, tps ...stream.TopicPartition) ([]stream.ProducerInfo, error) {
 	producers, err := a.Producers(ctx, tps...)
 	if err != nil {
@@ -75,8 +76,8 @@ func isUnderWay(t stream.TxnInfo, tp stream.TopicPartition) bool {
 	return strings.HasPrefix(t.State, "Prepare") || t.State == "Ongoing" && slices.Contains(t.Partitions, tp)
 }
 
-// checkSeesAllTxns returns an error if a list of transactions may lack some. Kafka leaves out in silence those that the client may
-// not describe, and those whose coordinator is away.
+// checkSeesAllTxns returns an error if a list of transactions may be incomplete. Kafka silently leaves out the transactions that
+// the client may not describe, and those whose coordinator is down.
 func (a admin) checkSeesAllTxns(ctx context.Context) error {
 	err := a.conn.retry(ctx, func(ctx context.Context) error {
 		_, err := a.conn.readTxnState(ctx, rand.Text())
@@ -113,8 +114,9 @@ func (a admin) abortHanging(ctx context.Context, txn stream.ProducerInfo, owner 
 	return a.writeAbortMarker(ctx, txn)
 }
 
-// abortAsSuccessor takes over a transactional id, and aborts an empty transaction in a partition. The marker of that ends whatever the
-// producer has open there. This takes only the producer's own rights, and the fence keeps it from committing without its records.
+// abortAsSuccessor takes over a transactional id, and aborts an empty transaction in a partition. The abort marker also ends
+// whatever the old producer has open there. This needs only the producer's own rights. The takeover fences the old producer, which
+// therefore cannot commit without its records.
 func (a admin) abortAsSuccessor(ctx context.Context, owner stream.TxnInfo, tp stream.TopicPartition) (err error) {
 	p, err := a.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: owner.TransactionalID, TransactionTimeout: owner.Timeout})
 	if err != nil {
@@ -131,7 +133,8 @@ func (a admin) abortAsSuccessor(ctx context.Context, owner stream.TxnInfo, tp st
 	return tx.Abort(ctx)
 }
 
-// writeAbortMarker does what "kafka-transactions.sh abort" does. No producer must be able to commit the transaction.
+// writeAbortMarker writes an abort marker directly, as "kafka-transactions.sh abort" does. The caller must have made sure that no
+// producer can commit the transaction.
 func (a admin) writeAbortMarker(ctx context.Context, txn stream.ProducerInfo) error {
 	req := &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
 		ProducerID: txn.ProducerID, ProducerEpoch: txn.Epoch, CoordinatorEpoch: max(txn.CoordinatorEpoch, 0),

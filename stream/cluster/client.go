@@ -25,12 +25,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Connect returns a client of the cluster that has brokers at seeds, each "host:port" (bootstrap.servers). o may be
-// nil. ctx limits only this call, which fails unless a seed responds. Later the client reconnects by itself. It is safe
-// for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
+// Connect returns a client of the cluster that has brokers at seeds, each given as "host:port" (bootstrap.servers). o may be nil.
+// Connect fails unless one of the seeds responds. ctx limits only this call; afterwards the client reconnects by itself. The client
+// is safe for concurrent use.
 //
-// No broker is refused for its version. A later call that needs a request that the broker lacks returns
-// stream.ErrUnsupported. With Options.FullQueues, Connect itself returns that for a Runnel of a release without them.
+// Connect accepts brokers of any version. If a later call needs a request that the broker does not support, that call returns
+// stream.ErrUnsupported. With Options.FullQueues, Connect itself returns stream.ErrUnsupported if the server is a Runnel whose
+// release has no full queues.
+//
+// Errors: stream.ErrInvalidConfig, ErrAccessDenied, and network errors.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
 	ctx = usercode.OrBackground(ctx)
 	full, err := o.withDefaults()
@@ -69,7 +72,7 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	return c, nil
 }
 
-// newClient returns a client that still needs its conn.
+// newClient returns a client without connections. The caller must set its conn.
 func newClient(seeds []string, o Options) *clusterClient {
 	c := &clusterClient{options: o, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
 	c.throttling.options = &c.options
@@ -99,9 +102,9 @@ func (o *Options) connectError(err error) error {
 	return err
 }
 
-// clusterClient implements stream.Client. It keeps what its producers, consumers and queues share: the options, a cache
-// of topics, and connections for short requests. Each of them has connections of its own for requests that wait. The
-// types producer, consumer and queue describe their files; conn.go has the retries that all use.
+// clusterClient implements stream.Client. It holds what its producers, consumers and queues share: the options, a cache of topics,
+// and connections for short requests. Each of them has connections of its own for requests that wait. The comments on the types
+// producer, consumer and queue explain how each works. conn.go has the retries that all of them use.
 type clusterClient struct {
 	options     Options
 	seeds       []string
@@ -111,8 +114,8 @@ type clusterClient struct {
 	logs        usercode.Queue // runs the calls of Options.Logger
 
 	keeper *keeper.Client // nil without Options.FullQueues
-	// keeperLink is keeper's transport if the server is a Runnel. Connect sets it when conn may already dial, because franz-go
-	// refreshes its metadata unasked.
+	// keeperLink is the transport of keeper if the server is a Runnel. It is atomic because conn may already be dialing when
+	// Connect sets it: franz-go refreshes its metadata in the background.
 	keeperLink atomic.Pointer[keeperLink]
 	elected    *elected.Queues // keeper's transport otherwise
 
@@ -125,7 +128,7 @@ type clusterClient struct {
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings
 	ageAdvised   sync.Map     // name → true if the topic needs no warning of its segment.ms any more
 	queueTopics  sync.Map     // name → true if the client has opened a queue with the topic
-	topicChanges atomic.Int64 // counts this client's changes, which its consumers follow at once
+	topicChanges atomic.Int64 // counts this client's changes of topics, so that its consumers notice them at once
 	mu           struct {
 		sync.Mutex
 		closed chan struct{} // nil until Close is called; closed when it has finished
@@ -143,7 +146,7 @@ type child interface {
 	insideCallback() bool
 }
 
-// register has Close close a child. It fails once Close has begun.
+// register adds a child to those that the client's Close closes. It fails once Close has begun.
 func (c *clusterClient) register(ch child) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

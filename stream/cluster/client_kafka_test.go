@@ -39,7 +39,7 @@ func awaitReplicas(t *testing.T) {
 	})
 }
 
-// awaitSettings waits until a topic's logs follow its last change. A broker shows a setting before it applies it, but
+// awaitSettings waits until a topic's logs use its latest settings. A broker shows a setting before it applies it, but
 // shows the next change only afterwards. Call it once for a topic.
 func awaitSettings(t *testing.T, c stream.Client, topic string) {
 	t.Helper()

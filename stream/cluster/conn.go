@@ -37,7 +37,8 @@ var maxVersions = map[kmsg.Key]int16{
 	kmsg.ShareFetch: 2, kmsg.ShareAcknowledge: 2,
 }
 
-// versions keeps franz-go from picking the newest that the broker knows. Building them is much of the cost of newConn.
+// versions caps the request versions at maxVersions. Otherwise franz-go would pick the newest that the broker knows. The table is
+// built once, because building it would be much of the cost of newConn.
 var versions = sync.OnceValue(func() *kversion.Versions {
 	all := kversion.Stable()
 	for key, v := range maxVersions {
@@ -62,7 +63,8 @@ func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 	return &conn{Client: cl, timeout: c.options.RequestTimeout, leaders: new(sync.Map), coordinators: new(sync.Map)}, nil
 }
 
-// dial returns the only type of error after which franz-go tries another broker, whatever Options.Dial has returned.
+// dial connects to a broker. It turns every error into a *net.OpError with the Op "dial", since franz-go tries another broker only
+// after that type of error.
 func (c *clusterClient) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	dial := c.options.dial
 	if link := c.keeperLink.Load(); link != nil {
@@ -125,7 +127,8 @@ func query[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, hand
 	})
 }
 
-// update is query for a request that changes the cluster. Without a final response its outcome is unknown.
+// update sends a request that changes the cluster, with retries like query. If no final response arrives, its error matches
+// ErrOutcomeUnknown.
 func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, handle func(R) error) error {
 	// Before the first request the outcome is certain: nothing has changed.
 	if ctx.Err() != nil {
@@ -145,7 +148,7 @@ func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, han
 // millis converts a timeout for a request, rounding up.
 func millis(d time.Duration) int32 { return int32(min(ceilMillis(d), math.MaxInt32)) }
 
-// ceilMillis rounds up, because 0 means "not set" or "do not wait" to a broker.
+// ceilMillis converts d to milliseconds. It rounds up, because 0 means "not set" or "do not wait" to a broker.
 func ceilMillis(d time.Duration) int64 {
 	return kafka.SaturatingAdd(d, time.Millisecond-1).Milliseconds()
 }
@@ -195,7 +198,7 @@ func (c *conn) isRunnel(ctx context.Context) (isRunnel bool, err error) {
 	return isRunnel, err
 }
 
-// lacks reports whether a broker says that it does not have a request. It is false in doubt.
+// lacks reports whether a broker says that it does not support a request. It returns false if the broker cannot be asked.
 func (c *conn) lacks(ctx context.Context, key kmsg.Key) bool {
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c)
 	if err != nil || resp.ErrorCode != 0 {

@@ -20,8 +20,8 @@ const (
 	ofTransaction = 1
 )
 
-// Request sends a request to the broker that serves it. It finds coordinators itself: for several kinds of request,
-// franz-go keeps a dead one in its cache for ever. Call it inside retry, which forgets coordinators that have moved.
+// Request sends a request to the broker that serves it. It looks up coordinators itself, because for several kinds of request
+// franz-go keeps a dead coordinator in its cache forever. Call it inside retry, which forgets coordinators that have moved.
 func (c *conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	kind, names := coordinated(req)
 	if len(names) > 1 && kind == ofTransaction {
@@ -50,7 +50,7 @@ func (c *conn) askCoordinator(ctx context.Context, id int, req kmsg.Request) (km
 	return resp, err
 }
 
-// coordinator returns the broker's id.
+// coordinator returns the id of the broker that coordinates a group or a transactional id. It caches the result.
 func (c *conn) coordinator(ctx context.Context, key coordinatorKey) (int, error) {
 	if id, ok := c.coordinators.Load(key); ok {
 		return id.(int), nil

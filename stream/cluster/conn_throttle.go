@@ -12,7 +12,8 @@ import (
 
 const throttleLogInterval = time.Minute
 
-// throttleLog tells the log of a quota. Otherwise that shows only as calls that are slow or time out.
+// throttleLog logs a warning when a broker throttles the client, at most once per throttleLogInterval. Without the warning, a quota
+// shows only as calls that are slow or time out.
 type throttleLog struct {
 	options *Options // of its client
 	mu      struct {

@@ -23,13 +23,14 @@ type consumer struct {
 	client *clusterClient
 	config stream.ConsumerConfig
 	eager  bool // an assignor expects every member to give up all partitions before it joins
-	// forProcess says that transactions commit the progress. The consumer itself commits only moves that have passed no input.
+	// forProcess says that the consumer belongs to Process, whose transactions commit its progress. The consumer itself commits
+	// only changes of position that pass no input; see commitResets.
 	forProcess bool
 	conn       *conn
 	turn       chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu
 	callback   usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
 	commits    usercode.Queue // sends the commits, one at a time and in order
-	callbacks  usercode.Queue // tells of the commits' outcomes; it is separate, so that a slow callback holds up no commit
+	callbacks  usercode.Queue // reports the commits' outcomes; it is separate, so that a slow callback holds up no commit
 	ended      chan struct{}  // closed when Close has finished
 
 	closedByPanic atomic.Bool // a Close of the consumer or the client runs because of a panic
@@ -38,15 +39,15 @@ type consumer struct {
 	mu struct {
 		sync.Mutex
 		closing      bool                    // Close has begun
-		closed       bool                    // and has left the group
+		closed       bool                    // Close has left the group
 		changed      chans.Change            // wakes polls
 		subscription *subscription           // nil: there is none, and no assignment
 		member       *member                 // nil outside the group
 		classic      bool                    // the next member speaks the classic protocol
 		watchers     int                     // goroutines of members and placeholders that still run
 		fenced       error                   // another instance of the static member has joined
-		failures     []error                 // that polls have yet to return
-		lost         []stream.TopicPartition // that the listener has yet to hear of
+		failures     []error                 // errors that polls have yet to return
+		lost         []stream.TopicPartition // lost partitions that the listener has not been told of
 
 		partitions     map[stream.TopicPartition]*partitionConsumer
 		ready          []*partitionConsumer         // those with buffered records
@@ -57,7 +58,7 @@ type consumer struct {
 		fetching       map[int32]bool               // by leader
 		sessions       map[int32]fetchSession       // by leader; a running fetch works on a copy
 
-		polls         int // that are running
+		polls         int // the number of running polls
 		lastPoll      time.Time
 		lastCommit    time.Time
 		expiry        expiryGuard
@@ -242,8 +243,8 @@ func (c *consumer) leaveAndFree() {
 	}
 }
 
-// abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count
-// as unfinished, so no automatic commit covers them. turn and mu are held.
+// abandonLastPoll marks the records of the last poll as unfinished, so that no automatic commit covers them. It is called when a
+// panicking goroutine closes the consumer or changes its subscription. turn and mu are held.
 func (c *consumer) abandonLastPoll() {
 	c.mu.crashed = true
 	for pc, offset := range c.mu.lastPolled {

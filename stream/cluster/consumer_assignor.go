@@ -33,7 +33,7 @@ func (b balancer) JoinGroupMetadata(topics []string, owned map[string][]int32, g
 	m.isPayingJoin = m.needsRejoin
 	m.counts = nil
 
-	// The cluster lacks KIP-848. franz-go would go on with its own assignor, which is not the configured one.
+	// The cluster lacks KIP-848. franz-go would continue with its own assignor, which is not the configured one.
 	if !m.classic {
 		m.fallBack()
 	}

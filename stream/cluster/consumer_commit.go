@@ -69,7 +69,7 @@ func (c *consumer) CommitOffsets(ctx context.Context, o stream.Offsets) error {
 	return c.commitAndWait(ctx, c.newCommit(o))
 }
 
-// CommitAsync takes the positions now, and sends them behind all earlier commits.
+// CommitAsync queues a commit after all earlier commits. If o is nil, it commits the positions as they are at the call.
 func (c *consumer) CommitAsync(o stream.Offsets, done func(stream.Offsets, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,8 +156,9 @@ func (c *consumer) interceptCommit(o stream.Offsets) {
 	}
 }
 
-// checkTopics refuses positions in a deleted topic: commits go by name, and a new topic may have that name. An automatic
-// commit goes on without them. The check and the commit are two requests, so it misses a topic that is replaced between them.
+// checkTopics returns an error if a commit has a position in a deleted topic. Commits identify a topic by name, and a new topic may
+// have that name. From an automatic commit, checkTopics removes such positions instead. The check and the commit are two requests,
+// so a topic that is replaced between them is not noticed.
 func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
 	m, err := c.conn.metadata(ctx, topicsOf(partitionsOf(call.offsets)))
 	if err != nil {
@@ -175,8 +176,11 @@ func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
 	return nil
 }
 
-// dropBackwards removes the offsets that the group has passed, unless its own lie beyond the log end. A renewal keeps only those
-// that are committed already, or are missing if it restores them. Any other commit keeps only the rest.
+// dropBackwards removes from an automatic commit the offsets that it must not store.
+//
+// A renewal keeps only the offsets that equal the committed ones and, if it restores offsets, those that the group lacks. Any other
+// commit drops the offsets that would change nothing, that a transaction is about to commit, or that the group has passed, unless
+// the group's offset lies beyond the log end.
 func (c *consumer) dropBackwards(ctx context.Context, call commitCall) error {
 	o := call.offsets
 	old, err := c.conn.committed(ctx, c.config.Group, partitionsOf(o), true)
@@ -312,7 +316,8 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 	return cmp.Or(c.commitAndWait(ctx, call), err)
 }
 
-// commitResets is the automatic commit of Process, between its transactions. mu is held, and released meanwhile.
+// commitResets commits each position that the consumer has reached without delivering a record; see partitionConsumer.resetTo. It
+// is the automatic commit of Process, between its transactions. mu is held, and released meanwhile.
 func (c *consumer) commitResets(ctx context.Context) error {
 	offsets := stream.Offsets{}
 	for tp, pc := range c.mu.partitions {
@@ -335,9 +340,9 @@ func (c *consumer) commitResets(ctx context.Context) error {
 	return nil
 }
 
-// commitPastMarkers has commitResets cover the quiet partitions whose positions have passed markers or aborted records. Once retention
-// removed those, Process's next run would take its offset for out of range. It is only for a poll, at which all earlier input is
-// committed or has been sought back to. mu is held.
+// commitPastMarkers makes the next commitResets include the idle partitions whose positions have advanced past markers or aborted
+// records. Otherwise, once retention has removed those offsets, the next run of Process would find its committed offset out of
+// range. Only a poll may call it, since all earlier input is then committed or has been rewound. mu is held.
 func (c *consumer) commitPastMarkers() {
 	for _, pc := range c.mu.partitions {
 		if pc.position > pc.covered && pc.position == pc.lastSeen {
@@ -347,7 +352,8 @@ func (c *consumer) commitPastMarkers() {
 	}
 }
 
-// retriesReset reports whether a reset is uncommitted in one of these partitions. The next poll then tries again.
+// retriesReset reports whether one of these partitions has a reset position that is not committed yet. If so, it makes the next
+// poll try the commit again.
 func (c *consumer) retriesReset(partitions stream.Offsets) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -368,7 +374,7 @@ func (c *consumer) commitIfDue(ctx context.Context) error {
 	if c.forProcess {
 		c.commitPastMarkers()
 	}
-	// A poll goes on after a rebalance or a deleted topic, but not after another instance has fenced the member.
+	// A poll continues after a rebalance or a deleted topic, but not after another instance has fenced the member.
 	err := c.autoCommit(ctx)
 	passing := client.IsCommitRejected(err) || isAny(err, kafka.ErrUnknownTopic)
 	if !passing || kafka.IsFatal(err) {

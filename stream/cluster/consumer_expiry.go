@@ -11,19 +11,22 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file keeps the offsets of a consumer with Assign from expiring while it runs, since it is no member of its group.
+// This file keeps the committed offsets of a consumer with Assign from expiring while the consumer runs. They could expire because
+// such a consumer is not a member of its group.
 //
-// Kafka counts an offset's age from its commit, so the consumer commits it again. But in a classic group that has had members, Kafka
-// counts from when the last one left, whatever is committed. Only a member could restart that count, and the group refuses the commits
-// of all consumers with Assign while one joins. So there the consumer watches its offsets, and commits them anew once they are gone.
-// Kafka has then forgotten the group and its members too, so that happens once.
+// Kafka normally counts an offset's age from its commit, so the consumer commits the offset again at intervals. But in a classic
+// group that has had members, Kafka counts from the time when the last member left, and ignores later commits. Only a joining
+// member could restart that count, and during the join the group would refuse the commits of all consumers with Assign.
+//
+// In such a group, the consumer therefore watches its offsets, and commits them again once they are gone. That is needed only once,
+// because Kafka has by then also forgotten that the group had members.
 
 const (
 	// renewalInterval is the time between two calls of renewOffsets: half of Kafka's offsets.retention.check.interval.ms.
 	renewalInterval = 5 * time.Minute
 	// watchInterval is the time between two calls of restoreOffsets.
 	watchInterval = 5 * time.Second
-	// watchBackoff replaces that when the coordinator has not answered, since each attempt holds up a poll.
+	// watchBackoff replaces watchInterval when the coordinator has not answered, since each attempt holds up a poll.
 	watchBackoff = time.Minute
 )
 
@@ -32,13 +35,14 @@ type expiryGuard struct {
 	lastRenewal time.Time
 	nextWatch   time.Time
 	hadMembers  bool  // the group is a classic one whose members have left
-	hasWarned   bool  // of that
+	hasWarned   bool  // the warning about hadMembers has been logged
 	deletions   int64 // counts the calls of forgetWatched
 	// watched has the group's offsets as the consumer has last seen or committed them. It is empty unless hadMembers has been set.
 	watched map[*partitionConsumer]stream.OffsetMetadata
 }
 
-// keepOffsets does the work of this file that is due. mu is held, and released meanwhile. It logs its errors, and returns none.
+// keepOffsets renews and restores the offsets of a consumer with Assign, if that is due. mu is held, and released meanwhile. It
+// logs its errors, and always returns nil.
 func (c *consumer) keepOffsets(ctx context.Context) error {
 	if s := c.mu.subscription; c.config.Group == "" || s == nil || !s.manual {
 		return nil
@@ -62,8 +66,8 @@ func (c *consumer) logRenewal(ctx context.Context, err error) {
 	}
 }
 
-// renewOffsets commits the group's offsets again in the quiet partitions. It leaves out those with a delivered record that is not
-// committed, since a transaction may do that at any moment.
+// renewOffsets commits the group's offsets again in the partitions whose positions have not moved since the last call. It skips a
+// partition with a delivered record that is not committed, since a transaction may commit that record at any moment.
 func (c *consumer) renewOffsets(ctx context.Context) (err error) {
 	var quiet []stream.TopicPartition
 	for tp, pc := range c.mu.partitions {
@@ -121,7 +125,8 @@ func (c *clusterClient) expiresFromLastMember(ctx context.Context, group string)
 	return !isRunnel, err
 }
 
-// restoreOffsets commits the watched offsets that are gone, and updates the others. It goes on watching those that it cannot commit.
+// restoreOffsets commits again the watched offsets that the group has lost, and records the current values of the others. An offset
+// that it cannot commit stays watched.
 func (c *consumer) restoreOffsets(ctx context.Context) error {
 	call := commitCall{
 		offsets: stream.Offsets{}, owners: maps.Clone(c.mu.partitions), verified: true, automatic: true, isRenewal: true, restores: true,
@@ -178,8 +183,9 @@ func (c *consumer) restoreOffsets(ctx context.Context) error {
 	return c.commitAndWait(ctx, call)
 }
 
-// mayHaveExpired tells an expiry from another client's DeleteOffsets, after offsets have gone. An expiry also removes the group, which a
-// later commit creates anew without its past. Only an open transaction with offsets keeps the group through an expiry.
+// mayHaveExpired reports whether missing offsets may have expired, as opposed to being removed by another client's DeleteOffsets.
+// An expiry also removes the group, and a later commit creates a new group that has never had members. The group survives an expiry
+// only if an open transaction has offsets for it.
 func (c *consumer) mayHaveExpired(ctx context.Context) (bool, error) {
 	g, err := describeBy(ctx, c.config.Group, c.conn.describeConsumerGroup, c.conn.describeClassicGroup)
 	if errors.Is(err, kafka.ErrUnknownGroup) {
@@ -191,7 +197,8 @@ func (c *consumer) mayHaveExpired(ctx context.Context) (bool, error) {
 	return g.protocolType == "" || c.hasTxnOffsets.Load(), nil
 }
 
-// watch notes the offset that a partition has in the group, or stops watching it once the group's commits count.
+// watch records a partition's committed offset, for restoreOffsets. Without hadMembers it stops watching the partition instead,
+// since renewals are then enough to keep the offset.
 func (g *expiryGuard) watch(pc *partitionConsumer, at stream.OffsetMetadata) {
 	if !g.hadMembers {
 		delete(g.watched, pc)
@@ -203,7 +210,8 @@ func (g *expiryGuard) watch(pc *partitionConsumer, at stream.OffsetMetadata) {
 	g.watched[pc] = at
 }
 
-// noteCommitted keeps restoreOffsets from going back behind a commit that this client has made since the last watch. It takes mu.
+// noteCommitted updates the watched offsets after a commit by this client, so that restoreOffsets does not restore older ones. It
+// takes mu.
 func (c *consumer) noteCommitted(o stream.Offsets) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

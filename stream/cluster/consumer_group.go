@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file is the polls' side of a membership. The consumer's lock is held, unless a function takes it.
+// This file has the part of a group membership that runs in polls. The consumer's lock is held, unless a function takes it.
 
 func (c *consumer) Group() stream.GroupMetadata {
 	c.mu.Lock()
@@ -21,7 +21,7 @@ func (c *consumer) Group() stream.GroupMetadata {
 	return c.identity()
 }
 
-// identity is Group for a caller that holds mu. Outside the group the generation is -1.
+// identity returns the consumer's GroupMetadata; mu is held. Outside the group the generation is -1.
 func (c *consumer) identity() stream.GroupMetadata {
 	g := stream.GroupMetadata{Group: c.config.Group, InstanceID: c.config.InstanceID, Generation: -1}
 	switch m := c.mu.member; {
@@ -136,8 +136,8 @@ func (c *consumer) followSubscription() {
 		// franz-go joins again only for a topic that exists.
 		rebalance = rebalance || m.classic && m.accepted && id == noTopicID
 
-		// KIP-848 assigns by id, and franz-go reports names. What it has reported may be of the deleted topic, until it
-		// has acted on a heartbeat that was sent from now on.
+		// KIP-848 assigns partitions by topic id, but franz-go reports topic names. So a reported assignment may belong to the
+		// deleted topic, until franz-go has handled a heartbeat that was sent after this point.
 		if old != noTopicID && !m.classic {
 			m.trustedAt = m.answers + 3
 		}
@@ -307,8 +307,9 @@ func (c *consumer) leave(announce bool) {
 	}
 }
 
-// announcesLeave is false for a static member, which then finds its partitions after a restart without a rebalance. But
-// partitions that it has had to give up get their next owner only in a rebalance.
+// announcesLeave reports whether the consumer tells the coordinator when it leaves. A static member normally does not, so that it
+// gets its partitions back after a restart without a rebalance. The exception is a member that has had to give up partitions, since
+// those get their next owner only in a rebalance.
 func (c *consumer) announcesLeave() bool {
 	m := c.mu.member
 	return c.config.InstanceID == "" || m != nil && m.needsRejoin && c.mu.fenced == nil

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file is what a transaction needs to know of the member whose offsets it commits.
+// This file has what a transaction needs to know about the member whose offsets it commits.
 
 // checkOwner returns an error if g is a consumer of this client that lacks a partition of o, or reads a deleted topic.
 // Otherwise it returns that consumer's fetchedPositions, or nil if it does not know g.
@@ -40,13 +40,13 @@ func (c *clusterClient) checkOwner(
 	return nil, nil
 }
 
-// processMembers is the set of the *member of all clients. A generation rises between polls, whenever other members come
-// or go, and only the member always knows whether its partitions have stayed. A transaction of another client has
-// nothing but the GroupMetadata to find it by, so this set cannot belong to a client.
+// processMembers is the set of the *member values of all clients in the process. A group's generation can rise between two polls,
+// whenever other members join or leave, and only the member itself always knows whether it has kept its partitions. A transaction
+// of another client has only the GroupMetadata to find the member by, so this set cannot belong to one client.
 var processMembers sync.Map
 
-// renewIdentity is for offsets that the coordinator has refused under g. It returns g with a newer generation, if that
-// member is known to have had the partitions of o ever since g. It waits for a running rebalance.
+// renewIdentity returns g with a newer generation, if the member is known to have owned the partitions of o ever since g. It is
+// called when the coordinator has refused offsets under g. It waits for a running rebalance to end.
 func (c *conn) renewIdentity(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) (_ stream.GroupMetadata, ok bool) {
 	isLocal := false
 	for m := range processMembers.Range {
@@ -67,7 +67,7 @@ func (c *conn) renewIdentity(ctx context.Context, g stream.GroupMetadata, o stre
 	return c.renewRemoteIdentity(ctx, g, o)
 }
 
-// renewRemoteIdentity is renewIdentity for a member of another process, of which only the group's description tells.
+// renewRemoteIdentity does the work of renewIdentity for a member in another process, using only the group's description.
 func (c *conn) renewRemoteIdentity(
 	ctx context.Context, g stream.GroupMetadata, o stream.Offsets,
 ) (_ stream.GroupMetadata, ok bool) {
@@ -91,18 +91,19 @@ func (c *conn) renewRemoteIdentity(
 	return g, false
 }
 
-// ownership is what a group's description proves of a member's past. Kafka keeps no history, so further back a partition
-// may have gone to another member and returned.
+// ownership is what a group's description proves about the partitions that a member has kept. Kafka keeps no history, so the proof
+// covers only the last generations. Before those, a partition may have gone to another member and returned.
 type ownership struct {
 	isRebalancing bool  // nothing is known yet
 	generation    int32 // the member's current one
-	// If the member had one of the partitions in the generation since, it has not given that one up.
+	// A member that owned one of partitions in the generation since has owned it without interruption from then on.
 	since      int32
 	partitions []stream.TopicPartition
 }
 
-// classicOwnership reaches two generations back, which is one cooperative rebalance: the subscription names the partitions
-// that the member had kept through the generation before this one. An eager member keeps none.
+// classicOwnership returns the ownership of a member of a classic group. It covers the last two generations, which is one
+// cooperative rebalance, because the member's subscription lists the partitions that it kept through the previous generation. An
+// eager member keeps no partitions.
 func classicOwnership(state string, s group.Subscription, assigned []stream.TopicPartition) ownership {
 	gained := without(assigned, s.Owned)
 	return ownership{
@@ -111,8 +112,8 @@ func classicOwnership(state string, s group.Subscription, assigned []stream.Topi
 	}
 }
 
-// consumerOwnership reaches one epoch back, since it takes two to lose a partition and get it again. That does not hold
-// for a classic member in a group of KIP-848, which may be an eager one.
+// consumerOwnership returns the ownership of a member of a KIP-848 group. It covers one epoch, since losing a partition and getting
+// it back takes two. For a classic member of such a group it proves nothing, because that member may be eager.
 func consumerOwnership(m *kmsg.ConsumerGroupDescribeResponseGroupMember, assigned []stream.TopicPartition) ownership {
 	const consumerProtocol = 1
 	if m.MemberType != consumerProtocol {
@@ -126,7 +127,8 @@ func (o ownership) covers(generation int32, tps []stream.TopicPartition) bool {
 	return max(o.since, 0) <= generation && generation < o.generation && len(without(tps, o.partitions)) == 0
 }
 
-// identitySince returns the consumer's identity, and whether it was g and has had the partitions of o ever since.
+// identitySince returns the consumer's current identity. kept reports whether g is an identity of the same member, and the member
+// has owned the partitions of o ever since g.
 func (c *consumer) identitySince(g stream.GroupMetadata, o stream.Offsets) (now stream.GroupMetadata, kept bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -40,9 +40,9 @@ type member struct {
 	id        string    // "" while the member is not in the group
 	accepted  bool      // it has been in the group
 	joining   bool      // a rebalance of the classic protocol is running
-	joins     int       // that have ended
+	joins     int       // counts the classic rebalances that have ended
 	lastHeard time.Time // when the coordinator last answered
-	answers   int       // of the coordinator
+	answers   int       // counts the coordinator's answers to heartbeats
 
 	topics     map[string][16]byte     // the subscription that franz-go knows, with the ids
 	assignment []stream.TopicPartition // as the group sees it
@@ -54,14 +54,14 @@ type member struct {
 	lastAssignment []stream.TopicPartition // of the last rebalance
 	counts         map[string]int32        // on the leader: the partition counts behind the assignment
 	needsRejoin    bool                    // it has had to give up partitions, which the next rebalance hands on
-	isPayingJoin   bool                    // that rebalance is running
+	isPayingJoin   bool                    // the rebalance that needsRejoin calls for is running
 	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
 	// ResetLatest must not skip what has arrived meanwhile.
 	revoked map[stream.TopicPartition]*partitionConsumer
 }
 
-// needsClassic reports whether KIP-848 would break a promise of config, which has no defaults yet. There the broker
-// chooses the session timeout, runs only its own assignors, and refuses a second instance instead of fencing the first.
+// needsClassic reports whether config requires the classic protocol. Call it before the defaults are filled in. With KIP-848, the
+// broker chooses the session timeout, runs only its own assignors, and refuses a second instance instead of fencing the first.
 func needsClassic(config stream.ConsumerConfig) bool {
 	ownAssignor := slices.ContainsFunc(config.Assignors, func(a stream.Assignor) bool {
 		return a != stream.UniformAssignor()
@@ -69,8 +69,9 @@ func needsClassic(config stream.ConsumerConfig) bool {
 	return ownAssignor || config.InstanceID != "" || config.SessionTimeout != 0
 }
 
-// prefersClassic reports whether KIP-848 could stop a rollback. Unless the cluster converts groups both ways, a group of
-// KIP-848 can refuse classic members. A group that has such members already would refuse this one too.
+// prefersClassic reports whether the consumer should use the classic protocol so that a rollback stays possible. Unless the cluster
+// converts groups in both directions, a KIP-848 group can refuse classic members. If the group already has KIP-848 members, the
+// result is false, since the group could refuse this consumer as a classic member too.
 func (c *conn) prefersClassic(ctx context.Context, group string) bool {
 	if c.convertsGroups(ctx) {
 		return false
@@ -122,7 +123,8 @@ func (m *member) options() []kgo.Opt {
 		kgo.OnPartitionsAssigned(m.onAssigned), kgo.OnPartitionsRevoked(m.onRevoked), kgo.OnPartitionsLost(m.onLost),
 		kgo.AdjustFetchOffsetsFn(fetchNothing),
 
-		// franz-go gives up all partitions after an error that it does not retry. Only time may end a membership.
+		// franz-go gives up all partitions after an error that it does not retry. These options make it retry, so that only a
+		// timeout ends a membership.
 		kgo.Dialer(m.dial), kgo.AlwaysRetryEOF(), kgo.RequestRetries(math.MaxInt32), kgo.RetryTimeoutFn(m.retryTimeout),
 	}
 	if config.InstanceID != "" {
@@ -146,7 +148,8 @@ func fetchNothing(context.Context, map[string]map[int32]kgo.Offset) (map[string]
 	return nil, nil
 }
 
-// heartbeatInterval is far shorter than the session needs, since heartbeats tell of rebalances. It takes no lock.
+// heartbeatInterval returns the time between two heartbeats. It is far shorter than the session requires, since a member learns of
+// rebalances from its heartbeats. It takes no lock.
 func (m *member) heartbeatInterval() time.Duration {
 	config := &m.consumer.config
 	return max(min(config.SessionTimeout/3, config.MaxPollInterval/8, 500*time.Millisecond), time.Millisecond)
@@ -161,7 +164,7 @@ func (m *member) retryTimeout(key int16) time.Duration {
 	return c.config.SessionTimeout
 }
 
-// dial returns errors after which franz-go both retries and looks for the coordinator again. It takes no lock.
+// dial connects to a broker. It wraps errors so that franz-go both retries and looks for the coordinator again. It takes no lock.
 func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	nc, err := m.consumer.client.dial(ctx, network, address)
 	if err != nil {
@@ -173,15 +176,16 @@ func (m *member) dial(ctx context.Context, network, address string) (net.Conn, e
 // current reports whether the membership lasts; mu is held.
 func (m *member) current() bool { return m.consumer.mu.member == m }
 
-// checkID ends the membership if franz-go has joined again under a new id. It does so without a callback when a join
-// finds the member removed, though others may have had its partitions since. mu is held.
+// checkID ends the membership if franz-go has joined again under a new member id. franz-go does that without a callback when a join
+// finds that the member was removed, although other members may have had its partitions in between. mu is held.
 func (m *member) checkID() {
 	if id, _ := m.group.GroupMetadata(); m.current() && m.id != "" && id != m.id {
 		m.consumer.lose(kafka.ErrUnknownMember)
 	}
 }
 
-// onAssigned ends each rebalance, also one that adds nothing.
+// onAssigned records the new assignment for the next poll. franz-go calls it at the end of each rebalance, even if no partition is
+// added.
 func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][]int32) {
 	c := m.consumer
 	c.mu.Lock()
@@ -201,7 +205,7 @@ func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][
 	m.endJoin()
 }
 
-// endJoin lets commits go on that have waited for a rebalance; mu is held.
+// endJoin marks the running rebalance as over, which releases the commits that wait for it; mu is held.
 func (m *member) endJoin() {
 	if m.joining {
 		m.joining = false
@@ -210,7 +214,7 @@ func (m *member) endJoin() {
 	m.consumer.mu.changed.Broadcast()
 }
 
-// onRevoked waits until a poll has given up the partitions. The group hands them on when it returns.
+// onRevoked waits until a poll has given up the partitions. The group reassigns them once onRevoked returns.
 func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
 	c := m.consumer
 	c.mu.Lock()
@@ -235,9 +239,9 @@ func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string]
 	m.joining = m.classic
 }
 
-// keepAlive stands in for franz-go during onRevoked. That stops its heartbeats if the assignment changes again, so a busy
-// member would be removed long before its MaxPollInterval. It also stops them if the member has been removed, and says so
-// only after onRevoked. mu is held, and released meanwhile.
+// keepAlive sends a heartbeat in place of franz-go while onRevoked waits. franz-go stops its heartbeats if the assignment changes
+// again, so a busy member would be removed long before its MaxPollInterval. franz-go also stops them if the member has been
+// removed, and reports that only after onRevoked returns. mu is held, and released meanwhile.
 func (m *member) keepAlive() {
 	c := m.consumer
 	var err error
@@ -251,7 +255,8 @@ func (m *member) keepAlive() {
 	c.lose(err)
 }
 
-// heartbeat sends one that changes nothing. franz-go's next has all fields, and gets any news again. It takes no lock.
+// heartbeat sends a heartbeat that changes nothing, and ignores any new assignment in the response. franz-go's next heartbeat has
+// all fields, and so receives that assignment again. It takes no lock.
 func (m *member) heartbeat() error {
 	config := &m.consumer.config
 	id, generation := m.group.GroupMetadata()
@@ -276,7 +281,7 @@ func (m *member) heartbeat() error {
 	return codeError(resp.ErrorCode, config.Group, nil)
 }
 
-// onLost drops all partitions. Either OnGroupManageError follows, or franz-go joins again.
+// onLost drops all partitions. Afterwards franz-go either calls OnGroupManageError or joins again.
 func (m *member) onLost(context.Context, *kgo.Client, map[string][]int32) {
 	c := m.consumer
 	c.mu.Lock()
@@ -304,7 +309,7 @@ func (m *member) OnGroupManageError(cause error) {
 		return
 	}
 	err := cause
-	if !errors.Is(cause, kafka.ErrInconsistentProtocol) { // that is an assignor's
+	if !errors.Is(cause, kafka.ErrInconsistentProtocol) { // that error comes from an assignor
 		err = requestError(fmt.Errorf("%s: %w", kafka.Printable(c.config.Group), cause))
 	}
 
@@ -410,8 +415,8 @@ func (m *member) end(announce bool) {
 // memberCheckInterval is the time between looks at the id and the generation, whose changes franz-go does not signal.
 const memberCheckInterval = 5 * time.Millisecond
 
-// awaitsFirstAnswer reports whether a first join is on its way. Leaving must not overtake it, or the group would wait
-// for a member that is gone. mu is held.
+// awaitsFirstAnswer reports whether the member's first join is in flight. A leave must not overtake that join, or the group would
+// wait for a member that is gone. mu is held.
 func (m *member) awaitsFirstAnswer() bool {
 	id, _ := m.group.GroupMetadata()
 	if m.classic {

@@ -25,10 +25,10 @@ type partitionConsumer struct {
 	subscribedEnd int64       // from subscription.ends, or -1
 	resetTo       int64       // a position that no record has led to, until it is committed; otherwise -1
 	delivered     int64       // the offset after the last record that a poll has returned
-	covered       int64       // the same, or the position that it was given since
+	covered       int64       // like delivered, but moveTo sets it to the new position
 	lastSeen      int64       // the position at the last call of renewOffsets or commitPastMarkers
 	isSought      bool        // the application has set the position, and no fetch has succeeded there
-	skip          client.Skip // with outOfRange: the jump, which lacks its To
+	skip          client.Skip // with outOfRange: the skip to report; resetTo fills in its To
 
 	buffered  []*kgo.Record // fetched, but not delivered
 	next      int64         // where the next fetch starts

@@ -14,9 +14,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// placeholder is in the group for a member none of whose topics exists yet, because franz-go does not join before one
-// does. Other clients thus see the member and its topics, and the group's offsets do not expire. A placeholder speaks
-// the classic protocol and reads nothing. When a topic appears, it leaves and franz-go joins.
+// placeholder holds a member's place in the group while none of the member's topics exists, because franz-go does not join until
+// one does. Other clients thus see the member and its topics, and the group's offsets do not expire. A placeholder speaks the
+// classic protocol and reads nothing. When a topic appears, the placeholder leaves and franz-go joins.
 //
 // The consumer's lock guards the fields that change. The methods of placeholder take it.
 type placeholder struct {
@@ -101,7 +101,7 @@ func (p *placeholder) run() {
 		_ = c.client.conn.leaveClassicGroup(p.ctx, c.config.Group, id, c.config.InstanceID)
 	}
 
-	// Only a fence is reported. The member may speak KIP-848, and meets the other refusals itself if they apply to it.
+	// Only ErrFenced is reported. The member itself may use KIP-848, and gets the other errors on its own join if they apply to it.
 	p.locked(func() {
 		p.generation = -1
 		p.settled = true
@@ -195,7 +195,7 @@ func (p *placeholder) assign(joined *kmsg.JoinGroupResponse) ([]kmsg.SyncGroupRe
 	return assigned.IntoSyncAssignment(), err
 }
 
-// sendHeartbeats returns nil when the placeholder has a reason of its own to join again.
+// sendHeartbeats sends heartbeats until one fails. It returns nil if rejoin is set, which asks for a new join.
 func (p *placeholder) sendHeartbeats() error {
 	c := p.member.consumer
 	req := &kmsg.HeartbeatRequest{Group: c.config.Group, InstanceID: nullable(c.config.InstanceID)}

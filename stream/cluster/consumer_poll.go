@@ -73,7 +73,8 @@ func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) ite
 	}
 }
 
-// loop polls for Records and Batches. It yields errors too, and goes on after those that a later poll may not have.
+// loop polls repeatedly for Records and Batches. It yields errors too, and continues after an error unless that is permanent or ctx
+// has ended.
 func (c *consumer) loop(ctx context.Context, call pollCall, yield func([]stream.Record, error) bool) {
 	call.wait = forever
 	call.inLoop = true
@@ -164,7 +165,7 @@ func (c *consumer) endPoll() {
 	c.mu.lastPoll = time.Now()
 }
 
-// checkPollable returns why a poll cannot go on; mu is held.
+// checkPollable returns the error that ends a poll, or nil. It takes a reported failure off the queue. mu is held.
 func (c *consumer) checkPollable(ctx context.Context) error {
 	switch {
 	case c.mu.closing:

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file finds the positions of partitions that have none. The consumer's lock is held, and is released during requests. A Seek or a
-// revocation may come meanwhile. The version of the partition shows that, and it then wins.
+// This file finds the positions of partitions that have none. The consumer's lock is held, and is released during requests. A Seek
+// or a revocation may happen meanwhile. It changes the partition's version, and the search then leaves that partition alone.
 
 // startsAtEnd reports whether a partition without a committed offset is read from its end.
 func (c *consumer) startsAtEnd() bool {
@@ -101,7 +101,7 @@ func (c *consumer) applyResets(ctx context.Context, search *positionSearch) (mis
 		for pc, version := range search.versions {
 			if at, ok := found[pc.tp]; ok && pc.version == version {
 				if to == atStart && pc.skip.Removed() > 0 {
-					pc.skip.LogStart = at.Offset // retention may have gone on
+					pc.skip.LogStart = at.Offset // retention may have removed more since
 				}
 				c.resetTo(pc, at.Offset, true, search)
 			}
@@ -116,8 +116,9 @@ func (c *consumer) planReset(pc *partitionConsumer, search *positionSearch) {
 	m := c.mu.member
 	tp := pc.tp
 
-	// ResetLatest must not skip records that came after the subscription. So a partition that is newer than it is read
-	// from its start, and another from where it was revoked or ended then.
+	// ResetLatest must not skip records that arrived after the subscription. So a partition that was created after the subscription
+	// is read from its start. Any other partition is read from its position when it was revoked, or else from its log end at the
+	// time of the subscription.
 	isFirst := !pc.outOfRange
 	wantsOldest := c.config.Reset == stream.ResetNearest && pc.outOfRange && pc.skip.Removed() > 0
 	switch {
@@ -141,15 +142,17 @@ func (s *subscription) isNew(pc *partitionConsumer) bool {
 	return s.initial.check(pc.tp) != nil || s.initial[pc.tp.Topic].id != pc.topicID
 }
 
-// mayBeNew reports whether a partition without an offset may have been created while the group was down. Kafka keeps neither a topic's
-// age nor the subscription of a group without members. That is reported only for the first start there.
+// mayBeNew reports whether a partition without an offset may have been created while the group was down. The client cannot be sure,
+// because Kafka keeps neither a topic's age nor the subscription of a group without members. mayBeNew reports true only for the
+// consumer's first start in the partition.
 func (s *subscription) mayBeNew(pc *partitionConsumer, search *positionSearch) bool {
 	hasRun := len(s.earlier) > 0 || s.wasDown
 	return hasRun && pc.subscribedEnd >= 0 && pc.tp.Partition >= search.afterCommitted[pc.tp.Topic]
 }
 
-// resetTo sets the position that the reset policy has chosen, reports what that skips, and has it committed soon. Otherwise the next
-// owner would start at a later log end.
+// resetTo sets the position that the reset policy has chosen, and reports the records that this skips. If the consumer starts at
+// the end, resetTo also schedules a commit of the position. Without the commit, the partition's next owner would start at a later
+// log end.
 func (c *consumer) resetTo(pc *partitionConsumer, offset int64, verified bool, search *positionSearch) {
 	if pc.outOfRange {
 		pc.skip.To = max(offset, pc.skip.LogStart)
@@ -168,7 +171,7 @@ func (c *consumer) resetTo(pc *partitionConsumer, offset int64, verified bool, s
 	}
 }
 
-// reportSkip is client.Notices.ReportSkip.
+// reportSkip passes skipped records to client.Notices.ReportSkip, with the client's logger and Options.RecordsSkipped.
 func (c *clusterClient) reportSkip(skip client.Skip) {
 	c.notices.ReportSkip(skip, c.options.Logger, func(group string, tp stream.TopicPartition, from, to, removed int64) {
 		if event := c.options.RecordsSkipped; event != nil {
@@ -177,7 +180,8 @@ func (c *clusterClient) reportSkip(skip client.Skip) {
 	})
 }
 
-// surveyStarts looks at the partitions in which a group is about to skip the records so far.
+// surveyStarts examines the partitions in which the group is about to start at the end, and so to skip the existing records. It
+// stores in search their log starts, and which of them were added since the group's last run.
 func (c *consumer) surveyStarts(ctx context.Context, search *positionSearch) (err error) {
 	s := c.mu.subscription
 	var tps []stream.TopicPartition
@@ -240,8 +244,9 @@ func (s *subscription) earlierIn(topic string) stream.Offsets {
 	return inTopic
 }
 
-// Kafka does not tell when a partition was added. One counts as added since the group's last run if it follows knownPartitions, and
-// isNewerThanRead holds. With Assign none does, since other consumers of a new group may just have begun the first partitions.
+// Kafka does not tell when a partition was added. A partition counts as added since the group's last run if its number is at least
+// knownPartitions, and isNewerThanRead is true for it. With Assign, no partition counts as added, since other consumers of a new
+// group may just have started on the first partitions.
 
 // knownPartitions returns n if a group has offsets in exactly the first n partitions of a topic, and otherwise 0.
 func knownPartitions(offsets stream.Offsets) int32 {
@@ -254,8 +259,8 @@ func knownPartitions(offsets stream.Offsets) int32 {
 	return n
 }
 
-// isNewerThanRead reports whether the first record among a partition's offsets [from, end) is at least as new as all that a group with
-// these offsets has passed.
+// isNewerThanRead reports whether the first record of tp in the range [from, end) is at least as new as every record that a group
+// with these offsets has passed.
 func (c *clusterClient) isNewerThanRead(
 	ctx context.Context, tp stream.TopicPartition, from, end int64, offsets stream.Offsets,
 ) (bool, error) {

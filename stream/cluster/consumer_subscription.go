@@ -19,15 +19,16 @@ type subscription struct {
 	pattern *regexp.Regexp // leftmost-longest
 	manual  bool           // made by Assign
 
-	// ends holds the log ends at the time of the subscription, where ResetLatest starts in a group. They hold until
-	// endsExpire, which is zero before the first join. A group that never commits would otherwise go back to them at a
-	// rebalance days later.
+	// ends holds the log ends at the time of the subscription, which is where ResetLatest starts in a group. The entries are valid
+	// until endsExpire, which is zero before the first join. Without the expiry, a group that never commits would go back to these
+	// offsets at a rebalance days later.
 	ends       stream.Offsets
 	endsExpire time.Time
-	// earlier holds the group's offsets at that time, or at the first need if they could not be read then. Otherwise it is nil.
+	// earlier holds the group's committed offsets at the time of the subscription. If they were not read then, they are read when
+	// first needed. It is nil until they have been read.
 	earlier stream.Offsets
-	// wasDown says that the group was known at that time and had no members. It is looked up only if earlier is empty, and
-	// not with ManualCommit, since such a group may never commit.
+	// wasDown says that the group existed and had no members at the time of the subscription. It is looked up only if earlier is
+	// empty, and not with ManualCommit, since such a group may never commit.
 	wasDown bool
 
 	initial  metadata // ResetLatest reads partitions that came later from their start
@@ -134,8 +135,8 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 	})
 }
 
-// withTurnToChange is withTurn for calls that have no context of their own. It waits no longer than MaxPollInterval for a
-// callback.
+// withTurnToChange runs fn with turn and mu held, like withTurn, for calls that have no context of their own. If another goroutine
+// holds the turn in a callback, it waits no longer than MaxPollInterval.
 func (c *consumer) withTurnToChange(ctx context.Context, fn func() error) error {
 	if c.callback.IsCurrent() {
 		return c.withTurn(ctx, fn)
@@ -150,7 +151,8 @@ func (c *consumer) withTurnToChange(ctx context.Context, fn func() error) error 
 	return c.finishTurn(fn)
 }
 
-// markEnds fills s.ends for a member, which gets its partitions only later; turn and mu are held.
+// markEnds stores the current log ends in s.ends. A group member needs them because it gets its partitions only later. turn and mu
+// are held.
 func (c *consumer) markEnds(ctx context.Context, s *subscription) {
 	if !c.usesGroup(s) || !c.startsAtEnd() {
 		return
@@ -186,7 +188,7 @@ func (c *consumer) markEnds(ctx context.Context, s *subscription) {
 	}
 }
 
-// startJoin starts the time for which s.ends holds, unless that is running.
+// startJoin makes s.ends expire after limit, unless an expiry is already set.
 func (s *subscription) startJoin(limit time.Duration) {
 	if s != nil && s.endsExpire.IsZero() {
 		s.endsExpire = time.Now().Add(limit)

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A new leader may lack the end of the log, and give its offsets to other records (KIP-320). Each fetch therefore names
-// the leader's epoch, and fails if there is a newer one. The consumer then asks where the epoch of its last batch ends.
+// A new leader may lack the end of the log, and reuse those offsets for other records (KIP-320). Each fetch therefore names the
+// leader's epoch, and fails if there is a newer one. The consumer then asks where the epoch of its last batch ends.
 
 // truncation is the error of a fetch whose offset lies in records that the log has lost.
 type truncation struct{ end int64 } // of the records that survive
@@ -104,9 +104,10 @@ func readEpochEnds(
 	return ends
 }
 
-// withoutStaleEpochs returns a copy of offsets that the application has given, in which each epoch is -1 unless it is
-// known to reach its offset. The application may have raised an offset and kept its old epoch, and the next consumer
-// would take that for a loss of records. fetched holds the positions of the committing consumer, which save a request.
+// withoutStaleEpochs returns a copy of offsets that the application has given. In the copy, a leader epoch is -1 unless the records
+// of that epoch are known to reach the offset. The application may have raised an offset and kept its old epoch, and the next
+// consumer would mistake that for a loss of records. fetched holds the positions of the committing consumer; an offset that they
+// confirm needs no request.
 func (c *conn) withoutStaleEpochs(ctx context.Context, given, fetched stream.Offsets) (stream.Offsets, error) {
 	o := withoutUnsetEpochs(given)
 	var doubtful []stream.TopicPartition
@@ -159,8 +160,8 @@ func (c *consumer) fetchedPositions() stream.Offsets {
 	return o
 }
 
-// confirmOutOfRange asks the leaders before a position is given up. A former leader still serves fetches as a follower,
-// and its log may be shorter.
+// confirmOutOfRange checks each out-of-range error against the log's bounds at the current leader, and makes the error transient
+// unless the bounds confirm it. A former leader still serves fetches as a follower, and its log may be shorter.
 func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetch) {
 	refused := map[stream.TopicPartition]*partitionFetch{}
 	for _, f := range parts {
@@ -181,7 +182,8 @@ func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetc
 	}
 }
 
-// truncate goes on after the last record that survives, as the engine does, whatever the reset policy. mu is held.
+// truncate moves the position back to the end of the surviving records, whatever the reset policy. The engine does the same. mu is
+// held.
 func (c *consumer) truncate(pc *partitionConsumer, end int64) {
 	if pc.position <= end { // only records that were fetched ahead are lost
 		c.discard(pc)
@@ -193,7 +195,8 @@ func (c *consumer) truncate(pc *partitionConsumer, end int64) {
 	c.moveTo(pc, end, true)
 }
 
-// checkNotLost refuses to commit a record that the log has lost, which would skip the one that has its offset now.
+// checkNotLost returns an error if the log has lost one of the records. A commit of that record would skip the record that has its
+// offset now.
 func (c *consumer) checkNotLost(rs []stream.Record) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,39 +1,48 @@
-// Package cluster implements stream.Client on an Apache Kafka cluster. A program that has outgrown one machine replaces
-// stream.Open with Connect.
+// Package cluster implements stream.Client on an Apache Kafka cluster, or on a Runnel server. A program that has outgrown one
+// machine replaces stream.Open with Connect.
 //
-// The doc comments of package stream apply, with these main differences. docs/reference/cluster-differences.md has more, and
-// the edge cases follow below.
+// The doc comments of package stream apply, with these main differences on Kafka. [The reference of differences] lists more, and
+// the edge cases are in the sections below.
 //
 //   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk.
 //   - A named producer writes in transactions. Only ReadCommitted consumers see each of its records once.
 //   - Kafka forgets the offsets of a group that has had no members for offsets.retention.minutes, by default 7 days.
-//   - Lag counts offsets, so it includes transaction markers and gaps after the first undelivered record.
+//   - Lag counts offsets, not records. So it includes the transaction markers and gaps that come after the first undelivered
+//     record.
 //   - EnsureTopic and SetOffsets are not atomic. Repeat them after an error.
-//   - A call that needs a broker can take up to Options.RequestTimeout for each request, even a poll.
-//   - A queue is a share group. A job's backoff ends early if the process stops. While a job waits, the broker delivers
-//     at most 2000 further offsets of its partition. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and
-//     Lease from 15 s to 60 s.
+//   - A call that needs a broker can take up to Options.RequestTimeout for each request that it sends. That includes polls.
+//   - A queue is a Kafka share group. A job's backoff ends early if the process stops. While a job waits out its backoff, the
+//     broker delivers at most 2000 further offsets of the job's partition. Every delivery uses an attempt. MaxAttempts must be from
+//     2 to 10, and Lease from 15 s to 60 s.
 //   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
 //
-// Options.FullQueues lifts the limits of queues; see docs/guides/cluster.md.
+// Options.FullQueues removes these limits of queues; see [the guide to clusters].
+//
+// # Terms
+//
+//   - A Runnel server, or "a Runnel", is an engine that serves Kafka's protocol through package wire, as "runnel serve" does.
+//   - An instance is one running copy of your program.
+//   - A full queue is a queue that a client opens with Options.FullQueues. It has all the features of an engine's queue, such as
+//     ids, due times, keys and workflows. The term does not mean that the queue has no room.
+//   - The keeper is the process that runs a full queue for workers in other processes. It is the Runnel server or, on Kafka, the
+//     instance that the queue's instances have elected.
 //
 // # What franz-go does
 //
-// franz-go provides connections, authentication, request routing, the decoding of batches, and the membership of
-// consumer groups by both protocols. The defaults, the loop of Process and the loop of a queue's handlers are shared
-// with the engine. The rest is implemented here, because package stream promises what franz-go's clients do not:
+// franz-go provides connections, authentication, request routing, the decoding of batches, and the membership of consumer groups by
+// both protocols. The defaults, the loop of Process and the loop that runs a queue's handlers are shared with the engine. This
+// package implements the following itself, because package stream makes promises that franz-go's clients do not:
 //
 //   - The producer. An error says whether the record may have been written, a transaction is a value that can take the
 //     offsets of any group, and a named producer commits its sequences with its records.
 //   - The queue. A job keeps its lock while its handler runs and during its backoff, however many others are fetched
 //     meanwhile, and each acknowledgement has its own outcome. franz-go's share consumer acknowledges all records of a
 //     poll when the next poll begins.
-//   - The move of a directory to a cluster. It decides which records form a batch, reuses the producer id and sequence
-//     of an interrupted run, and never repeats a batch that may have arrived. franz-go batches, numbers and retries by
-//     itself.
+//   - Move, which copies a directory to a cluster. It decides which records form a batch, reuses the producer id and sequence of an
+//     interrupted run, and never repeats a batch that may have arrived. franz-go would batch, number and retry by itself.
 //   - The membership of a consumer none of whose topics exists. franz-go would not join the group.
-//   - A consumer's fetches and positions. franz-go decodes a whole response at once, which can take thousands of times
-//     MaxBytes. It hides how far a position has passed markers and gaps, and wraps timestamps after the year 2262.
+//   - A consumer's fetches and positions. franz-go decodes a whole response at once, which can take thousands of times MaxBytes of
+//     memory. It also hides how far a position has advanced past markers and gaps, and its timestamps overflow after the year 2262.
 //
 // # Edge cases of producers
 //
@@ -41,115 +50,130 @@
 //   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
 //   - Records without a key rotate over the partitions regardless of their backlog.
 //   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.
-//   - The time after which Kafka forgets a producer is producer.id.expiration.ms.
-//   - If a group commits outside a transaction that has its offsets, Kafka keeps the outside commit.
-//   - TransactionTimeout may not exceed the broker's limit, and the broker checks it only every 10 s. A timeout gives
-//     ErrFenced on Kafka 3, or after a broker's failure.
-//   - While a new producer takes over a transactional id, either producer can get ErrTxnAborted first. Kafka forgets an
-//     id that is unused for 7 days, and then no longer fences an old producer that has not yet got ErrFenced.
+//   - Kafka forgets an idle producer after the broker's producer.id.expiration.ms.
+//   - If a group commits an offset directly while an open transaction also has an offset for that group and partition, Kafka keeps
+//     the direct commit.
+//   - TransactionTimeout may not exceed the broker's limit, and the broker checks for timeouts only every 10 s. On Kafka 3, or
+//     after a broker has failed, a transaction that times out returns ErrFenced.
+//   - While a new producer takes over a transactional id, either producer can get ErrTxnAborted first. Kafka forgets an id that is
+//     unused for 7 days. After that, it no longer fences an old producer that has not yet received ErrFenced.
 //   - If one write of a named producer fails, all its buffered records fail. Its sequences never expire, but deleting the
 //     topic _runnel_sequences resets them. NewProducer fails unless that topic's cleanup.policy is compact.
 //
 // # Edge cases of consumers
 //
-//   - In a classic group, a rebalance waits for a busy member's poll. Assignors run on a background goroutine, a new
-//     group starts after 3 s, and SessionTimeout must be from 6 s to 30 min by default.
+//   - In a classic group, a rebalance waits until a busy member polls again. Assignors run on a background goroutine. With the
+//     broker's defaults, a new group starts after 3 s, and SessionTimeout must be from 6 s to 30 min.
 //   - In Records, an interceptor gets one record at a time. Records and Batches also end after ErrFenced.
 //   - MinBytes applies to each broker separately. With a negative MaxWait, a poll returns only what earlier polls have
 //     fetched.
-//   - Consumers and Process leave out the header runnel.origin that Move has added. An engine's consumers show it.
-//   - Kafka lets a member commit any offset in any partition, so the client checks commits itself. SendOffsets can check
-//     the owner of a partition only for consumers of the same client. For those, it accepts a GroupMetadata from before a
-//     rebalance if the member has kept the partitions.
+//   - Consumers and Process hide the header runnel.origin that Move has added. An engine's consumers show that header.
+//   - Kafka lets a member commit any offset in any partition, so the client checks commits itself. SendOffsets can check that the
+//     member owns a partition only if the consumer belongs to the same client as the producer. For such a consumer, SendOffsets
+//     accepts a GroupMetadata from before a rebalance if the member has kept the partitions.
 //
 // # Group protocols
 //
-// Kafka has two protocols for groups: the classic one, and KIP-848, in which the broker assigns the partitions. A consumer
-// uses KIP-848 where it can, and Groups then shows the assignor uniform. Members of both protocols and of earlier releases
-// can share a group, so they can be deployed and rolled back one at a time. A consumer uses the classic protocol in these cases:
+// Kafka has two protocols for groups: the classic one, and KIP-848, in which the broker assigns the partitions. A consumer uses
+// KIP-848 where it can, and Admin.Groups then shows the assignor "uniform". One group can have members of both protocols and of
+// earlier releases, so you can deploy and roll back one instance at a time. A consumer uses the classic protocol in these cases:
 //
-//   - The cluster has no KIP-848, as Kafka 3, or will not convert the group.
-//   - group.consumer.migration.policy is not bidirectional, which is Kafka's default, or the client lacks DescribeConfigs on
-//     the cluster to read it. After a rollback, a KIP-848 group could then refuse the classic members. This does not apply to
-//     a group that has members of KIP-848 already.
-//   - None of its topics exists yet. The member joins again, under a new id, when one appears.
-//   - Assignors names any but UniformAssignor, even the default, since the broker runs only its own assignors.
-//   - InstanceID is set, since KIP-848 refuses a second instance, and does not fence the first.
-//   - SessionTimeout is set. With KIP-848 the broker decides, and its default is 45 s too.
+//   - The cluster does not support KIP-848, like Kafka 3, or refuses to convert the group.
+//   - The broker's group.consumer.migration.policy is not "bidirectional", which is Kafka's default, or the client cannot read that
+//     setting because it lacks DescribeConfigs on the cluster. A KIP-848 group could then refuse classic members after a rollback.
+//     This case does not apply to a group that already has KIP-848 members.
+//   - None of the consumer's topics exists yet. When one appears, the member joins again under a new id.
+//   - Assignors contains anything other than UniformAssignor, even the default assignor. With KIP-848, the broker runs only its own
+//     assignors.
+//   - InstanceID is set. KIP-848 refuses a second member with the same instance id, instead of fencing the first.
+//   - SessionTimeout is set. With KIP-848 the broker chooses the timeout, and its default is 45 s too.
 //
 // # Lost records
 //
-// A cluster can lose the end of a log, as when a replica that is behind becomes the partition's leader. A consumer then
-// logs a warning, and goes on after the last surviving record. It detects the loss by LeaderEpoch, which rises with each new
-// leader. After a Seek it has no epoch, so it notices a loss only if its position is out of range, and then follows Reset.
+// A cluster can lose the end of a log, for example when a replica that is behind becomes the partition's leader. A consumer then
+// logs a warning, and continues after the last surviving record. It detects the loss by LeaderEpoch, which rises with each new
+// leader. After a Seek the consumer has no epoch. It then notices a loss only if its position is out of range, and applies
+// ConsumerConfig.Reset.
 //
-// A program may change the Offset of a committed offset and keep its LeaderEpoch. If the new offset is beyond the end of that
-// epoch's records, the next consumer would take that for a loss, so the commit stores the epoch -1. If a group has such a
-// pair stored anyway, its consumer goes back once, and reads again from the end of that epoch.
+// A program may take a committed offset, change its Offset, keep its LeaderEpoch, and commit it. If the new offset is beyond the
+// last record of that epoch, the next consumer would conclude that records were lost. To prevent that, the client commits the
+// offset with the epoch -1. If the group has such a mismatched offset and epoch stored anyway, its consumer goes back once, and
+// reads again from the end of that epoch.
 //
 // # Edge cases of full queues
 //
-//   - Records wait for their DeliveryTimeout. Other calls give up with ErrTimeout when the server or the keeper has been away
-//     for RequestTimeout, and those of a running job when its lease ends. Run and Wait go on. Wait needs KeepFinished to find
-//     a job that has ended meanwhile. A restart of the server ends a running List with ErrTimeout.
-//   - A lost reply gives ErrOutcomeUnknown in Cancel, RunNow, Reschedule and Signal, and in a Save with records that leaves its
-//     note as it was. The client repeats all other calls safely.
+//   - During an outage, produced records wait until their DeliveryTimeout. While the keeper is unreachable, the calls of a running
+//     job give up when the job's lease ends. Run and Wait keep waiting, but Wait can find a job that has ended in the meantime only
+//     with KeepFinished. Other calls return ErrTimeout once the keeper has been unreachable for RequestTimeout.
+//   - A restart of the server ends a running List with ErrTimeout.
+//   - If the keeper's reply is lost, Cancel, RunNow, Reschedule and Signal return ErrOutcomeUnknown. A Save returns that error too
+//     if it has records and leaves its note unchanged. The client retries all other calls safely.
 //   - If the server comes back without the queue, Run returns ErrUnknownGroup.
-//   - SetOffsets, DeleteOffsets and DeleteGroup wait for the leases of instances that are not connected.
-//   - An instance that is killed during its drain uses an attempt of each job.
-//   - The queue's counters are the server's or the keeper's. A client's Metrics has only the backlog of its open queues.
+//   - SetOffsets and DeleteOffsets wait until the leases of disconnected instances have expired. On a Runnel server, DeleteGroup
+//     waits for them too. On Kafka, DeleteGroup does not wait for leases: it returns ErrGroupNotEmpty if the queue's group has
+//     members, and otherwise deletes the queue.
+//   - If an instance is killed during its drain, each job that it was running uses an attempt.
+//   - The keeper has the queue's counters. In any other process, the client's Metrics reports only the backlog of the queues that
+//     the client has open.
 //   - With several addresses, Connect waits up to RequestTimeout for a standby's takeover.
 //
 // These apply only on Kafka:
 //
-//   - A record is no duplicate if the keeper has not noticed it yet when the job with its id ends by its deadline or its lease, or
-//     while a partition has no leader. Behind an open transaction, the keeper notices a record within five seconds,
-//     and DedupWindow applies to that moment.
-//   - Lookups, and Enqueue with an id but without Replace, wait for open transactions in the queue's topics, and return
-//     ErrTimeout after RequestTimeout.
-//   - With DeleteFinished, a keeper also deletes the old records that a queue still needs, if it has never seen that queue's
-//     topics or its group.
-//   - Without KeepFinished, a finished job soon loses its record, and Get and Wait then show it without that.
+//   - A record is a duplicate if Kafka stores it while the job with the same id is open. But it runs as a new job if the keeper has
+//     not noticed it yet, and the first job then ends by its deadline or its lease, or ends while a partition has no leader.
+//   - If a record is stored behind an open transaction, the keeper notices it within five seconds, and DedupWindow applies to that
+//     moment.
+//   - Lookups of jobs wait for the open transactions in the queue's topics, and return ErrTimeout after RequestTimeout. Enqueue
+//     does the same for a job that has an id and does not use Replace.
+//   - With DeleteFinished, a keeper deletes old records even if another queue still needs them, if the keeper has never seen that
+//     queue's topics or its group.
+//   - Without KeepFinished, a finished job soon loses its record. Get and Wait then return the job without the record.
 //   - A new topic or partition can take MetadataMaxAge to be noticed.
-//   - The name of a share group is refused. To leave one, drain it, and give the queue a new name and a new topic.
+//   - A full queue cannot have the name of an existing share group. To switch from a share group, drain it, and give the full queue
+//     a new name and a new topic.
 //
 // # Edge cases of share groups
 //
 //   - NewQueue returns ErrUnsupported if the brokers cannot renew leases. The first job can take several seconds to
 //     arrive.
 //   - job.Open sets neither DeleteFinished nor KeepFinished, so give the topic a retention.
-//   - A transaction cannot commit after a record with NotBefore, JobID, Replace or Child was refused. Remove those
-//     headers from a record of another client before you forward it.
-//   - Rate limits each Queue value separately, and fetches a job at most 500 ms before its start.
+//   - The producer refuses a record with NotBefore, JobID, Replace or Child, and the record's transaction then cannot commit.
+//     Remove those headers from another client's record before you forward it.
+//   - QueueConfig.Rate applies to each Queue value separately. With a Rate, a job is fetched at most 500 ms before it starts.
 //   - A handler that overruns MaxRunTime keeps its job, but only its own client counts the overrun.
-//   - FromGroup needs Describe on that group. A queue with the same name as the group gives ErrUnsupported.
-//   - After the loss of the connection, a running handler's context ends with the cause ErrLeaseLost, usually within 5 s.
+//   - FromGroup requires the right Describe on that group. If the queue has the same name as the group, NewQueue returns
+//     ErrUnsupported.
+//   - If the connection is lost, a running handler's context is cancelled with the cause ErrLeaseLost, usually within 5 s.
 //   - An acknowledgement of several jobs can fail in one partition and succeed in the others. Run only logs a lost
 //     acknowledgement. Pass Accept, Release and Reject the *Delivery that you got, not a copy. The reason of Reject goes
 //     only to the log.
-//   - In a queue's statistics, InWork and Waiting count only this client's jobs. All other unfinished jobs count as
-//     Ready, and Dead is 0. Oldest can miss a job that another client has leased.
-//   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for other topics. After a crash, it
-//     counts as open for 45 s.
-//   - If the broker is a server of stream/wire, the client refuses the same settings and headers. But the engine runs the
-//     queue, so the serving program's due times, ids and PerKey apply, and no job blocks a partition. The client's
+//   - In a queue's statistics, InWork and Waiting (the retrying jobs) count only this client's jobs. All other unfinished jobs
+//     count as Ready, and Dead is 0. Oldest can miss a job that another client has leased.
+//   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for topics that it is not open on. After a
+//     crash, the queue counts as open for 45 s.
+//   - Without FullQueues, the client refuses the same settings and headers on a Runnel server as on Kafka. But the server's engine
+//     runs the queue, so the due times, ids and PerKey of the serving program apply, and no job blocks a partition. The client's
 //     NewQueue overwrites the queue's MaxAttempts, Lease and DeadLetter.
 //
 // # Edge cases of Admin
 //
 //   - TopicConfig.Config and AlterTopic refuse the settings that only Kafka has; see Options.TopicDefaults. Topics that
 //     other tools have made usually keep their records for 7 days. Names that differ only in case do not collide.
-//   - If a response is lost, a call can return ErrTopicExists or ErrUnknownTopic for its own change.
-//   - Explain names a hanging transaction, which a partition has open and its coordinator does not. AbortTransaction ends it.
-//   - Transactions lists those of the whole cluster. Groups omits a classic group's leader and generation.
+//   - If a response is lost, the client retries the request. A call can then return ErrTopicExists or ErrUnknownTopic because its
+//     own first request has created or deleted the topic.
+//   - Explain reports a hanging transaction: one that is open in a partition, but not at its coordinator. AbortTransaction ends it.
+//   - Transactions lists the transactions of the whole cluster. Groups omits a classic group's leader and generation.
 //   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
 //
 // # Older brokers
 //
 // Brokers before Kafka 3.5, and other implementations of the protocol, are tested only with a fake broker.
 //
-//   - Without the requests that describe transactions, as in Kafka 2, Transactions and Move return ErrUnsupported, and
+//   - If the broker lacks the requests that describe transactions, like Kafka 2, Transactions and Move return ErrUnsupported, and
 //     Txn.Commit can return a moment before its markers are written.
 //   - Without topic ids, a topic that is deleted and created again can be taken for the old one.
 //   - Without leader epochs, a consumer notices lost records only if its position is out of range.
+//
+// [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/reference/cluster-differences.md
+// [the guide to clusters]: https://github.com/runnelmq/runnel/blob/main/docs/guides/cluster.md
 package cluster

@@ -11,13 +11,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// electedAdmin is fullAdmin for Kafka, which knows a full queue only as a group and three topics.
+// electedAdmin extends fullAdmin for Kafka, which sees a full queue only as a group and three topics.
 type electedAdmin struct {
 	fullAdmin
 	queues *elected.Queues
 }
 
-// Topics without names leaves out those of the queues, as it does Kafka's own.
+// Topics describes topics. Without names it leaves out the queues' internal topics, as it leaves out Kafka's internal topics.
 func (a electedAdmin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
 	topics, err := a.admin.Topics(ctx, names...)
 	if len(names) == 0 {

@@ -115,7 +115,8 @@ func (m *electionMember) Close(ctx context.Context) {
 	}
 }
 
-// CheckGroup sends the heartbeat of a member that does not exist. A broker checks the right first.
+// CheckGroup returns an error if the client lacks Read on the group. To find out, it sends the heartbeat of a member that does not
+// exist: a broker checks the right before it looks for the member.
 func (c electedCluster) CheckGroup(ctx context.Context, name string) error {
 	stranger := electionMember{conn: c.conn, group: stream.GroupMetadata{Group: name, MemberID: "none", Generation: -1}}
 	if err := stranger.Heartbeat(ctx); errors.Is(err, ErrAccessDenied) {

@@ -93,7 +93,7 @@ func diskFullError(code int16, tp kafka.TopicPartition, message *string) error {
 	return fmt.Errorf("%s: %w: %s: %w", tp, kafka.ErrDiskFull, kafka.Printable(cause), kerr.KafkaStorageError)
 }
 
-// requestError gives an error of franz-go its kind.
+// requestError wraps an error of franz-go, so that it also matches the corresponding error of package stream or of this package.
 func requestError(err error) error {
 	code, hasCode := errors.AsType[*kerr.Error](err)
 	switch {

@@ -76,7 +76,7 @@ func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetc
 
 	resp, err := sendFetch(ctx, leader, req, o.session)
 
-	// An error of the request is that of every partition. One that the response leaves out has no records.
+	// If the request has failed, every partition gets its error. A partition that the response leaves out has no records.
 	for _, f := range parts {
 		f.records = nil
 		f.err = err
@@ -96,7 +96,8 @@ func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetc
 		}
 	}
 
-	// All partitions share one budget of decoded bytes. The caller's order decides, since a session's may never change.
+	// All partitions share one budget of decoded bytes. They use it in the caller's order, since the order within a fetch session
+	// may never change.
 	room := decodeFactor * int64(o.maxBytes)
 	for _, f := range parts {
 		if p := answers[f]; p != nil {
@@ -122,8 +123,8 @@ func sendFetch(
 	return resp, err
 }
 
-// decodeFactor is how many times its limit a response may take once it is decoded. Compression and empty headers can make
-// that thousands. What is beyond is fetched again.
+// decodeFactor limits the decoded size of a response, as a multiple of the request's byte limit. Compression and empty headers
+// could otherwise make it thousands of times larger. Records beyond the limit are fetched again.
 const decodeFactor = 4
 
 // decode reads a partition's batches while there is room, in bytes of decoded records. Damage is reported only once the
@@ -258,8 +259,8 @@ func (c *clusterClient) scan(
 	return nil
 }
 
-// groupLag is lag for a group, whose isolation is not known. Aborted records at its position do not count, since a reader of committed
-// records never commits them. Those of open transactions do.
+// groupLag returns the lag of a group, whose isolation level is not known. Aborted records at the group's position do not count,
+// since a ReadCommitted consumer never commits them. The records of open transactions do count.
 func (c *clusterClient) groupLag(ctx context.Context, positions stream.Offsets) (map[stream.TopicPartition]stream.Lag, error) {
 	lags, err := c.lag(ctx, positions, stream.ReadUncommitted)
 	behind := maps.Clone(positions)
@@ -286,7 +287,8 @@ func (c *clusterClient) groupLag(ctx context.Context, positions stream.Offsets) 
 	return lags, err
 }
 
-// lag measures from the first visible record at or after each position. It is 0 exactly if there is none.
+// lag returns each partition's lag, measured from the first visible record at or after its position. The lag is 0 exactly if there
+// is no such record.
 func (c *clusterClient) lag(
 	ctx context.Context, positions stream.Offsets, iso stream.Isolation,
 ) (map[stream.TopicPartition]stream.Lag, error) {

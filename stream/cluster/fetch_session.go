@@ -52,7 +52,8 @@ func (s *fetchSession) shorten(req *kmsg.FetchRequest) {
 	}
 }
 
-// advance follows the broker. After an error it is unknown what that has applied, so a new session starts.
+// advance updates the session after a fetch. After an error it is unknown what the broker has applied, so the next request starts a
+// new session.
 func (s *fetchSession) advance(resp *kmsg.FetchResponse, err error) {
 	switch {
 	case isSessionError(err), err == nil && resp.SessionID == 0: // 0: the broker has no room for a session
@@ -65,7 +66,7 @@ func (s *fetchSession) advance(resp *kmsg.FetchResponse, err error) {
 	}
 }
 
-// isSessionError reports whether a fetch has failed only because the broker has another idea of the session.
+// isSessionError reports whether a fetch has failed only because the broker and the client disagree about the session.
 func isSessionError(err error) bool {
 	return isAny(err, kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError)
 }

@@ -23,7 +23,7 @@ import (
 // With Options.FullQueues, internal/workers/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
 // and otherwise one of the instances.
 
-// connectFullQueues finds out which of the two it is.
+// connectFullQueues finds out whether the server is a Runnel or Kafka, and sets up c.keeper to match.
 func (c *clusterClient) connectFullQueues(ctx context.Context) error {
 	tuning := *hidden.Of(&c.options)
 	if tuning == nil {
@@ -49,7 +49,7 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 	link.isProbing.Store(true)
 	defer link.isProbing.Store(false)
 	_, err := link.connection(ctx)
-	// With a standby among the seeds, none may listen during a takeover.
+	// If the seeds include a standby, it may be that none of them listens during a takeover.
 	for len(c.seeds) > 1 && errors.Is(err, keeper.ErrAway) && ctx.Err() == nil {
 		chans.Sleep(ctx, standbyPause)
 		_, again := link.connection(ctx)
@@ -66,7 +66,8 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 	return nil
 }
 
-// refuseOlderRunnel keeps the client from taking one for Kafka. After its upgrade, it would begin each queue anew.
+// refuseOlderRunnel returns an error if the server is a Runnel of a release without full queues. The client must not treat that
+// server as Kafka: after the server's upgrade, each queue would start over.
 func (c *clusterClient) refuseOlderRunnel(ctx context.Context) error {
 	isRunnel, err := c.conn.isRunnel(ctx)
 	if isRunnel {
@@ -170,7 +171,7 @@ func (a fullAdmin) Groups(ctx context.Context, names ...string) ([]stream.GroupI
 		described, err := a.DescribeQueue(ctx, g.Group)
 		if err == nil {
 			groups[i] = described
-		} else if !errors.Is(err, kafka.ErrUnknownGroup) { // that one has just been deleted
+		} else if !errors.Is(err, kafka.ErrUnknownGroup) { // the queue has just been deleted
 			return nil, err
 		}
 	}
@@ -219,7 +220,7 @@ func (a fullAdmin) Redrive(ctx context.Context, queue string, only func(deadLett
 			chosen = append(chosen, job)
 		}
 	}
-	// A child has died before its parent, and has to come back first. Of the jobs with one id, the earlier ones stay dead.
+	// A child dies before its parent, and has to be revived first. Of several jobs with one id, only the last is revived.
 	slices.SortStableFunc(chosen, func(a, b stream.Job) int { return a.Ended.Compare(b.Ended) })
 	lastOfID := map[string]int{}
 	for i, job := range chosen {

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// A call may wait for days, so only pings tell a busy server from a dead one. The silence after which a connection is given
-	// up leaves time to renew a default lease on another.
+	// A call may wait for days, so only pings can tell a busy server from a dead one. A connection is given up after maxSilence,
+	// which leaves time to renew a lease of the default length on a new connection.
 	pingInterval = 5 * time.Second
 	maxSilence   = 12 * time.Second
 
@@ -28,8 +28,8 @@ const (
 	callBuffer     = 64 << 10
 )
 
-// keeperConn is the keeper.Carrier of the calls of queues on a connection to a Runnel. franz-go sends only Kafka's requests,
-// and waits for their responses in order. One goroutine writes, and one reads.
+// keeperConn is a connection to a Runnel that carries the calls of full queues. It implements keeper.Carrier. It does not use
+// franz-go, which sends only Kafka's requests and expects their responses in order. One goroutine writes, and one reads.
 type keeperConn struct {
 	*keeper.Caller
 	frames   chan []byte // to write
@@ -42,7 +42,7 @@ type keeperConn struct {
 	maxRequestBytes int
 }
 
-// frame returns a private request.
+// frame encodes a request with keeper.APIKey, which is Runnel's own and not part of Kafka's protocol.
 func (k *keeperConn) frame(id int32, kind byte, body []byte) []byte {
 	frame := make([]byte, 4, 16+len(k.clientID)+len(body))
 	frame = kbin.AppendInt16(frame, keeper.APIKey)
@@ -54,13 +54,14 @@ func (k *keeperConn) frame(id int32, kind byte, body []byte) []byte {
 	return frame
 }
 
-// Read gives the server maxSilence for its next bytes.
+// Read reads from the connection. It fails if the server sends nothing for maxSilence.
 func (k *keeperConn) Read(p []byte) (int, error) {
 	_ = k.nc.SetReadDeadline(time.Now().Add(maxSilence)) // a closed connection fails the read
 	return k.nc.Read(p)
 }
 
-// readResponse returns a body of at least one byte. A size alone takes little memory: the bytes have to follow.
+// readResponse reads one response, whose body has at least one byte. The buffer for a large response grows as the bytes arrive, so
+// a false size cannot cause a large allocation.
 func (k *keeperConn) readResponse() (id int32, body []byte, err error) {
 	var head [8]byte
 	if _, err := io.ReadFull(k.in, head[:]); err != nil {

@@ -26,7 +26,7 @@ import (
 type keeperLink struct {
 	options *Options
 	seeds   []string
-	// isProbing says that the server may be Kafka. One broker can tell that, so the others are not waited for.
+	// isProbing says that the server may be Kafka. One broker's answer settles that, so the link does not wait for the other seeds.
 	isProbing atomic.Bool
 
 	ctx     context.Context // ends at close
@@ -91,8 +91,8 @@ func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
 	return attempt.conn, attempt.err
 }
 
-// dial opens a connection for Kafka's requests to the server that has the queues. It ends with the link's own connection,
-// whose pings find a frozen server long before those requests would time out.
+// dial opens a connection for Kafka's requests to the server that runs the queues. The connection is closed when the link's own
+// connection fails, because the link's pings detect a frozen server long before Kafka's requests would time out.
 func (l *keeperLink) dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	leader, err := l.connection(ctx)
 	if err != nil {
@@ -118,7 +118,8 @@ func (c tiedConn) Close() error {
 // standbyPause is the time between two attempts at a seed that has refused.
 const standbyPause = 500 * time.Millisecond
 
-// connectToAny tries all seeds at once, since a machine that is lost refuses nothing.
+// connectToAny connects to the first seed that answers. It tries all seeds at once, because a dial to a lost machine hangs instead
+// of being refused.
 func (l *keeperLink) connectToAny(attempt *connecting) {
 	defer close(attempt.done)
 	ctx, cancel := context.WithTimeout(l.ctx, dialTimeout)

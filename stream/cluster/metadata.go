@@ -119,8 +119,9 @@ func (c *conn) metadata(ctx context.Context, names []string) (m metadata, err er
 	return m, err
 }
 
-// confirmMissing asks the last leader of each topic that has gone from m, and adds those that still exist. Any broker
-// answers a metadata request, also one that has not heard of a new topic yet.
+// confirmMissing double-checks the topics that existed earlier and are missing from m. It asks each topic's last known leader, and
+// adds the topic to m if it still exists. Any broker may answer a metadata request, including one that has not heard of a new topic
+// yet.
 func (c *conn) confirmMissing(ctx context.Context, names []string, m metadata) error {
 	if names == nil {
 		for name := range c.leaders.Range {
@@ -208,7 +209,8 @@ func (c *conn) settings(ctx context.Context, of resource) (all, own map[string]s
 	return all, own, err
 }
 
-// cachedTopic is what producers need of a topic. With its limits they refuse a record before it spoils a batch.
+// cachedTopic is what producers need to know about a topic. They use its limits to refuse a record before that record makes a whole
+// batch fail.
 type cachedTopic struct {
 	topicMetadata
 	maxBytes            int
@@ -245,7 +247,8 @@ func (c *clusterClient) cached(name string, now time.Time) *cachedTopic {
 	return t
 }
 
-// topicAfter returns an entry other than stale, which may be nil. Partitions that fail together share one request.
+// topicAfter returns a cache entry other than stale, and loads the topic if needed. stale may be nil. Partitions that fail together
+// share one request.
 func (c *clusterClient) topicAfter(ctx context.Context, name string, stale *cachedTopic) (*cachedTopic, error) {
 	if stale != nil {
 		if err := stale.reloading.LockWithin(ctx); err != nil {
@@ -304,7 +307,7 @@ func (c *clusterClient) loadTopic(ctx context.Context, name string) (*cachedTopi
 		t.maxBehind = orOlder("message.timestamp.before.max.ms")
 	}
 
-	// What refusals have taught holds until the topic or its visible limit changes.
+	// A batch size that was lowered after a refusal stays in effect until the topic's id or its visible limit changes.
 	t.batchBytes = new(atomic.Int64)
 	t.batchBytes.Store(int64(t.maxBytes))
 	if v, ok := c.topics.Load(name); ok {
@@ -339,7 +342,7 @@ func byTopic(tps []stream.TopicPartition) map[string][]int32 {
 	return m
 }
 
-// topicsOf never returns nil, which would mean all topics.
+// topicsOf returns the distinct topics of tps. It never returns nil, which would mean all topics.
 func topicsOf(tps []stream.TopicPartition) []string {
 	return slices.AppendSeq([]string{}, maps.Keys(byTopic(tps)))
 }

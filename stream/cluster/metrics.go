@@ -19,8 +19,8 @@ import (
 // metricsTimeout limits the requests of Metrics, so that a scrape succeeds during an outage.
 const metricsTimeout = 2 * time.Second
 
-// Metrics covers the producers and queues that this client has opened. Topics, partitions and syncs are the brokers' to
-// count. Families leaves out what the client does not know.
+// Metrics reports on the producers and queues that this client has opened. It does not count topics, partitions and syncs, which
+// only the brokers know. Families leaves out what the client does not know.
 func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()
@@ -61,13 +61,14 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	return m
 }
 
-// OutboxReports is for package internals.
+// OutboxReports gives package internals access to the metrics of this client's outboxes.
 func (a admin) OutboxReports() *client.Reports[stream.OutboxMetrics] { return &a.client.outboxes }
 
-// Processors is for package internals.
+// Processors gives package internals access to this client's registry of processors.
 func (a admin) Processors() *client.Processors { return &a.client.processors }
 
-// knownOfQueue returns the metrics of a queue that another process runs. isMeasured says that it has just been described.
+// knownOfQueue returns the names of the metrics that the client knows for a queue that another process runs. isMeasured says that
+// the queue has just been described successfully.
 func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
 	switch {
 	case c.keeper != nil && isMeasured:
@@ -80,7 +81,8 @@ func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
 	return knownOfAttempts
 }
 
-// queuesToMeasure leaves out the full queues that the client has closed, since it might have to run them to find out.
+// queuesToMeasure returns the queues whose backlog Metrics reads. It leaves out the full queues that the client has closed, since
+// the client might have to run such a queue to measure it.
 func (c *clusterClient) queuesToMeasure() (names []string) {
 	if c.keeper == nil {
 		return slices.Collect(maps.Keys(c.counters().Queues))
@@ -94,7 +96,8 @@ func (c *clusterClient) queuesToMeasure() (names []string) {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// refreshQueueStats keeps the last figures after an error, since zeros would look like an empty queue.
+// refreshQueueStats reads a queue's backlog into c.mu.queues. After an error it keeps the previous figures, since zeros would look
+// like an empty queue.
 func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) error {
 	describe := c.admin().groupInfo
 	if c.keeper != nil {
@@ -139,7 +142,7 @@ func (c *clusterClient) counters() stream.Metrics {
 	return m
 }
 
-// countersOf reads a child's counters. The result adds them to the maps of sums, and takes no lock.
+// countersOf reads a child's counters, and returns a function that adds them to the maps in sums. That function takes no lock.
 func countersOf(ch child, open bool) (addTo func(sums stream.Metrics)) {
 	switch ch := ch.(type) {
 	case *producer:
@@ -172,7 +175,7 @@ func addProducer(a, b stream.ProducerMetrics) stream.ProducerMetrics {
 	}
 }
 
-// addQueue sums the counters. The backlog stays that of a, since all Queue values of a name share one.
+// addQueue sums the counters of a and b. It takes the backlog from a alone, since all Queue values of one name share a backlog.
 func addQueue(a, b stream.QueueMetrics) stream.QueueMetrics {
 	return stream.QueueMetrics{
 		QueueStats: a.QueueStats, Clients: a.Clients, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,

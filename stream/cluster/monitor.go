@@ -14,19 +14,21 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Monitor measures the queues of a cluster from outside, also while no worker is up, as an autoscaler needs it. It never stands
-// for the election of a keeper. It is a source for package prom, and is safe for concurrent use.
+// Monitor measures the queues of a cluster from outside, even while no worker is running, which is what an autoscaler needs. It is
+// never a candidate in the election of a keeper. It is a source for package prom, and is safe for concurrent use.
 //
-// It asks the server or the keeper. While a queue on Kafka has no keeper, the client reads its state and follows its topics, without
-// writing to them. That needs Read on those topics, and as much room in Options.CacheDir as a keeper does. The copy goes when a
-// keeper comes, or ten minutes after the last call.
+// A Monitor normally asks the keeper. While a full queue on Kafka has no keeper, the client builds its own copy of the queue: it
+// reads the queue's state and keeps reading the queue's topics, but does not write to them. That requires the right Read on those
+// topics, and as much room in Options.CacheDir as a keeper needs. The client removes the copy when the queue has a keeper again, or
+// ten minutes after the last call.
 type Monitor struct {
 	cluster internals.Cluster // nil if the client is none of this package
 	queues  []string
 }
 
-// NewMonitor returns a monitor of the named queues, or without names of all that the client may see. client comes from Connect, and
-// may be wrapped. Without Options.FullQueues it sees only share groups. A monitor needs no Close.
+// NewMonitor returns a monitor of the named queues. Without names, it monitors all queues that the client may see. client must come
+// from Connect, and may be wrapped. If the client does not have Options.FullQueues, the monitor sees only share groups. A monitor
+// does not need to be closed.
 func NewMonitor(client stream.Client, queues ...string) *Monitor {
 	m := &Monitor{queues: slices.Clone(queues)}
 	if client != nil {
@@ -38,9 +40,12 @@ func NewMonitor(client stream.Client, queues ...string) *Monitor {
 // monitorTimeout is half of Prometheus's default scrape_timeout.
 const monitorTimeout = 5 * time.Second
 
-// Metrics returns within 5 s. It sets only At, Queues and Err. A queue has its QueueStats, OldestReady, Paused and Clients, but no
-// counters. A share group has only Clients, Oldest and Ready, which counts all its unfinished jobs. A keeper of release 4 does not tell
-// OldestReady. Families leaves out all that is not known.
+// Metrics measures the queues, and returns within 5 s. It sets only the fields At, Queues and Err. Families leaves out all that is
+// not known.
+//
+//   - A full queue has QueueStats, OldestReady, Paused and Clients, but no counters. A keeper of release 4 does not report
+//     OldestReady.
+//   - A share group has only Clients, Oldest and Ready. Ready counts all its unfinished jobs.
 //
 // A queue that cannot be measured in time has no entry, and Err says why. Err is also set if a queue's figures are too low, because
 // its backlog is still being read.

@@ -10,53 +10,62 @@ import (
 )
 
 var (
-	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has foreign records, has lost
-	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over, but
-	// never delete one that another service uses.
-	// At the switch, it also means that another service has the name of an outbox or of a recurring job.
-	// With MoveOptions.FullQueues, it also means that the cluster has another queue of the same name.
+	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has records that the move did not write,
+	// has lost records, or is the copy of another source. Repeating Move does not help. If you delete that topic on the cluster,
+	// the next Move copies it from the start. Never delete a topic that another service uses.
+	//
+	// At the switch, the error can also mean that another service already uses the name of an outbox or of a recurring job. With
+	// MoveOptions.FullQueues, it can also mean that the cluster has another queue of the same name.
 	ErrMoveConflict = move.ErrConflict
 	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
 	ErrMoveBusy = move.ErrBusy
-	// ErrMoveQueueLoss means that the switch was refused, because jobs would run early or twice on the cluster. The text
+	// ErrMoveQueueLoss means that the switch was refused, because jobs would run early or twice on the cluster. The error's message
 	// names each cause and its remedy. See MoveOptions.AcceptQueueLoss.
 	ErrMoveQueueLoss = move.ErrQueueLoss
 )
 
 // MoveOptions configures Move. The zero value copies all topics, and does not switch.
 type MoveOptions struct {
-	// Topics limits the move to these topics, and to the offsets and sequences in them. Default: all. Also name those of
-	// _runnel_outbox, _runnel_cron and _runnel_schedules.<Name> that the engine has; the switch notes each that is left out.
+	// Topics limits the move to these topics, and to the offsets and sequences in them. Default: all topics. If you set it, also
+	// list _runnel_outbox, _runnel_cron and _runnel_schedules.<Name>, as far as the engine has them. The switch adds a note to
+	// MoveInfo.Notes for each of them that is left out.
 	Topics []string
-	// Switch ends the move. It copies the rest, sets groups' offsets, queues' starts and named producers' sequences, and
-	// turns on the topics' retention and compaction. Close the engine's producers, consumers and queues first. The engine
-	// must not be read-only. Use the topics on the cluster only after Move has returned nil with Switch.
+	// Switch makes this call the last step of the move. It copies the remaining records, sets the groups' offsets, the queues'
+	// start offsets and the named producers' sequences, and turns on the topics' retention and compaction. Close the engine's
+	// producers, consumers and queues first. The engine must not be read-only. Use the topics on the cluster only after a Move with
+	// Switch has returned nil.
 	Switch bool
-	// SkipQueues leaves out the queues' starts, which need a cluster with share groups.
+	// SkipQueues creates no queues on the cluster. Setting the queues' start offsets requires a cluster with share groups.
 	SkipQueues bool
 	// Compression is the codec of the batches on the cluster. Default: none, whatever the engine's batches have.
 	Compression stream.Compression
-	// Progress, if set, is called after each batch, one call at a time, on an unspecified goroutine. It counts the
+	// Progress, if set, is called after each batch, one call at a time, on an unspecified goroutine. done and total count the
 	// engine's offsets. total grows while the engine is written to.
 	Progress func(done, total int64)
-	// AcceptQueueLoss switches even if a queue is paused, remembers ids, has scheduled, retrying or held jobs, has
-	// finished or dead jobs behind an open one, has pending undos, or has open jobs with steps, signals, messages, relatives,
-	// Replace or NotAfter. On the cluster, every job from the first open one on runs at once.
+	// AcceptQueueLoss allows a switch to share groups that would otherwise fail with ErrMoveQueueLoss. On the cluster, every job
+	// from the first open one onward then runs at once. The switch needs this option if a queue:
+	//   - is paused, remembers ids, or has pending undos;
+	//   - has scheduled, retrying or held jobs;
+	//   - has finished or dead jobs after an open job;
+	//   - has open jobs with steps, signals, messages, a parent or children, Replace or NotAfter.
 	AcceptQueueLoss bool
-	// FullQueues has the switch move each queue whole: its settings, each job in its state, the ids and the history. The client
-	// needs Options.FullQueues, and so does the program afterwards. All topics of a queue must switch together. It excludes
-	// SkipQueues and AcceptQueueLoss. Without it, the queues become share groups.
+	// FullQueues makes the switch move each queue completely: its settings, each job in its state, the ids and the history. The
+	// client needs Options.FullQueues, and the program must connect with that option afterwards. All topics of a queue must switch
+	// together. FullQueues cannot be combined with SkipQueues or AcceptQueueLoss. Without it, the queues become share groups.
 	FullQueues bool
-	// RenameOutboxes maps an outbox's Config.Name to the one that it gets on the cluster, where two services cannot share a name. It
-	// applies when the switch adds _runnel_outbox; a repeat of a successful switch changes nothing. Then rename the outbox's tables, as
-	// docs/operating/move.md shows, and start the program with the new name. No row is sent again.
+	// RenameOutboxes maps an outbox's Config.Name to the name that it gets on the cluster, where two services cannot share a name.
+	// It takes effect when the switch adds the records of _runnel_outbox, so it changes nothing if you repeat a switch that has
+	// succeeded. After the switch, rename the outbox's tables as [the guide to moving] shows, and start the program with the new
+	// name. No row is sent again.
+	//
+	// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/operating/move.md#rename-an-outbox
 	RenameOutboxes map[string]string
 }
 
 // MoveInfo is the result of Move. After an error only Copied, CopiedBytes and Notes are meaningful.
 type MoveInfo struct {
 	Topics, Partitions int
-	// Records counts what all calls have copied and verified, from the engine's log starts on.
+	// Records counts the records that this and earlier calls have copied and verified, from the engine's log start offsets onward.
 	Records int64
 	// Copied and CopiedBytes count the records that this call wrote, and their size before compression.
 	Copied, CopiedBytes int64
@@ -64,48 +73,68 @@ type MoveInfo struct {
 	Behind int64
 	// Groups, Queues and Producers count the consumer groups, queues and named producers that this call switched.
 	Groups, Queues, Producers int
-	// Notes are sentences for the operator on what differs on the cluster, and on what would stop a switch now.
+	// Notes are sentences for the operator. They say what will differ on the cluster, and what would prevent a switch now.
 	Notes []string
 }
 
-// Move copies an engine's topics and committed records to a cluster, reads them back and compares checksums. Records
-// keep their partition, order, key, value, headers and timestamp, but not their offset. Jobs keep their Token and their key for the
-// outbox's Once, unless the queues are skipped. client comes from Connect.
+// Move copies an engine's topics and committed records to a cluster, reads them back and compares checksums. client must come from
+// Connect. Records keep their partition, order, key, value, headers and timestamp, but their offsets can change. Unless the queues
+// are skipped, each job keeps its Token, and the key by which the outbox's Once recognizes it.
 //
-// The services of a cluster share the topics of the outbox and of package cron. The switch adds the last record of each key to them, and
-// changes neither their settings nor the keys of other services. MoveInfo does not count them.
+// Call Move while the engine is in use, as often as needed. Each call copies what is new, and returns when it has caught up or is
+// no longer catching up. Then call it with MoveOptions.Switch; that last call is the switch. A call that fails or is killed can be
+// repeated, and writes no record twice. Move keeps its progress in the cluster's topic _runnel_move. See [the guide to moving].
 //
-// Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
-// up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes
-// no record twice. The state is in the cluster's topic _runnel_move. See docs/operating/move.md.
+// All services on a cluster share the topics of the outbox and of package cron. The switch adds the last record of each key to
+// those topics, and changes neither their settings nor the keys of other services. MoveInfo does not count them.
 //
 // # Edge cases
 //
-//   - At the switch no transaction may be open, and the groups must have no members on the cluster. Their offsets replace those that the
-//     cluster had in these topics. Transactional ids do not move.
-//   - segment.bytes is raised if it is below 1 MiB or max.message.bytes. DeleteFinished is left out, with a note. With FullQueues the
-//     queues delete the records that they have copied after 7 days instead, unless the topic sets retention.ms. They keep their jobs,
-//     but consumer groups lose those records.
-//   - A topic that is deleted during the move stays on the cluster. One with a delete.retention.ms of 0 is refused while the engine
-//     compacts it. If the cluster refuses old or future timestamps, the error names the settings to raise.
-//   - A partition is copied again if earlier calls have left out the header runnel.origin, because they skipped the queues, knew of none
-//     or were of an earlier release. So call Move once before the switch. A running program of release 2 cannot say which topics have
-//     queues. The same follows a failed switch after which the cluster's retention has removed records of a full queue.
-//   - A Delivery that the program makes from a consumer's record does not keep its keys. A new job gets a moved one's key only if it has
-//     that job's first offset and also its timestamp. If the target is a Runnel, that engine's own consumers see runnel.origin.
+//   - At the switch no transaction may be open, and the groups must have no members on the cluster. The engine's committed offsets
+//     replace any that those groups had on the cluster in the moved topics. Transactional ids do not move.
+//   - segment.bytes is raised if it is below 1 MiB or below max.message.bytes.
+//   - Without FullQueues, DeleteFinished is left out, with a note. With FullQueues, and unless the topic sets retention.ms, the
+//     keepers delete a record once it is 7 days old and the queues have copied it. The queues keep their jobs, but consumer groups
+//     lose those records.
+//   - A topic that is deleted from the engine during the move stays on the cluster.
+//   - A topic with a delete.retention.ms of 0 is refused while the engine compacts it.
+//   - If the cluster refuses old or future timestamps, the error names the settings to raise.
+//   - If a job's record gets another offset, Move stores the original offset in the header runnel.origin. If an earlier call has
+//     left that header out, because it skipped the queues, knew of no queue or ran an earlier release, the partition is copied
+//     again. That can make the switch long, so call Move once before the switch. A running program of release 2 cannot say which
+//     topics have queues.
+//   - A partition is also copied again if a switch has failed, and the cluster's retention has since removed records of a full
+//     queue.
+//   - If the program builds a Delivery from a consumer's record, that Delivery does not keep its Token and its key for Once. A new
+//     job gets the key of a moved job only if it has both that job's original offset and its timestamp.
+//   - If the target is a Runnel, the consumers of the target's own engine see the header runnel.origin.
 //
-// In a full queue, a retrying job is due at the same time by the wall clock, and a remembered id lasts for the rest of its DedupWindow.
-// A remote worker's job stays in work for one Lease, with the slot of its key. A finished job whose record was deleted before the copy
-// has an offset of 2⁶⁰ or more. The offsets in the headers of dead letters stay as they are. A repeated switch begins each queue anew.
-// It is refused with stream.ErrInvalidConfig if only some topics of a queue would switch, with stream.ErrInconsistentProtocol if the
-// name is a group's on the cluster, and with stream.ErrUnsupported if the target is a Runnel.
+// # Edge cases of full queues
 //
-// For share groups, first remove the program's NotBefore, JobID, PerKey, DedupWindow, KeepDead, KeepFinished and Prioritize, and its use
-// of Replace, Finish, steps, signals and children. Records keep the headers runnel.due and runnel.id, which a cluster ignores.
+//   - A retrying job is due at the same wall-clock time as before, and a remembered id lasts for the rest of its DedupWindow.
+//   - A job that a worker in another process was running stays in work for one Lease, and keeps the slot of its key.
+//   - A finished job whose record was deleted before the copy has an offset of 2⁶⁰ or more. The offsets in the headers of dead
+//     letters are not translated.
+//   - A repeated switch builds each queue again from the start.
+//   - The switch fails with stream.ErrInvalidConfig if only some topics of a queue would switch, with
+//     stream.ErrInconsistentProtocol if a group on the cluster has the queue's name, and with stream.ErrUnsupported if the target
+//     is a Runnel.
 //
-// Errors: ErrMoveConflict; ErrMoveBusy; ErrMoveQueueLoss; stream.ErrFenced if another move to the cluster has started;
-// stream.ErrCorrupt for damage in the engine; stream.ErrUnsupported, also before the copy if a policy of the cluster
-// would refuse a topic's final settings; stream.ErrInvalidConfig; those of the engine and the client.
+// # Moving to share groups
+//
+// First remove from the program NotBefore, JobID, PerKey, DedupWindow, KeepDead, KeepFinished and Prioritize, and its use of
+// Replace, Finish, steps, signals and children. Records keep the headers runnel.due and runnel.id, which a share group ignores.
+//
+// # Errors
+//
+//   - ErrMoveConflict, ErrMoveBusy and ErrMoveQueueLoss.
+//   - stream.ErrFenced, if another move to the cluster has started.
+//   - stream.ErrCorrupt, for damage in the engine.
+//   - stream.ErrUnsupported. Move also returns it before it copies, if a policy of the cluster would refuse a topic's final
+//     settings.
+//   - stream.ErrInvalidConfig, and the errors of the engine and the client.
+//
+// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/operating/move.md
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	if eng == nil || client == nil {

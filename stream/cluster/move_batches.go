@@ -24,8 +24,9 @@ import (
 // moveLease is how long a connection is written to without asking whether another move has taken over.
 const moveLease = time.Second
 
-// leasedConn stops a run that was suspended. A partition remembers the switch's fence for a day. By then the broker has
-// closed the idle connection, and a new one begins with a check, whatever the clocks say.
+// leasedConn is a connection that checks, before it writes, that no other move has taken over. It stops a run that was suspended
+// and has resumed. A partition remembers the switch's fence for only a day. By then the broker has closed the idle connection, and
+// a new connection starts with a check, whatever the clocks say.
 type leasedConn struct {
 	net.Conn
 	check   func() error
@@ -74,7 +75,8 @@ func (m *moveTarget) locate(ctx context.Context, tp stream.TopicPartition) (lead
 	return int(topics.leader(tp)), topics[tp.Topic].id, err
 }
 
-// retry is c.retry, and looks up leaders and their addresses again after each failure.
+// retry repeats attempt like conn.retry. After each transient failure it forgets the leaders, and refreshes the brokers' addresses
+// in c.
 func (m *moveTarget) retry(ctx context.Context, c *conn, attempt func(context.Context) error) error {
 	return m.producer.conn.retry(ctx, func(ctx context.Context) error {
 		err := attempt(ctx)
@@ -173,7 +175,8 @@ func (m *moveTarget) produceOnce(ctx context.Context, leader kmsg.Requestor, ws 
 	}
 }
 
-// appendError returns a transient error only if the batch is certainly not in the log.
+// appendError translates the error of a batch for package move. The result is transient only if the batch is certainly not in the
+// log.
 func appendError(err error) error {
 	switch {
 	case errors.Is(err, kafka.ErrFenced):

@@ -30,7 +30,7 @@ var errNoShareGroups = fmt.Errorf("%w: a client with Options.FullQueues cannot u
 func (m *moveTarget) CheckImport(ctx context.Context, queue string) (exists bool, err error) {
 	c := m.producer.client
 	return c.elected.CheckImport(ctx, queue, func(topic string) error {
-		// A policy judges settings that only Import knows, so this asks for the right alone.
+		// A policy would judge settings that only Import knows, so this checks only the right to create the topic.
 		if err := c.admin().createTopic(ctx, topic, stream.TopicConfig{}, validate); errors.Is(err, ErrAccessDenied) {
 			return err
 		}

@@ -95,14 +95,14 @@ func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) err
 	return err
 }
 
-// Limits leaves room for the longest topic name in a request.
+// Limits returns the size limits for batches. BatchBytes leaves room in a request for the longest topic name.
 func (m *moveTarget) Limits() move.Limits {
 	const longestName = 249
 	messageBytes, _ := strconv.Atoi(m.producer.client.options.TopicDefaults["max.message.bytes"])
 	return move.Limits{BatchBytes: m.producer.requestRoom - inRequest("", longestName), MessageBytes: messageBytes}
 }
 
-// Alter names only the settings that change, so a topic that has them all needs no consent of a policy.
+// Alter changes a topic's settings. It sends only those that differ, so a policy cannot refuse a topic that already has them all.
 func (m *moveTarget) Alter(ctx context.Context, topic string, set map[string]string, unset []string) error {
 	changes, err := m.changes(ctx, topic, set, unset)
 	if err != nil || len(changes) == 0 {
@@ -140,7 +140,8 @@ func (m *moveTarget) changes(
 	return newValues(settingChanges(own, want)), err
 }
 
-// CheckSequences creates nothing, since the source may have no named producers.
+// CheckSequences checks that sequencesTopic is usable, or could be created. It does not create the topic, since the source may have
+// no named producers.
 func (m *moveTarget) CheckSequences(ctx context.Context) error {
 	s := newSequences(m.producer)
 	_, err := m.producer.conn.lookup(ctx, s.sequences.tp)

@@ -58,8 +58,8 @@ func (c *conn) listOffsets(
 // reachableTimeout is how long reachableEnds waits for a leader.
 const reachableTimeout = 2 * time.Second
 
-// reachableEnds returns the visible log ends that the leaders give at once. It leaves out the others, so that an outage
-// of one partition does not fail the caller.
+// reachableEnds returns the visible log ends of the partitions whose leaders answer within reachableTimeout. It leaves out the
+// other partitions, so that an outage of one partition does not fail the caller.
 func (c *conn) reachableEnds(
 	ctx context.Context, iso stream.Isolation, byLeader map[int32][]stream.TopicPartition,
 ) stream.Offsets {
@@ -256,8 +256,8 @@ func offsetsAfter(rs []stream.Record) stream.Offsets {
 	return o
 }
 
-// withoutUnsetEpochs returns a copy of offsets that the application has given, with -1 for each leader epoch of 0. That
-// is the value of a field that was left out, and Kafka's consumers would go back to where epoch 0 ends.
+// withoutUnsetEpochs returns a copy of offsets that the application has given, with -1 in place of each leader epoch of 0. An epoch
+// of 0 is what an unset field has, and it would make Kafka's consumers go back to where epoch 0 ends.
 func withoutUnsetEpochs(given stream.Offsets) stream.Offsets {
 	o := maps.Clone(given)
 	for tp, at := range o {

@@ -32,50 +32,55 @@ type Options struct {
 	ClientID string
 	// Dial opens connections. Default: TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// TLS, if set, encrypts every connection, also those of Dial. An empty ServerName means the broker's host.
+	// TLS, if set, encrypts every connection, including those that Dial opens. An empty ServerName means the broker's host.
 	TLS *tls.Config
 	// SASL authenticates every connection (sasl.mechanism). Default: no authentication.
 	SASL SASL
 
-	// FullQueues gives the client all that the queues of an engine have, in place of share groups: due times, ids, PerKey,
-	// results, workflows and stream.JobsOf. NewQueue stores all settings of its QueueConfig for all instances.
+	// FullQueues makes the client open full queues in place of Kafka's share groups. A full queue has all the features of an
+	// engine's queue: due times, ids, PerKey, results, workflows and stream.JobsOf. NewQueue stores all settings of its
+	// QueueConfig, and they apply to all instances.
 	//
-	// If the server is a Runnel, it runs the queues, and the seeds may name its standbys too. On Kafka 3.5 or later, the instances
-	// that have a queue open elect one of themselves to run it, and keep its state in the topics _runnel.<queue>.*.
+	// If the server is a Runnel, it is the keeper that runs the queues, and the seeds may also name its standbys. On Kafka 3.5 or
+	// later, the instances that have a queue open elect one of themselves as the keeper, which stores the queue's state in the
+	// topics _runnel.<queue>.*.
 	FullQueues bool
-	// CacheDir is where an instance keeps its copy of a full queue's jobs while it runs that queue on Kafka. The copy is removed
-	// afterwards, and may be lost at any time. Processes can share the directory. Default: os.TempDir.
+	// CacheDir is the directory in which an instance keeps a local copy of a full queue's jobs while it is that queue's keeper on
+	// Kafka. The copy is removed afterwards, and it is safe to lose it at any time. Processes can share the directory. Default:
+	// os.TempDir.
 	CacheDir string
 
 	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
 	ReplicationFactor int
-	// TopicDefaults are settings of new topics, by Kafka's names. They may include those that stream.TopicConfig does
-	// not know, such as min.insync.replicas. A topic's own settings win. An empty value leaves a setting to the cluster,
-	// also one that the client would otherwise send, such as retention.ms=-1, or segment.bytes for a topic of its own.
+	// TopicDefaults are settings for new topics, by Kafka's names. They may include settings that stream.TopicConfig does not know,
+	// such as min.insync.replicas. A topic's own settings take precedence.
+	//
+	// An empty value leaves a setting to the cluster, even if the client would otherwise send it. For example, the client normally
+	// sends retention.ms=-1, and segment.bytes for Runnel's own topics.
 	TopicDefaults map[string]string
 
-	// MaxRequestBytes limits a request with records (max.request.size), and so ProducerConfig.BatchSize. It is from
-	// 100 000 to 1 GiB, and must not exceed the brokers' socket.request.max.bytes. If it is set, a record that does not
-	// fit fails with ErrRecordTooLarge.
+	// MaxRequestBytes limits the size of a produce request (max.request.size), and therefore also ProducerConfig.BatchSize. It must
+	// be from 100 000 to 1 GiB, and must not exceed the brokers' socket.request.max.bytes. If it is set, a record that does not fit
+	// fails with ErrRecordTooLarge.
 	//
-	// By default a batch has at most 1 MiB, and a larger record travels alone. Batches that wait for a broker share a
-	// request of up to 8 MiB. If that gets no answer, the producer keeps to 1 MiB for five minutes.
+	// By default a batch has at most 1 MiB, and a larger record is sent alone. Batches that wait for the same broker share a
+	// request of up to 8 MiB. If such a request gets no answer, the producer limits its requests to 1 MiB for five minutes.
 	MaxRequestBytes int
 
 	// SkipVersionCheck has no effect, since Connect accepts brokers of every version.
 	SkipVersionCheck bool
 
-	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout.
-	// Records have their DeliveryTimeout instead. The client's Close gives as long to queues, to producers and to
-	// consumers. Default: 30 seconds.
+	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout. Produced
+	// records are limited by their DeliveryTimeout instead. The client's Close also uses RequestTimeout, as a separate limit for
+	// closing the queues, the producers and the consumers. Default: 30 seconds.
 	RequestTimeout time.Duration
 	// MetadataMaxAge is how often active producers and consumers look for topics, partitions and settings that other
 	// clients have changed (metadata.max.age.ms). Default: 5 seconds.
 	MetadataMaxAge time.Duration
 	// Logger receives the errors that no call can return. Default: they are discarded.
 	Logger *slog.Logger
-	// RecordsSkipped, if not nil, is stream.Events.RecordsSkipped for this client's consumers. It should return quickly, and not
-	// call the client.
+	// RecordsSkipped, if not nil, is called when a consumer of this client skips records; see stream.Events.RecordsSkipped. It
+	// should return quickly, and should not call the client.
 	RecordsSkipped func(group string, tp stream.TopicPartition, from, to, removed int64)
 
 	leftToCluster map[string]bool // the settings that are empty in TopicDefaults
@@ -89,23 +94,23 @@ type tuningPart = hidden.Part[*elected.Tuning] // nil except in tests
 // SASL is a mechanism with its credentials. The zero value does not authenticate.
 type SASL struct{ mechanism sasl.Mechanism }
 
-// Plain is SASL PLAIN. Without TLS the password travels in the clear.
+// Plain returns credentials for SASL PLAIN. Without TLS the password travels in the clear.
 func Plain(user, password string) SASL {
 	return SASL{plain.Auth{User: user, Pass: password}.AsMechanism()}
 }
 
-// ScramSHA256 is SASL SCRAM-SHA-256.
+// ScramSHA256 returns credentials for SASL SCRAM-SHA-256.
 func ScramSHA256(user, password string) SASL {
 	return SASL{scram.Auth{User: user, Pass: password}.AsSha256Mechanism()}
 }
 
-// ScramSHA512 is SASL SCRAM-SHA-512.
+// ScramSHA512 returns credentials for SASL SCRAM-SHA-512.
 func ScramSHA512(user, password string) SASL {
 	return SASL{scram.Auth{User: user, Pass: password}.AsSha512Mechanism()}
 }
 
-// OAuthBearer is SASL OAUTHBEARER. token is called, concurrently, whenever a connection authenticates, so it
-// should cache its result. An error or panic in it fails that connection.
+// OAuthBearer returns credentials for SASL OAUTHBEARER. token is called whenever a connection authenticates, possibly concurrently,
+// so it should cache its result. If token returns an error or panics, that connection fails.
 func OAuthBearer(token func(ctx context.Context) (string, error)) SASL {
 	return SASL{oauth.Oauth(func(ctx context.Context) (_ oauth.Auth, err error) {
 		defer func() {

@@ -87,7 +87,8 @@ func (d *processDriver) Poll(ctx context.Context, max int) (_ int, err error) {
 	return len(d.records), err
 }
 
-// notePositions runs inside the poll, before an interceptor can change the records or a rebalance their owner.
+// notePositions records the positions before and after the polled records. It runs inside the poll, before an interceptor can
+// change the records or a rebalance can change their owner.
 func (d *processDriver) notePositions(records []stream.Record) {
 	d.commit = d.consumer.newCommit(offsetsAfter(records))
 	d.from = stream.Offsets{}
@@ -137,8 +138,9 @@ func (d *processDriver) Abort(ctx context.Context) error  { return d.txn.Abort(c
 func (d *processDriver) InterceptCommit()                 { d.consumer.interceptCommit(d.commit.offsets) }
 func (d *processDriver) DropInput()                       { d.records = nil }
 
-// SeekBack keeps the epochs, so that the consumer still notices a lost tail. If it has already, its position is lower. If a
-// partition is lost, its next owner starts at the committed offset.
+// SeekBack rewinds the consumer to the first records of the current input. It keeps their epochs, so that the consumer still
+// notices if the log has lost its end. It skips a partition whose position is already lower because of such a loss. It also skips a
+// partition that the consumer has lost, whose next owner starts at the committed offset.
 func (d *processDriver) SeekBack() {
 	c := d.consumer
 	c.mu.Lock()

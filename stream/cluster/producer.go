@@ -129,8 +129,8 @@ type sender struct {
 	txn      *transaction
 }
 
-// Produce reports even an immediate error through the queue of callbacks, so that they never run concurrently or on the
-// caller's goroutine.
+// Produce buffers a record. It reports even an immediate error through the queue of callbacks, so that callbacks never run
+// concurrently or on the caller's goroutine.
 func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	e := entry{ctx: ctx, callback: callback}

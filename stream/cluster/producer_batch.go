@@ -94,7 +94,7 @@ func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
 	}
 }
 
-// rollBack takes back what was written of a batch, in a transaction that the caller does not know of.
+// rollBack marks all records of a batch as not written. It is called when the internal transaction of a named producer has failed.
 func (b *producerBatch) rollBack() {
 	b.stored = storedCounts{}
 	for i := range b.entries {
@@ -162,8 +162,9 @@ func (p *producer) finish(b *producerBatch, err error) {
 	p.mu.freed.Broadcast()
 }
 
-// tellsCallersOfFence reports whether the batch was fenced, and calls return that for all its records. Only the callers know
-// whether it is a fault: the instances of a recurring job fence each other at every tick.
+// tellsCallersOfFence reports whether the batch has failed with ErrFenced, and a waiting call returns that error for each of its
+// records. The error is then not logged, because only the callers know whether it is a fault: the instances of a recurring job
+// fence each other at every tick.
 func (b *producerBatch) tellsCallersOfFence() bool {
 	hasNoCaller := func(e entry) bool { return !e.awaited || e.detached || e.ctx.Err() != nil }
 	return errors.Is(b.err, kafka.ErrFenced) && !slices.ContainsFunc(b.entries, hasNoCaller)

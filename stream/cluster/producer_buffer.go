@@ -104,7 +104,7 @@ func (p *producer) interceptSend(r *stream.Record) *stream.Record {
 	return r
 }
 
-// checkOpen returns why s accepts no records; p.mu is held.
+// checkOpen returns an error if s accepts no records; p.mu is held.
 func (s sender) checkOpen() error {
 	switch {
 	case s.txn != nil:
@@ -216,7 +216,8 @@ func (p *producer) choosePartition(ctx context.Context, r *pendingRecord) (t *ca
 	return t, metadata{r.Topic: t.topicMetadata}.check(r.tp)
 }
 
-// awaitTopic loads a record's topic. A negative MaxBlock does not apply, or no first record could be sent.
+// awaitTopic loads a record's topic, within MaxBlock and DeliveryTimeout. It ignores a negative MaxBlock, because otherwise the
+// first record for a topic could never be sent.
 func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTopic, error) {
 	if err := r.missing[r.Topic]; err != nil {
 		return nil, err

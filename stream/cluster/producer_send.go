@@ -73,7 +73,7 @@ func (p *producer) sendBatch(b *producerBatch) error {
 		return nil
 	}
 
-	// The broker might take the next batch for a retry of this one, so that one needs a new id or epoch.
+	// The broker might mistake the next batch for a retry of this one, so the next batch needs a new producer id or epoch.
 	if b.txn != nil {
 		err = b.txn.batchFailed(ctx, err)
 	} else if d.data != nil || d.uncertain {
@@ -129,11 +129,12 @@ func (d *delivery) advance() {
 	b.partition.topicID = d.topic.id
 	b.partition.sequence = (b.partition.sequence + int32(n)) & math.MaxInt32
 
-	// The sequence is taken, so an earlier attempt with other records has not been written, and never will be.
+	// The broker has accepted this sequence now. So an earlier attempt that had the same sequence and other records was not
+	// written, and never will be.
 	d.uncertain = false
 }
 
-// mayMeetOldLimit reports whether the batch fits a limit that this client has just set, and the broker may not apply yet.
+// mayMeetOldLimit reports whether the batch fits a size limit that this client has just set, and that the broker may not apply yet.
 func (d *delivery) mayMeetOldLimit() bool {
 	fits := d.topic != nil && d.data != nil && len(d.data) <= d.topic.maxBytes && d.topic.maxBytes < math.MaxInt32
 	return fits && d.producer.client.mayHaveOldSettings(d.batch.topicPartition().Topic)
@@ -225,8 +226,8 @@ func (d *delivery) attempt(ctx context.Context) error {
 	return err
 }
 
-// isRefusal reports whether a batch is certainly not in the log. NOT_LEADER_OR_FOLLOWER is no such error: a leader also
-// returns it if it is replaced after the append.
+// isRefusal reports whether err proves that a batch is not in the log. NOT_LEADER_OR_FOLLOWER does not prove it: a leader also
+// returns that code if it is replaced after the append.
 func isRefusal(err error) bool {
 	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
 		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kerr.NotEnoughReplicas,

@@ -101,8 +101,8 @@ func (s *sequences) recordFailed(tp stream.TopicPartition, sequence int64, err e
 	}
 }
 
-// admit returns the error of a lower sequence that has not been resent; p.mu is held. Writing past such a gap would
-// make the missing record a duplicate for ever. The lowest failed sequence passes, and closes its part of the gap.
+// admit returns an error if a lower sequence has failed and has not been resent; p.mu is held. If the producer wrote past such a
+// gap, the missing record would count as a duplicate forever. The lowest failed sequence is admitted, and is removed from the gap.
 func (s *sequences) admit(tp stream.TopicPartition, sequence int64) error {
 	for _, key := range []stream.TopicPartition{partition(tp.Topic, -1), tp} {
 		switch g := s.gaps[key]; {
@@ -154,8 +154,8 @@ func (s *sequences) drain() {
 	s.draining = false
 }
 
-// roundError returns the error for all records of a round. It must not call them unwritable because one of them is, nor
-// ask for an abort of a transaction that the caller does not have.
+// roundError returns the error for all records of a failed round. The error must not say that all records are unwritable because
+// one of them is. Nor may it ask the caller to abort, since the caller has no transaction.
 func roundError(ctx context.Context, err error) error {
 	// A batch has the same deadline, with a timer of its own that may fire first.
 	if deadline, ok := ctx.Deadline(); ok && err != nil && !time.Now().Before(deadline) {
@@ -215,7 +215,8 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	return err
 }
 
-// deduplicate removes the records that must not be written, and returns the sequences after the others.
+// deduplicate removes the records that must not be written from the round. It returns each partition's last sequence once the
+// remaining records are written.
 func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.TopicPartition]storedSequence {
 	s.producer.mu.Lock()
 	defer s.producer.mu.Unlock()
@@ -264,8 +265,8 @@ func (s *sequences) commit(
 	return t.coordinate(ctx, func(*txnSession) error { return untilDecided(ctx, t.commit) })
 }
 
-// discountRefused lowers next to the sequences that were written, after the broker has refused single records. It fails
-// the round if a record was taken for a duplicate of one that may be among those.
+// discountRefused lowers next to the sequences that were written, after the broker has refused single records. It fails the round
+// if a record was dropped as a duplicate of a record that may have been refused.
 func (s *sequences) discountRefused(round []*producerBatch, next map[stream.TopicPartition]storedSequence) error {
 	for tp, stored := range next {
 		next[tp] = storedSequence{stored.topicID, s.last[tp].in(topicMetadata{id: stored.topicID})}

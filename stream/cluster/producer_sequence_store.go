@@ -31,7 +31,7 @@ type storedSequence struct {
 	sequence int64
 }
 
-// in returns the sequence, or 0 if it is that of a deleted topic.
+// in returns the sequence if it belongs to topic t, or 0 if it belongs to a deleted topic of the same name.
 func (s storedSequence) in(t topicMetadata) int64 {
 	if s.topicID != t.id {
 		return 0
@@ -99,8 +99,9 @@ func (s *sequences) load(ctx context.Context) error {
 	return nil
 }
 
-// createSequencesTopic creates sequencesTopic, or only asks whether it could. Small segments get it compacted soon, so
-// that a producer has little to read at its start. They give way to Options.TopicDefaults, and to the cluster's policy.
+// createSequencesTopic creates sequencesTopic, or with validate only checks that it could. It asks for small segments, so that the
+// topic is compacted soon and a producer has little to read when it starts. Options.TopicDefaults and the cluster's policy override
+// that size.
 func (a admin) createSequencesTopic(ctx context.Context, mode changeMode) error {
 	c := stream.TopicConfig{Cleanup: stream.CleanupCompact}
 	if a.client.options.TopicDefaults["segment.bytes"] == "" {
@@ -130,7 +131,8 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 	return err
 }
 
-// read follows the transaction markers itself. ReadCommitted would stop at the open transaction of any other name.
+// read loads this producer's committed sequences from sequencesTopic into s.last. It interprets the transaction markers itself,
+// because ReadCommitted would stop at the open transaction of any other named producer.
 func (s *sequences) read(ctx context.Context) error {
 	c := s.producer.client
 	tp := s.sequences.tp

@@ -24,8 +24,8 @@ type producerID struct {
 
 var noProducerID = producerID{-1, -1}
 
-// initProducerID returns a new id or epoch, and aborts the open transaction of name. Given the current id, it fails if
-// another producer has taken over (KIP-360). Given noProducerID, it takes over.
+// initProducerID returns a new producer id or epoch, and aborts the open transaction of name. If current is the producer's present
+// id, the call fails if another producer has taken over (KIP-360). If current is noProducerID, the call takes over.
 func (c *conn) initProducerID(
 	ctx context.Context, name string, timeout time.Duration, current producerID,
 ) (id producerID, err error) {
@@ -123,9 +123,10 @@ func (s *txnSession) renew(ctx context.Context) error {
 
 // requestEpoch is one attempt of renew.
 //
-// Only the coordinator that granted an epoch recognizes a retry; its successor answers PRODUCER_FENCED. So the stored
-// timeout says how an epoch came about: its milliseconds are even after a takeover, and odd after a renewal. Only the
-// holder of an epoch renews it, so the next epoch with an odd timeout belongs to this producer.
+// Only the coordinator that granted an epoch recognizes a retry of the request; its successor answers PRODUCER_FENCED. To tell a
+// lost response from a real fence, the producer encodes in the transaction timeout how an epoch came about: the milliseconds are
+// even after a takeover, and odd after a renewal. Only the holder of an epoch renews it, so if the next epoch has an odd timeout,
+// it belongs to this producer.
 func (s *txnSession) requestEpoch(ctx context.Context) error {
 	if err := s.checkHolder(ctx); err != nil {
 		return err
@@ -154,7 +155,8 @@ func (s *txnSession) requestEpoch(ctx context.Context) error {
 	return err
 }
 
-// checkHolder looks for the two cases in which Kafka must not be asked for a renewal.
+// checkHolder handles the two cases in which Kafka must not be asked for a renewal. If the transactional id has expired, it turns
+// the renewal into a takeover. If a newer instance has used the id for a transaction, it returns PRODUCER_FENCED.
 func (s *txnSession) checkHolder(ctx context.Context) error {
 	if s.id == noProducerID {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// splitter writes a batch that the broker has refused for its size, or for some of its records. That happens if the
-// topic's limits have just changed, or the client may not read them. The pieces go out one by one, in order. A refusal
-// uses up no sequence, so the first piece gets that of the batch.
+// splitter writes a batch in pieces, after the broker has refused the batch for its size or for some of its records. That happens
+// if the topic's limits have just changed, or the client may not read them. The pieces are sent one by one, in order. A refusal
+// uses up no sequence, so the first piece gets the sequence of the batch.
 type splitter struct {
 	delivery *delivery
 	rest     []splitRecord // without an outcome
@@ -26,8 +26,8 @@ type splitRecord struct {
 	entry int // its index in the batch's entries
 }
 
-// split goes on after d has failed with an error that isUnwritable. A record that is refused alone fails alone. The
-// error is that of the records which are then left.
+// split resends the batch in smaller pieces, after d has failed with an error that isUnwritable. If the broker refuses a single
+// record, only that record fails. The returned error applies to the records that are neither written nor refused.
 func (d *delivery) split(ctx context.Context, refusal error) error {
 	b := d.batch
 	s := splitter{delivery: d, most: math.MaxInt32, bytes: math.MaxInt32}

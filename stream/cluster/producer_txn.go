@@ -45,7 +45,8 @@ func (p *producer) newTransaction() *transaction {
 	return t
 }
 
-// Begin sends no request. The coordinator learns of the transaction with its first partition or offsets.
+// Begin starts a transaction without sending a request. The coordinator learns of the transaction with its first partition or
+// offsets.
 func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {
 	ctx = usercode.OrBackground(ctx)
 	p.mu.Lock()
@@ -111,8 +112,9 @@ func (t *transaction) coordinate(ctx context.Context, fn func(s *txnSession) err
 	return fn(s)
 }
 
-// explain replaces the error of a stale producer with its cause. Kafka has the same codes for a fenced producer and for
-// a transaction that timed out, but only the second gets a new epoch. The session's lock is held.
+// explain replaces the error of a stale producer with its cause. Kafka uses the same codes for a fenced producer and for a
+// transaction that has timed out. explain tells them apart by asking for a new epoch, which a fenced producer does not get. The
+// session's lock is held.
 func (t *transaction) explain(ctx context.Context, err error) error {
 	if !isStaleProducer(err) {
 		return err
@@ -223,7 +225,8 @@ func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicP
 	})
 }
 
-// SendOffsets checks ownership and range first, as the engine does. Kafka would accept such offsets.
+// SendOffsets adds a group's offsets to the transaction. Like the engine, it first checks that the member owns the partitions and
+// that the offsets are in range. Kafka checks neither.
 func (t *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	ctx = usercode.OrBackground(ctx)
 	t.onSend()
@@ -287,7 +290,8 @@ func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o
 	})
 }
 
-// commitOffsets repeats requestOffsets after each rebalance that has left the partitions with the member.
+// commitOffsets sends the offsets with requestOffsets. If a rebalance makes that fail, and the member has kept the partitions, it
+// retries with the new generation.
 func (t *transaction) commitOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	for {
 		err := t.requestOffsets(ctx, g, o)
@@ -329,8 +333,8 @@ func (t *transaction) requestOffsets(ctx context.Context, g stream.GroupMetadata
 	})
 }
 
-// Commit flushes twice: once while callbacks may still add records, and once more after the transaction has stopped
-// accepting them.
+// Commit writes the buffered records and commits the transaction. It flushes twice: once while callbacks may still add records, and
+// once more after the transaction has stopped accepting them.
 func (t *transaction) Commit(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	if err := t.locked(t.checkCommittable); err != nil {

@@ -76,8 +76,8 @@ const (
 	ackRenew
 )
 
-// lease is a broker's lock on a record, or on offsets without one. It always has an acknowledgement and a time to send it:
-// until the caller gives one, a release at the deadline.
+// lease is a broker's lock on a record, or on a run of offsets that have no records. It always has an acknowledgement and a time to
+// send it. Until the caller acknowledges the record, that is a release at the lease's deadline.
 type lease struct {
 	leaseKey
 	lastOffset  int64 // above offset only for a run without records
@@ -89,7 +89,7 @@ type lease struct {
 	run         *runDriver // nil with Receive
 	runDeadline time.Time  // the end of MaxRunTime; unlike Delivery.Deadline, the handler cannot change it
 	started     time.Time  // when the caller got it
-	overrun     bool       // its handler has been reported for that
+	overrun     bool       // its handler has been counted for exceeding MaxRunTime
 
 	ack               int8
 	ackIsFinal        bool
@@ -100,7 +100,8 @@ type lease struct {
 	err               error
 }
 
-// NewQueue stores the settings with the share group, and joins it.
+// NewQueue opens a full queue if Options.FullQueues is set. Otherwise it stores the settings with the share group, and joins the
+// group.
 func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	open := c.newShareQueue
@@ -142,8 +143,8 @@ func (c *clusterClient) newShareQueue(ctx context.Context, cfg stream.QueueConfi
 	q.life = client.NewQueueLife()
 	q.backoff = client.JobBackoff{Custom: cfg.Backoff, Logger: c.options.Logger, Queue: kafka.Printable(cfg.Group)}
 
-	// The first heartbeat shows whether the group accepts the member. It leaves only after the sessions have sent the
-	// last acknowledgements.
+	// The first heartbeat shows whether the group accepts the member. The member leaves only after the sessions have sent the last
+	// acknowledgements.
 	m := &shareMember{queue: q, settingsRead: time.Now()}
 	if err = m.heartbeat(ctx); err == nil {
 		membership, leave := context.WithCancel(q.life.Aborted)
@@ -249,14 +250,15 @@ func (q *queue) awaitStart(ctx context.Context) {
 	}
 }
 
-// wakeCaller passes on the news of ready records; mu is held.
+// wakeCaller wakes one waiting caller if a record is ready; mu is held.
 func (q *queue) wakeCaller() {
 	if len(q.mu.ready) > 0 && len(q.arrived) == 0 {
 		q.arrived <- struct{}{}
 	}
 }
 
-// withLeases calls fn for the leases of all deliveries, or of none.
+// withLeases calls fn for the lease of each delivery. If any of the leases is lost, it returns ErrLeaseLost and does not call fn at
+// all.
 func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i int, l *lease)) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -286,12 +288,12 @@ func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i
 // isDue reports whether the lease's acknowledgement is to be sent now.
 func (l *lease) isDue() bool { return !l.due.IsZero() && time.Until(l.due) <= 0 }
 
-// decide records an acknowledgement, and returns the leases for which it is sent at once. Kafka has no delays, so the record
-// stays locked until its delay is over. A negative delay means the backoff.
+// decide records an acknowledgement for each delivery, and returns the leases whose acknowledgement is sent at once. Kafka cannot
+// delay a redelivery, so the client keeps the record locked until the delay is over. A negative delay selects the backoff.
 func (q *queue) decide(
 	ctx context.Context, ack int8, delay time.Duration, reason error, ds ...*stream.Delivery,
 ) (sent []*lease, err error) {
-	// QueueConfig.Backoff is the application's code, so it runs between two turns of the lock.
+	// QueueConfig.Backoff is the application's code, so it is called without the lock.
 	attempts := make([]int, len(ds))
 	delays := slices.Repeat([]time.Duration{delay}, len(ds))
 	if delay < 0 {
@@ -385,7 +387,8 @@ func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery
 	return q.decideAndWait(ctx, ackReject, 0, kafka.Reject(reason), ds)
 }
 
-// Renew only moves the deadline that this client keeps. The sessions renew the broker's lock by themselves.
+// Renew extends the deadline that this client keeps for each delivery. It sends no request, since the sessions renew the broker's
+// lock by themselves.
 func (q *queue) Renew(ctx context.Context, ds ...*stream.Delivery) error {
 	ctx = usercode.OrBackground(ctx)
 	return q.withLeases(ctx, ds, func(i int, l *lease) {
@@ -435,8 +438,8 @@ func (q *queue) warn(message string, args ...any) {
 	q.events.Add(func() { q.client.options.Logger.With("queue", kafka.Printable(q.config.Group)).Warn(message, args...) })
 }
 
-// setProblem keeps an error for Receive, and logs it unless it repeats the source's last one. nil ends the problem. mu
-// is held.
+// setProblem stores a source's error for Receive to report, and logs the error unless it repeats that source's last one. A nil
+// error clears the problem. mu is held.
 func (q *queue) setProblem(source string, err error) {
 	last := q.mu.problems[source]
 	if err == nil {

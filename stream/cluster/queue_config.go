@@ -47,7 +47,8 @@ func parseShareSettings(all map[string]string) shareSettings {
 	return shareSettings{attempts, lease, window, all[deadLetterSetting]}
 }
 
-// heldBack describes the records that lie beyond the window of an unfinished one, or returns "".
+// heldBack describes the records that the broker withholds because they are more than window offsets past an unfinished record. It
+// returns "" if there are none.
 func (s shareSettings) heldBack(unfinished, end int64) string {
 	if s.window <= 0 || end-unfinished <= s.window {
 		return ""
@@ -175,7 +176,7 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 		want[renew] = "true"
 	}
 
-	// Writing takes a right of its own, which a program whose settings are in place does not need.
+	// Changing settings needs a separate right, so the request is skipped if they are already in place.
 	if len(settingChanges(own, want)) > 0 {
 		err = a.alterSettings(ctx, groupResource(cfg.Group), want)
 	}

@@ -25,8 +25,8 @@ type fetchState struct {
 	empty bool  // its leader's last response had no records
 }
 
-// fetchAhead is how long before Rate allows its start a record may be fetched. It covers the round trip. Until then the
-// record is left to other members, and uses no attempt if this one stops.
+// fetchAhead is how early a record may be fetched, before the time at which Rate lets it start. It covers the round trip. Until it
+// is fetched, the record is available to other members, and uses no attempt if this member stops.
 const fetchAhead = 500 * time.Millisecond
 
 // demand is the number of records to fetch; mu is held.
@@ -123,7 +123,8 @@ func (s *shareSession) fetch() (got bool) {
 	return got
 }
 
-// onFetched returns the first error of an assigned partition. The group may not have set up the others yet.
+// onFetched turns the records that a response has acquired into leases, and reports whether there were any. Of the broker's errors
+// it returns only the first of an assigned partition, since the group may not have set up the other partitions yet.
 func (s *shareSession) onFetched(
 	resp *kmsg.ShareFetchResponse, assigned map[sharePartition]bool,
 ) (got bool, err error) {

@@ -26,7 +26,7 @@ type shareMember struct {
 	hasSeenTopics bool // findLeaders has warned of those that are missing
 }
 
-// run leaves the group when ctx ends.
+// run sends heartbeats and refreshes the leaders and settings until ctx ends. Then it leaves the group.
 func (m *shareMember) run(ctx context.Context) {
 	q := m.queue
 	q.background.Go(func() { // a missing coordinator must not hide new leaders
@@ -53,7 +53,7 @@ func everySecond(ctx context.Context, fn func()) {
 	}
 }
 
-// step runs one of the recurring tasks. Its error stands as a problem of the queue until that task succeeds.
+// step runs one of the recurring tasks. If the task fails, its error remains a problem of the queue until the task succeeds.
 func (m *shareMember) step(ctx context.Context, name string, fn func(context.Context) error) {
 	err := fn(ctx)
 	if ctx.Err() == nil {
@@ -130,7 +130,8 @@ func (m *shareMember) findLeaders(ctx context.Context) error {
 	return err
 }
 
-// readSettings follows a later NewQueue of the same name.
+// readSettings reloads the group's settings once per MetadataMaxAge, since a later NewQueue with the same name may have changed
+// them.
 func (m *shareMember) readSettings(ctx context.Context) {
 	q := m.queue
 	if time.Since(m.settingsRead) < q.client.options.MetadataMaxAge {

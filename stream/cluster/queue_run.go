@@ -47,8 +47,8 @@ func (d *runDriver) Job(l *lease) client.Job {
 	return client.Job{Partition: l.tp, Offset: l.offset, Attempt: l.attempt}
 }
 
-// Limit watches the handler from another goroutine, because the broker knows nothing of MaxRunTime: the sessions renew
-// its lock for as long as the lease has no acknowledgement.
+// Limit returns the handler's context, which ends at MaxRunTime or when the lease is lost. A goroutine watches for an overrun,
+// because the broker knows nothing of MaxRunTime: the sessions renew the lock for as long as the lease has no acknowledgement.
 func (d *runDriver) Limit(parent context.Context, l *lease) (context.Context, context.CancelFunc) {
 	leased, lose := context.WithCancelCause(parent)
 	ctx, cancel := context.WithDeadline(leased, l.runDeadline)

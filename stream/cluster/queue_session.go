@@ -28,7 +28,8 @@ type shareSessions struct {
 const (
 	// maxTurn is how long a queue stays with a leader that has records, or does not respond.
 	maxTurn = time.Second
-	// renewInterval suits every Lease, because another client can shorten it at any time.
+	// renewInterval is the time between two renewals of a lock. It is short enough for the shortest Lease, because another client
+	// can shorten Lease at any time.
 	renewInterval = minLease / 3
 )
 
@@ -206,7 +207,8 @@ func (s *shareSession) warnOfLost(leases int, cause error) {
 	}
 }
 
-// acknowledgeRequest sorts acks, because the broker wants each partition's offsets in ascending order.
+// acknowledgeRequest builds the request for acks. It sorts them in place, because the broker requires each partition's offsets in
+// ascending order.
 func (s *shareSession) acknowledgeRequest(acks []acknowledgement) *kmsg.ShareAcknowledgeRequest {
 	req := &kmsg.ShareAcknowledgeRequest{
 		GroupID: &s.queue.config.Group, MemberID: &s.queue.memberID, ShareSessionEpoch: s.nextEpoch(),

@@ -105,7 +105,8 @@ func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey
 	return s, err
 }
 
-// keeperOf asks the group and not the keeper, so it works with every release.
+// keeperOf returns the keeper of a queue. It asks the queue's group and not the keeper itself, so it works with keepers of every
+// release.
 func (a admin) keeperOf(ctx context.Context, queue string) backend.Keeper {
 	if a.client.elected == nil {
 		return backend.Keeper{State: backend.KeeperIsServer}
