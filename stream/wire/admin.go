@@ -38,8 +38,8 @@ func (b *partitionBudget) spend(n int) error {
 	return nil
 }
 
-// eachChange calls fn once for each key in a request's list of changes. If fn gets an error, it must answer with that
-// and change nothing: the key is there twice, or the connection has ended.
+// eachChange calls fn once for each key in a request's list of changes. It passes fn an error if the key appears more than once, or
+// the connection has ended. fn must then respond with that error, and change nothing.
 func eachChange[E any, K comparable](c *conn, list []E, key func(*E) K, fn func(e *E, err error)) {
 	count := map[K]int{}
 	for i := range list {
@@ -203,7 +203,7 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRe
 	}
 }
 
-// deleteBefore returns the new log start offset.
+// deleteBefore deletes a partition's records below offset, and returns the new log start offset.
 func (c *conn) deleteBefore(topic string, n int32, offset int64) (int64, error) {
 	p, err := c.partitionNamed(topic, n)
 	if err := cmp.Or(err, c.ctx.Err()); err != nil {

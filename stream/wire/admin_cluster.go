@@ -51,7 +51,8 @@ func (c *conn) describeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.Descri
 	}
 }
 
-// describeLogDirs leaves out partitions that are unknown or offline. Null topics mean all.
+// describeLogDirs reports the data directory and the sizes of its partitions. It leaves out partitions that are unknown or offline.
+// A null list of topics means all topics.
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	wanted := map[kafka.TopicPartition]bool{}
 	for _, t := range req.Topics {

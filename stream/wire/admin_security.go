@@ -35,7 +35,8 @@ func (*conn) deleteACLs(req *kmsg.DeleteACLsRequest, resp *kmsg.DeleteACLsRespon
 	}
 }
 
-// describeClientQuotas lists none. Like Kafka's static defaults, Options.ProduceRate and FetchRate are no entries.
+// describeClientQuotas returns an empty list. Options.ProduceRate and FetchRate are not listed, just as Kafka does not list its
+// static defaults.
 func (*conn) describeClientQuotas(_ *kmsg.DescribeClientQuotasRequest, resp *kmsg.DescribeClientQuotasResponse) {
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{} // null is for errors
 }

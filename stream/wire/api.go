@@ -27,7 +27,8 @@ func handler[Q kmsg.Request, R kmsg.Response](oldest, newest int16, fn func(c *c
 	}}
 }
 
-// durable marks an API whose response promises that a change is durable. With stream.Remote.Sync, it waits for the object store.
+// durable wraps an API whose response promises that a change is durable. With stream.Remote.Sync, the response then waits for the
+// object store.
 func durable(a api) api {
 	handle := a.handle
 	a.handle = func(c *conn, req kmsg.Request, resp kmsg.Response) {
@@ -66,7 +67,7 @@ func init() {
 	}
 }
 
-// findAPI returns nil for a key that is not served.
+// findAPI returns the API with this key, or nil if it is not served.
 func findAPI(key int16) *api {
 	if key < 0 || int(key) >= len(apis) {
 		return nil
@@ -110,7 +111,8 @@ func (c *conn) apiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsR
 // has no place for an error of the whole request.
 func unsupportedResponse(h header) kmsg.Response {
 	if h.key == keyAPIVersions {
-		// Version 0 has no features. With all keys listed, some clients would not ask again, and so miss them.
+		// This response has version 0, which has no features. It lists only ApiVersions, because with all keys listed some clients
+		// would not ask again, and would never see the features.
 		own := []kmsg.ApiVersionsResponseApiKey{{ApiKey: h.key, MaxVersion: apis[h.key].max}}
 		return &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code, ApiKeys: own}
 	}

@@ -27,7 +27,7 @@ type header struct {
 	id           int32 // correlation id
 }
 
-// decodeRequest reads req from what follows the client id. Its byte slices alias body.
+// decodeRequest decodes req from body, which is the part of the request after the client id. The byte slices of req alias body.
 func decodeRequest(req kmsg.Request, version int16, body []byte) error {
 	req.SetVersion(version)
 	d := decoder{kbin.Reader{Src: body}, req.IsFlexible()}
@@ -121,7 +121,7 @@ func (e *encoder) begin(h header, flexible bool) {
 	}
 }
 
-// end sets the size of the response, of which outside bytes are not in the buffer.
+// end writes the size of the current response. outside is the number of its bytes that are not in the buffer.
 func (e *encoder) end(outside int) {
 	binary.BigEndian.PutUint32(e.buf[e.start:], uint32(len(e.buf)-e.start-4+outside))
 }

@@ -118,7 +118,7 @@ func (c *conn) editResources(edits []resourceEdit, replace, dryRun bool) (out []
 	return out
 }
 
-// editResource makes all of the changes or none.
+// editResource changes the settings of a topic or a share group. It makes all of the changes or none.
 func (c *conn) editResource(r *resourceEdit, replace, dryRun bool) error {
 	if r.ResourceType == kmsg.ConfigResourceTypeGroupConfig {
 		return c.editGroup(r, replace, dryRun)

@@ -114,7 +114,8 @@ func numberIn(least, most int64) func(string) bool {
 	}
 }
 
-// nearestSupported replaces a value that Kafka accepts and the engine does not. Others stay as they are.
+// nearestSupported returns the nearest value that the engine supports, if Kafka accepts v and the engine does not. It returns any
+// other v unchanged.
 func nearestSupported(name, v string) string {
 	n, err := strconv.ParseInt(v, 10, 64)
 	switch {

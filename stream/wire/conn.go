@@ -56,14 +56,14 @@ type conn struct {
 	unusedConn *list.Element // in Server.mu.unused; nil after settle
 	auth       authState
 	exchange   exchange // of the login that is under way
-	authErr    error    // why that has failed
+	authErr    error    // why the login has failed
 	loginTimer *time.Timer
 	watchTimer *time.Timer
 	watchEnded chan struct{}
 
 	acker      acker
 	fetcher    fetcher
-	queueCalls *queueCalls // nil until the first of them
+	queueCalls *queueCalls // nil until the connection's first call of a full queue
 
 	hasShareSessions bool // it has opened one, or taken one over
 }
@@ -95,7 +95,7 @@ func (c *conn) serve() {
 	_ = c.flush() // earlier requests keep their answers
 }
 
-// catchPanic is deferred by each goroutine that works for a connection.
+// catchPanic recovers from a panic, logs it and closes the connection. Each goroutine that works for a connection defers it.
 func (c *conn) catchPanic() {
 	if v := recover(); v != nil {
 		c.log.Error("Kafka request panicked", "panic", v, "stack", string(debug.Stack()))
@@ -157,8 +157,8 @@ func (c *conn) serveRequest() error {
 	return cmp.Or(err, c.ctx.Err())
 }
 
-// sitOut waits for d. It ends early if the client hangs up and has sent nothing more: what it has sent may be a Produce
-// that needs no answer.
+// sitOut pauses a throttled connection for d. It returns early if the client hangs up without having sent anything more. If the
+// client has sent more, the whole pause applies, since that may be a Produce that needs no answer.
 func (c *conn) sitOut(d time.Duration) {
 	end := time.Now().Add(d)
 	c.readWithin(d)
@@ -200,7 +200,8 @@ func (c *conn) readFrame() ([]byte, error) {
 	if size > readBuffer-4 && c.auth != authenticated {
 		return nil, fmt.Errorf("request of %d bytes before authentication", size)
 	}
-	// A size alone takes no memory: the client has to fill the buffer first.
+	// Memory is reserved only after the client has filled the read buffer, so that sending a large size alone costs the server
+	// nothing.
 	if p, err = c.in.Peek(min(4+size, readBuffer)); err != nil {
 		return nil, err
 	}
@@ -341,7 +342,8 @@ func (c *conn) write(e *encoder) error {
 	return err
 }
 
-// beginWrite fails once ctx has ended: the response may be that of a handler that was interrupted.
+// beginWrite sets the write deadline. It returns an error once ctx has ended, because the response may come from a handler that was
+// interrupted.
 func (c *conn) beginWrite() error {
 	_ = c.nc.SetWriteDeadline(time.Now().Add(c.o.TransferTimeout))
 	return c.ctx.Err()

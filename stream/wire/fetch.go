@@ -63,8 +63,9 @@ func (c *conn) fetch(h header, body []byte) error {
 // failurePause is how long a repeated failure of a fetch takes, if the client is willing to wait.
 const failurePause = 10 * time.Millisecond
 
-// paceFailures delays a response with errors and no records that follows another. franz-go can repeat such a fetch at
-// once while its metadata request backs off. In virtual time that backoff would never end.
+// paceFailures delays the response if both this fetch and the previous one have errors and no records. franz-go can repeat such a
+// fetch at once while its metadata request backs off. In virtual time, the clock would then never advance, and the backoff would
+// never end.
 func (c *conn) paceFailures(size int) {
 	f := &c.fetcher
 	again := f.failed
@@ -171,7 +172,7 @@ func (c *conn) readPartitions() (size int) {
 		i = (first + i) % len(f.parts)
 		p := &f.parts[i]
 		if p.err == nil && p.offset < p.limit && (size < room || size == 0) {
-			if c.fetchMemory.scarce() { // the rest is for first batches
+			if c.fetchMemory.scarce() { // keep the remaining memory for the first batch of each response
 				room = min(room, freeFetchBytes)
 			}
 			p.got, p.err = p.f.Fetch(log.FetchRequest{
@@ -200,7 +201,8 @@ func (c *conn) readPartitions() (size int) {
 	return size
 }
 
-// lease returns a buffer of n bytes. If memory is short, only the first buffer of a response waits; others are nil.
+// lease returns a buffer of n bytes. If memory is short, it waits for the first buffer of a response, and returns nil for any
+// further one.
 func (c *conn) lease(l *fetchLease, n int) []byte {
 	c.endLease(l)
 	f := &c.fetcher
@@ -230,7 +232,8 @@ func (c *conn) endLease(l *fetchLease) {
 	}
 }
 
-// endFetch frees all but the session.
+// endFetch frees the buffers and the request of the current fetch. It keeps the session, unless that has more than
+// maxUnknownPartitions partitions that do not exist.
 func (c *conn) endFetch() {
 	f := &c.fetcher
 	unknown := 0

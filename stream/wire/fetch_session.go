@@ -21,8 +21,9 @@ const (
 // maxUnknownPartitions is how many partitions that do not exist a connection remembers between fetches.
 const maxUnknownPartitions = 1024
 
-// fetchSession holds the partitions of a fetch. With an id it lasts, and requests and responses list only changes
-// (KIP-227). A connection has one, so there is no cache to evict from. A client that reconnects starts a new session.
+// fetchSession holds the partitions of a fetch. If it has an id, it lasts across fetches, and requests and responses list only the
+// changes (KIP-227). Each connection has one session, so there is no cache to evict from. A client that reconnects starts a new
+// session.
 type fetchSession struct {
 	id, epoch int32 // id 0: none; epoch is that of the next request
 	byID      bool
@@ -56,7 +57,8 @@ type fetchPartition struct {
 	lease  fetchLease
 }
 
-// keyOf cuts a name that is too long for any topic, since it is hashed and kept for each partition.
+// keyOf returns the key of a partition. It truncates a name that is too long for any topic, since the name is hashed and kept for
+// each partition.
 func (s *fetchSession) keyOf(name string, id [16]byte, n int32) fetchKey {
 	if len(name) > kafka.MaxTopicName {
 		name = name[:kafka.MaxTopicName] + "..."

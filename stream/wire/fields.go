@@ -25,7 +25,8 @@ func orNull(s string) *string {
 	return &s
 }
 
-// seenSet drops the repeats in a request. Each could make the response grow by far more than it takes.
+// seenSet detects repeated entries in a request, so that handlers can skip them. Each repeat could add far more bytes to the
+// response than it takes in the request.
 type seenSet[K comparable] map[K]bool
 
 // first reports whether k is new, and adds it.

@@ -46,8 +46,8 @@ func storable(names ...string) bool {
 	return true
 }
 
-// coordinatorCode is errorCode for groups and transactions. Clients treat an unexpected code there as fatal, so all
-// errors that may pass get one that they retry.
+// coordinatorCode returns Kafka's code for the error of a group or transaction request. Clients treat an unexpected code there as
+// fatal, so all temporary errors become COORDINATOR_NOT_AVAILABLE, which they retry.
 func coordinatorCode(err error) int16 {
 	code := errorCode(err)
 	if code == kerr.KafkaStorageError.Code || code == kerr.RequestTimedOut.Code || errors.Is(err, kafka.ErrOutcomeUnknown) {
@@ -135,8 +135,9 @@ func (c *conn) joinRequest(req *kmsg.JoinGroupRequest) group.JoinRequest {
 	return r
 }
 
-// awaitJoin waits for the next generation. If the connection ends first, the member stays for its session timeout, and
-// may go on over another connection. One that has not learnt its id cannot, and leaves at once.
+// awaitJoin joins the group, and waits for the next generation. If the connection ends first, the member stays for its session
+// timeout, and may continue on another connection. A new member that has not learned its id yet cannot continue, and is removed at
+// once.
 func (c *conn) awaitJoin(r group.JoinRequest) group.Joined {
 	done := make(chan group.Joined, 1)
 	id := c.groups.Join(r, func(j group.Joined) { done <- j })

@@ -26,8 +26,9 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 	}
 }
 
-// describedGroup shows protocol, metadata and assignments of a classic group only while it is stable, as Kafka does.
-// Unlike Kafka it also shows incremental groups, so that older tools see the engine's own consumers.
+// describedGroup converts a group's description for DescribeGroups. Like Kafka, it shows the protocol, metadata and assignments of
+// a classic group only while the group is stable. Unlike Kafka, it also shows incremental groups, so that older tools see the
+// engine's own consumers.
 func describedGroup(d group.Description) kmsg.DescribeGroupsResponseGroup {
 	g := kmsg.DescribeGroupsResponseGroup{Group: d.Group, State: d.State.String(), ProtocolType: d.ProtocolType}
 	for _, m := range d.Members {
@@ -97,8 +98,9 @@ func consumerState(d group.Description) string {
 	return d.State.String()
 }
 
-// listGroups finds an incremental group under both names of its state, and answers with the one in the filter. Without
-// a filter, a client that is older than KIP-848 gets the classic name.
+// listGroups lists the groups that match the request's filters. The state of an incremental group has a classic name and a KIP-848
+// name. A filter matches either, and the response uses the name in the filter. Without a filter, a client that is older than
+// KIP-848 gets the classic name.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	hasState, hasType := filterOf(lowered(req.StatesFilter)), filterOf(lowered(req.TypesFilter))
 	ds, err := c.b.GroupAdmin.DescribeGroups()

@@ -34,9 +34,10 @@ const waitingInterval = 100 * time.Millisecond
 //   - A commit in a partition that another member owns or is about to get fails with STALE_MEMBER_EPOCH or
 //     ILLEGAL_GENERATION.
 //   - The heartbeat interval is 1 s, and 100 ms while partitions change owners. Kafka's is 5 s.
-//   - A partition moves as soon as its owner has given it up, not once that has given up all. It also moves at once from
-//     a static member that has closed.
-//   - A join or a leave gives a new assignment at once. From 128 members on, assignments are 1 ms for each member apart.
+//   - A partition moves as soon as its owner has given it up, without waiting until the owner has given up all the partitions that
+//     it must. A partition also moves at once from a static member that has closed.
+//   - A join or a leave leads to a new assignment at once. In a group of 128 members or more, two assignments are at least 1 ms per
+//     member apart: 200 ms for 200 members.
 //   - DescribeGroups describes such a group, where Kafka says GROUP_ID_NOT_FOUND.
 //   - A group's first epoch is 1, not 2. A member with nothing to give up is advanced to a new epoch at once, not in
 //     its next heartbeat. A response that changes only the epoch repeats the assignment.
@@ -48,7 +49,7 @@ const waitingInterval = 100 * time.Millisecond
 //     id.
 //   - A join without a rebalance timeout and partitions gets FENCED_MEMBER_EPOCH, not INVALID_REQUEST.
 //   - A member's heartbeat or commit for an unknown group gets UNKNOWN_MEMBER_ID, not GROUP_ID_NOT_FOUND.
-//   - A member may commit before OffsetCommit 9, and OffsetFetch may name a member of an empty group.
+//   - A member may commit with a version of OffsetCommit below 9, and OffsetFetch may name a member of an empty group.
 //   - ListGroups also finds a group in a handover under the classic names of its state.
 func (c *conn) consumerGroupHeartbeat(
 	req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
@@ -83,13 +84,14 @@ func (c *conn) consumerGroupHeartbeat(
 	}
 }
 
-// isFull reports whether a heartbeat has all fields. A client sends such a one to join, and after a lost response.
+// isFull reports whether a heartbeat has all fields. A client sends a full heartbeat to join, and after a lost response.
 func isFull(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 	return req.RebalanceTimeoutMillis != -1 && req.Topics != nil &&
 		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
 }
 
-// checkHeartbeat refuses what Kafka does, but a static member may leave without its instance id: franz-go does.
+// checkHeartbeat refuses the heartbeats that Kafka refuses. Unlike Kafka, it lets a static member leave without its instance id,
+// because franz-go does that.
 func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) error {
 	blank := func(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
 	joins := req.MemberEpoch == group.JoinEpoch
@@ -165,7 +167,8 @@ func (c *conn) heartbeatRequest(req *kmsg.ConsumerGroupHeartbeatRequest) group.H
 	return r
 }
 
-// assignmentOf groups sorted partitions by topic. It takes the group's topic ids, since a name may have a new topic.
+// assignmentOf groups sorted partitions by topic. It uses the topic ids that the group knows, since a topic may have been deleted
+// and created again under the same name.
 func assignmentOf(tps []kafka.TopicPartition, topics map[string]group.Topic) kmsg.Assignment {
 	var ts []kmsg.AssignmentTopicPartition
 	for i, tp := range tps {

@@ -45,7 +45,7 @@ func leaderEpochShowsLostRecords(t *testing.T) {
 	for range 2 {
 		req := r.produceRequest(sizedBatch(1), 0)
 		r.produced(req)
-		synctest.Wait() // the sync that follows a recovery must not save the next record
+		synctest.Wait() // the sync after a recovery must not save the next record
 		req.Acks = 1
 		r.produced(req)
 		sim = sim.Cut(vfs.Cut{})

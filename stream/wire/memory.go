@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// budget limits the bytes that connections hold together. Whatever fits goes first, so a huge request that waits does
-// not hold up ordinary ones. A reservation must leave eight times its bytes free, or a quarter of the size. So a few clients
-// that stall with huge reservations leave room for ordinary ones.
+// budget limits the bytes that all connections hold together. Any reservation that fits is granted at once, so a huge request that
+// waits does not hold up ordinary ones. A reservation fits if it leaves free either eight times its own size or a quarter of the
+// budget, whichever is less. So a few clients that stall with huge reservations still leave room for ordinary requests.
 type budget struct {
 	size  int
 	mu    sync.Mutex
@@ -43,7 +43,7 @@ func (b *budget) tryAcquire(n int) <-chan struct{} {
 	return b.freed
 }
 
-// acquire waits for n bytes. The caller holds none, or two callers could wait for each other.
+// acquire waits until it can take n bytes. The caller must hold no bytes of this budget, or two callers could wait for each other.
 func (b *budget) acquire(ctx context.Context, n int) error {
 	for freed := b.tryAcquire(n); freed != nil; freed = b.tryAcquire(n) {
 		select {

@@ -26,7 +26,8 @@ type commitSet struct {
 	codes   []*int16 // in the response, of the offsets that were taken
 }
 
-// add takes an offset, or sets code to why it is refused. err is that of the search for o.Partition.
+// add adds an offset to the set, or sets code to the reason why the offset is refused. err is the error from looking up
+// o.Partition.
 func (s *commitSet) add(o broker.Commit, err error, code *int16) {
 	if err == nil && len(o.Metadata) > broker.MaxMetadata {
 		err = kafka.ErrMetadataTooLarge

@@ -19,18 +19,20 @@ type Options struct {
 	// Advertise is the "host:port" that clients are told to connect to (advertised.listeners). Default: the address at
 	// which the client's connection arrived.
 	Advertise string
-	// AllowRemote permits a TCP listener on an address other than loopback. There are no ACLs: every client that is let
-	// in can read, write and delete everything.
+	// AllowRemote permits a TCP listener on an address other than loopback. There are no ACLs: every client that can connect, and
+	// log in if that is required, can read, write and delete everything.
 	AllowRemote bool
-	// TLS, if set, is required of every connection.
+	// TLS, if set, makes the server require TLS on every connection.
 	TLS *tls.Config
-	// Password, if set, requires a login of every connection, by SASL PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
-	// (sasl.enabled.mechanisms). It returns a user's password, or false if there is no such user. An empty password lets no client
-	// in. It is called concurrently. A client cannot tell an unknown user from a wrong password, unless the call's time does.
-	// Without TLS, PLAIN sends the password in the clear.
+	// Password, if set, makes every connection log in, by SASL PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512 (sasl.enabled.mechanisms). It
+	// returns a user's password, or false if there is no such user. A user with an empty password cannot log in. Password is called
+	// concurrently.
+	//
+	// A client cannot tell an unknown user from a wrong password, unless the duration of this call gives it away. Without TLS,
+	// PLAIN sends the password in the clear.
 	Password func(user string) (password string, ok bool)
-	// Authenticate, if set, requires a login too, and decides about those by PLAIN in place of Password. It is called concurrently.
-	// Without Password, PLAIN is the only mechanism.
+	// Authenticate, if set, also makes every connection log in. It checks the logins by PLAIN, which then do not use Password. It
+	// is called concurrently. If Password is not set, PLAIN is the only mechanism.
 	Authenticate func(user, password string) bool
 
 	// AckBeforeSync answers acks=all once the batch is written, as a single Kafka broker does. The batch then survives
@@ -42,25 +44,26 @@ type Options struct {
 	// InitialRebalanceDelay is how long an empty classic group waits for more members after the first has joined
 	// (group.initial.rebalance.delay.ms). Default: no wait.
 	InitialRebalanceDelay time.Duration
-	// ConsumerSessionTimeout removes a KIP-848 member that sends no heartbeat (group.consumer.session.timeout.ms). Such
-	// a client cannot choose its own. It is also the default of share groups (group.share.session.timeout.ms).
-	// Default: 45 seconds; from 100 ms to 30 minutes.
+	// ConsumerSessionTimeout is how long a KIP-848 member may send no heartbeat before it is removed from its group
+	// (group.consumer.session.timeout.ms). Such a client cannot choose its own timeout. The value is also the default for share
+	// groups (group.share.session.timeout.ms). It must be from 100 ms to 30 minutes. Default: 45 seconds.
 	ConsumerSessionTimeout time.Duration
 
 	// MaxRequestBytes limits a request (socket.request.max.bytes), and the records of one batch after decompression.
 	// Default: 100 MiB; at most 1 GiB.
 	MaxRequestBytes int
-	// RequestMemory limits the bytes of all large requests in progress (queued.max.request.bytes). Further ones wait.
-	// Decoded requests, records that are copied for fetches, and the calls of cluster.Options.FullQueues each get as much again.
-	// Default: 256 MiB, or MaxRequestBytes if that is more.
+	// RequestMemory limits the total bytes of all large requests in progress (queued.max.request.bytes). Further large requests
+	// wait. Three more budgets each have the same size: one for decoded requests, one for records that are copied for fetches, and
+	// one for the calls of clients with cluster.Options.FullQueues. Default: 256 MiB, or MaxRequestBytes if that is more.
 	RequestMemory int
-	// MaxConnections limits the open connections (max.connections). A further one replaces one that has sent no
-	// request, or has not authenticated, in its first second. Otherwise it is closed at once. Default: 1024.
+	// MaxConnections limits the open connections (max.connections). At the limit, a new connection replaces the oldest connection
+	// that has been open for at least a second and has not yet sent a request or has not authenticated. If there is no such
+	// connection, the new one is closed at once. Default: 1024.
 	MaxConnections int
-	// IdleTimeout closes a connection without requests (connections.max.idle.ms). Default: 10 minutes.
+	// IdleTimeout is how long a connection may send no request before it is closed (connections.max.idle.ms). Default: 10 minutes.
 	IdleTimeout time.Duration
-	// TransferTimeout closes a connection that takes longer to send one request, to receive one response, or to
-	// authenticate. Default: 30 seconds.
+	// TransferTimeout is how long a client may take to send one request, to receive one response, or to authenticate. The server
+	// closes a connection that takes longer. Default: 30 seconds.
 	TransferTimeout time.Duration
 
 	// ProduceRate and FetchRate limit the bytes per second of each client id (producer_byte_rate, consumer_byte_rate).
@@ -77,7 +80,8 @@ type optionsPart = hidden.Part[optionsInside]
 type optionsInside struct {
 	// AcceptsAnyLogin lets a client log in all the same, by PLAIN with any credentials.
 	AcceptsAnyLogin bool
-	// SCRAMRefusal is the error of a login by SCRAM then. That cannot succeed, since the server has to prove that it knows the password.
+	// SCRAMRefusal is the error for a login by SCRAM under AcceptsAnyLogin. SCRAM cannot succeed there, since the server has to
+	// prove that it knows the password.
 	SCRAMRefusal error
 }
 

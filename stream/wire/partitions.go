@@ -16,7 +16,7 @@ type topicRef struct {
 	byID bool
 }
 
-// resolve finds a topic. Its errors take no memory, since a request may have many.
+// resolve finds a topic. It allocates no memory for its errors, since one request may name many unknown topics.
 func (t *topicRef) resolve(catalog *broker.Catalog) (*broker.Topic, error) {
 	if t.byID {
 		if topic := catalog.TopicByID(t.id); topic != nil {
@@ -43,8 +43,8 @@ func (t *topicRef) partition(catalog *broker.Catalog, n int32) (*broker.Partitio
 	return nil, kafka.ErrUnknownTopic
 }
 
-// logAtEpoch returns p's log if the client knows its leader epoch, or gives none (-1). The epoch rises when records may
-// have been lost, so the error makes the client check its position.
+// logAtEpoch returns p's log if epoch is the log's current leader epoch, or is -1 for none. The epoch rises when records may have
+// been lost, so the error for another epoch makes the client check its position.
 func logAtEpoch(p *broker.Partition, epoch int32) (*broker.LogHandle, error) {
 	f, err := p.Log()
 	switch {
@@ -58,7 +58,8 @@ func logAtEpoch(p *broker.Partition, epoch int32) (*broker.LogHandle, error) {
 	return f, nil
 }
 
-// partitionCode is errorCode for a log's error. Clients from before KAFKA_STORAGE_ERROR get a code that they retry.
+// partitionCode returns Kafka's code for a log's error. Clients that are older than KAFKA_STORAGE_ERROR get a code that they retry
+// in its place.
 func partitionCode(err error, knowsStorageError bool) int16 {
 	code := errorCode(err)
 	if code == kerr.KafkaStorageError.Code && !knowsStorageError || errors.Is(err, kafka.ErrClosed) {

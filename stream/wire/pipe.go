@@ -31,7 +31,7 @@ type pipe struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	buf     bytes.Buffer
-	// lent is the rest of the running Write, and follows buf. The reader copies straight from it.
+	// lent is the unread rest of the running Write, whose bytes come after those of buf. The reader copies straight from it.
 	lent           []byte
 	writing        bool
 	reader, writer pipeEnd

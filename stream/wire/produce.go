@@ -19,8 +19,8 @@ import (
 
 const acksAll = -1
 
-// minRemoteWait is how long a request waits for the remote store even if its own timeout is shorter. That one is meant for
-// replicas in the same data centre.
+// minRemoteWait is how long a request waits for the object store even if the request's own timeout is shorter. Clients choose that
+// timeout for replicas in the same data centre.
 const minRemoteWait = 5 * time.Second
 
 // produceCall is a Produce request on its way to its response.
@@ -35,8 +35,8 @@ type produceCall struct {
 
 	waitedForQueues time.Duration
 
-	// With stream.Remote.Sync, the object store stands for Kafka's replicas.
-	timeout  time.Duration   // of the wait for them
+	// With stream.Remote.Sync, the object store takes the place of Kafka's replicas.
+	timeout  time.Duration   // of the wait for the object store
 	barrier  replica.Barrier // 0: the answer does not wait
 	deadline time.Time
 }

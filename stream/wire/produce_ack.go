@@ -58,7 +58,7 @@ func (c *conn) acknowledge(p *produceCall) error {
 	return nil
 }
 
-// stage lets the batches of a call share one sync, as far as they are small.
+// stage stages the small batches of a call in the journal, so that they share one sync.
 func (p *produceCall) stage() {
 	if len(p.batches) < 2 {
 		return
@@ -133,8 +133,8 @@ func (c *conn) awaitRemote(p *produceCall) {
 	}
 }
 
-// syncTogether prepares the waits of calls that have more than one log. Small ends are staged, and will share one sync.
-// For the others it waits in parallel.
+// syncTogether speeds up the syncs of calls that have written to more than one log. It stages the logs with little unsynced data,
+// which then share one sync. It syncs the other logs in parallel, and waits for them.
 func (c *conn) syncTogether(calls []*produceCall) {
 	type job struct {
 		call  *produceCall

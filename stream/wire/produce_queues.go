@@ -9,14 +9,15 @@ import (
 // maxQueueWait is how long one request may wait for queues. It is far below the timeouts of clients.
 const maxQueueWait = time.Second
 
-// keepPaceWithQueues waits while an open queue of the topic is behind with records that have an id or a due time. waited is
-// how long the request has done that so far. It returns how long this call has.
+// keepPaceWithQueues slows down a producer of records that have an id or a due time: it waits while an open queue of the topic is
+// behind with such records. waited is how long the request has already waited for queues. The result is how long this call has
+// waited.
 func (c *conn) keepPaceWithQueues(topic string, jobs int64, waited time.Duration) time.Duration {
 	left := maxQueueWait - waited
 	if left <= 0 {
 		return 0
 	}
-	// A deadline so near would keep Throttle from waiting at all.
+	// A timer cancels the context, because Throttle would not wait at all under so short a deadline.
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	defer time.AfterFunc(left, cancel).Stop()
@@ -25,8 +26,9 @@ func (c *conn) keepPaceWithQueues(topic string, jobs int64, waited time.Duration
 	return time.Since(began)
 }
 
-// keepPaceAfterTxn follows the end of a transaction. No queue reads its records before, and an earlier wait would use up
-// its timeout.
+// keepPaceAfterTxn forgets the job counts of a transaction that has ended. If the transaction has committed, it waits for the
+// queues that are behind with its jobs. The wait cannot come earlier: no queue reads the records before the commit, and waiting
+// would use up the transaction's timeout.
 func (c *conn) keepPaceAfterTxn(id string, isCommitted bool) {
 	jobsByTopic := c.txnJobs.take(id)
 	if !isCommitted {
@@ -45,7 +47,8 @@ type txnJobs struct {
 	byID map[string]map[string]int64 // by transactional id, then by topic
 }
 
-// maxTxnsWithJobs bounds the counts that abandoned transactions leave. Forgetting one only spares its producer a wait.
+// maxTxnsWithJobs limits how many counts abandoned transactions can leave behind. If a count is forgotten, its producer merely
+// skips a wait.
 const maxTxnsWithJobs = 4096
 
 func (t *txnJobs) add(id, topic string, jobs int64) {

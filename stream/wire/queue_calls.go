@@ -33,7 +33,7 @@ const maxUnwritten = 256
 
 var errMixedRequests = errors.New("the connection carries the calls of queues, and nothing else")
 
-// queueCall handles the private request.
+// queueCall handles a request with keeper.APIKey, which is Runnel's own and carries the calls of full queues.
 func (c *conn) queueCall(h header, body []byte) error {
 	if len(body) == 0 || h.version < keeper.OldestVersion || h.version > keeper.NewestVersion {
 		return errors.New("not supported")
@@ -62,9 +62,10 @@ func (c *conn) queueCall(h header, body []byte) error {
 	return nil
 }
 
-// start never waits for memory, since the renewals of leases may be next on the connection.
+// start runs a call on a new goroutine. If memory is short, it answers that the server is busy. It never waits for memory, since
+// the next requests on the connection may be renewals of leases.
 func (q *queueCalls) start(id int32, request []byte) {
-	// Patient calls may hold half of the budget for days, and the largest call must fit beside them.
+	// Calls that wait for a job may hold half of the budget for days, and the largest call must fit beside them.
 	memory := min(keeper.Memory(len(request)), q.callMemory.size/6)
 	if keeper.MayWaitLong(request) && q.callMemory.scarce() || q.callMemory.tryAcquire(memory) != nil {
 		q.responses <- callResponse{id: id, status: keeper.ResponseBusy}
@@ -88,8 +89,8 @@ func (q *queueCalls) start(id int32, request []byte) {
 	})
 }
 
-// reserveReply counts a reply that is larger than its call's share. Without room it drops the reply, which would take its
-// memory while it waited. The client deals with that as with any lost reply.
+// reserveReply reserves memory for a reply that is larger than its call's share. If there is no room, it drops the reply, since the
+// reply would occupy its memory while it waited. The client handles that like any lost reply.
 func (q *queueCalls) reserveReply(r *callResponse) {
 	switch {
 	case len(r.reply) <= r.memory:
@@ -117,7 +118,7 @@ func (q *queueCalls) reserveRequest(head []byte, size int) error {
 	return errCallRefused
 }
 
-// writeResponses also takes the responses after a hang-up, to free their memory.
+// writeResponses writes the responses until their channel is closed. It keeps receiving them after a hang-up, to free their memory.
 func (q *queueCalls) writeResponses() {
 	var out encoder
 	for r := range q.responses {
@@ -144,7 +145,8 @@ func (q *queueCalls) writeOrHangUp(e *encoder) {
 	}
 }
 
-// endQueueCalls follows the end of the connection's context.
+// endQueueCalls waits for the connection's running calls of queues, and then stops the goroutine that writes their responses. The
+// connection's context must have ended, which cancels the calls.
 func (c *conn) endQueueCalls() {
 	if q := c.queueCalls; q != nil {
 		q.calls.Wait()

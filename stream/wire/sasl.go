@@ -54,7 +54,7 @@ func (s authState) permits(key int16) bool {
 // requiresLogin reports whether a client is served only after it has authenticated.
 func (o *Options) requiresLogin() bool { return o.Authenticate != nil || o.Password != nil }
 
-// mechanisms returns those that a client may choose from.
+// mechanisms returns the SASL mechanisms that a client may choose from.
 func (o *Options) mechanisms() []string {
 	if o.Authenticate != nil && o.Password == nil {
 		return []string{plainMechanism}

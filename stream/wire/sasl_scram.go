@@ -41,7 +41,7 @@ func newSCRAM(newHash func() hash.Hash, salt []byte, password func(user string) 
 	return &scram{newHash: newHash, salt: salt, password: password}
 }
 
-// answer is an exchange.
+// answer handles the client's next message, and returns the server's reply. It has the signature of an exchange.
 func (s *scram) answer(token string) (reply string, isDone bool, err error) {
 	if s.challenge != "" {
 		reply, err = s.verify(token)
@@ -102,7 +102,7 @@ var (
 // scramFirst is the client's first message.
 type scramFirst struct {
 	header, user, nonce string
-	signed              string // all that follows the header
+	signed              string // the message after the header
 }
 
 func parseSCRAMFirst(token string) (scramFirst, error) {
@@ -120,7 +120,7 @@ func parseSCRAMFirst(token string) (scramFirst, error) {
 type scramFinal struct {
 	header, nonces string
 	proof          []byte
-	signed         string // all that precedes the proof
+	signed         string // the message before the proof
 }
 
 func parseSCRAMFinal(token string) (scramFinal, error) {

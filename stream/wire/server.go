@@ -64,16 +64,18 @@ type Server struct {
 	mu struct {
 		sync.Mutex
 		conns  int
-		unused list.List // of newcomer, oldest first
+		unused list.List // of unusedConn, oldest first
 	}
 }
 
 // DialFunc opens a connection. It has the signature of net.Dialer.DialContext.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Serve starts to answer Kafka clients on ln, and returns at once. The server runs until it or the engine is closed.
-// It owns ln, and also closes it on an error. With a nil ln, only Server.Dial reaches the server. Nil options mean the
-// defaults. While a standby may have taken over from an engine with stream.Remote.Sync, it hangs up on all clients.
+// Serve starts to answer Kafka clients on ln, and returns at once. The server runs until it or the engine is closed. Serve takes
+// ownership of ln, and closes it if it returns an error. If ln is nil, clients can connect only through Server.Dial. If o is nil,
+// the defaults apply.
+//
+// If the engine has stream.Remote.Sync, the server disconnects all clients for as long as a standby may have taken over.
 //
 // Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed;
 // stream.ErrReadOnly.
@@ -160,8 +162,8 @@ func (s *Server) Addr() string {
 	return s.ln.Addr().String()
 }
 
-// Close closes the listener and all connections, and waits for running requests. It drops those that wait for their
-// turn. The engine stays open. Close is idempotent. Its error is the listener's.
+// Close closes the listener and all connections, and waits for the running requests. Requests that are still queued are dropped.
+// The engine stays open. Close is idempotent. It returns the error from closing the listener.
 func (s *Server) Close() error {
 	err := s.close()
 	s.running.Wait()
@@ -184,7 +186,7 @@ func (s *Server) stop() error {
 	return nil
 }
 
-// accept takes connections until the listener is closed. Other errors, such as a lack of files, may pass.
+// accept accepts connections until the listener is closed. It retries after other errors, such as a lack of file descriptors.
 func (s *Server) accept() {
 	var backoff time.Duration
 	for {
@@ -205,8 +207,8 @@ func (s *Server) accept() {
 	}
 }
 
-// refuse closes a connection that is not served. Some clients take an orderly end before the first response for a mistake in their
-// settings, and give up, so the refusal of a writer that may come back is a reset.
+// refuse closes a connection that is not served. If the reason is a lost lease, which the engine may regain, it sends a TCP reset.
+// Some clients treat an orderly close before the first response as a mistake in their settings, and give up.
 func refuse(nc net.Conn, reason error) {
 	if tcp, ok := nc.(*net.TCPConn); ok && errors.Is(reason, kafka.ErrLeaseLost) {
 		_ = tcp.SetLinger(0) // it is closed in any case
@@ -220,10 +222,10 @@ type unusedConn struct {
 	hangUp context.CancelFunc
 }
 
-// unusedGrace is how long a newcomer keeps its place on a full server.
+// unusedGrace is how long an unused connection keeps its place on a server that has reached MaxConnections.
 const unusedGrace = time.Second
 
-// closeOldestUnused ends the oldest newcomer, if it has had its time. mu is held.
+// closeOldestUnused closes the oldest unused connection if it is at least unusedGrace old, and reports whether it did. mu is held.
 func (s *Server) closeOldestUnused() bool {
 	e := s.mu.unused.Front()
 	if e == nil || time.Since(e.Value.(unusedConn).since) < unusedGrace {
@@ -233,7 +235,7 @@ func (s *Server) closeOldestUnused() bool {
 	return true
 }
 
-// settle ends c's time as a newcomer.
+// settle removes c from the list of unused connections, so that a new connection cannot replace it.
 func (c *conn) settle() {
 	if c.unusedConn != nil {
 		c.mu.Lock()

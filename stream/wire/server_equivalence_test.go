@@ -133,7 +133,8 @@ func (p *program) step() {
 	}
 }
 
-// commitAll precedes a rebalance. Which uncommitted records are read again depends on the protocol and on member ids.
+// commitAll commits the last record that was read in each partition. Call it before a rebalance: which uncommitted records are read
+// again would depend on the protocol and on member ids.
 func (p *program) commitAll() {
 	seen := seenSet[int32]{}
 	for _, d := range slices.Backward(p.read) {

@@ -38,7 +38,7 @@ type acknowledger struct {
 	hasEnded bool // the queue has ended the session
 }
 
-// appliedAcks is the acknowledgements of a partition that hold, and are not yet known to be durable.
+// appliedAcks is a partition's acknowledgements that have been applied, and are not yet known to be durable.
 type appliedAcks struct {
 	commit *ledger.Commit
 	report func(error)
@@ -78,7 +78,8 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 	}
 }
 
-// parse checks the batches. One has a type for each offset, or one for all.
+// parse checks a partition's batches, and converts them to ranges. A batch has either one type for each offset, or one type for all
+// its offsets.
 func (a *acknowledger) parse(batches []ackBatch) (acks []member.RangeAck, err error) {
 	previous := int64(-1)
 	for _, b := range batches {
@@ -135,8 +136,9 @@ func (a *acknowledger) meaningOf(kind int8) (ack member.RangeAck, err error) {
 	return ack, err
 }
 
-// typeOfRelease is lease.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
-// worker has seen. apply leaves those to the end of the session, as Java's client does by itself.
+// typeOfRelease returns the type of acknowledgement for a release: lease.Return if franz-go is closing the session, and otherwise
+// lease.Release. On closing, franz-go releases the jobs that it has fetched ahead, which no worker has seen. apply ignores those
+// releases and leaves the jobs to the end of the session, as Java's client does by itself.
 func (a *acknowledger) typeOfRelease() lease.AckType {
 	if a.isLast && a.software == franzGo {
 		return lease.Return

@@ -86,7 +86,7 @@ func (c *conn) describedShareMember(m member.Description, place int) kmsg.ShareG
 	return out
 }
 
-// topicID returns zeros for a topic that does not exist.
+// topicID returns a topic's id, or zeros if the topic does not exist.
 func (c *conn) topicID(name string) (id [16]byte) {
 	if t, err := (&topicRef{name: name}).resolve(c.b.Catalog); err == nil {
 		id = t.ID()
@@ -194,7 +194,8 @@ func (c *conn) checkShareStart(topic string, n int32, offset int64) (*broker.Par
 	return p, nil
 }
 
-// setShareStarts creates the group if needed, so that its first member begins at these offsets.
+// setShareStarts sets a share group's start offsets. It creates the group if needed, so that its first member begins at these
+// offsets.
 func (c *conn) setShareStarts(name string, starts map[*broker.Partition]int64) error {
 	if err := checkShareGroupName(name); err != nil || len(starts) == 0 {
 		return err

@@ -64,7 +64,7 @@ var groupSettings = withQueueSettings(map[string]groupSetting{
 	},
 })
 
-// withQueueSettings adds those of meta.QueueSettings.
+// withQueueSettings adds the settings of meta.QueueSettings to all, and returns all.
 func withQueueSettings(all map[string]groupSetting) map[string]groupSetting {
 	for _, s := range meta.QueueSettings {
 		if s.Key == "" {
@@ -135,7 +135,7 @@ func (c *conn) groupDefault(settings meta.Queue, name string) string {
 	return groupSettings[name].standard
 }
 
-// groupValue returns the value of a setting that holds.
+// groupValue returns the value of a setting that is in effect.
 func (c *conn) groupValue(settings meta.Queue, name string) string {
 	s := groupSettings[name]
 	if s.get != nil {
@@ -157,8 +157,8 @@ func allowsRenewals(settings meta.Queue) bool {
 	return !strings.EqualFold(settings.GroupConfig[renewSetting], "false")
 }
 
-// groupEntries lists a group's settings, by name. A name that is not a queue's has the defaults, as in Kafka. What a
-// program has given its queue counts as set.
+// groupEntries lists a group's settings, by name. If no queue has that name, it lists the defaults, as Kafka does. A value that a
+// program has given its queue is shown as set on the group.
 func (c *conn) groupEntries(group string) (out []configEntry, err error) {
 	if group == "" {
 		return nil, refusef(kerr.InvalidRequest, "the group id is empty")
@@ -185,7 +185,8 @@ func (c *conn) groupEntries(group string) (out []configEntry, err error) {
 	return out, nil
 }
 
-// editGroup makes all of the changes or none. Settings are stored with a queue, so the first one creates it.
+// editGroup changes a share group's settings. It makes all of the changes or none. Settings are stored with a queue, so setting the
+// first one creates the queue.
 func (c *conn) editGroup(r *resourceEdit, replace, dryRun bool) error {
 	group := r.ResourceName
 	if err := checkShareGroupName(group); err != nil {
@@ -247,8 +248,8 @@ func (c *conn) checkGroupEdits(edits []settingEdit) error {
 	return nil
 }
 
-// resetGroupSettings deletes what clients have set. It spares the settings that a program sets too, once one has opened
-// the queue: their values may be the program's by now.
+// resetGroupSettings deletes the settings that Kafka clients have set. Once a program has opened the queue, it keeps the settings
+// that programs also set, since their values may be the program's by now.
 func resetGroupSettings(settings *meta.Queue) {
 	for name := range settings.GroupConfig {
 		if settings.ExternalOnly || groupSettings[name].set == nil {

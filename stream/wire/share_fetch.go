@@ -168,9 +168,9 @@ func (c *conn) shareBytes(req *kmsg.ShareFetchRequest) int {
 
 // shareWait returns how long a fetch waits for a job.
 //
-// A client sends its next fetch while it works, and cannot acknowledge until that has ended. The next job of a key
-// would wait for the acknowledgement, and the fetch for that job. So the wait of a session that holds jobs begins
-// short, and grows with the time that they take.
+// A client sends its next fetch while it is still working, and cannot acknowledge until that fetch has returned. With a limit per
+// key, the key's next job waits for the acknowledgement, while the fetch waits for that job. So a session that holds jobs starts
+// with a short wait, which grows with the time that its jobs take.
 func (c *conn) shareWait(session *shareSession, req *kmsg.ShareFetchRequest, out *shareResponse) time.Duration {
 	if out.hasErrors() {
 		return 0
@@ -219,7 +219,7 @@ func (c *conn) addJobs(out *shareResponse, leases []*lease.Lease) (throttle int3
 	return c.throttle(&c.fetchQuota, sent), nil
 }
 
-// neighbours returns how many of the first records follow each other in one stored batch.
+// neighbours returns how many of the first records have consecutive offsets in one stored batch.
 func neighbours(records []*records.Record) int {
 	first := records[0]
 	for i, r := range records {

@@ -10,10 +10,10 @@ import (
 // the share session is silent, because the worker is busy with a job:
 //
 //   - They renew the session's leases; see member.Session.Heartbeat.
-//   - They keep a session whose connection has ended. franz-go closes one that has been idle for 30 s, and goes on with
-//     the same session on a new one.
+//   - They keep a session alive after its connection has ended. franz-go closes a connection that has been idle for 30 s, and
+//     continues the same session on a new connection.
 
-// heartbeat is a member's last one. The zero value stands for a client that is not a member.
+// heartbeat describes a member's latest heartbeat. The zero value stands for a client that is not a member.
 type heartbeat struct {
 	at                time.Time
 	interval, timeout time.Duration
@@ -26,15 +26,15 @@ func (h heartbeat) patience() time.Duration { return 3 * h.interval }
 // isCurrent reports whether its sender's membership has not timed out.
 func (h heartbeat) isCurrent() bool { return time.Since(h.at) < h.timeout }
 
-// isClusterQueue reports whether the client is a queue of stream/cluster. That renews its leases and waits out its backoff
-// by itself, as it has to on Kafka. Its first versions give franz-go's name for their software. They differ from franz-go's
-// own share consumer in the member id: both write 16 bytes in base64, and only franz-go adds the padding.
+// isClusterQueue reports whether the client is a queue of stream/cluster. Such a queue renews its leases and waits out its backoff
+// by itself, as it has to on Kafka. Early versions of it report franz-go's name as their software. The member id tells them from
+// franz-go's own share consumer: both encode 16 bytes in base64, but only franz-go adds padding.
 func (c *conn) isClusterQueue(memberID string) bool {
 	const unpaddedLength = 22
 	return c.software == kafka.RunnelClient || c.software == franzGo && len(memberID) == unpaddedLength
 }
 
-// lastHeartbeat returns that of a member, or the zero value.
+// lastHeartbeat returns a member's latest heartbeat, or the zero value if there is no such member.
 func (s *shareMembers) lastHeartbeat(key shareKey) heartbeat {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +61,9 @@ func (s *shareSessions) noteHeartbeat(key shareKey, h heartbeat) {
 	}
 }
 
-// disconnect follows the end of a session's connection; mu is held. A worker that has died sends no further heartbeat, so
-// its jobs do not have to wait until its membership times out.
+// disconnect handles a session whose connection has ended; mu is held. If the session holds jobs and its member has not timed out,
+// it is kept for three heartbeat intervals. Otherwise it is abandoned at once. A worker that has died sends no further heartbeat,
+// so its jobs are freed without waiting for its membership to time out.
 func (s *shareSessions) disconnect(session *shareSession) {
 	session.owner = nil
 	if session.heartbeat.isCurrent() && session.jobs.InWork() > 0 {
@@ -72,7 +73,7 @@ func (s *shareSessions) disconnect(session *shareSession) {
 	}
 }
 
-// keepDisconnected has a session without a connection end after d; mu is held.
+// keepDisconnected schedules the end of a session without a connection for d from now; mu is held.
 func (s *shareSessions) keepDisconnected(session *shareSession, d time.Duration) {
 	session.deadline = time.Now().Add(d)
 	if session.timer == nil {
@@ -82,7 +83,8 @@ func (s *shareSessions) keepDisconnected(session *shareSession, d time.Duration)
 	}
 }
 
-// expire runs on a session's timer. A heartbeat or a request may have come while it waited for the lock.
+// expire abandons a session that is still disconnected at its deadline. It runs on the session's timer, and checks again because a
+// heartbeat or a request may have arrived while it waited for the lock.
 func (s *shareSessions) expire(session *shareSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

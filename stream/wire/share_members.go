@@ -118,7 +118,7 @@ func (a shareAssignment) partitions() []int32 {
 	return all
 }
 
-// assignmentIn leaves out the topics that do not exist.
+// assignmentIn returns all partitions of the topics. It leaves out the topics that do not exist.
 func (c *conn) assignmentIn(topics []string) (assigned []shareAssignment) {
 	for _, name := range topics {
 		if t, err := c.b.Catalog.Topic(name); err == nil {
@@ -192,7 +192,7 @@ func (c *conn) leaveShareGroup(key shareKey) error {
 
 // subscribe makes the sender an external member of the queue, or a new one if its topics have changed.
 func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) error {
-	// A name that no topic can have is one of a topic that never comes.
+	// An invalid name is dropped, which has the same effect as a topic that is never created.
 	topics := slices.DeleteFunc(slices.Clone(req.SubscribedTopicNames), func(name string) bool {
 		return kafka.CheckTopicName(name) != nil
 	})
@@ -232,7 +232,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	return nil
 }
 
-// put adds a member, or replaces its subscription. keepShareMember must follow.
+// put adds a member, or replaces its subscription. The caller must then call keepShareMember, which sets the member's timeout.
 func (s *shareMembers) put(key shareKey, remote *queue.Member, rack string, topics []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -287,7 +287,8 @@ func (c *conn) keepShareMember(
 	return nil
 }
 
-// expire runs on a member's timer. A heartbeat may have come while it waited for the lock.
+// expire removes a member whose session has timed out. It runs on the member's timer, and checks again because a heartbeat may have
+// arrived while it waited for the lock.
 func (s *shareMembers) expire(key shareKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

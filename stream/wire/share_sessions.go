@@ -24,8 +24,8 @@ type shareSessions struct {
 	all map[shareKey]*shareSession
 }
 
-// shareSession is the jobs that a member holds, and the partitions that it fetches from. Any connection may use it. It
-// ends with the one that has opened it, unless its member's heartbeats keep it.
+// shareSession is the jobs that a member holds, and the partitions that it fetches from. Any connection may use it. It ends with
+// the connection that owns it, unless the member's heartbeats keep it alive.
 type shareSession struct {
 	key            shareKey
 	queue          *queue.Queue
@@ -107,7 +107,8 @@ func (c *conn) addShareSession(q *queue.Queue, key shareKey) (*shareSession, err
 	return session, nil
 }
 
-// resumeShareSession returns the session that expects a request with that epoch. For the closing epoch, close must follow.
+// resumeShareSession returns a member's session, if the session expects a request with this epoch. For closingEpoch, the caller
+// must close the session afterwards.
 func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, error) {
 	c.shareSessions.mu.Lock()
 	defer c.shareSessions.mu.Unlock()
@@ -128,8 +129,8 @@ func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, err
 	return session, nil
 }
 
-// close ends a session in order, and gives the jobs that it still holds their attempts back. But a worker that closes
-// without ever having acknowledged one may be failing on one of them, and would get it for ever.
+// close ends a session at the client's request. The jobs that the session still holds get their attempts back. The exception is a
+// session that has never acknowledged a job: its worker may be failing on one of those jobs, and would receive that job forever.
 func (s *shareSessions) close(session *shareSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +168,8 @@ func (s *shareSessions) closeAll() {
 	}
 }
 
-// endShareSessions follows the end of the connection. A server that closes leaves them to closeAll.
+// endShareSessions disconnects the share sessions that this connection owns, when the connection has ended. If the server is
+// closing, it leaves them to closeAll.
 func (c *conn) endShareSessions() {
 	if !c.hasShareSessions || c.Server.ctx.Err() != nil {
 		return

@@ -21,7 +21,8 @@ const (
 	resetByDuration = "by_duration:"
 )
 
-// defaultReset is Kafka's, unless a program has opened the queue. It counts on every record being a job.
+// defaultReset returns the default of share.auto.offset.reset. It is Kafka's "latest", unless a program has opened the queue. A
+// program expects every record to be a job, so the default is then "earliest".
 func defaultReset(settings meta.Queue) string {
 	if settings.ExternalOnly {
 		return resetLatest

@@ -29,14 +29,14 @@ var txnAPIs = []api{
 // txnDialect says which error codes the version of a request allows.
 type txnDialect struct {
 	fenced bool // PRODUCER_FENCED; otherwise INVALID_PRODUCER_EPOCH stands for it
-	// v2 is version 2 of KIP-890. Only there does an abort return the next epoch, so that a producer can go on after a
-	// timeout. Others are fenced by it.
+	// v2 is set for version 2 of KIP-890. Only in that version does an abort return the next epoch, so that a producer can continue
+	// after a timeout. An older producer is fenced by the timeout.
 	v2 bool
 }
 
 func (d txnDialect) code(err error) int16 {
 	if !d.v2 && errors.Is(err, txn.ErrRecordsLost) {
-		return kerr.UnknownProducerID.Code // on this code older clients abort, and go on with a new epoch (KIP-360)
+		return kerr.UnknownProducerID.Code // on this code older clients abort, and continue with a new epoch (KIP-360)
 	}
 	code := coordinatorCode(err)
 	if code == kerr.TransactionAbortable.Code && !d.v2 {
@@ -120,8 +120,9 @@ func (c *conn) addToTxn(id string, producer txn.Producer, synced bool, ps ...*br
 	return c.b.Transactions.AddToTxn(c.ctx, id, producer, ps...)
 }
 
-// enterTxn runs before Produce appends a transactional batch to p. From version 12 on it adds p to the transaction.
-// Older clients must have done that. errorCode turns the error into a code that the version knows.
+// enterTxn makes sure that partition p is part of the producer's transaction, before Produce appends a transactional batch to p.
+// From version 12 of Produce on, it adds p itself; older clients must have added p already. errorCode turns the error into a code
+// that the request's version knows.
 func (c *conn) enterTxn(call *produceCall, producer txn.Producer, p *broker.Partition) (err error) {
 	id, synced := call.txnID, c.syncsFirst(call)
 	added := p.InTxn(producer)
@@ -149,7 +150,8 @@ func (c *conn) enterTxn(call *produceCall, producer txn.Producer, p *broker.Part
 	return err
 }
 
-// enterTxnAtOnce adds all new partitions of a request to its transaction with one sync. enterTxn would take one each.
+// enterTxnAtOnce adds all new partitions of a request to its transaction with one sync. enterTxn would need one sync for each
+// partition.
 func (c *conn) enterTxnAtOnce(call *produceCall) {
 	if call.txnID == "" || call.version < 12 || len(call.batches) < 2 {
 		return
@@ -202,7 +204,8 @@ func (c *conn) txnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnO
 	}
 	set.commit(req.Group, func(cs []broker.Commit) int16 {
 		dialect, producer := txnDialect{v2: req.Version >= 5}, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-		// With an epoch that stays, a late request would open a transaction that the producer does not know of.
+		// In the older protocol the epoch stays the same across transactions. So a late request would open a transaction that the
+		// producer does not know of.
 		if !dialect.v2 && errors.Is(c.b.Transactions.CheckTxnOpen(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
 			return errorCode(notInTxn(req.Version >= 4))
 		}

@@ -69,7 +69,7 @@ const (
 	batchesPerTxn = 4 // they alternate between two partitions
 )
 
-// The steps of one transaction. Its batches follow stepFirstBatch.
+// The steps of one transaction. Each batch is one step, starting at stepFirstBatch.
 const (
 	stepAddPartitions = iota
 	stepFirstBatch
@@ -250,7 +250,7 @@ func (s *site) finishAfter(point crashPoint) {
 	kit.Eq(s.t, point.name+": offset", s.committed(7, false).Offset, txnRounds)
 }
 
-// franz-go notices nothing of a crash or a power cut, whichever storage operation it follows.
+// franz-go notices nothing of a crash or a power cut, after whichever storage operation it happens.
 func TestFranzGoCommitsAfterEveryCrash(t *testing.T) {
 	seed, stride := kit.Seed(t), kit.Size(23, 1)
 	for _, versions := range []*kversion.Versions{kversion.Stable(), kversion.V3_6_0()} {
