@@ -89,7 +89,7 @@ func (a admin) collectOffsets(
 	return out, nil
 }
 
-// allTopics returns the topics for a call that goes through their used partitions.
+// allTopics returns all topics. A read-only engine first looks for the topics and partitions that the writer has added.
 func (a admin) allTopics() ([]*broker.Topic, error) {
 	if err := a.e.b.Catalog.FollowWriter(); err != nil {
 		return nil, err
@@ -97,8 +97,8 @@ func (a admin) allTopics() ([]*broker.Topic, error) {
 	return a.e.b.Catalog.Topics()
 }
 
-// listOffsets is collectOffsets, but covers all partitions if tps is empty. It opens no unused partition then: those
-// get the offset ifUnused, or are omitted if that is nil.
+// listOffsets is like collectOffsets, but covers all partitions if tps is empty. In that case it does not open unused partitions:
+// they get the offset ifUnused, or are omitted if ifUnused is nil.
 func (a admin) listOffsets(
 	ctx context.Context, tps []TopicPartition, ifUnused *OffsetMetadata,
 	fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
@@ -186,7 +186,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 	return out, nil
 }
 
-// healthOfAll is Health without partitions.
+// healthOfAll returns the state of every partition, for a call of Health that names none.
 func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 	topics, err := a.e.b.Catalog.Topics()
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 // TopicChange says what Admin.EnsureTopic did. The zero value means that the topic was already as requested.
 type TopicChange struct {
 	Created         bool
-	PartitionsAdded int             // of a new topic: all its partitions
-	Settings        []SettingChange // sorted by name; of a new topic: all that were given
+	PartitionsAdded int             // for a new topic, the number of all its partitions
+	Settings        []SettingChange // sorted by name; for a new topic, all settings that were given
 }
 
 // Changed reports whether the topic was created or changed.

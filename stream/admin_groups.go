@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// consumerGroups is Groups without queues.
+// consumerGroups describes the named consumer groups, or all of them. It leaves out queues.
 func (a admin) consumerGroups(ctx context.Context, names ...string) ([]GroupInfo, error) {
 	ds, err := a.e.b.GroupAdmin.DescribeGroups(names...)
 	if err != nil {
@@ -86,7 +86,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 		return err
 	}
 	if err = a.e.b.Offsets.SetOffsets(ctx, group, cs); err == nil {
-		a.e.pollTimeouts.forget(group) // they are not why records repeat after a rewind
+		a.e.pollTimeouts.forget(group) // Explain must not blame a poll timeout for records that now repeat
 	}
 	return a.e.confirm(ctx, err)
 }
@@ -143,8 +143,8 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 	return out, a.SetOffsets(ctx, group, out)
 }
 
-// offsetsToReset returns the offsets of a group without members, or of a queue that is not open. Unless the list has to
-// be complete, the group may be unknown or have lost some.
+// offsetsToReset returns the offsets of a group without members, or of a queue that is not open. If complete is false, it is no
+// error that the group is unknown or has lost some of its offsets to damage.
 func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]int64, error) {
 	q, d, err := a.e.b.QueueAdmin.QueueOrGroup(group)
 	if q != nil {
@@ -168,7 +168,8 @@ func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]i
 	return committed, nil
 }
 
-// checkShiftable returns an error if the offset, which is from offsetsToReset, has been lost.
+// checkShiftable returns an error if damage has destroyed the offset from which ToShift would count. offset comes from
+// offsetsToReset.
 func (a admin) checkShiftable(group string, p *broker.Partition, offset int64) error {
 	if !a.e.b.Queues().Has(group) {
 		_, _, err := a.e.b.Offsets.CommittedOffset(group, p)

@@ -17,7 +17,8 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
-// An engine's Admin is its backend.Backend. This file has the methods for whole queues, and those of the optional interfaces.
+// An engine's Admin also implements backend.Backend. This file has the methods that apply to whole queues, and the methods of the
+// optional interfaces.
 
 type jobsBackend = backend.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount]
 
@@ -120,7 +121,7 @@ func (a admin) TopicUse(name, topic string) (backend.TopicUse, error) {
 	return use, err
 }
 
-// Engine is for internals.EngineOf.
+// Engine returns the engine behind this Admin. internals.EngineOf and Erase use it to find the engine behind a Client.
 func (a admin) Engine() *Engine { return a.e }
 
 func (a admin) Pace(ctx context.Context, name string) (backend.Pace, error) {

@@ -23,7 +23,8 @@ func (q *queueClient) newAttempt(lease *lease.Lease, r Record) *engineAttempt {
 	return &engineAttempt{delivery: Delivery{Record: r, ID: lease.JobID(), Attempt: int(lease.Attempt)}, lease: lease, queue: q}
 }
 
-// leaseOf returns nil for a delivery that no engine has made. A queue refuses that like any other that is not its own.
+// leaseOf returns the lease of a delivery, or nil if no engine has made the delivery. A queue refuses a nil lease as it refuses
+// the lease of another queue.
 func leaseOf(d *Delivery) *lease.Lease {
 	if a, ok := d.attempt().(*engineAttempt); ok {
 		return a.lease
@@ -42,7 +43,8 @@ func (a *engineAttempt) Finish(ctx context.Context, result []byte, records []Rec
 func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Record) (err error) {
 	nextRounds := a.prepareNextRounds(records)
 	if len(nextRounds) > 0 {
-		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
+		// The queue may not yet have read a record that replaces this job. The lookup makes the queue read it, so that a replaced
+		// job cannot finish with a next round.
 		_, _ = queue.OfLease(a.lease).Reader.GetUnfinished(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
 		if err := kafka.ContextError(ctx); err != nil {
 			return err
@@ -65,7 +67,8 @@ func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Rec
 	return a.queue.txns.call(ctx, &txnCall{pin: pin, records: records, linked: nextRounds, observed: observed})
 }
 
-// prepareNextRounds lets the records with the job's own id take that over, and returns their indexes.
+// prepareNextRounds adds the header Replace to each record that is a next round of the job, so that the record can take over the
+// job's id. It returns the indexes of those records.
 func (a *engineAttempt) prepareNextRounds(records []Record) (indexes []int) {
 	for i := range records {
 		r := &records[i]

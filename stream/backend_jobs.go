@@ -71,7 +71,7 @@ func (a admin) WaitForJob(ctx context.Context, name string, t wait.Ticket) (Job,
 	return newJob(&found), err
 }
 
-// selection returns a queue, and a filter in its terms.
+// selection looks up a queue, and converts f to the filter that the queue uses.
 func (a admin) selection(ctx context.Context, name string, f *JobFilter) (*queue.Queue, query.Filter, error) {
 	filter, err := f.toQueue()
 	if err != nil {
@@ -100,7 +100,7 @@ func (a admin) ListJobs(ctx context.Context, name string, f JobFilter) iter.Seq2
 	}
 }
 
-// cursorFormat is the text of a query.Position. A topic's name has no space.
+// cursorFormat formats a query.Position as the cursor of Jobs.Page. %s can read the topic back, since its name has no space.
 const cursorFormat = "%d %d %d %d %s"
 
 func (a admin) PageJobs(ctx context.Context, name string, state JobState, from string, limit int) (jobs []Job, next string, err error) {

@@ -15,11 +15,11 @@ import (
 
 // BackupOptions configures Engine.BackupWith and Restore.
 type BackupOptions struct {
-	// Rate limits copying, comparing and verifying, in bytes a second. 0 means 128 MiB for an engine that can write, and
-	// no limit for a read-only engine and for Restore. Negative: no limit.
+	// Rate limits copying, comparing and verifying, in bytes per second. The default is 128 MiB for an engine that can write, and
+	// no limit for a read-only engine and for Restore. A negative value means no limit.
 	Rate int64
-	// NoHardLinks gives the backup files of its own even on the source's file system, so that a program that overwrites
-	// a file cannot damage both. Restore always does that. Reflinks are still used.
+	// NoHardLinks copies files even where a hard link to the source is possible, so that a program that overwrites a file cannot
+	// damage both the source and the backup. Restore never makes hard links. Reflinks are still used.
 	NoHardLinks bool
 	// Reread makes an update compare and verify every byte of the source and of the older backup, and replace what the
 	// backup's disk has damaged. By default an update reads only what has changed since the older backup.
@@ -28,7 +28,8 @@ type BackupOptions struct {
 	Progress func(BackupProgress)
 }
 
-// BackupProgress says how far a backup or a restore is. Done goes from 0 to Total twice: to copy, then to verify.
+// BackupProgress reports the progress of a backup or a restore. Done goes from 0 to Total twice: first while copying, then while
+// verifying.
 type BackupProgress struct {
 	Verifying   bool
 	Done, Total int64 // bytes
@@ -38,30 +39,30 @@ type BackupProgress struct {
 type BackupInfo struct {
 	Time               time.Time // when the source was captured, by Options.WallClock
 	Topics, Partitions int
-	// Bytes of the partitions' files: written, shared with the source by a hard link or reflink, and taken over from the
-	// older backup.
+	// These count the bytes of the partitions' files. Copied bytes were written, Linked bytes are shared with the source by a
+	// hard link or reflink, and Reused bytes were kept from the older backup.
 	Copied, Linked, Reused int64
-	// Metadata is the bytes of the metadata store, which each backup writes in full, in addition to Copied.
+	// Metadata is the size in bytes of the metadata store, which each backup writes in full, in addition to Copied.
 	Metadata int64
 }
 
 const defaultBackupRate = 128 << 20
 
-// Backup copies the engine into dir while it keeps running. Records, topics, committed offsets, transactions, named
-// producers and queues are those of one instant during the call, as if the process had been killed then. So the backup
-// has all that was acknowledged as written or synced before the call. On success it is durable and has been verified.
-// Read it with Options.ReadOnly, or use Restore.
+// Backup copies the engine into dir while it keeps running. Records, topics, committed offsets, transactions, named producers and
+// queues are those of one instant during the call, as if the process had been killed then. So the backup has everything that was
+// acknowledged as written or synced before the call. On success it is durable and has been verified. Read it with
+// Options.ReadOnly, or use Restore.
 //
-// dir must be missing, empty, or an older backup of this engine, which is then updated. After an error or a crash it
-// holds the older backup or the new one, whole; an unfinished first backup cannot be opened. On the engine's file
-// system, sealed segments are hard links. An update reads and writes only what has changed. The backup is as private
-// as the data directory. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls take turns, and
-// Close cancels them.
+// dir must be missing, empty, or an older backup of this engine, which is then updated. After an error or a crash dir holds
+// either the complete older backup or the complete new one; an unfinished first backup cannot be opened. On the engine's file
+// system, sealed segments are hard links. An update reads and writes only what has changed. The backup is as private as the data
+// directory. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls run one at a time, and Close cancels
+// them.
 //
-// A backup leaves out quarantine/, directories that belong to no topic, and files that Runnel did not write. Owners and
-// access control lists are not copied. On the engine's file system it leaves twice Options.MinFree for appends.
-// Retention, compaction and deletions may wait for it. After the source has crashed, been restored or been moved, the
-// next update has to compare more bytes. A restored engine may update the backup of the engine that it was restored from.
+// A backup leaves out quarantine/, directories that belong to no topic, and files that Runnel did not write. Owners and access
+// control lists are not copied. A backup on the engine's file system leaves twice Options.MinFree free for appends. Retention,
+// compaction and deletions may wait until the backup is done. After the source has crashed, been restored or been moved, the next
+// update has to compare more bytes. A restored engine may update the backup of the engine that it was restored from.
 //
 // Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
 // opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
@@ -72,7 +73,7 @@ func (e *Engine) Backup(ctx context.Context, dir string) error {
 	return err
 }
 
-// BackupWith is Backup with options and a result.
+// BackupWith is like Backup, but takes options and describes the finished backup.
 func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (BackupInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	info, err := e.copyTo(ctx, dir, o, false)
@@ -82,14 +83,14 @@ func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (B
 	return info, nil
 }
 
-// Restore creates the data directory dir from a backup, and verifies it. dir must be missing, empty, or left by an
-// interrupted Restore, which Open refuses. The backup is not changed, and may be on a read-only file system. Any closed
-// data directory can serve as one. Of a backup, only the files that it lists are restored; one that is missing or has
-// another checksum is ErrCorrupt.
+// Restore creates the data directory dir from a backup, and verifies it. dir must be missing, empty, or left over from an
+// interrupted Restore. Open refuses such a leftover directory. The backup is not changed, and may be on a read-only file system.
+// Any closed data directory can serve as the backup. From a backup that Engine.Backup has made, Restore takes only the files that
+// the backup lists, and returns ErrCorrupt if a file is missing or has the wrong checksum.
 //
-// Open also takes a backup, which saves the copying. It moves files that are not listed to backup.extra/, and turns the
-// backup into a data directory, which Engine.Backup no longer updates. Retention then applies at once, and may delete the
-// records of an old backup, so look into one with Options.ReadOnly.
+// You can also pass a backup directly to Open, which saves the copying. Open moves files that the backup does not list to
+// backup.extra/, and turns the backup into a data directory, which Engine.Backup no longer updates. Retention then applies at
+// once, and may delete the records of an old backup. To inspect a backup, open it with Options.ReadOnly.
 //
 // Errors: those of Open for the backup, and those of Engine.Backup.
 func Restore(ctx context.Context, backup, dir string, o BackupOptions) (info BackupInfo, err error) {

@@ -10,22 +10,24 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Client is the interface to a stream: an *Engine in this process, or a cluster.
-// docs/reference/cluster-differences.md lists the promises that are weaker, stronger or different on a cluster.
-// FullQueues in the doc comments is cluster.Options.FullQueues, with which a cluster has the queues of an engine.
+// Client is the interface that an *Engine in this process and a connection to a cluster have in common. A few guarantees are
+// weaker, stronger or different on a cluster: see [the differences on a cluster]. In this package's doc comments, FullQueues
+// means cluster.Options.FullQueues, the option that gives queues on a cluster all the features of an engine's queues.
 //
 // In all calls of a client and of the values that it returns, a nil context counts as context.Background.
+//
+// [the differences on a cluster]: https://github.com/runnelmq/runnel/blob/main/docs/reference/cluster-differences.md
 type Client interface {
 	// NewProducer returns a producer. It fences an older producer with the same Name or TransactionalID.
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
 	// NewConsumer returns a consumer. Consumers with the same Group share the partitions of what they subscribe to.
 	// A cluster refuses Visibility Durable (ErrUnsupported), and a SessionTimeout outside its range (ErrInvalidConfig).
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
-	// NewQueue returns a queue. Queues with the same Group share the records of their topics, one by one.
-	// A cluster without FullQueues returns ErrUnsupported if it has no share groups, and ErrInvalidConfig for settings
-	// beyond their limits.
+	// NewQueue returns a queue. Queues with the same Group share the records of their topics, record by record. Without
+	// FullQueues, a cluster returns ErrUnsupported if it has no share groups, and ErrInvalidConfig for settings beyond the limits
+	// of its share groups.
 	NewQueue(ctx context.Context, c QueueConfig) (Queue, error)
-	// Process runs consume, transform, produce exactly once; see Engine.Process.
+	// Process runs an exactly-once consume-transform-produce loop; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
 	// Admin returns the interface that manages topics and groups.
 	Admin() Admin
@@ -38,17 +40,22 @@ type Client interface {
 
 // Sender sends records. Producer and Txn implement it.
 type Sender interface {
-	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes
-	// r after it returns. It blocks for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
-	// before the record is appended to the log, the record fails. If an open queue cannot keep up with the records that
-	// have a JobID or NotBefore, each such record also waits up to 100 ms for that queue, unless MaxBlock is shorter.
-	// It can also wait for the disk: the call that fills a batch may write it, and syncs first if the segment is full.
-	// On a cluster, a topic's first record also waits for metadata, and a batch that has been sent cannot be recalled.
+	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r after it
+	// returns. If ctx ends before the record is appended to the log, the record fails. On a cluster, a batch that has been sent
+	// cannot be recalled.
 	//
-	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. One
-	// that blocks delays the later ones, whose records keep their memory meanwhile. In a callback, Flush and Txn.Commit
-	// return ErrUnsupported, Close does not wait for callbacks, and a record that finds no memory fails with
-	// ErrBufferFull instead of blocking. A panic in a callback is recovered and logged.
+	// Produce can block in these cases:
+	//
+	//   - It waits for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends.
+	//   - If an open queue cannot keep up with the records that have a JobID or NotBefore, each such record waits up to 100 ms
+	//     for that queue, unless MaxBlock is shorter.
+	//   - The call that fills a batch may write the batch to the disk, and syncs first if the segment is full.
+	//   - On a cluster, a topic's first record waits for metadata.
+	//
+	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. A callback that
+	// blocks delays the later callbacks, whose records keep their buffer memory meanwhile. In a callback, Flush and Txn.Commit
+	// return ErrUnsupported, Close does not wait for callbacks, and a record that finds no memory fails with ErrBufferFull
+	// instead of blocking. A panic in a callback is recovered and logged.
 	Produce(ctx context.Context, r *Record, callback func(Receipt, error))
 	// ProduceSync sends a record and waits until it is as durable as its Acks requires. If the error matches
 	// ErrOutcomeUnknown, the record may be in the log. After any other error it is not.
@@ -58,7 +65,7 @@ type Sender interface {
 	ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error)
 }
 
-// Producer sends records. It is safe for concurrent use. Producers are idempotent: a batch is in the log once.
+// Producer sends records. It is safe for concurrent use. Producers are idempotent: a retry never writes a batch twice.
 type Producer interface {
 	Sender
 	// Flush returns after the callbacks of all earlier records have run.
@@ -66,8 +73,8 @@ type Producer interface {
 	// LastSequence returns the Sequence of the last record written to a partition under this producer's name, or 0. It
 	// survives restarts and crashes. A producer without a name returns ErrUnsupported.
 	//
-	// When a record with a Sequence fails, later ones in its partition fail with the same error, so that it can be resent
-	// without being mistaken for a duplicate. To unblock them, resend the failed records in order or call LastSequence. A
+	// When a record with a Sequence fails, later records in its partition fail with the same error, so that the first can be
+	// resent without being mistaken for a duplicate. To unblock them, resend the failed records in order or call LastSequence. A
 	// record that can never be written (ErrRecordTooLarge, ErrInvalidRecord) blocks nothing.
 	LastSequence(ctx context.Context, tp TopicPartition) (int64, error)
 	// Begin opens a transaction. A producer has at most one at a time. Nothing is written before its first record or
@@ -75,17 +82,16 @@ type Producer interface {
 	Begin(ctx context.Context) (Txn, error)
 	// Metrics returns a snapshot of the producer's counters.
 	Metrics() ProducerMetrics
-	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and
-	// callbacks get one more second. Those that have not run by then run after Close has returned ErrClosed. It is
-	// idempotent.
+	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and callbacks get one
+	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Close is idempotent.
 	Close(ctx context.Context) error
 }
 
 // Txn is an open transaction. It holds records in any number of partitions, and group offsets. ReadCommitted consumers
 // see all of it or none. It is safe for concurrent use.
 //
-// If any record fails, or the group rejects the offsets, the transaction can only be aborted (NeedsAbort). ErrFenced
-// means that another producer has the id now, and this one can do nothing more.
+// If any record fails, or the group rejects the offsets, the transaction can only be aborted (NeedsAbort). ErrFenced means that
+// another producer has taken over the TransactionalID, and this producer is unusable.
 type Txn interface {
 	Sender
 	// SendOffsets adds a group's offsets to the transaction (sendOffsetsToTransaction). g comes from Consumer.Group, and
@@ -98,12 +104,14 @@ type Txn interface {
 	// retriable error (IsRetriable), a context error or ErrOutcomeUnknown, call Commit again; that also resolves an
 	// unknown outcome.
 	//
-	// A ReadCommitted consumer gets a record only when all transactions that began before it in its partition have ended (the last
-	// stable offset). Commit does not wait for those of other producers, so its records may not be visible yet when it returns.
+	// A ReadCommitted consumer gets a record only when all transactions that began before it in its partition have ended (the
+	// last stable offset). Commit does not wait for other producers' transactions, so its records may not be visible yet when it
+	// returns.
 	//
-	// A commit costs one sync, which concurrent transactions share, and one more for each partition that got over 64 KiB.
-	// It writes a marker into each of its partitions, which takes an offset but is never delivered. If a partition fails
-	// before the commit is decided, the error is ErrTxnAborted. If it fails later, its records become visible when it is back.
+	// A commit costs one sync, which concurrent transactions share, and one more for each partition that got over 64 KiB. It
+	// writes a marker into each partition of the transaction. A marker takes an offset, but is never delivered. If a partition
+	// fails before the commit is decided, the error is ErrTxnAborted. If the partition fails later, its records become visible
+	// when it is online again.
 	Commit(ctx context.Context) error
 	// Abort discards the transaction. Records that have not been appended fail with ErrTxnAborted. An error leaves the
 	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState: an earlier
@@ -113,30 +121,32 @@ type Txn interface {
 
 // Consumer reads records, in order within each partition.
 //
-// Automatic commits cover the records that are finished. A record of Records or Batches is finished when its loop body
-// is, and one of Poll at the next poll, or when the consumer or the engine closes.
+// Automatic commits cover the records that are finished. A record from Records or Batches is finished when its loop body has
+// ended. A record from Poll is finished at the next poll, or when the consumer or the engine closes.
 //
-// A rebalance takes a partition from a member at once if that waits for records, or is in a loop body with records of
-// other partitions. Otherwise it waits for the end of the body, or for the next Poll. So if records take long, use
-// Records, or Process with a small MaxRecords: the first member of a group owns all partitions, and with Poll the others
-// get none until it polls again. A member keeps all its partitions until the body ends if it has a Listener or
-// Interceptors, if it uses ManualCommit outside Process, or if the body calls Assignment. If the body calls Position or
-// seeks, the member keeps that one partition until the next poll.
+// A rebalance takes a partition from a member at once if the member is waiting for records, or is running a loop body for records
+// of other partitions. Otherwise the rebalance waits for the end of the loop body, or for the next Poll. So if records take long
+// to handle, use Records, or Process with a small MaxRecords. The first member of a group owns all partitions, and if it uses
+// Poll, the other members get none until it polls again.
+//
+// A member keeps all its partitions until the loop body ends if it has a Listener or Interceptors, if it uses ManualCommit
+// outside Process, or if the body calls Assignment. If the body calls Position or seeks in a partition, the member keeps that
+// partition until the next poll.
 type Consumer interface {
 	// Poll returns up to max records. It blocks until a record is available, ConsumerConfig.MaxWait passes (no records
 	// and no error), or ctx ends (its error). A failed Poll moves no position. max below 1 means 500 (max.poll.records),
 	// and max is capped at 10000.
 	// If a cluster does not respond, Poll can outlast MaxWait and return ErrTimeout.
 	Poll(ctx context.Context, max int) ([]Record, error)
-	// PollInto is Poll into dst, whose length is the limit.
+	// PollInto is like Poll, but stores up to len(dst) records in dst and returns their number.
 	PollInto(ctx context.Context, dst []Record) (int, error)
-	// Records yields records until ctx ends, the consumer is closed or it has no subscription; that error is yielded
-	// last. Every other error is yielded and the loop goes on. Records that were fetched but not yielded when the loop is
-	// left are delivered again by the next call.
+	// Records yields records until ctx ends, the consumer is closed or it has no subscription; that error is yielded last. Every
+	// other error is yielded and the loop continues. Records that were fetched but not yielded when the loop is left are
+	// delivered again by the next call.
 	Records(ctx context.Context) iter.Seq2[Record, error]
-	// Batches yields slices of up to max records (below 1: 500): those available, plus those that arrive within wait.
-	// With Borrow it does not wait for more. Otherwise it behaves like Records: a slice counts as unfinished while its
-	// loop body runs.
+	// Batches yields slices of up to max records; max below 1 means 500. A slice has the records that are available, plus those
+	// that arrive within wait. With Borrow, Batches does not wait for more records. Otherwise it behaves like Records: a slice
+	// counts as unfinished while its loop body runs.
 	Batches(ctx context.Context, max int, wait time.Duration) iter.Seq2[[]Record, error]
 	// Commit commits the records that Poll has returned or Records has yielded, including the one in the loop body. It
 	// returns when the commit is durable, which requires the log to be durable up to those offsets.
@@ -150,8 +160,8 @@ type Consumer interface {
 	CommitRecords(ctx context.Context, rs ...Record) error
 	// CommitOffsets commits these positions, which may lie anywhere in the log.
 	CommitOffsets(ctx context.Context, o Offsets) error
-	// CommitAsync commits without waiting. A nil o means the offsets that Commit would use. It never overtakes an earlier
-	// commit, and later ones wait for it. done, which may be nil, receives the outcome, in call order, on an unspecified
+	// CommitAsync commits without waiting. A nil o means the offsets that Commit would use. The commit never overtakes an earlier
+	// commit, and later commits wait for it. done, which may be nil, receives the outcome, in call order, on an unspecified
 	// goroutine. done may call CommitAsync; methods that wait for commits, including Close, return ErrUnsupported there.
 	CommitAsync(o Offsets, done func(Offsets, error))
 	// Subscribe reads the partitions of these topics, including partitions added later. In a group it reads those that
@@ -167,37 +177,38 @@ type Consumer interface {
 	// Seek sets the position of an assigned partition. The offset need not exist; the reset policy applies at the next
 	// poll.
 	Seek(tp TopicPartition, offset int64) error
-	// SeekToTime sets positions to the first record at or after t, or to the end; without tps, in all assigned
-	// partitions.
+	// SeekToTime moves each partition to its first record at or after t, or to its end if there is no such record. Without tps it
+	// moves all assigned partitions.
 	SeekToTime(ctx context.Context, t time.Time, tps ...TopicPartition) error
-	// SeekToStart sets positions to the log start; without tps, in all assigned partitions.
+	// SeekToStart moves each partition to its log start. Without tps it moves all assigned partitions.
 	SeekToStart(tps ...TopicPartition) error
-	// SeekToEnd sets positions to the log end; without tps, in all assigned partitions.
+	// SeekToEnd moves each partition to its log end. Without tps it moves all assigned partitions.
 	SeekToEnd(tps ...TopicPartition) error
 	// Position returns the offset of the next record that Poll will return from an assigned partition.
 	Position(tp TopicPartition) (int64, error)
-	// Committed returns the group's committed offsets; a partition without one is absent. Without tps: of the assigned
+	// Committed returns the group's committed offsets; a partition without one is absent. Without tps it covers all assigned
 	// partitions.
 	Committed(ctx context.Context, tps ...TopicPartition) (Offsets, error)
 	// Lag returns, per partition, how many records visible to this consumer are still undelivered, and the age of the
 	// first. Without tps it covers all assigned partitions. Where compaction has left gaps it scans every batch.
 	Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPartition]Lag, error)
-	// Assignment returns the assigned partitions, by topic and number.
+	// Assignment returns the assigned partitions, sorted by topic and number.
 	Assignment() []TopicPartition
 	// Group returns the consumer's identity in its group. The generation is -1 while it is not a member.
 	Group() GroupMetadata
-	// Pause keeps polls from returning records of these partitions; positions stay. Unassigned ones are ignored.
+	// Pause keeps polls from returning records of these partitions; their positions do not change. It ignores partitions that are
+	// not assigned.
 	Pause(tps ...TopicPartition)
-	// Resume undoes Pause, and the pause of a partition that failed.
+	// Resume undoes Pause. It also resumes a partition that was paused by a PartitionError.
 	Resume(tps ...TopicPartition)
-	// Paused returns the paused partitions, by topic and number.
+	// Paused returns the paused partitions, sorted by topic and number.
 	Paused() []TopicPartition
 	// Close commits the records that polls have returned, unless ManualCommit is set, and leaves the group. It is
 	// idempotent. A running poll returns ErrClosed.
 	//
-	// Close takes the records of the last poll for processed, so call it only when they are. If a loop over Records
-	// ends by break, return or a panic, its last record counts as unfinished: Close does not commit it, but Commit
-	// does. If ctx has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
+	// Close assumes that the records of the last poll have been processed, so call it only when they have. If a loop over Records
+	// ends by break, return or a panic, its last record counts as unfinished: Close does not commit it, but Commit does. If ctx
+	// has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
 	//
 	// If Close is deferred, and runs because its goroutine panics or calls runtime.Goexit, it does not commit the last
 	// poll. The same is true of Unsubscribe and Client.Close. They cannot detect a panic that was recovered before they
@@ -211,26 +222,26 @@ type Admin interface {
 	// ErrInvalidPartitions.
 	// On a cluster, names that differ only in '.' and '_' collide: ErrInvalidTopic.
 	CreateTopic(ctx context.Context, name string, c TopicConfig) error
-	// EnsureTopic creates a topic, or changes the settings that c names and adds partitions, durably and atomically.
-	// Zero fields and settings that c does not name stay as they are. CleanupDelete is zero: to return to it, set
-	// cleanup.policy in c.Config. Keys may move to added partitions.
+	// EnsureTopic creates a topic, or changes an existing topic to match c, durably and atomically. It adds missing partitions,
+	// and changes only the settings that c names, so a zero field changes nothing. Since CleanupDelete is the zero value, set
+	// cleanup.policy in c.Config to return to that policy. Keys may move to added partitions.
 	//
 	// Errors: ErrInvalidPartitions if the topic has more than c.Partitions; ErrTopicExists if another topic's name
 	// differs only in case; ErrInvalidTopic; ErrInvalidConfig; ErrReadOnly; ErrMetaFailed. Nothing has changed then,
 	// unless the error matches ErrOutcomeUnknown. The call can be repeated.
 	// On a cluster it is not atomic: a partial change returns ErrOutcomeUnknown.
 	EnsureTopic(ctx context.Context, name string, c TopicConfig) (TopicChange, error)
-	// DeleteTopic ends a topic and removes its records and all offsets in it. Readers and writers get ErrUnknownTopic.
-	// Files that the engine did not write stay. A directory that cannot be removed is reported as PartitionDeleting and
-	// retried; the name can be used again at once. Errors: ErrUnknownTopic; ErrOutcomeUnknown; ErrStorage if the topic
-	// is deleted but its records may still be on the disk.
+	// DeleteTopic deletes a topic, with its records and all offsets that groups have committed in it. Readers and writers get
+	// ErrUnknownTopic. Files that the engine did not write stay. A directory that cannot be removed is reported as
+	// PartitionDeleting and retried; the name can be used again at once. Errors: ErrUnknownTopic; ErrOutcomeUnknown; ErrStorage
+	// if the topic is deleted but its records may still be on the disk.
 	DeleteTopic(ctx context.Context, name string) error
-	// Topics describes topics; without names, all of them, by name.
+	// Topics describes the named topics. Without names it describes all topics, sorted by name.
 	Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	// AddPartitions raises the number of partitions to total. Keys may move to other partitions.
 	AddPartitions(ctx context.Context, topic string, total int) error
-	// AlterTopic durably changes settings, given by their Kafka names, with immediate effect. Those in unset return to
-	// their defaults. If any are invalid, it reports them all and changes nothing.
+	// AlterTopic durably changes settings, given by their Kafka names, with immediate effect. The settings in unset return to
+	// their defaults. If any settings are invalid, it reports them all and changes nothing.
 	AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error
 	// DeleteRecords durably moves the log start offsets to the given offsets. Earlier records can no longer be read, and
 	// their space is freed segment by segment. -1 means the log end. An offset before the log start changes nothing; one
@@ -239,10 +250,10 @@ type Admin interface {
 	DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error
 	// StartOffsets returns the log start offsets. Without tps it covers all partitions of all topics.
 	StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
-	// EndOffsets returns the log end offsets: those of the next records. Without tps it covers all partitions.
+	// EndOffsets returns the log end offsets, which the next appended records will get. Without tps it covers all partitions.
 	EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
-	// OffsetsForTime returns the first records at or after t, in offset order; a partition without one is absent.
-	// Without tps it covers all partitions.
+	// OffsetsForTime returns, for each partition, the lowest offset of a record with a timestamp at or after t. A partition
+	// without such a record is absent. Without tps it covers all partitions.
 	OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error)
 	// Groups describes consumer groups and queues. Without names it lists, sorted by name, all queues and all groups
 	// that have offsets or have ever had members. Errors: ErrUnknownGroup.
@@ -250,8 +261,8 @@ type Admin interface {
 	// DeleteGroup removes a group without members, and its offsets, durably. Errors: ErrUnknownGroup, ErrGroupNotEmpty.
 	// It also removes a queue that is not open, with the state of all its records.
 	//
-	// If a worker of cluster.Options.FullQueues holds a job but is not connected, the call waits until the worker is back or
-	// its lease has ended. So do SetOffsets, ResetOffsets and DeleteOffsets.
+	// If a worker of cluster.Options.FullQueues holds a job but is not connected, the call waits until the worker is back or its
+	// lease has ended. SetOffsets, ResetOffsets and DeleteOffsets wait in the same way.
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
@@ -260,28 +271,29 @@ type Admin interface {
 	// It also sets the position of a queue that is not open. In each partition of o, all jobs before the offset count
 	// as finished, even scheduled and dead ones. All later records become new jobs, even if they have run before.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
-	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
+	// ResetOffsets is like SetOffsets, but computes the offsets from to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed. For a queue, it
 	// removes each topic that tps names from the queue, with all its jobs, unless an open Queue value reads that topic.
 	DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error
-	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
-	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for
-	// exceeding MaxPollInterval is mentioned until it has polled or closed, and the group has committed its records.
-	// With TopicConfig.DeleteFinished, the sentence also names the queues and groups that keep records on the disk.
-	// For a processor of package state that runs with this client, it also says on what that is stuck, or by what it is held.
+	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered, with the
+	// relevant figure. A partition that several consumers read has one entry for each consumer. The sentence also mentions:
+	//
+	//   - a member's removal for exceeding MaxPollInterval, until the member has polled or closed and the group has committed its
+	//     records;
+	//   - with TopicConfig.DeleteFinished, the queues and groups that keep records on the disk;
+	//   - for a processor of package state that runs with this client, what it is stuck on or what holds it back.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
-	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
-	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.
-	// A cluster without FullQueues keeps no list of dead records, and yields ErrUnsupported.
+	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it cannot
+	// read, and continues. These errors end the sequence: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's. A cluster
+	// without FullQueues keeps no list of dead records, and yields ErrUnsupported.
 	//
 	// Deprecated: Use Jobs.List of Engine.Jobs, with the state JobDead.
 	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
-	// Redrive durably makes the dead records for which only is true (nil: all) available to this queue again, with
-	// attempts from 0. It returns their number, also with an error. Errors: those of DeadLetters; ErrReadOnly;
-	// ErrOutcomeUnknown.
-	// A cluster without FullQueues returns ErrUnsupported.
+	// Redrive durably makes dead records available to this queue again, and resets their attempts to 0. It selects the records
+	// for which only returns true, or all if only is nil. It returns their number, even with an error. Errors: those of
+	// DeadLetters; ErrReadOnly; ErrOutcomeUnknown. A cluster without FullQueues returns ErrUnsupported.
 	//
 	// Deprecated: Use Jobs.RunNow of Engine.Jobs, with the state JobDead.
 	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)
@@ -295,17 +307,17 @@ type Admin interface {
 	// looks like a transaction timeout. ReadCommitted consumers that it blocked continue. Errors: ErrNoTxn;
 	// ErrInvalidTxnState if its outcome is already decided.
 	//
-	// On Kafka it also ends a hanging transaction, which tp has open and its coordinator does not. That fences the producer, and
-	// takes its rights. If no coordinator knows the producer, it takes Alter on the cluster, and returns ErrUnsupported without
-	// Describe on all transactional ids.
+	// On Kafka it also ends a hanging transaction: one that is open in tp, but not at its coordinator. Doing so fences the
+	// producer, and requires the same permissions as the producer has. If no coordinator knows the producer, the call requires
+	// the permission Alter on the cluster, and returns ErrUnsupported unless the client has Describe on all transactional ids.
 	AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error
 	// Health returns the last known state of partitions, without opening or reading them. Without tps it lists all
 	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A
 	// partition given in tps has one entry: the live topic's, if there is one.
 	//
-	// While an engine's metadata store has failed, an entry for the store follows the live partitions in that list. It has
-	// the topic "", the partition -1, the state PartitionFailed, and an Err that matches ErrMetaFailed. The entry goes
-	// when the engine has reopened the store.
+	// While an engine's metadata store has failed, the list of all partitions has an entry for the store, after the live
+	// partitions. The entry has the topic "", the partition -1, the state PartitionFailed, and an Err that matches ErrMetaFailed.
+	// It disappears when the engine has reopened the store.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)
 }
 
@@ -363,7 +375,7 @@ type GroupInfo struct {
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
 	// partitions that are assigned or have an offset, and omits unreadable ones. Aborted records do not count.
 	Lag map[TopicPartition]Lag
-	// Queue is set if the name is a queue's. State is then Stable while it is open, and there are no Members. All
+	// Queue is set if the name belongs to a queue. State is then Stable while the queue is open, and there are no Members. All
 	// records below Offsets are finished, and Lag counts those that are neither finished nor dead.
 	Queue *QueueInfo
 }
@@ -383,8 +395,8 @@ type TxnInfo struct {
 	ProducerID    int64
 	ProducerEpoch int16
 	Timeout       time.Duration
-	Started       time.Time        // of the transaction that is open or prepared; zero: there is none
-	Partitions    []TopicPartition // of that transaction
+	Started       time.Time        // when the open or prepared transaction began; zero if there is none
+	Partitions    []TopicPartition // the partitions of that transaction
 }
 
 // ProducerInfo describes a producer that wrote to a partition.
@@ -392,10 +404,10 @@ type ProducerInfo struct {
 	TopicPartition
 	ProducerID       int64
 	Epoch            int16
-	LastSequence     int32     // of its last record; -1: none in this epoch
-	LastTimestamp    time.Time // of its last batch or marker; zero if it is not known
-	CoordinatorEpoch int32     // of its last marker; -1: there is none
-	TxnStart         int64     // first offset of its open transaction; -1: none is open
+	LastSequence     int32     // the sequence of its last record; -1 if it has written none in this epoch
+	LastTimestamp    time.Time // the time of its last batch or marker; zero if it is not known
+	CoordinatorEpoch int32     // the coordinator epoch of its last marker; -1 if there is no marker
+	TxnStart         int64     // the first offset of its open transaction; -1 if none is open
 }
 
 func (i ProducerInfo) String() string {

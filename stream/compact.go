@@ -15,22 +15,22 @@ type CompactInfo struct {
 	TooYoung int64
 }
 
-// Compact removes now what a topic's settings would remove in time, and returns when that is done. It covers all records
-// that were acknowledged before the call:
+// Compact immediately removes the records that a topic's settings would remove eventually, and returns when they are gone. It
+// covers all records that were acknowledged before the call:
 //
-//   - With CleanupCompact, each value that a later record has replaced or deleted goes, whatever
-//     min.cleanable.dirty.ratio says. So does each tombstone that has outlived DeleteRetention.
-//   - With DeleteFinished, each record goes that all queues and groups have finished.
+//   - With CleanupCompact, it removes each value that a later record has replaced or deleted, regardless of
+//     min.cleanable.dirty.ratio. It also removes each tombstone that has outlived DeleteRetention.
+//   - With DeleteFinished, it removes each record that all queues and groups have finished.
 //
-// If Compact returns nil, neither the topic's segments nor the journal have those records, also after a crash. Backups
-// and the quarantine are not touched. Kafka has no such call.
+// If Compact returns nil, neither the topic's segments nor the journal have those records, even after a crash. Backups and the
+// quarantine are not touched. Kafka has no such call.
 //
-// Compact starts a new segment in each partition, and may rewrite the whole topic at Options.CleanRate. Producers and
-// consumers go on meanwhile. It waits for the transactions that are open in the topic, so do not call it inside one.
+// Compact starts a new segment in each partition, and may rewrite the whole topic at Options.CleanRate. Producers and consumers
+// keep working meanwhile. Compact waits for the transactions that are open in the topic, so do not call it inside one.
 //
-// Errors: ErrUnknownTopic; ErrInvalidConfig for a topic with neither setting; ErrCorrupt if a damaged segment keeps its
-// records; ErrDiskFull; ErrReadOnly; those of a failed partition. After an error or the end of ctx, a part of the work
-// may be done, and another call does the rest.
+// Errors: ErrUnknownTopic; ErrInvalidConfig for a topic with neither setting; ErrCorrupt if a damaged segment keeps its records;
+// ErrDiskFull; ErrReadOnly; the errors of a failed partition. After an error or the end of ctx, a part of the work may be done,
+// and another call does the rest.
 func (e *Engine) Compact(ctx context.Context, topic string) (CompactInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {

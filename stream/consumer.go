@@ -20,7 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// consumer implements Consumer on an engine. Its polls take turns, and each takes these steps:
+// consumer implements Consumer on an engine. Its polls run one at a time, and each takes these steps:
 //
 //  1. consumer_poll.go makes a due commit, and takes part in a rebalance (consumer_group.go). Then it reads the
 //     partitions in rotation, so that a busy one starves no other.
@@ -38,7 +38,8 @@ import (
 type consumer struct {
 	e *Engine
 	c ConsumerConfig
-	// forProcess says that transactions commit the progress. The consumer itself commits only moves that have passed no input.
+	// forProcess is set for the consumer of Process, whose transactions commit the progress. The consumer itself then commits
+	// only position changes that pass no input record, such as a reset.
 	forProcess bool
 
 	polling        chans.Mutex   // held to poll or to replace the assignment
@@ -150,7 +151,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	return co, nil
 }
 
-// lockToPoll is like lockIfOpen, but fails as soon as Close begins.
+// lockToPoll locks c.mu, or returns ErrClosed without holding it. Unlike lockIfOpen, it fails as soon as Close begins.
 func (c *consumer) lockToPoll() error {
 	c.mu.Lock()
 	if c.mu.closing {
@@ -242,7 +243,7 @@ func (c *consumer) insideCallback() bool {
 	return c.inCallback() || c.commitQueue.callbacks.IsCurrent()
 }
 
-// close is Close, but is also allowed in a callback of CommitAsync.
+// close commits, leaves the group and frees the consumer. Unlike Close, it may be called in a callback of CommitAsync.
 func (c *consumer) close(ctx context.Context) error {
 	c.mu.Lock()
 	if c.mu.closing {
@@ -298,8 +299,8 @@ func (c *consumer) freeAfterPoll() {
 	c.closeUnassigned()
 }
 
-// abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count
-// as unfinished, so no automatic commit covers them.
+// abandonLastPoll marks the records of the last poll as unfinished, so that no automatic commit covers them. It is called when a
+// panicking goroutine closes or unsubscribes the consumer.
 func (c *consumer) abandonLastPoll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

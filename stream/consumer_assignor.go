@@ -8,9 +8,9 @@ import "github.com/runnelmq/runnel/group"
 type Assignor interface {
 	// Name identifies the strategy. Members agree on an assignor by its name.
 	Name() string
-	// Cooperative reports whether a listener hears only of the partitions that move (KIP-429). Otherwise a member with a
-	// listener revokes all its partitions whenever its assignment changes. Either way a partition that moves is withheld
-	// from its new owner until the old owner has revoked it. Assign need not handle this.
+	// Cooperative reports whether a listener is notified only of the partitions that move (KIP-429). Otherwise a member with a
+	// listener revokes all its partitions whenever its assignment changes. Either way a partition that moves is withheld from its
+	// new owner until the old owner has revoked it. Assign need not handle this.
 	Cooperative() bool
 	// Assign returns the partitions of each member, by member id. partitions holds the partition count of every
 	// existing topic that a member subscribes to. Assign may give a partition to several members. They must then
@@ -41,8 +41,8 @@ func RoundRobinAssignor() Assignor { return builtinAssignor{group.RoundRobin()} 
 // StickyAssignor balances partitions evenly among the members and moves as few as possible (Kafka's StickyAssignor).
 func StickyAssignor() Assignor { return builtinAssignor{group.Sticky()} }
 
-// CooperativeStickyAssignor is like StickyAssignor, but a listener hears only of the partitions that move
-// (Kafka's CooperativeStickyAssignor). It is the default.
+// CooperativeStickyAssignor is like StickyAssignor, but a listener is notified only of the partitions that move (Kafka's
+// CooperativeStickyAssignor). It is the default.
 func CooperativeStickyAssignor() Assignor { return builtinAssignor{group.CooperativeSticky()} }
 
 // toGroupAssignors converts ConsumerConfig.Assignors. Built-in ones are unwrapped, so that the coordinator knows them.

@@ -6,23 +6,23 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// A consumer's buffers are as large as what it reads, not as what it asks for, and go when it reads nothing. It only forgets them, so
-// records that alias them stay valid.
+// A consumer's buffers grow with what it actually reads, not with the limits of its polls, and are dropped when it is idle.
+// Dropping a buffer only releases the reference, so records that alias it stay valid.
 
-// buffersIdleAfter is how long a consumer, or one of its partitions, keeps its buffers at least after it has last read.
+// buffersIdleAfter is the minimum time for which a consumer, or one of its partitions, keeps its buffers after its last read.
 const buffersIdleAfter = 250 * time.Millisecond
 
 // pollBuffer collects the records of one poll. It has no memory while the poll waits for its first record.
 type pollBuffer struct {
 	records   []Record
-	limit     int  // of len(records)
+	limit     int  // the maximum of len(records)
 	needed    int  // the most records that the poll has made room for
-	isCallers bool // the memory is that of PollInto's caller
+	isCallers bool // the memory belongs to PollInto's caller
 }
 
 func (b *pollBuffer) isFull() bool { return len(b.records) == b.limit }
 
-// makeRoom returns the free part of b, which holds n more records unless that exceeds its limit; c.mu is held.
+// makeRoom grows b to take n more records, but not beyond its limit, and returns the free part of b; c.mu is held.
 func (c *consumer) makeRoom(b *pollBuffer, n int64) []Record {
 	have := len(b.records)
 	needed := have + int(min(n, int64(b.limit-have)))
@@ -36,7 +36,8 @@ func (c *consumer) makeRoom(b *pollBuffer, n int64) []Record {
 	return b.records[have:min(cap(b.records), b.limit)]
 }
 
-// recycleLocked empties b, and keeps its memory for the next poll unless that is far too large; c.mu is held.
+// recycleLocked empties b, and keeps its memory for the next poll unless the memory is far more than this poll needed; c.mu is
+// held.
 func (c *consumer) recycleLocked(b *pollBuffer) {
 	const alwaysKept = 64
 	if b.isCallers || b.records == nil {
@@ -49,7 +50,7 @@ func (c *consumer) recycleLocked(b *pollBuffer) {
 	*b = pollBuffer{limit: b.limit}
 }
 
-// recycle is recycleLocked for a caller that does not hold c.mu.
+// recycle locks c.mu and calls recycleLocked.
 func (c *consumer) recycle(b *pollBuffer) {
 	if b.records != nil {
 		c.mu.Lock()
@@ -58,7 +59,7 @@ func (c *consumer) recycle(b *pollBuffer) {
 	}
 }
 
-// armBufferTimer has dropIdleBuffers called; c.mu is held.
+// armBufferTimer schedules a call of dropIdleBuffers, unless one is pending; c.mu is held.
 func (c *consumer) armBufferTimer() {
 	if !c.mu.bufferTimerArmed && !c.mu.closed {
 		c.mu.bufferTimerArmed = true
@@ -66,8 +67,8 @@ func (c *consumer) armBufferTimer() {
 	}
 }
 
-// dropIdleBuffers drops the buffers of the partitions that have not been read since its last call. If that is all of them, it drops the
-// consumer's too.
+// dropIdleBuffers drops the buffers of the partitions that have not been read since its last call. If no partition has been read,
+// it drops the consumer's shared buffers too.
 func (c *consumer) dropIdleBuffers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +97,7 @@ func (c *consumer) dropBuffers() {
 	c.decompressor = batch.Decompressor{}
 }
 
-// dropBuffers drops all but the rest of the current batch.
+// dropBuffers drops the partition's buffers, except for the batch that is still being decoded.
 func (pc *partitionConsumer) dropBuffers() {
 	if pc.batch == nil {
 		pc.buf = nil

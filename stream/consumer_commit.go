@@ -24,7 +24,7 @@ func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Com
 	err = c.sendCommit(ctx, id, cs)
 	end()
 	err = c.e.confirm(ctx, err)
-	_ = c.commitQueue.callbacks.Flush(ctx) // those of earlier commits come first; the outcome of this one stands
+	_ = c.commitQueue.callbacks.Flush(ctx) // earlier commits' callbacks run first; an error does not undo this commit
 	if err == nil {
 		c.interceptCommit(cs)
 	}

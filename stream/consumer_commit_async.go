@@ -14,7 +14,7 @@ import (
 
 // commitQueue orders a consumer's commits. One goroutine runs the asynchronous ones and exits when none is left.
 type commitQueue struct {
-	callbacks usercode.Queue // tells of their outcomes; it is separate, so that a slow callback holds up no commit
+	callbacks usercode.Queue // runs the commits' callbacks separately, so that a slow callback delays no commit
 	sync.Mutex
 	queue []*asyncCommit  // the first is in progress
 	syncs []chan struct{} // one for each synchronous commit, closed when it ends
@@ -73,7 +73,8 @@ func (c *consumer) runAsyncCommits() {
 	}
 }
 
-// reportAsyncCommit queues the callbacks of a commit. Only they wait for the remote store, so later commits and polls go on.
+// reportAsyncCommit queues the callbacks of a commit. Only the callbacks wait for the remote store, so later commits and polls
+// are not delayed.
 func (c *consumer) reportAsyncCommit(a *asyncCommit) {
 	callbacks := &c.commitQueue.callbacks
 	isIntercepted := a.err == nil && len(c.c.Interceptors) > 0

@@ -33,8 +33,9 @@ func (c *consumer) maybeAutoCommit(ctx context.Context) error {
 	return err
 }
 
-// armCommitTimer is called when records are delivered; c.mu is held. The timer spares a loop from reading the clock for
-// each record, and ends a long wait for records in time for the commit.
+// armCommitTimer starts the timer for the next automatic commit, unless it is running. The timer saves a loop from reading the
+// clock for each record, and ends a long wait for records in time for the commit. It is called when records are delivered; c.mu
+// is held.
 func (c *consumer) armCommitTimer() {
 	if !c.mu.commitArmed && c.autoCommitEnabled() {
 		c.mu.commitArmed = true
@@ -42,7 +43,7 @@ func (c *consumer) armCommitTimer() {
 	}
 }
 
-// checkCommitInterval is commitTimer's callback.
+// checkCommitInterval marks the automatic commit as due and wakes the poll, if CommitInterval has passed. commitTimer calls it.
 func (c *consumer) checkCommitInterval() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +58,7 @@ func (c *consumer) checkCommitInterval() {
 	}
 }
 
-// commitBetweenRecords is the automatic commit in the middle of a fetch of Records.
+// commitBetweenRecords makes the automatic commit between two records that Records has fetched together.
 func (c *consumer) commitBetweenRecords(ctx context.Context) {
 	if !c.polling.TryLock() {
 		return // the next record tries again
@@ -83,14 +84,14 @@ func (c *consumer) commitResetPositions(ctx context.Context) {
 	}
 	c.resetUncommitted.Store(false)
 	if err := c.autoCommit(ctx); err != nil {
-		c.resetUncommitted.Store(c.forProcess) // it makes no other commit that would cover them
+		c.resetUncommitted.Store(c.forProcess) // the consumer of Process makes no other commit that would cover them
 		c.e.o.Logger.Warn("cannot commit reset offsets; will retry", "group", c.c.Group, "error", err)
 	}
 }
 
 func (c *consumer) autoCommitEnabled() bool { return c.c.Group != "" && !c.c.ManualCommit }
 
-// commitsResets reports whether the consumer stores where the reset policy has put it.
+// commitsResets reports whether the consumer commits the positions that the reset policy has chosen.
 func (c *consumer) commitsResets() bool { return c.autoCommitEnabled() || c.forProcess }
 
 // autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
@@ -101,15 +102,16 @@ func (c *consumer) autoCommit(ctx context.Context) error {
 	}
 	cs, err := c.commitAdvancedPositions(ctx)
 	if err == nil && len(c.c.Interceptors) > 0 && !c.forProcess {
-		c.commitQueue.callbacks.Settle() // OnCommit hears of earlier commits first
+		c.commitQueue.callbacks.Settle() // OnCommit is called for earlier commits first
 		defer c.inInterceptor.Set()()    // this goroutine is polling or replacing the assignment
 		c.interceptCommit(cs)
 	}
 	return err
 }
 
-// commitPastMarkers has the next step of an idle poll commit the positions that have passed markers or aborted records. Once retention
-// removed those, Process's next run would take its offset for out of range. All earlier input is committed, or has been sought back to.
+// commitPastMarkers marks the positions that have moved past markers or aborted records, so that the idle poll commits them in
+// its next step. Otherwise, once retention removed those records, the next run of Process would find its offset out of range.
+// This is safe because Process has either committed all earlier input, or has moved the position back to it.
 func (c *consumer) commitPastMarkers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +123,8 @@ func (c *consumer) commitPastMarkers() {
 	}
 }
 
-// retriesReset reports whether a reset is uncommitted in one of these partitions. The next poll then tries again.
+// retriesReset reports whether one of these partitions has a reset position that is not committed yet. If so, it makes the next
+// poll retry that commit.
 func (c *consumer) retriesReset(partitions Offsets) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

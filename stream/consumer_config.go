@@ -10,27 +10,32 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Reset selects where to start in a partition that has no committed offset, and where to continue when the position is
-// out of range (auto.offset.reset). If an engine has removed nothing after the position that the consumer would have got, such
-// as only the marker of a transaction, each policy goes on at the log start.
+// Reset selects where to start in a partition that has no committed offset, and where to continue when the position is out of
+// range (auto.offset.reset). If the position is before the log start, but an engine has removed only offsets that the consumer
+// would not have received, such as a transaction's marker, every policy continues at the log start.
 type Reset int8
 
 const (
-	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. There are two exceptions. If a
-	// member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then. If
-	// a partition was created after this consumer or its group subscribed to the topic, or was added since the oldest of
-	// the group's offsets in the topic was committed, it is read from its first record. An engine remembers a group's last
-	// subscription while the group is down. A cluster does not.
+	// ResetLatest starts at the log end as it was when NewConsumer, Subscribe or Assign was called. There are two exceptions:
 	//
-	// If the record at the position has been removed, it jumps to the log end, past the records that are left. See
+	//   - If a member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then.
+	//   - A new partition is read from its first record. A partition is new if it was created after this consumer or its group
+	//     subscribed to the topic, or was added after the oldest of the group's offsets in the topic was committed. An engine
+	//     remembers a group's last subscription while the group is down. A cluster does not.
+	//
+	// If the record at the position has been removed, the consumer jumps to the log end, past the records that are left. See
 	// Events.RecordsSkipped.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
 	ResetEarliest
-	// ResetNone returns ErrNoOffset, or ErrOffsetOutOfRange.
+	// ResetNone makes the poll return an error: ErrNoOffset if there is no committed offset, and ErrOffsetOutOfRange if the log
+	// does not have the position.
+	//
+	// There is one exception on an engine: a partition that is created after the consumer has subscribed is read from its first
+	// record. A cluster returns ErrNoOffset for such a partition too.
 	ResetNone
-	// ResetNearest starts as ResetLatest does. If the record at the position has been removed, it goes on at the oldest that is
-	// left. Kafka has no such policy.
+	// ResetNearest starts as ResetLatest does. If the record at the position has been removed, the consumer continues at the
+	// oldest remaining record. Kafka has no such policy.
 	ResetNearest
 )
 
@@ -81,12 +86,13 @@ type ConsumerConfig struct {
 	// truncates the file. Touching an invalid record can crash the process, so prefer Reuse. With Borrow, a poll reads at
 	// most one batch from each partition, and may skip checksums that were verified since Open.
 	Borrow bool
-	// Reuse copies records into memory that the consumer uses again, which spares the garbage collector. They, and the
-	// slice that Poll returns, are valid until the next poll. Later they may show other records' bytes, but touching them
-	// cannot crash the process. It cannot be combined with Borrow.
+	// Reuse copies records into memory that the consumer uses again, which saves work for the garbage collector. They, and the
+	// slice that Poll returns, are valid until the next poll. Later they may show other records' bytes, but touching them cannot
+	// crash the process. It cannot be combined with Borrow.
 	Reuse bool
-	// ManualCommit turns automatic commits off (enable.auto.commit=false). Where the group starts is then not stored either. So with
-	// ResetLatest, a restart skips what has come meanwhile in each partition without a commit, and logs a warning.
+	// ManualCommit turns automatic commits off (enable.auto.commit=false). The position at which the group starts is then not
+	// committed either. So with ResetLatest, a restart skips the records that arrived meanwhile in each partition without a
+	// commit, and logs a warning.
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). They happen when a poll begins,
 	// while it waits, and between two records of Records. The default is 5 s.
@@ -95,9 +101,9 @@ type ConsumerConfig struct {
 	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.
 	// A static member keeps its partitions for SessionTimeout. Events.PollTimeout and Admin.Explain report the removal.
 	//
-	// Each record that Records yields counts as a poll. The consumer notices such a poll up to an eighth of the
-	// interval late, so a removal can be that much late too. The interval also limits a listener call, an OnConsume
-	// call, and a call of an application's Assignor.
+	// Each record that Records yields counts as a poll. The consumer notices such a poll up to an eighth of the interval late, so
+	// a removal can be late by as much. The interval also limits a listener call, an OnConsume call, and a call of an
+	// application's Assignor.
 	MaxPollInterval time.Duration
 	// SessionTimeout is how long a static member keeps its partitions after its Close, or after a restart of the engine
 	// (session.timeout.ms). The default is 45 s. Members need no heartbeats.
@@ -109,7 +115,7 @@ type ConsumerConfig struct {
 	// MinBytes is how many bytes of log a poll waits for, up to MaxWait (fetch.min.bytes). The default is one record.
 	MinBytes int
 	// MaxBytes limits the bytes of keys, values and headers that a poll returns, or that a loop fetches at a time
-	// (fetch.max.bytes). Each header counts 40 bytes more, which is the memory that it takes. The first record is
+	// (fetch.max.bytes). Each header counts as 40 bytes more than its size, for the memory that it takes. The first record is
 	// returned whatever its size. The default is 50 MiB.
 	MaxBytes int
 	// Assignors lists the supported assignment strategies in order of preference (partition.assignment.strategy). The

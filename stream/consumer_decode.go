@@ -118,7 +118,7 @@ func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int)
 	return n, nil
 }
 
-// minSeries is the number of records from which a series is quicker than their spans.
+// minSeries is the smallest number of records for which decodeSeries is faster than decodeSpans.
 const minSeries = 4
 
 // decodeSeries decodes the series that begins at the next record, and returns the number of its records.
@@ -140,8 +140,9 @@ func (c *consumer) decodeSeries(pc *partitionConsumer, dst []Record, room *int) 
 	return len(fields)
 }
 
-// setSeries sets a record of dst for each of the fields, and returns their size as MaxBytes counts it. They follow the
-// pattern of first. p holds the batch from position from on.
+// setSeries fills one record of dst for each element of fields, and returns their size as MaxBytes counts it. The records share
+// the topic, partition, timestamp and epoch of first, and their offsets count up from first.Offset. p holds the bytes of the
+// batch that start at position from.
 func setSeries(dst []Record, first *Record, fields []batch.Fields, p []byte, from int) (size int) {
 	dst = dst[:len(fields)]
 	p = p[:len(p):len(p)] // frees a register
@@ -193,7 +194,8 @@ func (c *consumer) deliverable(pc *partitionConsumer, p []byte) []byte {
 	return c.copyBytes(p)
 }
 
-// stepBytes returns the bytes after which one step of decoding stops. It takes at least one record.
+// stepBytes returns the number of bytes after which one step of decoding stops. It is positive, so a step decodes at least one
+// record.
 func stepBytes(room int) int { return min(max(room, 1), arenaSize) }
 
 // maxSpans is how many records are located at a time.
@@ -235,7 +237,7 @@ func (c *consumer) decodeRun(pc *partitionConsumer, dst []Record, room *int) (n 
 	return n
 }
 
-// copyMapped is copyBytes for bytes of the cursor's file, which can fault.
+// copyMapped is like copyBytes, but catches the fault that reading the cursor's mapped file can cause.
 func (c *consumer) copyMapped(pc *partitionConsumer, p []byte) (_ []byte, err error) {
 	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
 	return c.copyBytes(p), nil
@@ -259,8 +261,8 @@ func (pc *partitionConsumer) setPositions(dst []Record, spans []batch.Span, epoc
 	}
 }
 
-// setBytes sets key, value and headers, and returns their size as MaxBytes counts it. p holds the batch from position from
-// on. In one loop with setPositions, or with a call in it, the variables would not fit in registers.
+// setBytes sets key, value and headers, and returns their size as MaxBytes counts it. p holds the bytes of the batch that start
+// at position from. The first loop is separate from setPositions and makes no call, so that its variables fit in registers.
 func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
 	dst = dst[:len(spans)]
 	headers := false
@@ -298,11 +300,11 @@ const arenaSize = 64 << 10
 func (c *consumer) copyBytes(b []byte) []byte {
 	switch {
 	case len(b) <= cap(c.arena)-len(c.arena):
-	case c.c.Reuse: // it keeps its length, which tells reuseArena what the whole poll took
+	case c.c.Reuse: // the new arena keeps the length, which tells reuseArena how much the whole poll used
 		c.arena = make([]byte, len(c.arena), max(2*cap(c.arena), len(c.arena)+len(b)))
 	case len(b) > arenaSize/16:
 		return append([]byte(nil), b...)
-	default: // it begins small, since a few records may be all that comes
+	default: // the arena starts small, since only a few records may arrive
 		c.arena = make([]byte, 0, min(max(4*cap(c.arena), arenaSize/16), arenaSize))
 	}
 	n := len(c.arena)

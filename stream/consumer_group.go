@@ -20,17 +20,17 @@ type membership struct {
 	id        string // "" unless it is a member, or is joining
 	epoch     int32  // of the current assignment; -1: none
 	revokeAll bool   // the member must give up all partitions and take them again; see harness.Rebalance
-	// rewound is set when it has given up partitions that come back. It reads them again only in a new epoch, which
-	// fences offsets from the first reading.
+	// rewound is set when the member has given up partitions that it will get back. It reads them again only in a new epoch,
+	// which fences commits of offsets from the first reading.
 	rewound bool
-	// topics is the subscription, resolved when the broker's topic change counter was changes.
+	// topics is the resolved subscription, and changes is the broker's topic change counter at the time it was resolved.
 	topics        []string
 	changes       int64
 	subscriber    *broker.Subscriber // nil until the subscription has been stored
 	isStored      bool               // the subscription has not changed since
 	backoff       time.Duration      // delay after a request that the coordinator could not persist
 	backoffUntil  time.Time
-	pendingLeaves []group.Identity // former identities that the coordinator still takes for members
+	pendingLeaves []group.Identity // former identities that the coordinator still counts as members
 	lost          []TopicPartition // lost, and not yet reported to the listener
 	fatal         error            // set once another instance has fenced this one
 	evicted       *PollTimeoutError
@@ -105,8 +105,9 @@ func (c *consumer) heartbeatDue() bool {
 	return c.needsHeartbeat.Load() && c.needsMembership() && !c.mu.member.backingOff()
 }
 
-// requestHeartbeat is also the coordinator's callback. Local members send no periodic heartbeats: they share the
-// coordinator's process, and MaxPollInterval detects a stuck member.
+// requestHeartbeat makes the next poll send a heartbeat, and wakes a waiting poll. surplus means that the member has partitions
+// to give up. The coordinator calls it too. Local members send no periodic heartbeats: they share the coordinator's process, and
+// MaxPollInterval detects a stuck member.
 func (c *consumer) requestHeartbeat(surplus bool) {
 	c.needsHeartbeat.Store(true)
 	c.waiter.Wake()
@@ -116,7 +117,7 @@ func (c *consumer) requestHeartbeat(surplus bool) {
 	}
 }
 
-// storeSubscription has the broker remember the subscription, for the group's later runs.
+// storeSubscription stores the subscription in the broker, so that the group can recognise new partitions after a restart.
 func (c *consumer) storeSubscription(context.Context) error {
 	if err := c.lockToPoll(); err != nil {
 		return err
@@ -139,7 +140,8 @@ func (c *consumer) storeSubscription(context.Context) error {
 	return nil
 }
 
-// leaveRun ends the consumer's part in the run of its group; c.mu is held.
+// leaveRun tells the broker that the consumer is no longer a running subscriber of its group. The stored subscription remains.
+// c.mu is held.
 func (c *consumer) leaveRun() {
 	m := &c.mu.member
 	m.subscriber.Leave()
@@ -198,8 +200,8 @@ func (c *consumer) sendHeartbeat(r group.HeartbeatRequest) (group.HeartbeatRespo
 	return c.e.b.Groups().ConsumerHeartbeat(r)
 }
 
-// reconcile gives up partitions, or takes the new ones if there are none to give up. After the former, the next
-// heartbeat tells the coordinator.
+// reconcile moves the assignment towards the one in resp. If partitions have to be revoked, it does only that, and the next
+// heartbeat tells the coordinator. Otherwise it adds the new partitions.
 func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse) error {
 	if err := c.lockToPoll(); err != nil {
 		return err
@@ -241,8 +243,8 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 	return nil
 }
 
-// toRevoke returns the partitions to give up on the way to want; c.mu is held. The listener of an eager assignor expects
-// to lose all at each change, and then to hear of its whole assignment.
+// toRevoke returns the partitions to revoke before the assignment can become want; c.mu is held. With an eager assignor that is
+// all partitions, because the listener expects to lose all at each change and then to be given its whole assignment.
 func (c *consumer) toRevoke(want map[TopicPartition]*broker.Partition, gains bool) []TopicPartition {
 	revoked := slices.DeleteFunc(c.assigned(), func(tp TopicPartition) bool { return want[tp] != nil })
 	all := c.mu.member.revokeAll || c.eager && (gains || len(revoked) > 0)

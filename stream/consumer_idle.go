@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// pollInLoop is the poll of Records, Batches and Process. They have no use for an empty result, so after one MaxWait
-// without records it sleeps until something happens. c.polling is held.
+// pollInLoop polls for Records, Batches and Process. These loops have no use for an empty result, so after one MaxWait without
+// records pollInLoop sleeps until something happens. c.polling is held.
 func (c *consumer) pollInLoop(ctx context.Context, dst *pollBuffer) (int, error) {
 	n, err := c.poll(ctx, dst, c.loopWait())
 	if n > 0 || err != nil || c.e.o.ReadOnly { // another engine's appends send no notification
@@ -35,7 +35,8 @@ func (c *consumer) sleepWhileIdle(ctx context.Context, dst *pollBuffer) (int, er
 	}
 }
 
-// beginSleep reports whether the poll may sleep. If so, the only timer left is that of a pending automatic commit.
+// beginSleep reports whether the poll may sleep. If so, it closes the cursors and stops the poll timer. A timer then runs only
+// for a pending automatic commit.
 func (c *consumer) beginSleep() bool {
 	if c.changing.Load() > 0 || c.queuedPolls.Load() > 0 {
 		return false

@@ -8,11 +8,11 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// RebalanceListener is notified when the group changes a consumer's assignment (ConsumerRebalanceListener). It runs
-// inside a poll, Subscribe, Assign, Unsubscribe or Close of the consumer, on the calling goroutine. Client.Close runs it
-// on another one. It may use the consumer but must not poll. Other goroutines wait for it: to close the consumer until
-// their context ends, and to change it for up to MaxPollInterval. A callback that exceeds MaxPollInterval removes the
-// member from its group. A panic is recovered and logged.
+// RebalanceListener is notified when the group changes a consumer's assignment (ConsumerRebalanceListener). It runs inside a
+// poll, Subscribe, Assign, Unsubscribe or Close of the consumer, on the calling goroutine. Client.Close runs it on another
+// goroutine. The listener may use the consumer but must not poll. While it runs, a Close on another goroutine waits until its
+// context ends at most, and a call that replaces the subscription waits for up to MaxPollInterval. A callback that exceeds
+// MaxPollInterval removes the member from its group. A panic is recovered and logged.
 type RebalanceListener interface {
 	// Assigned is called after partitions are added to the assignment. Unlike in Kafka, it is not called if a rebalance
 	// adds none.
@@ -35,7 +35,7 @@ func (c *consumer) notifyLost(context.Context) error {
 	return nil
 }
 
-// notifyGivingUpAll tells the listener of a member that all its partitions are about to go. After a panic they are lost
+// notifyGivingUpAll tells the listener of a member that all its partitions are about to be removed. After a panic they are lost
 // rather than revoked, because many listeners commit in Revoked.
 func (c *consumer) notifyGivingUpAll() {
 	c.mu.Lock()
@@ -144,7 +144,7 @@ func (c *consumer) beginUserCallback() (end func()) {
 	}
 }
 
-// checkPollTimeout is the timer's callback. It removes a member that exceeded MaxPollInterval from its group.
+// checkPollTimeout removes the member from its group if it has exceeded MaxPollInterval. pollTimer calls it.
 func (c *consumer) checkPollTimeout() {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()

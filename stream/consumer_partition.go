@@ -29,7 +29,7 @@ type partitionConsumer struct {
 	covered        int64 // for Process: the position that it was given, or the end of its last input
 	lastPolled     int64 // position before the records that the last Poll returned; -1: it returned none
 	fromStart      bool  // created after the subscription: start at the first record
-	isFirstReading bool  // it is read from there with manual commits, and has not reached its end; see noteCaughtUp
+	isFirstReading bool  // read from the start with manual commits, and not yet to the end; see noteCaughtUp
 	pinned         bool  // the application has read or set the position since the last poll; revokeIdle leaves it
 	paused         bool
 	unsubscribed   bool // the topic left the subscription, but the group has not rebalanced yet
@@ -146,8 +146,8 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 	return c.startWithoutOffset(pc)
 }
 
-// readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that follows
-// records is left for the next poll. Otherwise an error that is not transient suspends the partition.
+// readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that occurs after some
+// records were read is left for the next poll. Otherwise an error that is not transient suspends the partition.
 func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int, first bool) (n int, err error) {
 	if n, err = c.readPartition(pc, dst, room, first); err == nil {
 		return n, nil
@@ -206,7 +206,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 		pc.wasRead = true
 		c.armBufferTimer()
 	}
-	dst := c.makeRoom(buf, max(unread, 1)) // beyond the end, the cursor has to report that
+	dst := c.makeRoom(buf, max(unread, 1)) // a position beyond the end needs a read too, so that the cursor reports it
 	inRuns := false
 	for n < len(dst) && (*room > 0 || first && n == 0) {
 		if pc.batch == nil {
@@ -331,7 +331,8 @@ func (c *consumer) visibleEnd(p *broker.Partition) (int64, error) {
 	return c.visibleEndOf(handle), nil
 }
 
-// visibleEndOf is visibleEnd for one log handle. A transaction that has ended in one may be open in another.
+// visibleEndOf is like visibleEnd, but for a given log handle. The handle matters, because a transaction that has ended in one
+// handle may be open in another.
 func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	_, end, durable := handle.Bounds()
 	if c.c.Visibility == Durable {

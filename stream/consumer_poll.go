@@ -48,8 +48,8 @@ func (c *consumer) PollInto(ctx context.Context, dst []Record) (int, error) {
 	return c.pollInto(ctx, &pollBuffer{records: dst[:0], limit: len(dst), isCallers: true}, false)
 }
 
-// beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting. Outside a loop it gives
-// up without an error if the holder is in a callback when MaxWait has passed.
+// beginPoll acquires c.polling. The lock is a channel, not a mutex, because it is held while waiting. Outside a loop, beginPoll
+// gives up without an error if the holder is in a callback when MaxWait has passed.
 func (c *consumer) beginPoll(ctx context.Context, inLoop bool) (began bool, err error) {
 	if chans.IsClosed(c.closing) {
 		return false, kafka.ErrClosed
@@ -226,8 +226,8 @@ func (c *consumer) hasMinBytes() bool {
 	return sum >= int64(c.c.MinBytes)
 }
 
-// isTransient reports whether err clears by itself: the metadata store has failed, or an open transaction holds the
-// offset. A poll waits for that as it does for records.
+// isTransient reports whether err clears by itself: the metadata store has failed, or an open transaction holds the offset. A
+// poll waits for such an error to clear as it waits for records.
 func isTransient(err error) bool {
 	return err != nil && (errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrUnstableOffset))
 }

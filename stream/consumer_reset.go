@@ -17,15 +17,15 @@ type assignedEnd struct {
 	offset int64
 }
 
-// subscribedEnds holds the ends that a member's partitions had when it subscribed. It gets them only later if it has a
-// listener, or must wait for their owner, and the records in between must not be missed.
+// subscribedEnds holds the log ends that a member's partitions had when it subscribed. The member gets the partitions only later
+// if it has a listener or must wait for their previous owner, and it must not miss the records that arrive in between.
 //
-// The ends expire once that wait must be over. A group that never commits would otherwise go back to them at a rebalance
-// days later.
+// The ends expire after MaxPollInterval, when that wait must be over. Otherwise a group that never commits would go back to them
+// at a rebalance days later.
 type subscribedEnds struct {
-	topics  map[*broker.Topic]bool            // their partitions that are not in ends were empty
-	ends    map[*broker.Partition]assignedEnd // zero: it is unknown, or has been taken
-	expires time.Time                         // zero until the group has heard of the subscription
+	topics  map[*broker.Topic]bool            // a partition of these topics that is not in ends was empty
+	ends    map[*broker.Partition]assignedEnd // a zero value means that the end is unknown, or has been taken
+	expires time.Time                         // zero until a heartbeat has sent the subscription to the group
 }
 
 // expireAfter starts the time limit, unless it is running.
@@ -41,7 +41,7 @@ func (s *subscribedEnds) dropIfExpired() {
 	}
 }
 
-// take returns a partition's end, once.
+// take returns a partition's recorded end, and forgets it.
 func (s *subscribedEnds) take(p *broker.Partition) (assignedEnd, bool) {
 	s.dropIfExpired()
 	if !s.topics[p.Topic()] {
@@ -172,9 +172,9 @@ func (c *consumer) startWithoutOffset(pc *partitionConsumer) error {
 	return nil
 }
 
-// ageOf tells whether a partition without an offset is newer than the subscription, that of the consumer or the stored one of its
-// group. Otherwise it counts as new if it was added after one of the group's commits in its topic. That is looked up only if the
-// partition has records, and so is hasCommitted. c.mu is held.
+// ageOf reports whether a partition without a committed offset is new. It is new if it was created after the consumer's
+// subscription or the group's stored subscription, or was added after one of the group's commits in its topic. The commits are
+// looked up only if the partition has records; otherwise hasCommitted is false. c.mu is held.
 func (c *consumer) ageOf(pc *partitionConsumer, hasRecords bool) (age broker.Age, hasCommitted bool, err error) {
 	if pc.fromStart {
 		return broker.AgeNew, false, nil
@@ -193,8 +193,9 @@ func (c *consumer) ageOf(pc *partitionConsumer, hasRecords bool) (age broker.Age
 	return age, hasCommitted, err
 }
 
-// noteCaughtUp tells the broker of the new partitions that the program has read to their end, and polls again without a commit there. One
-// that fails on its first records does not get so far. c.mu is held, and the poll has found no record in c.runs.
+// noteCaughtUp tells the broker about the new partitions that the program has read to their end without committing an offset. It
+// runs in the poll after the last record, so a program that fails on its first records never reports the partition. c.mu is held,
+// and the poll has found no record in c.runs.
 func (c *consumer) noteCaughtUp() {
 	var topics []*broker.Topic
 	for _, run := range c.runs {
@@ -213,8 +214,8 @@ func (c *consumer) noteCaughtUp() {
 	}
 }
 
-// oldestCommit returns the time of the oldest among the group's commits in a topic, in ms; c.mu is held. One look at the store serves
-// all partitions of an assignment.
+// oldestCommit returns the time of the oldest among the group's commits in a topic, in ms; c.mu is held. The result is cached, so
+// the store is read once for each assignment.
 func (c *consumer) oldestCommit(t *broker.Topic) (at int64, ok bool, _ error) {
 	if c.mu.oldestCommits == nil {
 		oldest, err := c.e.b.Offsets.OldestCommits(c.c.Group)
@@ -227,7 +228,7 @@ func (c *consumer) oldestCommit(t *broker.Topic) (at int64, ok bool, _ error) {
 	return at, ok, nil
 }
 
-// resetPosition moves to the end of the log that the reset policy names. With ResetNone it returns cause. c.mu is held.
+// resetPosition moves to the log start or the log end, as the reset policy says. With ResetNone it returns cause. c.mu is held.
 func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 	var offset int64
 	var err error
@@ -280,13 +281,14 @@ func (c *consumer) missesNothing(pc *partitionConsumer, from, logStart int64) (b
 	return from >= removedEnd, err
 }
 
-// noteReset has a position committed soon that no record has led to; c.mu is held.
+// noteReset marks the position to be committed soon, although no delivered record has moved it there; c.mu is held.
 func (c *consumer) noteReset(pc *partitionConsumer) {
 	pc.resetTo = pc.position
 	c.resetUncommitted.Store(true)
 }
 
-// reportSkip reports the jump to the position, if from lies before the log start; c.mu is held.
+// reportSkip reports that the consumer has jumped from the offset from to its current position, if from lies before the log
+// start; c.mu is held.
 func (c *consumer) reportSkip(pc *partitionConsumer, from, logStart int64) {
 	skip := client.Skip{
 		Group: c.c.Group, TopicPartition: pc.tp, From: from, LogStart: logStart, To: max(pc.position, logStart), IsSought: pc.sought,

@@ -19,7 +19,8 @@ func (c *consumer) beginBody() {
 	}
 }
 
-// beginTransform is beginBody for a transaction of Process, whose records lie between from and to. rewind ends it.
+// beginTransform notes that a transaction of Process is about to handle the records between from and to. It counts as a loop
+// body, which lasts until rewind is called.
 func (c *consumer) beginTransform(from map[TopicPartition]int64, to Offsets) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -31,11 +32,12 @@ func (c *consumer) beginTransform(from map[TopicPartition]int64, to Offsets) {
 	c.beginBody()
 }
 
-// revokeIdle gives up the surplus partitions that the running loop body has no record of. It stands in for the next
-// poll, which does whatever is left. To the application it looks like a revocation just before that body.
+// revokeIdle gives up surplus partitions while a loop body runs, so that a rebalance need not wait for the next poll. It keeps
+// the partitions whose records the body is handling, and the next poll revokes those. To the application it looks like a
+// revocation just before the body began.
 //
-// It is only for consumers that need no code of the application for it, and whose commits say exactly what is done:
-// automatic ones, or those of Process.
+// It is used only if the revocation needs no application code, and the consumer's commits say exactly which records are done.
+// That is true of automatic commits and of the commits of Process.
 func (c *consumer) revokeIdle() {
 	for c.beginRevokeIdle() {
 		c.revokeIdleOnce()

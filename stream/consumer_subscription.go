@@ -96,7 +96,7 @@ func (c *consumer) Unsubscribe() error {
 }
 
 func (c *consumer) subscribe(s subscription) (err error) {
-	if err := c.e.b.Catalog.FollowWriter(); err != nil { // what the writer has made by now is not new to this subscription
+	if err := c.e.b.Catalog.FollowWriter(); err != nil { // partitions that the writer has already created must not count as new
 		return err
 	}
 	if c.e.o.AutoCreate != nil {
@@ -303,7 +303,7 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 	c.waiter.Wake()
 }
 
-// holdOffsets keeps the group's offsets from expiring while the consumer has partitions by Assign; c.mu is held.
+// holdOffsets keeps the group's offsets from expiring while the consumer has partitions from Assign; c.mu is held.
 func (c *consumer) holdOffsets(isAssigned bool) {
 	switch {
 	case isAssigned && c.mu.releaseOffsets == nil:

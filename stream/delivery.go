@@ -17,18 +17,18 @@ import (
 // Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
 // its methods, or Accept, Release and Reject, apply to.
 //
-// Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a
-// cluster without FullQueues. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record
-// has left the log, and together with ErrJobCancelled for one that has been cancelled.
+// Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a cluster
+// without FullQueues. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record has left the log,
+// and an error that matches both ErrLeaseLost and ErrJobCancelled for a job that has been cancelled.
 type Delivery struct {
 	Record
-	ID       string    // see JobID; "": none
-	Attempt  int       // starts at 1; durable before the delivery
+	ID       string    // the job's id, or ""; see JobID
+	Attempt  int       // the number of this attempt, from 1; it is stored durably before the delivery
 	Deadline time.Time // end of the lease
 	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster without FullQueues
 
-	// NextTrace, unless nil, has the headers traceparent and tracestate that the records of Finish and Save get in place of
-	// the job's. An interceptor sets it before the handler runs.
+	// NextTrace, if not nil, holds the headers traceparent and tracestate for the records that Finish and Save produce. By
+	// default those records get the job's own trace headers. An interceptor sets it before the handler runs.
 	NextTrace []Header
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
@@ -48,13 +48,13 @@ type attempt = backend.Attempt[Record, ChildJob]
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
-	// MaxJobValue is the greatest size of a result, a note or a signal: 64 KiB. A step of package job may save 1 MiB.
+	// MaxJobValue is the maximum size of a result, a note or a signal: 64 KiB. A step of package job may save 1 MiB.
 	MaxJobValue = 64 << 10
-	// MaxJobNotes is the most notes and signals that a job can have.
+	// MaxJobNotes is the maximum number of notes and signals that a job can have.
 	MaxJobNotes = 10_000
-	// MaxJobNoteBytes is the greatest size of the names and values of all notes and signals of a job: 16 MiB.
+	// MaxJobNoteBytes is the maximum total size of the names and values of all notes and signals of a job: 16 MiB.
 	MaxJobNoteBytes = 16 << 20
-	// MaxJobChildren is the most children that a job can have.
+	// MaxJobChildren is the maximum number of children that a job can have.
 	MaxJobChildren = 100_000
 )
 
@@ -77,20 +77,22 @@ func (d *Delivery) check(ctx context.Context) error {
 	return kafka.ContextError(ctx)
 }
 
-// Finish accepts the job, keeps its result and produces the next records: all or nothing, with one sync. After a crash,
-// either all that has happened, or the job runs again. What the handler returns afterwards is ignored. Finish keeps none
-// of its arguments.
+// Finish accepts the job, stores its result and produces the next records, atomically and with one sync. After a crash, either
+// all three have happened, or the job runs again. What the handler returns afterwards is ignored. Finish keeps none of its
+// arguments.
 //
 // The result may be nil. It goes to Jobs.Wait, to the job's parent, and into the history; see QueueConfig.KeepFinished.
 //
 // The records may go to any topics, and are partitioned by their keys. They are part of a transaction, so queues and
-// ReadCommitted consumers see them once. One without the header traceparent gets the job's. One for a topic of this queue
-// with the job's own id gets the header Replace, so that DedupWindow does not end a job that enqueues its next round. That
-// round counts only if no other record replaces the job meanwhile.
+// ReadCommitted consumers see them once. A record without the header traceparent gets the job's trace headers.
 //
-// After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run
-// again. After any other error nothing has happened, and the attempt goes on. Errors: ErrRecordTooLarge; those of
-// Sender.ProduceSync; see also Delivery.
+// A record that goes to a topic of this queue and has the job's own id is the job's next round. Finish gives it the header
+// Replace, so that DedupWindow does not drop it as a duplicate. The next round counts only if no other record replaces the job
+// meanwhile.
+//
+// After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run again.
+// After any other error nothing has happened, and the attempt continues. Errors: ErrRecordTooLarge; those of Sender.ProduceSync;
+// see also Delivery.
 func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) error {
 	ctx = usercode.OrBackground(ctx)
 	if err := d.check(ctx); err != nil {
@@ -101,20 +103,20 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 	return d.attempt().Finish(ctx, result, records)
 }
 
-// Save sets a note of the job and produces the next records, all or nothing, and returns when that is durable. A note
-// outlasts attempts, crashes and the job's death, and goes when the job is finished. So a handler can skip the work that
-// an earlier attempt has done, or show its progress. Save keeps none of its arguments.
+// Save sets a note of the job and produces the next records, atomically, and returns when both are durable. A note is a named
+// value that stays with the job. It survives attempts, crashes and the job's death, and is deleted when the job is finished. So a
+// handler can skip the work that an earlier attempt has done, or show its progress. Save keeps none of its arguments.
 //
-// The name has 1 to 1024 bytes, and does not begin with SignalPrefix. The records are as for Finish. One with the header
-// Child becomes a child of the job; that takes a second sync.
+// The name has 1 to 1024 bytes, and does not begin with SignalPrefix. The records are handled as in Finish. A record with the
+// header Child becomes a child of the job, which costs a second sync.
 //
-// After ErrOutcomeUnknown, return the error, and ask Saved in the next attempt. Errors: ErrInvalidRecord for a bad name, or
-// one that a child has already; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
+// After ErrOutcomeUnknown, return the error, and check with Saved in the next attempt. Errors: ErrInvalidRecord for an invalid
+// name, or a name that a child already has; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
 func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) error {
 	return d.save(usercode.OrBackground(ctx), client.Note{Name: name, Value: value}, next)
 }
 
-// SaveNote is Save for the note of a workflow's call.
+// SaveNote is like Delivery.Save, but takes a whole client.Note. Package job uses it to save the calls of a workflow.
 func (*deliveryInside) SaveNote(ctx context.Context, d *Delivery, note client.Note, next []Record) error {
 	return d.save(ctx, note, next)
 }
@@ -139,7 +141,8 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) er
 	return d.attempt().Save(ctx, note, records)
 }
 
-// Saved returns a note of the job, which belongs to the caller. For a signal, put SignalPrefix before its name.
+// Saved returns the value of the job's note with this name. The value belongs to the caller. To read a signal, put SignalPrefix
+// before its name.
 func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	if d.attempt() == nil {
 		return nil, false, errNoEngine
@@ -147,7 +150,7 @@ func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	return d.attempt().Saved(name)
 }
 
-// CheckedAttempt returns the attempt, for package job.
+// CheckedAttempt returns the delivery's attempt, or ErrUnsupported if it has none. Package job uses it.
 func (in *deliveryInside) CheckedAttempt() (attempt, error) {
 	if in.Attempt == nil {
 		return nil, errNoEngine
@@ -167,9 +170,9 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 	return children[0], true, nil
 }
 
-// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. A worker in another
-// process knows that clock only as well as its last call allows. It returns the latest time that it can be, so no wait that is
-// counted from Now ends early. On a cluster without FullQueues it is time.Now.
+// Now returns the time according to Options.WallClock, which is the clock that NotBefore and Suspend use. A worker in another
+// process can only estimate that clock from its last call to the queue. There, Now returns the latest time that the clock can
+// show, so that no wait that is counted from Now ends early. On a cluster without FullQueues, Now returns time.Now.
 func (d *Delivery) Now() time.Time {
 	if d.attempt() == nil {
 		return time.Now()
@@ -178,13 +181,14 @@ func (d *Delivery) Now() time.Time {
 	return latest
 }
 
-// Suspend returns the error with which a handler of Queue.Run has its job wait without a worker: until that time by
-// Options.WallClock, until a signal comes, or until its last open child has ended. The zero time is no limit. If a signal
-// has come or the last child has ended during this attempt, the job runs again at once. The error may be wrapped further.
+// Suspend returns an error that a handler of Queue.Run can return to make its job wait without occupying a worker. The job runs
+// again when Options.WallClock reaches until, when a signal arrives, or when its last open child has ended. A zero until means no
+// time limit. If a signal has arrived or the last child has ended during this attempt, the job runs again at once. The error may
+// be wrapped.
 //
 // The job is scheduled meanwhile, and the attempt does not count. Unlike Snooze, Suspend gives up the job's slot (see
-// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a
-// cluster without FullQueues it is a Snooze, of a minute without a time.
+// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a cluster without
+// FullQueues Suspend acts as a Snooze, which lasts a minute if until is zero.
 func Suspend(until time.Time) error {
 	delay := time.Minute
 	if !until.IsZero() {
@@ -193,19 +197,21 @@ func Suspend(until time.Time) error {
 	return &kafka.Delayed{Delay: delay, IsSnooze: true, IsSuspension: true, Until: until}
 }
 
-// Replace returns the header with which a record takes its JobID from the open job that has it. That job is finished, and
-// counts as replaced. So the record is never a duplicate, and the last record with an id always runs. With NotBefore, this
-// debounces a job or moves it. Without an id the header has no effect.
+// Replace returns a header that makes a record replace the open job with the same JobID. The old job is finished, with the
+// outcome JobReplaced. So the record is never a duplicate, and the last record with an id always runs. Together with NotBefore,
+// this debounces a job or moves it to another time. Without a JobID the header has no effect.
 //
-// Dead jobs with the id stay, but Jobs.RunNow finishes them as replaced. Once Jobs.Enqueue has returned, no earlier record of the id
-// starts, in any topic. With a plain producer, give all records of an id the same key, since order holds only in a partition.
+// Dead jobs with the id stay, but Jobs.RunNow finishes them as replaced. Once Jobs.Enqueue has returned, no earlier record with
+// the id starts, in any topic. If you use a plain producer, give all records of an id the same key, since order is kept only
+// within a partition.
 //
-// If the old job is in work, its handler goes on, and what it returns is ignored. With the same key and a PerKey of 1, the
-// two do not overlap.
+// If the old job is running, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
+// 1, they do not overlap.
 //
-// A limit above 0 caps the due time at that of the first job that was replaced plus limit, so that a steady stream of
-// records still runs. It is rounded up to a millisecond. Once it has run out, a new record keeps the old job's place among those
-// that wait. If the old job is in work by then, its success counts, and the new one starts after its attempt.
+// A limit above 0 bounds the delay, so that a steady stream of replacements cannot postpone the job for ever. The job is then due
+// no later than limit after the due time of the first job that was replaced. limit is rounded up to a millisecond. Once the limit
+// has passed, a new record keeps the old job's place among the waiting jobs. If the old job is running by then, its success
+// counts, and the new job starts after that attempt.
 //
 // A cluster without FullQueues refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {
@@ -219,8 +225,10 @@ func Replace(limit time.Duration) Header {
 // Child returns the header that makes a record of Delivery.Save a child of the job. The name has 1 to 1024 bytes, and is
 // unique among the job's children. The record's topic must be one of the queue's.
 //
-// The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless the parent dies
-// and is brought back: then it sees which of its dead children have succeeded since. Jobs.Cancel leaves the children of a
-// job running, and Jobs.CancelTree does not. In any other record, the header has no effect. A cluster without FullQueues refuses the record with
+// The parent is told when the child ends, whatever the outcome; see Delivery.Child and Suspend. The first outcome is final for
+// the parent, with one exception: a parent that dies and is run again sees which of its dead children have succeeded since.
+// Jobs.Cancel leaves the children of a job running, while Jobs.CancelTree cancels them too.
+//
+// The header has no effect on a record that is produced in any other way. A cluster without FullQueues refuses the record with
 // ErrUnsupported.
 func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

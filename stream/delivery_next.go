@@ -15,8 +15,8 @@ import (
 // The headers of W3C Trace Context.
 const headerTraceParent, headerTraceState = "traceparent", "tracestate"
 
-// copyNext copies the records of Finish or Save, since their transaction may outlast the call. They pass no wrapper of
-// Client, so they get the job's trace here.
+// copyNext copies the records of Finish or Save, since their transaction may outlast the call. It also adds the job's trace
+// headers, because these records bypass any wrapper of Client that would add them.
 func (d *Delivery) copyNext(next []Record) []Record {
 	trace := Record{Headers: d.Headers}
 	if d.NextTrace != nil {
@@ -43,8 +43,9 @@ func (d *Delivery) copyNext(next []Record) []Record {
 	return copies
 }
 
-// passOnToken gives each record an outbox token that follows from the job's, if it has one. A job that runs again after a
-// restore then produces records that outbox.Once knows. call names a call that the job makes only once.
+// passOnToken gives each record an outbox token that is derived from the job's outbox token, if the job has one. If the job runs
+// again after a restore, its records get the same tokens, so outbox.Once recognises them. call must name a call that the job
+// makes only once.
 func (d *Delivery) passOnToken(call string, next []Record) {
 	token, ok := d.header(kafka.HeaderOutbox)
 	if !ok {

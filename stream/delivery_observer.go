@@ -1,17 +1,17 @@
 package stream
 
-// jobCallObserver is an element of Injection.JobObservers. The records of Delivery.Finish and Delivery.Save pass no wrapper
-// of Client, so this is how streamtest.History learns of them.
+// jobCallObserver lets streamtest.History see the records of Delivery.Finish and Delivery.Save, which bypass any wrapper of
+// Client. The elements of Injection.JobObservers implement it.
 type jobCallObserver interface {
-	// ObserveJobCall is called before the call has any effect, and must not keep the records. committing gets their results
-	// before their transaction's commit begins, if it comes to that, and even after the call has returned. returned gets the
-	// call's error.
+	// ObserveJobCall is called before the call has any effect, and must not keep the records. If the records' transaction reaches
+	// its commit, committing is called first with their results, possibly after the call has returned. returned is called with
+	// the call's error.
 	ObserveJobCall(queue string, d *Delivery, isFinish bool, records []Record) (committing func([]Result), returned func(error))
 	// ObserveContinue is called before Job.Continue of package job has any effect.
 	ObserveContinue(queue string, d *Delivery)
 }
 
-// observedCall is what the observers want to hear of one call. It is empty in an ordinary engine.
+// observedCall holds the observers' callbacks for one call. It is empty in an ordinary engine.
 type observedCall struct {
 	onCommitting []func([]Result)
 	onReturned   []func(error)

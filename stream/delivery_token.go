@@ -5,14 +5,16 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/identity"
 )
 
-// deliveryOrigin is what a delivery stands for, whatever becomes of its fields.
+// deliveryOrigin identifies the job of a delivery, even if the application changes the delivery's fields.
 type deliveryOrigin struct {
 	queue  string
 	record identity.Record
-	offset int64 // the record's present one
+	offset int64 // the record's current offset
 }
 
-// Bind is the first call for a delivery of a queue. Interceptors and handlers get the record as it was before any move.
+// Bind attaches a new delivery to its queue and its attempt, and records the job's identity. It also removes the header that a
+// move has added, so that interceptors and handlers get the record as it was before the move. Call it before any other use of the
+// delivery.
 func (in *deliveryInside) Bind(d *Delivery, queue string, a attempt) {
 	in.Attempt = a
 	in.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
@@ -26,11 +28,16 @@ func (r *Record) cutOrigin() identity.Record {
 	return identity.Of(tp, first, r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
 }
 
-// Token returns the job's idempotency key, for a service that drops repeated requests: 32 letters and digits. It is the same in
-// each attempt, after a restore and after a move, and for an outbox row that is sent again. Each other job has another, also one
-// with the same ID, and so has the same record in another queue. Offset is no such key, since a restore or a move gives it to
-// other jobs. A job that is enqueued anew after a restore is another job, even if Finish or a parent enqueues it.
-// Each round of job.Job.Continue has a token of its own, and is another job to outbox.Once.
+// Token returns the job's idempotency key, which you can pass to a service that drops repeated requests. It has 32 letters and
+// digits. The token is the same in each attempt, after a restore, after a move, and for an outbox row that is sent again. Do not
+// use Offset as such a key, since a restore or a move gives the offset to another job.
+//
+// Every other job has a different token. That includes:
+//
+//   - another job with the same ID;
+//   - the same record in another queue;
+//   - a job that is enqueued again after a restore, even by Finish or by a parent;
+//   - each round of job.Job.Continue, which outbox.Once also treats as another job.
 func (d *Delivery) Token() string {
 	if d == nil {
 		return ""

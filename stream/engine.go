@@ -46,7 +46,7 @@ type Engine struct {
 	processors   client.Processors
 	partCache    batch.PartCache // of the batches that consumers have read at random
 	killed       atomic.Bool     // see harness.Kill
-	isTakenOver  atomic.Bool     // it closes for another instance
+	isTakenOver  atomic.Bool     // the engine is closing because another instance takes over
 
 	mu struct {
 		sync.Mutex
@@ -70,27 +70,32 @@ var _ Client = (*Engine)(nil)
 // format or its file system has no locks; ErrInvalidConfig; file system errors.
 func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.Background(), dir, o) }
 
-// OpenContext is Open with a context, which ends its waits for another instance and for the remote store. The context has
-// no effect once OpenContext has returned.
+// OpenContext is like Open, but stops waiting for another instance or for the remote store when ctx ends. The context has no
+// effect once OpenContext has returned.
 //
-// With Options.Remote, an empty directory is restored from the store. If the last instance that wrote there has not closed,
-// this one follows it as a standby. It takes over when that closes, hands over, or has been silent for its Remote.Lease. A
-// writer that shows life ends the wait after Options.LockTimeout, with ErrLocked, unless its Remote.Rank is lower. Only the
-// last writer's own directory, on the same machine, need not wait; a snapshot of it does. Instance does all this in a loop.
+// With Options.Remote, an empty directory is restored from the store. If the last instance that wrote to the store has not
+// closed, OpenContext waits as a standby and keeps the directory up to date. It takes over when the writer closes, hands over, or
+// has been silent for the writer's Remote.Lease. If the writer is alive, OpenContext returns ErrLocked after Options.LockTimeout,
+// unless the writer has a lower Remote.Rank. Only the last writer's own directory, on the same machine, opens without this wait;
+// even a snapshot of that directory has to wait. Instance runs all this in a loop.
 //
-// A directory that the copy has left behind gets only what it lacks, and is not changed until all of that has been read. Unless
-// the copy has gone on from all of its data, that is moved to superseded/ within it, and replaces what was moved there before.
-// If there is no room for both, superseded/ gets only the records that the copy lacks. A directory that has all of a damaged
-// copy opens, and mends it.
+// If the remote copy is ahead of the directory, OpenContext downloads only what the directory lacks, and changes the directory
+// only when the download is complete. If the copy does not include all of the directory's data, the directory's data is moved to
+// the subdirectory superseded/, replacing what was there. If the disk has no room for both the old and the new data, superseded/
+// gets only the records that the copy lacks. If the copy is damaged and the directory has all of its data, the directory opens
+// and repairs the copy.
 //
-// Without Remote.Sync, the last writer's own directory opens even while the store is down, within seconds. If that writer has
-// released the copy or has had a standby, it first tries the store for Options.LockTimeout or three times Remote.Lease, whichever
-// is less.
+// Without Remote.Sync, the last writer's own directory opens even while the store is down, within seconds. If that writer had
+// closed cleanly or had a standby, OpenContext first tries to reach the store for Options.LockTimeout or three times
+// Remote.Lease, whichever is less.
 //
-// Further errors: ErrInvalidConfig if the store holds another engine's or another service's copy, or another copy than the
-// directory was last used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for
-// a damaged or missing object, or a wrong key; ErrUnsupported for a store that cannot keep two instances from writing;
-// ErrDiskFull; the store's errors; ctx's.
+// In addition to the errors of Open, it returns:
+//
+//   - ErrInvalidConfig if the store holds the copy of another engine or service, or a different copy than the directory was last
+//     used with; or if the directory was restored from a backup or to an earlier time, and the copy has advanced since;
+//   - ErrCorrupt for a damaged or missing object, or a wrong encryption key;
+//   - ErrUnsupported for a store that cannot keep two instances from writing;
+//   - ErrDiskFull, the store's errors, and ctx's error.
 func OpenContext(ctx context.Context, dir string, o *Options) (*Engine, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := kafka.ContextError(ctx); err != nil {
@@ -252,7 +257,8 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 // topic finds a topic, creating it if Options.AutoCreate is set.
 func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.Catalog.TopicOrCreate(name) }
 
-// partition returns a partition. A read-only engine that does not know it looks whether the writer has begun it since.
+// partition looks up a partition. If a read-only engine does not know the partition, it checks whether the writer has started to
+// write to it since.
 func (e *Engine) partition(tp TopicPartition) (*broker.Partition, error) {
 	p, err := e.b.Catalog.Partition(tp)
 	if err == nil || !e.o.ReadOnly {
@@ -264,10 +270,10 @@ func (e *Engine) partition(tp TopicPartition) (*broker.Partition, error) {
 	return e.b.Catalog.Partition(tp)
 }
 
-// SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from
-// a CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused
-// it. The bytes stay on disk, and readable records in the range are still delivered. A partition that has lost its end
-// is usable again once all of the loss is skipped. No offset is used twice.
+// SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from a
+// CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused it. The bytes
+// stay on disk, and readable records in the range are still delivered. A partition that has lost the end of its log is usable
+// again once all of the loss is skipped. No offset is used twice.
 //
 // Errors: ErrUnknownTopic; ErrOffsetOutOfRange for an invalid range; the partition's error if it cannot be opened for
 // another reason.
@@ -292,17 +298,19 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 // has no partition, and its offsets are -1. The engine stays usable meanwhile. An error means that Verify could not
 // finish; nil means that everything was read and all damage reported.
 //
-// An index that a crash has left incomplete is no damage: the engine builds it again when it needs it.
+// An index that a crash has left incomplete does not count as damage: the engine builds it again when it needs it.
 //
-// docs/reference/limits.md lists the damage that cannot be detected. Other damage is reported, but may have side effects:
+// Some damage cannot be detected: see [the list of limits]. Other damage is reported, but may have side effects:
 //
 //   - A transaction whose marker has more than one damaged byte counts as aborted, unless a snapshot or the metadata
 //     store still has its outcome.
-//   - If damage has cut a log, a named producer's LastSequence follows the remaining records. If none of its records
-//     remain, it may be ahead of them.
+//   - If damage has cut a log, a named producer's LastSequence is taken from its remaining records. If none of them remain,
+//     LastSequence may still count the lost records.
 //   - After a kill during a failing sync, the unsynced records that were lost are reported as damage.
 //
-// Verify logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
+// Verify logs every file in quarantine/, and reports the files that hold whole batches: see ErrQuarantined.
+//
+// [the list of limits]: https://github.com/runnelmq/runnel/blob/main/docs/reference/limits.md#damage-detection
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	ctx = usercode.OrBackground(ctx)
 	if report == nil {

@@ -25,20 +25,21 @@ type closer interface {
 // Close shuts the engine down in this order:
 //
 //  1. It closes the queues, whose handlers get up to Options.CloseTimeout.
-//  2. Within another CloseTimeout it flushes the producers and closes the consumers, one after the other. It goes on to
-//     the next if one takes over a second.
+//  2. Within another CloseTimeout it flushes the producers and closes the consumers, one after the other. If a consumer takes
+//     more than a second, Close moves on to the next.
 //  3. It closes the producers, which get a last CloseTimeout unless the flush has run out of time. Records that are left
 //     fail with ErrClosed, and open transactions are aborted.
-//  4. It makes everything durable and unlocks the directory. With Options.Remote it first sends the last changes, within
-//     another CloseTimeout, which lets a standby take over at once. In an outage it gives up within seconds if the next start
-//     can send them: without Remote.Sync or a standby, and unless Open has restored the directory.
+//  4. It makes everything durable and unlocks the directory. With Options.Remote it first uploads the last changes, within
+//     another CloseTimeout, which lets a standby take over at once. If the store is down, Close gives up within seconds, provided
+//     that the next start can upload the changes. That is the case if there is neither Remote.Sync nor a standby, and Open did
+//     not restore the directory.
 //
 // Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A deferred
 // Close that runs because its goroutine panics does not commit them; see Consumer.Close.
 //
-// Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a
-// callback a few seconds after the step's timeout. The error says what was not finished. If step 4 was not, the next
-// Open has to recover. After Events.TakenOver, Close returns an error unless the other instance has all data.
+// Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a callback a few
+// seconds after the step's timeout. The error says what was not finished. If step 4 was not finished, the next Open has to
+// recover. After Events.TakenOver, Close returns an error unless the other instance has all data.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	first := !e.mu.closed
@@ -81,8 +82,8 @@ func (e *Engine) Close() error {
 	return errors.Join(errs...)
 }
 
-// callUnlessClosing is callRecovering for a call that Close waits for. It stops waiting for fn when Close begins, and does
-// not call it afterwards.
+// callUnlessClosing calls fn, which is user code, and logs a panic. It stops waiting for fn when Close begins, and does not call
+// fn after that. Use it inside an operation that Close waits for, so that fn cannot block Close.
 func (e *Engine) callUnlessClosing(fn func()) {
 	if chans.IsClosed(e.closing) {
 		return
@@ -110,7 +111,7 @@ func clientsOfType[T closer](clients []closer) (found []T) {
 	return found
 }
 
-// flushAll sends the producers' records. What it cannot finish, their Close reports.
+// flushAll sends the producers' records. It ignores errors, because each producer's Close reports what was not sent.
 func flushAll(ctx context.Context, producers []*producer) {
 	var all sync.WaitGroup
 	for _, p := range producers {

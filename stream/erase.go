@@ -34,7 +34,7 @@ type EraseOptions struct {
 	erasePart
 }
 
-// erasePart lets the command look for keys that a shell may have changed.
+// erasePart lets the runnel command see all keys of the topic, to find a key that the shell may have changed in its arguments.
 type erasePart = hidden.Part[keyObserver]
 
 type keyObserver struct {
@@ -45,30 +45,33 @@ type keyObserver struct {
 // EraseReport is the result of Erase.
 type EraseReport struct {
 	EraseInfo
-	// Unknown and Deleted are the keys that had no value, each once and in the order of the call. The topic had no record of an unknown
-	// key, so it may be misspelt, and then the values of the right one stay. A deleted key had only tombstones. Both alias the keys.
+	// Unknown and Deleted list the keys that had no value, each once and in the order of the call. For an Unknown key the topic
+	// had no record at all. Such a key may be misspelt, in which case the values of the intended key are still there. A Deleted
+	// key had only tombstones. Both lists alias the keys that were passed to Erase.
 	Unknown, Deleted [][]byte
-	// Copies describes, for people, where else an engine may keep the values: files that were set aside, what queues have saved, their
-	// dead letters, and the remote copy. It is nil on a cluster. An engine does not know of its backups, or of a cluster that it was
-	// moved to.
+	// Copies describes, in text for people to read, where else an engine may keep the values: files that were set aside, what
+	// queues have saved, their dead letters, and the remote copy. It is nil on a cluster. An engine does not know of its backups,
+	// or of a cluster that it was moved to.
 	Copies []string
 }
 
-// EraseKeys is Erase without options, and returns only the counts. Use Erase for keys that people have typed: it names those that had
-// no value.
+// EraseKeys is like Erase, but takes no options and returns only the counts. For keys that people have typed, use Erase, which
+// lists the keys that had no value.
 func EraseKeys(ctx context.Context, c Client, topic string, keys ...[]byte) (info EraseInfo, err error) {
 	report, err := Erase(ctx, c, topic, keys, EraseOptions{})
 	return report.EraseInfo, err
 }
 
-// Erase removes all values of some keys from a compacted topic. It reads the whole topic, and writes a tombstone to each partition
-// that has a value, whichever client or partitioner has put it there. On an engine it then calls Engine.Compact, and reads the topic
-// again. It returns nil only if the topic has no value of the keys left. A key without a value is no error, so check the report.
+// Erase removes all values of some keys from a compacted topic. It reads the whole topic, and writes a tombstone to each
+// partition that has a value, whichever client or partitioner has put it there. On an engine it then calls Engine.Compact, and
+// reads the topic again. It returns nil only if the topic has no value of the keys left. A key without a value is not an error,
+// so check the report.
 //
 // The tombstones, with their keys, stay for DeleteRetention. A consumer or a queue may still deliver the batch that it has begun.
 //
-// A cluster compacts when its settings say so. There the call returns ErrNotErased until that has happened, so call it again later. On
-// an engine, the causes of that error are min.compaction.lag.ms and a producer that still writes the key. The report is complete then.
+// A cluster compacts only when its settings say so, and Erase returns ErrNotErased until it has. Call Erase again later. On an
+// engine, ErrNotErased is caused by min.compaction.lag.ms, or by a producer that still writes the key. The report is complete
+// even with that error.
 //
 // Other errors: ErrUnknownTopic; ErrInvalidConfig for a topic that is not compacted; ErrInvalidRecord for a nil key;
 // ErrInvalidTopic for the state topic of a processor; those of producing, polling and Engine.Compact. After any error, another call does
@@ -120,8 +123,8 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 	return report, nil
 }
 
-// compact compacts the topic, and counts the values that are left. It returns the cause, in case there are any. It is needed even
-// if no value was found, since DeleteRecords or the journal may hide one.
+// compact compacts the topic, and counts the values that are left. It returns the reason why values would be left. The compaction
+// is needed even if no value was found, since DeleteRecords or the journal may hide one.
 func (r *EraseReport) compact(ctx context.Context, e *Engine, topic string, keys [][]byte) (cause string, _ error) {
 	compacted, err := e.Compact(ctx, topic)
 	if err != nil {
@@ -141,9 +144,10 @@ func (r *EraseReport) compact(ctx context.Context, e *Engine, topic string, keys
 // keyValues describes the values of some keys.
 type keyValues struct {
 	count      int64
-	tombstones []Record        // that would delete them
-	hasValue   map[string]bool // of the keys that have a record
-	// isOfProcessor says that the topic has the name of a state topic and a checkpoint. The name alone may be a program's own.
+	tombstones []Record        // the records that would delete the values
+	hasValue   map[string]bool // has an entry for each key that has a record
+	// isOfProcessor is set if the topic is a processor's state topic: it has such a name and contains a checkpoint. The name
+	// alone proves nothing, since a program may use it for a topic of its own.
 	isOfProcessor bool
 }
 
@@ -223,7 +227,8 @@ func endsOfCompacted(ctx context.Context, a Admin, topic string) (Offsets, error
 	return ends, err
 }
 
-// readUpTo visits the records of some partitions, from their starts up to at least ends, from which it deletes those that are done.
+// readUpTo visits the records of the partitions in ends, from their log starts up to at least those offsets. It deletes each
+// partition from ends when it is done.
 func readUpTo(ctx context.Context, c Client, ends Offsets, visit func(*Record)) (err error) {
 	if len(ends) == 0 {
 		return nil

@@ -30,7 +30,7 @@ var (
 	ErrInvalidRecord error = kafka.ErrInvalidRecord
 	// ErrInvalidGroup: the group's name is empty.
 	ErrInvalidGroup error = kafka.ErrInvalidGroup
-	// ErrOffsetOutOfRange: the log does not hold the offset. Commits and Admin calls return it, and polls if the reset
+	// ErrOffsetOutOfRange: the log does not hold the offset. Commits and Admin calls return it, and polls return it if the reset
 	// policy is ResetNone.
 	ErrOffsetOutOfRange error = kafka.ErrOffsetOutOfRange
 	// ErrNoOffset: the group has committed nothing, and the reset policy is ResetNone.
@@ -41,7 +41,7 @@ var (
 	ErrNoSubscription error = kafka.ErrNoSubscription
 	// ErrFenced: a newer instance with the same name has taken over.
 	ErrFenced error = kafka.ErrFenced
-	// ErrOutOfOrderSequence: an idempotent producer's batch does not follow its last one.
+	// ErrOutOfOrderSequence: an idempotent producer's batch does not have the next sequence number.
 	ErrOutOfOrderSequence error = kafka.ErrOutOfOrderSequence
 	// ErrRebalance: the group is rebalancing.
 	ErrRebalance error = kafka.ErrRebalance
@@ -49,8 +49,8 @@ var (
 	ErrUnknownMember error = kafka.ErrUnknownMember
 	// ErrIllegalGeneration: the generation is not the member's, or the partition has moved since.
 	ErrIllegalGeneration error = kafka.ErrIllegalGeneration
-	// ErrInconsistentProtocol: the member has no assignor that all other members support, or a consumer group's name
-	// is used for a queue, or a queue's for a consumer group.
+	// ErrInconsistentProtocol: the member has no assignor that all other members support, or a name is used for both a consumer
+	// group and a queue.
 	ErrInconsistentProtocol error = kafka.ErrInconsistentProtocol
 	// ErrGroupNotEmpty: the group has members.
 	ErrGroupNotEmpty error = kafka.ErrGroupNotEmpty
@@ -76,7 +76,7 @@ var (
 	//   - If it was the first sync after a crash that failed, no record can be read. The engine must then wait for all
 	//     readers of the last segment, so a consumer that neither polls nor closes keeps the partition offline.
 	//
-	// The reopened partition may lack unsynced records. A manual commit of their offsets gives ErrOffsetOutOfRange.
+	// The reopened partition may lack unsynced records. A manual commit of their offsets returns ErrOffsetOutOfRange.
 	ErrPartitionFailed error = kafka.ErrPartitionFailed
 	// ErrMetaFailed: a storage error has stopped the metadata store. The engine reopens it when the disk works again; see
 	// Events.MetaFailed and Admin.Health. Until then queues deliver nothing, retention waits, and these return this error:
@@ -98,7 +98,7 @@ var (
 	ErrQuarantined error = kafka.ErrQuarantined
 	// ErrTimeout: a configured timeout has expired.
 	ErrTimeout error = kafka.ErrTimeout
-	// ErrOutcomeUnknown: the record may or may not be kept.
+	// ErrOutcomeUnknown: the record may or may not have been stored, or the change may or may not have taken effect.
 	ErrOutcomeUnknown error = kafka.ErrOutcomeUnknown
 	// ErrRecordTooLarge: the record does not fit into ProducerConfig.MaxMessageBytes or the topic's max.message.bytes.
 	ErrRecordTooLarge error = kafka.ErrRecordTooLarge
@@ -175,8 +175,8 @@ func (e *PollTimeoutError) Error() string {
 // Unwrap makes the error match ErrTimeout.
 func (e *PollTimeoutError) Unwrap() error { return kafka.ErrTimeout }
 
-// IsRetriable reports whether the same call may succeed later without any other change. An error whose outcome is
-// unknown is not retriable: the record may already be kept. Nor is one that NeedsAbort.
+// IsRetriable reports whether the same call may succeed later without any other change. An error whose outcome is unknown is not
+// retriable: the record may already be kept. An error for which NeedsAbort is true is not retriable either.
 func IsRetriable(err error) bool { return kafka.IsRetriable(err) }
 
 // IsFatal reports whether the producer, consumer or engine that returned err is unusable and must be replaced.
@@ -185,8 +185,8 @@ func IsFatal(err error) bool { return kafka.IsFatal(err) }
 // NeedsAbort reports whether the open transaction must be aborted after err.
 func NeedsAbort(err error) bool { return kafka.NeedsAbort(err) }
 
-// KindOf returns the first of this package's Err values that err wraps, or nil. Its text suits the label of a metric,
-// since there are few of them.
+// KindOf returns the first of this package's Err values that err wraps, or nil. There are few such values, so their text is
+// suitable as the label of a metric.
 func KindOf(err error) error {
 	if kind, ok := errors.AsType[*kafka.Error](err); ok {
 		return kind

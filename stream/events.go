@@ -11,9 +11,9 @@ import (
 
 // Events tells the program what happened to its data. Nil funcs are skipped. A panic in one is recovered and logged.
 //
-// The funcs run one at a time, in order, on a goroutine of the engine. The work that caused an event waits for it, often
-// with locks held, so a func should return quickly and not call the engine. If it takes more than a second, that work
-// goes on, and up to 100 000 later events wait their turn. Open waits up to Options.CloseTimeout for those of recovery.
+// The funcs run one at a time, in order, on a goroutine of the engine. The work that caused an event waits for it, often with
+// locks held, so a func should return quickly and not call the engine. If a func takes more than a second, that work continues,
+// and up to 100 000 later events are queued. Open waits up to Options.CloseTimeout for the events of recovery.
 type Events struct {
 	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes after
 	// it, including reserved space, were moved to the file quarantine, which is "" if a failing disk prevented the copy.
@@ -47,30 +47,30 @@ type Events struct {
 	// are the old and new size in bytes of the replaced segments.
 	Compacted func(tp TopicPartition, from, to, before, after int64)
 	// ClockJumped: the wall clock has jumped ahead of elapsed time by more than an hour, as it may when a virtual machine
-	// resumes, or the directory was closed for more than a week, which looks the same. Until the engine has run for a day
-	// with the new time, added up over restarts, segments that expire only because of the jump are deleted slowly: a tenth
-	// of a partition's segments every five minutes.
+	// resumes. It is also called if the directory was closed for more than a week, which the engine cannot tell from a jump.
+	// Segments that expire only because of the jump are deleted slowly: a tenth of a partition's segments every five minutes.
+	// That limit applies until the engine has run for a day with the new time, added up over restarts.
 	ClockJumped func(by time.Duration)
-	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. Whole
-	// batches are cut if a power cut keeps a later page of the file and loses an earlier one, or if records that were
-	// synced just before it are damaged. Engine.Verify reports the file quarantine until it is removed.
+	// BatchesCut: recovery has cut whole batches from the end of a log. It is called after TailCut, with the number of batches
+	// and of records. Whole batches are cut if a power cut keeps a later page of the file and loses an earlier one, or if records
+	// that were synced just before it are damaged. Engine.Verify reports the file quarantine until it is removed.
 	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
 	// PollTimeout: a member was removed from its group because it had not polled for elapsed; see
 	// ConsumerConfig.MaxPollInterval. tp and offset name its last record; offset is -1 if it had none. Its uncommitted
 	// records are delivered again, so a handler that is always too slow repeats them forever.
 	PollTimeout func(group, member string, tp TopicPartition, offset int64, elapsed time.Duration)
-	// QueueRecordsRemoved: retention, DeleteRecords or compaction has removed records that a queue had not accepted,
-	// dead ones included. They count as finished. Where the queue had not read the log yet, records is a number of
-	// offsets, which includes markers and aborted records. A removal by compaction in that part is reported when the
-	// queue reads it.
+	// QueueRecordsRemoved: retention, DeleteRecords or compaction has removed records that a queue had not accepted, dead ones
+	// included. They count as finished. For the part of the log that the queue had not read yet, records counts offsets, so it
+	// includes markers and aborted records. A removal by compaction in that part is reported when the queue reads it.
 	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
-	// TakenOver: the engine has closed itself, because another instance writes to its remote copy now. Calls return
-	// ErrClosed. handedOver says that the other instance has all data. Otherwise what the store lacked is only in this
+	// TakenOver: the engine has closed itself, because another instance writes to its remote copy now. Calls return ErrClosed.
+	// handedOver says that the other instance has all data. Otherwise the changes that had not been uploaded exist only in this
 	// directory.
 	TakenOver func(handedOver bool)
 	// RecordsSkipped: a consumer of this engine has jumped from offset from to offset to, because retention or DeleteRecords had
-	// removed the record at its position. removed of those offsets are no longer in the log, and ResetLatest has skipped the rest.
-	// The offsets include markers and aborted records. group is "" for a consumer without one.
+	// removed the record at its position. The argument removed says how many of the skipped offsets are no longer in the log. The
+	// rest are still there, and were skipped because of ResetLatest. The offsets include markers and aborted records. group is ""
+	// for a consumer without one.
 	RecordsSkipped func(group string, tp TopicPartition, from, to, removed int64)
 }
 

@@ -19,8 +19,8 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	return a.e.Explain(ctx, name)
 }
 
-// Explain is Admin.Explain for some partitions of a group or queue; without any, for all. It opens and reads only those.
-// Subscribed topics that do not exist are always explained.
+// Explain is like Admin.Explain, but opens, reads and explains only the given partitions of a group or queue. Without partitions
+// it explains all of them. Subscribed topics that do not exist are always explained.
 func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicPartition) ([]Explanation, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
@@ -118,7 +118,8 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 	return out, nil
 }
 
-// addUncommitted adds the partitions of a stopped group's topics that hold records. It may never have committed in some.
+// addUncommitted adds to ps each partition that holds records and belongs to a topic in which a stopped group has offsets. The
+// group may never have committed in some of these partitions.
 func addUncommitted(
 	ps map[TopicPartition]*broker.Partition, offsets []broker.GroupOffset, wanted func(TopicPartition) bool,
 ) {
@@ -254,14 +255,15 @@ func (x *explainer) clauses(tp TopicPartition) string {
 	return x.timeoutText(tp) + x.e.notices.Explain(x.d.Group, tp) + x.e.processors.Explain(x.d.Group, tp)
 }
 
-// hasStateTopic reports whether a processor has the group's name. It needs no member, as the name of the assignor does.
+// hasStateTopic reports whether the group belongs to a processor, judging by the state topic. Unlike a check of the assignor's
+// name, this also works for a group without members.
 func (x *explainer) hasStateTopic() bool {
 	_, err := x.e.b.Catalog.Topic(kafka.StateTopicPrefix + x.d.Group)
 	return err == nil
 }
 
-// explainProcessor explains a partition of a processor's owner. That member is always paused, since a consumer without a group reads
-// for it.
+// explainProcessor explains a partition of a processor's owner. The owner's group member is always paused, because the processor
+// reads through a separate consumer without a group.
 func (x *explainer) explainProcessor(p *broker.Partition, m group.MemberDescription) string {
 	subject := "member " + kafka.Printable(m.ID)
 	if !m.Local {

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 )
 
-// explainKept adds to the explanations of topics with DeleteFinished which readers keep records on the disk.
+// explainKept extends the explanations for topics with DeleteFinished, to say which readers keep records on the disk.
 func (a admin) explainKept(ctx context.Context, out []Explanation) error {
 	readers := map[*broker.Topic]broker.Readers{}
 	for i, x := range out {

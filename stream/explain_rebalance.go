@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// explainSurplus explains a partition that its owner has had to give up since a time.
+// explainSurplus explains a partition that its owner was asked to give up at the time since, and still has.
 func (x *explainer) explainSurplus(p *broker.Partition, owner string, since time.Time) string {
 	next := ""
 	if m, ok := x.targets[p.TopicPartition()]; ok && m.ID != owner {

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// pollTimeouts keeps the last poll timeout of each group in each partition, for Explain. It belongs to the engine,
-// because the records may repeat in another consumer. Its lock is a leaf.
+// pollTimeouts keeps the last poll timeout of each group in each partition, for Explain. It belongs to the engine, because the
+// records may be delivered again to another consumer. No other lock is taken while its lock is held.
 type pollTimeouts struct {
 	sync.Mutex
 	byGroup map[string]map[TopicPartition]pollTimeout

@@ -37,7 +37,8 @@ func (h harness) Kill() {
 	_ = e.b.Close() // the disk refuses what it writes
 }
 
-// errIfKilled is for calls that have nothing to do after a Close. After a kill they must not report success.
+// errIfKilled returns ErrClosed if a test has killed the engine. Calls that succeed trivially after a Close use it, because they
+// must not report success after a kill.
 func (e *Engine) errIfKilled() error {
 	if e.killed.Load() {
 		return kafka.ErrClosed
@@ -141,8 +142,8 @@ func (p *producer) mayDelay(pp *partitionProducer) bool {
 	return p.e.b.Injection.Faults.MayDelay(pp.p.TopicPartition().Topic)
 }
 
-// delayBatch reports whether a fault delays the next batch. It then waits as before a retry: no lock is held meanwhile,
-// so virtual time advances. pp.mu is held.
+// delayBatch reports whether a fault delays the next batch. A delayed batch waits as it would for a retry. No lock is held during
+// that wait, so virtual time can advance. pp.mu is held.
 func (p *producer) delayBatch(pp *partitionProducer) bool {
 	a := pp.mu.acc
 	b := a.closed.all()[0]

@@ -21,7 +21,8 @@ import (
 // Instance is one process of a service with a remote copy. It is the writer at some times, and a standby at others. Its methods are
 // safe for concurrent use, also before Run. Do not copy it, or change its fields during Run.
 type Instance struct {
-	// Dir and Options are those of OpenContext. With Options.Remote, LockTimeout defaults to for ever.
+	// Dir and Options are passed to OpenContext. With Options.Remote, a LockTimeout of 0 means that the instance stands by
+	// without a time limit.
 	Dir     string
 	Options Options
 
@@ -29,19 +30,20 @@ type Instance struct {
 		sync.Mutex
 		isRunning bool
 		engine    *Engine         // nil while it stands by
-		serving   context.Context // of the call of serve; set with engine
-		currentAt time.Time       // when the standby last had all of the copy, or has begun
-		err       error           // of its last attempt to catch up
+		serving   context.Context // the context of serve; set together with engine
+		currentAt time.Time       // when the standby was last up to date with the copy, or else when it started
+		err       error           // the error of the standby's last attempt to catch up
 	}
 }
 
-// Run stands by until this instance is the writer, and then calls serve with the open engine. The context of serve ends with ctx, or
-// when another instance takes over. Before a handover, serve then has Options.CloseTimeout to return while the engine is still open.
-// Run closes the engine. After a takeover it stands by again, so that it can come back if the new release fails, and may call serve
-// again with another engine.
+// Run stands by until this instance is the writer, and then calls serve with the open engine. The context of serve ends with ctx,
+// or when another instance takes over. In a handover, serve then has Options.CloseTimeout to return while the engine is still
+// open. Run closes the engine. After a takeover Run stands by again, so that this instance can take over if the new release
+// fails. It then calls serve again, with a new engine.
 //
-// Run returns when ctx has ended, or when serve returns without a takeover. The end of the context is no error, also if serve
-// returns it. Errors: those of OpenContext, serve and Engine.Close; ErrInvalidConfig if Run is running already.
+// Run returns when ctx has ended, or when serve returns without a takeover. The end of the context does not count as an error,
+// even if serve returns the context's error. Errors: those of OpenContext, serve and Engine.Close; ErrInvalidConfig if Run is
+// running already.
 func (in *Instance) Run(ctx context.Context, serve func(context.Context, *Engine) error) error {
 	ctx = usercode.OrBackground(ctx)
 	if serve == nil {
@@ -69,7 +71,7 @@ func (in *Instance) Run(ctx context.Context, serve func(context.Context, *Engine
 	}
 }
 
-// setRunning reports whether that is a change.
+// setRunning records whether Run is running, and reports whether the state has changed.
 func (in *Instance) setRunning(isRunning bool) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -133,9 +135,10 @@ var (
 	errStopping   = errors.New("stopping")
 )
 
-// Ready returns nil while this instance should get clients, and otherwise why not. That is from the call of serve until its context
-// ends. With Remote.Sync and a standby, it excludes the time in which the store has not confirmed this instance for four fifths of
-// the Lease. A full or failed disk does not count; see Admin.Health.
+// Ready returns nil while this instance should receive clients, and otherwise an error that says why not. An instance is ready
+// from the call of serve until the context of serve ends. With Remote.Sync and a standby, it is also not ready while the store
+// has not confirmed it as the writer for four fifths of Remote.Lease. A full or failed disk does not affect readiness; see
+// Admin.Health.
 func (in *Instance) Ready() error {
 	in.mu.Lock()
 	eng, serving := in.mu.engine, in.mu.serving
@@ -158,14 +161,14 @@ func (in *Instance) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, "serving\n") // the prober has gone
 }
 
-// Metrics returns those of the engine while that is open. While Run stands by they have only Metrics.Standby. The counters begin
-// anew with each engine.
+// Metrics returns the engine's metrics while the engine is open. While Run stands by, the only figure that is set is
+// Metrics.Standby. The counters restart with each new engine.
 func (in *Instance) Metrics() Metrics {
 	in.mu.Lock()
 	eng, isRunning := in.mu.engine, in.mu.isRunning
 	standby := StandbyMetrics{Lag: time.Since(in.mu.currentAt), Err: in.mu.err}
 	in.mu.Unlock()
-	if eng != nil && !chans.IsClosed(eng.closing) { // a closed one would raise an alert
+	if eng != nil && !chans.IsClosed(eng.closing) { // the metrics of a closed engine would raise an alert
 		return eng.Metrics()
 	}
 	m := Metrics{At: time.Now()}
@@ -176,10 +179,11 @@ func (in *Instance) Metrics() Metrics {
 	return m
 }
 
-// StandbyMetrics describes an Instance that follows a remote copy.
+// StandbyMetrics describes an Instance while it is a standby.
 type StandbyMetrics struct {
-	// Lag is the time since it last had all of the copy, or since it has begun. While all is well it stays below two seconds.
+	// Lag is the time since the standby was last up to date with the remote copy, or else since it started. Normally it stays
+	// below two seconds.
 	Lag time.Duration
-	// Err is why its last attempt to catch up has failed, or nil.
+	// Err is the error of the standby's last attempt to catch up, or nil.
 	Err error
 }

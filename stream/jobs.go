@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The names of the headers that a queue acts on. Consumers and groups ignore them. If a record has one twice, the last
-// counts. A job whose header is not valid is dead, with that reason.
+// The names of the headers that a queue acts on. Consumers and groups ignore them. If a record has the same header twice, the
+// last one counts. A job with an invalid header is dead at once, and its error says why.
 const (
 	// HeaderDue holds milliseconds since 1970 as decimal text; see NotBefore. A value that looks like a present-day
 	// time in seconds, microseconds or nanoseconds is not valid, nor is one that looks like a date, such as 20270301.
@@ -34,28 +34,34 @@ const (
 	HeaderReplace = "runnel.replace"
 	// HeaderChild holds a name; see Child.
 	HeaderChild = "runnel.child"
-	// HeaderKind holds the name of a job's kind, as package stream/job sets it. JobFilter and QueueMetrics know it.
+	// HeaderKind holds the name of a job's kind, which package stream/job sets. JobFilter.Kind selects by it, and
+	// Metrics.JobKinds counts by it.
 	HeaderKind = "runnel.kind"
 )
 
-// MaxJobID is the greatest length of a job's id in bytes.
+// MaxJobID is the maximum length of a job's id in bytes.
 const MaxJobID = 255
 
-// NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
-// a millisecond. Any time is valid. A cluster without FullQueues refuses the record with ErrUnsupported.
+// NotBefore returns a header that delays a job: a queue does not start it before t, according to Options.WallClock. t is rounded
+// up to a millisecond. Any time is valid. A cluster without FullQueues refuses the record with ErrUnsupported.
 func NotBefore(t time.Time) Header {
 	return Header{Key: HeaderDue, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
 
-// NotAfter returns the header with which a queue cancels a job that is still open at t, by Options.WallClock, as Jobs.CancelTree does.
-// The job does not start from then on. One that is dead by then stays dead, and is cancelled if it is brought back. The queue logs
-// each expiry, and a dead job that holds undos, at a bounded rate. A next round has a deadline only if its own record says so. t is
-// rounded up to a millisecond. A cluster without FullQueues refuses the record with ErrUnsupported.
+// NotAfter returns a header that gives a job a deadline. If the job is still open at t, according to Options.WallClock, the queue
+// cancels it as Jobs.CancelTree does. The job never starts from t on. t is rounded up to a millisecond.
+//
+// A job that is dead at its deadline stays dead, and is cancelled if you try to run it again. The queue logs each expiry, and
+// each such dead job that holds undos; these lines are rate-limited. A next round does not inherit the deadline, so give its
+// record a header of its own.
+//
+// A cluster without FullQueues refuses the record with ErrUnsupported.
 func NotAfter(t time.Time) Header {
 	return Header{Key: HeaderDeadline, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
 
-// JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
+// JobID returns the header that gives a job an id of up to 255 bytes; "" means no id. The methods of Jobs find the job by its id,
+// and the queue drops duplicates.
 //
 // An id applies to all topics and partitions of a queue. It is blocked while its job is open, which means neither
 // finished nor dead, and for QueueConfig.DedupWindow after the job is accepted. A dead or cancelled job does not block
@@ -73,7 +79,7 @@ var (
 	ErrJobCancelled error = kafka.ErrJobCancelled
 )
 
-// JobState says what a job waits for.
+// JobState is the state of a job in a queue. A job is open until it is dead or finished.
 type JobState int8
 
 const (
@@ -87,10 +93,10 @@ const (
 	JobInWork
 	// JobRetrying waits for the end of a backoff or a Snooze.
 	JobRetrying
-	// JobDead has been given up. Its copy for QueueConfig.DeadLetter may still be due.
+	// JobDead has been given up. Its copy to QueueConfig.DeadLetter may not have been written yet.
 	JobDead
-	// JobFinished has been accepted, cancelled or replaced. A queue knows of it for QueueConfig.KeepFinished. Without
-	// that, it knows only of accepted jobs with an id, for QueueConfig.DedupWindow.
+	// JobFinished has been accepted, cancelled or replaced. A queue remembers a finished job for QueueConfig.KeepFinished.
+	// Without KeepFinished it remembers only accepted jobs with an id, for QueueConfig.DedupWindow.
 	JobFinished
 )
 
@@ -137,22 +143,22 @@ func (s *JobState) UnmarshalText(text []byte) error {
 type Job struct {
 	// Record has only its topic, partition and offset if the job is finished and has left the log. Due is zero then.
 	Record
-	ID       string // "": none
+	ID       string // "" if the job has no id
 	State    JobState
-	Attempts int // so far, with one that is running
-	// Due is when a scheduled or retrying job starts at the earliest. For any other, it is when the job first became due:
-	// the later of its timestamp and its NotBefore.
+	Attempts int // the number of attempts so far, including a running one
+	// Due is when a scheduled or retrying job starts at the earliest. For any other job, it is when the job first became due: the
+	// later of its timestamp and its NotBefore.
 	Due       time.Time
-	LastError string    // of its last failed attempt: valid UTF-8, at most 1024 bytes
+	LastError string    // the error of its last failed attempt: valid UTF-8, at most 1024 bytes
 	Ended     time.Time // when it died or was finished; zero if it is open
 
 	Outcome JobOutcome // 0 if it is open
-	// Result is that of Delivery.Finish, and Started is when the last attempt began. They are set for a job from the history
-	// or from Wait, as far as they are known.
+	// Result is the value that the handler passed to Delivery.Finish, and Started is when the last attempt began. They are set
+	// only for a job from the history or from Wait, and only if they are known.
 	Result  []byte
 	Started time.Time
-	// Suspended says that a signal or the end of its children can start a scheduled job before Due, which is zero if there
-	// is no limit; see Suspend.
+	// Suspended is set for a scheduled job that a signal or the end of its children can start before Due; see Suspend. Due is
+	// zero if the suspension has no time limit.
 	Suspended bool
 	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
 	HasNotes bool
@@ -198,20 +204,22 @@ func newJob(j *query.Job) Job {
 
 // JobFilter selects the jobs that match all its fields. A field with its zero value matches all.
 type JobFilter struct {
-	// States selects any of these. Without it, a finished job is selected only by its ID.
+	// States selects the jobs in any of these states. If it is empty, a finished job is selected only by its ID.
 	States    []JobState
 	ID        string
 	Key       []byte
 	Topic     string
 	Partition *int32 // such as new(int32(3))
 	Offset    *int64
-	Error     string // a part of LastError
+	Error     string // a substring of Job.LastError
 	ErrorKind string // see DeadCount
-	// All allows Cancel, CancelTree, RunNow and Reschedule without any other field. So an id that happens to be "" changes no job.
+	// All must be set to call Cancel, CancelTree, RunNow or Reschedule with an otherwise empty filter. That keeps an ID that is
+	// "" by mistake from changing every job.
 	All bool
 	// Kind is the value of HeaderKind. The queue has to read the record of each job that the other fields select.
 	Kind string
-	// IDPrefix is the beginning of ID. No index has it, so the queue looks at each job that the other fields select.
+	// IDPrefix selects the jobs whose ID begins with it. There is no index for that, so the queue looks at each job that the
+	// other fields select.
 	IDPrefix string
 }
 
@@ -238,15 +246,15 @@ func (f *JobFilter) toQueue() (query.Filter, error) {
 	return out, nil
 }
 
-// Jobs finds and changes the jobs of one queue, whether that is open or not. It is safe for concurrent use, also from a
-// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. To do so, it
-// first reads the records that the queue has not read yet. Jobs keep running meanwhile, so a long call may see
-// different jobs at different moments.
+// Jobs finds and changes the jobs of one queue, whether or not the queue is open. It is safe for concurrent use, also from a
+// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. To do so, it first
+// reads the records that the queue has not read yet. Jobs keep running meanwhile, so a long call may see different jobs at
+// different moments.
 //
-// Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if it
-// is a consumer group's; ErrDiskFull if the disk is full and the call would have to read a long backlog first;
-// ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After ErrOutcomeUnknown the
-// change is in effect in this process, and is stored as soon as possible.
+// Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if the name
+// belongs to a consumer group; ErrDiskFull if the disk is full and the call would have to read a long backlog first; ErrClosed;
+// ctx's. The methods that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After ErrOutcomeUnknown the change is in
+// effect in this process, and is stored as soon as possible.
 type Jobs struct {
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	jobsPart
@@ -260,7 +268,7 @@ type jobsInside struct {
 	Backend jobsBackend // nil for a share group
 }
 
-// newJobs takes any Admin. Those of an engine and of cluster.Options.FullQueues are backends.
+// newJobs returns the Jobs of a queue. It has a backend only if a belongs to an engine, or to a cluster with FullQueues.
 func newJobs(a Admin, queue string) *Jobs {
 	j := &Jobs{queue: queue}
 	hidden.Of(j).Backend, _ = a.(jobsBackend)
@@ -270,9 +278,9 @@ func newJobs(a Admin, queue string) *Jobs {
 // Jobs returns the jobs of the queue with this QueueConfig.Group. JobsOf does so for any client.
 func (e *Engine) Jobs(queue string) *Jobs { return newJobs(admin{e}, queue) }
 
-// JobsOf is Engine.Jobs for any client. It asks a client that wraps another for a method Jobs like the engine's, and
-// otherwise finds the engine through Admin. For a cluster without cluster.Options.FullQueues, all calls of the result
-// return ErrUnsupported.
+// JobsOf is like Engine.Jobs, but takes any client. If c has a method Jobs like the engine's, as a wrapper of a client may,
+// JobsOf calls it. Otherwise it reaches the queue through c.Admin. For a cluster without cluster.Options.FullQueues, all calls of
+// the result return ErrUnsupported.
 func JobsOf(c Client, queue string) *Jobs {
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)
@@ -290,12 +298,16 @@ func (j *Jobs) check() error {
 	return nil
 }
 
-// CheckedBackend returns the backend, for package job and the tools.
+// CheckedBackend returns the backend of j, or ErrUnsupported if there is none. Package job and the tools use it.
 func (*jobsInside) CheckedBackend(j *Jobs) (jobsBackend, error) { return j.backend(), j.check() }
 
-// Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
-// the one that ended last among those that are dead or in the history. It never returns a replaced job.
-// Errors: ErrUnknownJob.
+// Get returns the job with this id. If several jobs have had the id, it returns the first of these that exists:
+//
+//  1. the open job;
+//  2. the job that was accepted within QueueConfig.DedupWindow;
+//  3. the job that ended last, among those that are dead or in the history.
+//
+// Get never returns a replaced job. Errors: ErrUnknownJob.
 func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
 	if err := j.check(); err != nil {
 		return Job{}, err
@@ -303,10 +315,12 @@ func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
 	return j.backend().GetJob(usercode.OrBackground(ctx), j.queue, id)
 }
 
-// List yields the selected jobs by topic, partition and offset. The jobs of the history come last, the newest first.
-// Without a history, the finished jobs of a partition follow its others. List yields an error for what it cannot read, and
-// goes on. Its memory does not grow with the number of jobs. If the queue is closed or behind, List shows a replaced job only if
-// more than 500 000 unread records come before its replacement.
+// List yields the selected jobs, sorted by topic, partition and offset. Jobs from the history come last, the newest first.
+// Without a history, each partition's finished jobs come after its other jobs. List yields an error for what it cannot read, and
+// continues. Its memory use does not grow with the number of jobs.
+//
+// If the queue is closed or behind, List can show a job that has been replaced, but only if more than 500 000 unread records come
+// before the replacement.
 func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 	if err := j.check(); err != nil {
 		return func(yield func(Job, error) bool) { yield(Job{}, err) }
@@ -314,36 +328,47 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 	return j.backend().ListJobs(usercode.OrBackground(ctx), j.queue, f)
 }
 
-// Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so
-// it is how they are dismissed. If a selected job is running, its handler's context ends with the cause
-// ErrJobCancelled, and what the handler returns is ignored. The job's id is free at once. Until the handler returns,
-// the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. A selected job cannot
-// escape by finishing with its next round during the call. Its children go on, and its undos run; see job.Undo.
+// Cancel durably finishes the selected jobs, and returns their number, even with an error. It also finishes dead jobs, so use it
+// to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo.
+//
+// If a selected job is running, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
+// ignored. Until the handler returns, the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work.
+// A selected job cannot escape by finishing with a next round during the call.
+//
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, backend.Cancel, f, time.Time{})
 }
 
-// CancelTree is Cancel for the selected jobs and their descendants, open or dead. Those are their children, the next rounds of those,
-// and so on down; other records of Finish and Save are not. Once the call has returned, none of them starts, even after a crash. The
-// number includes the descendants, except those whose handlers were just committing records, which are cancelled a moment later.
+// CancelTree is like Cancel, but also cancels the open and dead descendants of the selected jobs. The descendants are a job's
+// children, the next rounds of those children, and their descendants in turn. Other records from Finish and Save are not
+// descendants. Once the call has returned, no descendant starts, even after a crash.
+//
+// The returned number includes the descendants, except those whose handlers were just committing records. They are cancelled a
+// moment later.
 func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, backend.CancelTree, f, time.Time{})
 }
 
-// RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
-// with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again, and a dead parent after its
-// children. Only the last job of an id comes back: an earlier one is finished as replaced, if the call selects the later one too or
-// that has the header Replace. One whose id an open job blocks is finished as a duplicate. Those two are logged, and not counted.
-// job.Undo says which of their undos run. A dead job does come back after a later one of its id has succeeded, once
-// QueueConfig.DedupWindow is over.
+// RunNow durably makes the selected jobs run without further delay, if they are scheduled, retrying or dead. It returns their
+// number, even with an error. QueueConfig.PerKey still applies. A dead job starts again with attempt 1, and a dead parent starts
+// after its children.
+//
+// A dead job frees its id, so the id may have a later job. RunNow then treats the dead job as follows:
+//
+//   - It is finished as replaced if the call also selects the later job, or if the later job has the header Replace.
+//   - It is finished as a duplicate if an open job blocks the id.
+//   - It does run again if the later job has succeeded and QueueConfig.DedupWindow is over.
+//
+// The jobs that RunNow finishes are logged, and not counted. job.Undo says which of their undos run.
+//
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, backend.RunNow, f, time.Time{})
 }
 
-// Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns
-// their number, also with an error. No crash loses a job. One that has had an attempt keeps its slot (see
+// Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns their
+// number, even with an error. A crash during the call loses no job. A job that has had an attempt keeps its slot (see
 // QueueConfig.PerKey). Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Reschedule(ctx context.Context, f JobFilter, at time.Time) (int, error) {
 	return j.change(ctx, backend.Reschedule, f, at)
@@ -356,7 +381,7 @@ func (j *Jobs) change(ctx context.Context, change backend.Change, f JobFilter, a
 	return j.backend().ChangeJobs(usercode.OrBackground(ctx), j.queue, change, f, at)
 }
 
-// Pause durably stops the start of jobs until Resume, also over restarts. Running jobs finish.
+// Pause durably keeps the queue from starting jobs until Resume is called, even across restarts. Running jobs finish.
 func (j *Jobs) Pause(ctx context.Context) error { return j.setPaused(ctx, true) }
 
 // Resume ends a Pause, durably.

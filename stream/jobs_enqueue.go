@@ -12,21 +12,22 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
-// Ticket names the job that stands for an enqueued record, for ever. Store all its fields, for example as JSON. After a restore or a
-// move, or in a new topic of the same name, it gives that job's outcome or ErrUnknownJob.
+// Ticket permanently identifies the job of an enqueued record. To keep a ticket, store all its fields, for example as JSON. After
+// a restore or a move, or in a new topic of the same name, Jobs.WaitFor returns either that job's outcome or ErrUnknownJob.
 type Ticket struct {
 	Topic     string
 	Partition int32
 	Offset    int64
-	ID        string // "": none
+	ID        string // "" if the job has no id
 
 	// Duplicate says that the record will not run, because another job had its id. The ticket names that job.
 	Duplicate bool
 
-	// Kind is the HeaderKind of the job that the ticket names. That of a duplicate may differ from the one that was enqueued.
+	// Kind is the HeaderKind of the job that the ticket names. For a duplicate, it may differ from the kind that was enqueued.
 	Kind string
-	// UnixMilli and Checksum describe the job's record, since another can get its place. Like Kind, they are zero if they are
-	// not known: in the ticket of a duplicate whose job has lost its record, and in one that a program has made.
+	// UnixMilli and Checksum are the timestamp and the checksum of the job's record. They tell it from another record that gets
+	// the same offset later. Like Kind, they are zero if they are not known: in the ticket of a duplicate whose job has lost its
+	// record, and in a ticket that a program has built itself.
 	UnixMilli int64
 	Checksum  uint32
 }
@@ -43,7 +44,8 @@ type literalProducer interface{ IsLiteral() bool }
 // IsLiteral implements literalProducer.
 func (p *producer) IsLiteral() bool { return len(p.c.Interceptors) == 0 }
 
-// TicketOf lets package job spare the call of the backend for a record without an id.
+// TicketOf returns the ticket of a record that p has produced. Package job uses it for a record without an id, which saves a call
+// to the backend.
 func (*jobsInside) TicketOf(p Producer, r *Record, receipt Receipt) Ticket {
 	return ticketOf(p, r, receipt)
 }
@@ -60,11 +62,14 @@ func ticketOf(p Producer, r *Record, receipt Receipt) Ticket {
 	return t
 }
 
-// Enqueue is ProduceSync for a record in one of the queue's topics, and returns a ticket for WaitFor.
+// Enqueue sends a record to one of the queue's topics with p.ProduceSync, and returns a ticket for WaitFor.
 //
-// For a record with a JobID and without Replace, it also waits until the queue has read the record, to tell whether it is a
-// duplicate. For one with both, it waits until no earlier record of the id can start, but for no open transaction. A queue that
-// cannot be reached starts no job, so that wait ends after a few seconds, with a warning.
+// If the record has a JobID and no Replace, Enqueue also waits until the queue has read the record, to tell whether it is a
+// duplicate.
+//
+// If the record has both headers, Enqueue waits until no earlier record with the id can start, but does not wait for open
+// transactions. If the queue cannot be reached, this wait ends after a few seconds with a warning, since such a queue starts no
+// job.
 //
 // Errors: ErrInvalidConfig for another topic, for AcksNone, and for a record that a named producer has sent before; those of
 // ProduceSync. If the record is stored and the queue cannot say whether it is a duplicate, the error matches ErrOutcomeUnknown.
@@ -124,8 +129,8 @@ func enqueueUnique(ctx context.Context, in backend.Intake, p Producer, r *Record
 	}, nil
 }
 
-// maxSuccessionWait limits each of the two calls around a replacement. Kafka takes records while the queue has no keeper, and
-// released programs count on that.
+// maxSuccessionWait limits each of the two calls to the queue, before and after a replacement is produced. Kafka accepts records
+// while the queue has no keeper, and existing programs rely on Enqueue working then.
 const maxSuccessionWait = 3 * time.Second
 
 func enqueueReplacement(ctx context.Context, in backend.Intake, p Producer, r *Record) (Ticket, error) {
@@ -135,7 +140,7 @@ func enqueueReplacement(ctx context.Context, in backend.Intake, p Producer, r *R
 	}
 	before, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_ = in.ReadReplacements(before) // the announcement orders the records of Enqueue without it
+	_ = in.ReadReplacements(before) // even if this fails, Announce keeps the records of Enqueue in order
 
 	t, err := produceJob(ctx, p, r)
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// JobOutcome says how a job has ended. It is 0 for one that is open.
+// JobOutcome says how a job has ended. It is 0 for an open job.
 type JobOutcome int8
 
 const (
@@ -19,7 +19,7 @@ const (
 	JobAccepted = JobOutcome(jobtable.Succeeded)
 	// JobCancelled was finished by Jobs.Cancel, Jobs.CancelTree, job.Abort or its NotAfter.
 	JobCancelled = JobOutcome(jobtable.WasCancelled)
-	// JobReplaced has given its id to a later record; see Replace.
+	// JobReplaced was replaced by a later record with its id; see Replace.
 	JobReplaced = JobOutcome(jobtable.WasReplaced)
 	// JobDied has been given up.
 	JobDied = JobOutcome(jobtable.Died)
@@ -63,8 +63,8 @@ type ChildJob struct {
 	Partition int32
 	Offset    int64
 	Outcome   JobOutcome // 0 while it is open
-	Result    []byte     // of its Delivery.Finish
-	Error     string     // why it has died, or been cancelled without a call of its own
+	Result    []byte     // what the child passed to Delivery.Finish
+	Error     string     // why it died, or was cancelled by job.Abort, by a deadline or with an ancestor
 }
 
 func newChildJob(c *notes.Child) ChildJob {
@@ -77,9 +77,9 @@ func newChildJob(c *notes.Child) ChildJob {
 	return child
 }
 
-// Signal durably gives a note to the open or dead job with this id, and ends its Suspend. The handler reads the note with
-// Delivery.Saved, also if it comes before the job's first attempt. The first signal of a name counts; a later one changes
-// nothing, and is no error. Signal keeps none of its arguments.
+// Signal durably stores a note in the open or dead job with this id, and wakes the job if it is suspended. The handler reads the
+// note with Delivery.Saved, even if the signal arrived before the job's first attempt. Only the first signal with a given name
+// counts; a later one changes nothing, and is not an error. Signal keeps none of its arguments.
 //
 // Errors: ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
 func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error {
@@ -98,7 +98,8 @@ func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) 
 	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, id, nil)
 }
 
-// NotesOf is Notes for the job with that Topic, Partition and Offset, with or without an id. A finished job has none.
+// NotesOf is like Notes, but finds the job by its Topic, Partition and Offset, so the job needs no id. A finished job has no
+// notes.
 func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) {
 	if err := j.check(); err != nil {
 		return nil, err
@@ -106,7 +107,8 @@ func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) 
 	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
 }
 
-// ChildrenOf yields the children of the job with that Topic, Partition and Offset, by name. A finished job has none.
+// ChildrenOf yields the children of a job, sorted by name. It finds the job by its Topic, Partition and Offset. A finished job
+// has no children.
 func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, error] {
 	if err := j.check(); err != nil {
 		return func(yield func(ChildJob, error) bool) { yield(ChildJob{}, err) }

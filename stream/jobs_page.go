@@ -20,12 +20,12 @@ const maxJobPage = 100_000
 // queue with QueueConfig.KeepFinished, the newest finished job comes first. Dead jobs that still lack their dead-letter copy
 // come before the others.
 //
-// If the queue is closed or behind, Page first reads a few thousand records, where List reads them all. It goes on if at most 100 000
-// are left and those have ids, for at most 3 s or half of the time until its deadline. While records are unread, it lacks their jobs,
-// and may show jobs that they replace.
+// If the queue is closed or behind, Page reads only a few thousand of the unread records first, whereas List reads them all. If
+// at most 100 000 records are then left and they have ids, Page reads those too, for at most 3 s or half of the time until ctx's
+// deadline. While records are unread, the page lacks their jobs, and may show jobs that they replace.
 //
-// It returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an
-// unknown state, or a from that Page has not returned.
+// Page returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to
+// 100 000, an unknown state, or a from that Page has not returned.
 func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	if err := cmp.Or(checkJobLimit(limit), j.check()); err != nil {
 		return nil, "", err
@@ -42,8 +42,8 @@ func checkJobLimit(limit int) error {
 
 // DeadCount is the number of dead jobs whose last errors are of one kind.
 type DeadCount struct {
-	// ErrorKind is the error with "*" for each word that differs from job to job: one with "@", or of four or more
-	// characters with a digit. JobFilter.ErrorKind selects the jobs.
+	// ErrorKind is the error's text, with "*" in place of each word that is likely to differ from job to job: a word that
+	// contains "@", or that has four or more characters and contains a digit. JobFilter.ErrorKind selects the jobs.
 	ErrorKind string
 	Jobs      int
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 )
 
-// JobEvent is an entry of a job's timeline. Its bytes belong to the caller. Later releases may add kinds and outcomes.
+// JobEvent is an entry of a job's timeline. Its bytes belong to the caller. The table shows which fields each Kind sets. A place
+// is the fields Topic, Partition and Offset. Later releases may add kinds and outcomes.
 //
 //	Kind      Name        Outcome                                   other fields
 //	parent    the child's                                           the parent's place
@@ -34,22 +35,27 @@ import (
 //	undo-job  the call's  as for a child                            its place, once it has been enqueued; Error
 //	gap       a Kind                                                Count is the events that are left out
 //
-// An attempt that ends in a wait has no event, since the call that waits has one. A step is dropped by Jobs.Rewind. A child without a
-// name is a further descendant, such as the next round of a child. An undo-job without a place has not been enqueued, and never is unless
-// the job is cancelled or replaced, or succeeds after its parent was. If it is dropped, Error says why. The times of a child are in its
-// own timeline. The calls before the last change "continued" are those of earlier rounds, and have no values.
+// Some events need explaining:
+//
+//   - An attempt that ends in a wait has no event, since the call that waits has one.
+//   - A step has the outcome "dropped" if Jobs.Rewind has dropped it.
+//   - A child without a name is a further descendant, such as the next round of a child. A child's times are in its own timeline.
+//   - An undo-job without a place has not been enqueued. It will be enqueued only if the job is cancelled or replaced, or
+//     succeeds after its parent was cancelled or replaced. If an undo-job is dropped, Error says why.
+//   - The calls before the last change with the outcome "continued" belong to earlier rounds, and have no values.
 type JobEvent struct {
 	Kind, Name, Outcome string
 	// Time is when it began, End when it ended, and Until when its wait ends, all by Options.WallClock. Each may be zero.
 	Time, End, Until time.Time
 	Count            int
-	Worker           string // the client id of another process, with a random part and its address; "": the queue's own process
+	Worker           string // the client id of another process, with a random part and its address; "" for the queue's own process
 	Error            string
 	Value            []byte // its first 1024 bytes
 	Box              string
 	Message          int64 // the number by which an operator names a message
 
-	// These say where another job is. Topic is "" if there is none, or the queue does not have it any more.
+	// Topic, Partition and Offset are the place of the other job that the event is about. Topic is "" if there is no such job, or
+	// if the queue no longer has that topic.
 	Topic     string
 	Partition int32
 	Offset    int64
@@ -69,13 +75,14 @@ func newJobEvent(e *timeline.Entry) JobEvent {
 	}
 }
 
-// Timeline yields what has happened to the job with that Topic, Partition and Offset: its parent, its own events in their order, its
-// children, and its undos. Of a long one it has the first 100 and the last 400 events, and 200 children: the failed ones first, but
-// with room for 20 open ones.
+// Timeline yields what has happened to a job: first its parent, then its own events in order, then its children and its undos. It
+// finds the job by its Topic, Partition and Offset. A long timeline is cut to the first 100 and the last 400 events, and to 200
+// children. Failed children have priority among those, but there is room for 20 open ones.
 //
-// A finished job keeps its timeline for QueueConfig.KeepFinished, but its values only with QueueConfig.KeepValues. So does a removed job
-// whose undos have been dropped. While the disk is short of room, only the calls of a workflow are recorded. Errors: ErrUnknownJob, also
-// if the job there has another ID.
+// A finished job keeps its timeline for QueueConfig.KeepFinished, as does a removed job whose undos have been dropped. The values
+// in it are kept only with QueueConfig.KeepValues. While the disk is short of space, only the calls of a workflow are recorded.
+//
+// Errors: ErrUnknownJob, also if the job at that offset has another ID.
 func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error] {
 	return func(yield func(JobEvent, error) bool) {
 		var entries []timeline.Entry
@@ -95,23 +102,38 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 	}
 }
 
-// Rewind durably runs a waiting or dead workflow again from the call with this name. It drops that call and all later ones. Their
-// steps get new tokens, so their effects are repeated. What outbox.Once has noted stays, and so do the job's signals: an Await gets
-// its old one at once.
+// Rewind durably makes a waiting or dead workflow run again from the call with this name. It drops that call and all later calls.
+// The dropped steps get new tokens, so their effects are repeated. What outbox.Once has recorded stays. The job's signals stay
+// too, so a repeated Await gets its old signal at once.
 //
-// Errors: ErrUnknownJob; ErrInvalidConfig if the job is running or lacks the call, if RunNow would finish it as replaced or as a
-// duplicate, or if the rewind would drop children, a received message, an Undo or a step that an Undo precedes.
+// Rewind does not check the job's deadline (see NotAfter). It accepts a dead job whose deadline has passed, but the queue then
+// cancels the job and runs its undos.
+//
+// Rewind changes nothing and returns ErrInvalidConfig if:
+//
+//   - the job is running;
+//   - the job's current round has saved no call with this name;
+//   - the rewind would drop children, a received message, an Undo, or a step that belongs to an earlier Undo;
+//   - the job is dead, and RunNow would finish it as replaced or as a duplicate.
+//
+// Other errors: ErrUnknownJob, also for a finished job; ErrUnsupported if the queue's keeper runs release 4 or earlier.
+//
+// [The guide to workflows] says what to do in each case.
+//
+// [The guide to workflows]: https://github.com/runnelmq/runnel/blob/main/docs/guides/workflows.md#when-rewind-is-refused
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 	return j.repair(ctx, &job, operator.Rewind, step)
 }
 
-// RetryStep is RunNow for a dead workflow whose handler has returned a *job.StepError. It gives that step new attempts with its old token,
-// even if other calls have followed its failure, as they do on the goroutines of an errgroup. No step that has succeeded runs again. So
-// do not use it if the handler has made up for the failure, such as by paying in another way. Like Rewind, it selects one job, so it
-// also brings that back if a later job of its id is dead too.
+// RetryStep retries the failed step of a workflow that has died because its handler returned a *job.StepError. It is like RunNow,
+// but gives the step new attempts with its old token. It does so even if the handler made other calls after the failure, as the
+// goroutines of an errgroup do. No step that has succeeded runs again. Do not use RetryStep if the handler has compensated for
+// the failure, for example by paying in another way.
 //
-// Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if RunNow would finish it as replaced or
-// as a duplicate; ErrUnsupported under the keeper of an earlier Runnel.
+// Like Rewind, RetryStep selects a single job, so it runs that job even if a later job with the same id is dead too.
+//
+// Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if RunNow would finish it as
+// replaced or as a duplicate; ErrUnsupported if the queue's keeper runs release 5 or earlier.
 func (j *Jobs) RetryStep(ctx context.Context, job Job) error {
 	return j.repair(ctx, &job, operator.RetryStep, "")
 }

@@ -14,10 +14,9 @@ import (
 type MetadataLoss struct {
 	// Damage lists the damage, as Verify did. It is empty if there was nothing to do.
 	Damage []*CorruptError
-	// Offsets lists the partitions in which groups may have lost their committed offset. A group without an offset
-	// begins where ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all
-	// topics if the settings of a queue may be lost. It would otherwise delete the records that a forgotten reader
-	// needs.
+	// Offsets lists the partitions in which groups may have lost their committed offset. A group without an offset begins where
+	// ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all topics if the settings of
+	// a queue may be lost. DeleteFinished would otherwise delete the records that a forgotten reader needs.
 	Offsets []TopicPartition
 	// OlderOffsets lists, by group, the partitions in which the last readable offset applies now. A later commit, reset
 	// or deletion of it may be lost.
@@ -32,23 +31,23 @@ type MetadataLoss struct {
 	NamedProducers bool
 	// Transactions is set if transactional ids may be forgotten. Each gets a new producer id when it is next used.
 	Transactions bool
-	// Queues is set if queues may have lost settings, or the state of records. Those records are delivered again with
-	// attempts from 0, even if they were accepted, cancelled or dead. In a partition with jobs that wait, are dead or
-	// have an id, that applies to all records from the first such job on.
+	// Queues is set if queues may have lost settings, or the state of records. Those records are delivered again with attempts
+	// from 0, even if they were accepted, cancelled or dead. In a partition with jobs that are waiting, are dead or have an id,
+	// that applies to all records from the first such job on.
 	Queues bool
 }
 
-// SkipCorruptMetadata durably gives up the keys of the metadata store that damage has made unreadable, and says what
-// they were about. Until then calls that need such a key return ErrCorrupt, and Verify reports the damage. Afterwards
-// Verify reports nothing about the metadata, and consumers that have paused a partition for it go on. To choose where
-// a group goes on, set its offsets first: keys that can be read or have been written again stay as they are.
+// SkipCorruptMetadata durably gives up the keys of the metadata store that damage has made unreadable, and says what they were
+// about. Until it is called, calls that need such a key return ErrCorrupt, and Verify reports the damage. Afterwards Verify
+// reports nothing about the metadata, and consumers resume the partitions that the damage had paused. To choose where a group
+// continues, set its offsets first: keys that can be read or have been written again stay as they are.
 //
-// No record is deleted, cut or hidden, no producer id is used twice, and the leader epoch does not fall. After a
-// crash or an error the call can be repeated. It reads the whole store; changes of topics wait meanwhile.
+// No record is deleted, cut or hidden, no producer id is used twice, and the leader epoch does not decrease. After a crash or an
+// error the call can be repeated. It reads the whole store; changes of topics wait meanwhile.
 //
-// Errors: ErrReadOnly, ErrClosed, ErrMetaFailed, ErrStorage, ctx's. ErrCorrupt says that giving up is not safe, and
-// what to do: a partition has lost its recovery point and its last segment has invalid bytes, or an open transaction
-// may have lost its decision. With an error the result says what has been given up so far.
+// Errors: ErrReadOnly, ErrClosed, ErrMetaFailed, ErrStorage, ctx's. ErrCorrupt means that giving up the keys is not safe, and its
+// message says what to do. Either a partition has lost its recovery point and its last segment has invalid bytes, or an open
+// transaction may have lost its decision. With an error the result says what has been given up so far.
 func (e *Engine) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {

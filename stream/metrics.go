@@ -27,19 +27,19 @@ type Metrics struct {
 	// PartitionStates counts the partitions in each state, as Admin.Health lists them. So a failed metadata store
 	// counts as one in PartitionFailed.
 	PartitionStates map[PartitionState]int
-	// DiskBytes is the size of all topics, the metadata store and the journal. Indexes, reserved space and the quarantine
-	// do not count. FreeBytes and CapacityBytes are those of the file system; both are 0 if it does not tell.
+	// DiskBytes is the size of all topics, the metadata store and the journal. Indexes, reserved space and the quarantine do not
+	// count. FreeBytes and CapacityBytes describe the file system; both are 0 if it does not report them.
 	DiskBytes, FreeBytes, CapacityBytes int64
 	// ByTopic is keyed by the topics' names.
 	ByTopic map[string]TopicMetrics
-	// Groups has the consumer groups by name, also those without members. Queues are not among them.
+	// Groups has the consumer groups by name, including groups without members. Queues are not among them.
 	Groups map[string]GroupMetrics
 	// OffsetsClamped counts offsets past a log's end that were moved to the end; see Events.OffsetClamped.
 	OffsetsClamped int64
 	// Producers is keyed by ProducerConfig.Name and includes closed producers. Unnamed ones are summed under "".
 	Producers map[string]ProducerMetrics
-	// Queues is keyed by QueueConfig.Group and includes queues that are not open. For the records that a queue has not
-	// read yet, Ready, Oldest and OldestReady are as exact as LagMetrics.
+	// Queues is keyed by QueueConfig.Group and includes queues that are not open. For the records that a queue has not read yet,
+	// Ready, Oldest and OldestReady are estimates, with the same accuracy as LagMetrics.
 	Queues map[string]QueueMetrics
 	// Err is the first reason why figures are missing or too low, such as ErrClosed or ErrMetaFailed. The counters and
 	// histograms are always complete.
@@ -49,14 +49,15 @@ type Metrics struct {
 	JobKinds map[string]map[string]KindMetrics
 	// Remote describes the remote copy. It is nil without Options.Remote.
 	Remote *RemoteMetrics
-	// Standby is set by an Instance while it stands by. It then knows no other figure.
+	// Standby is set by an Instance while it stands by. No other figure is set then.
 	Standby *StandbyMetrics
 	// Outboxes has the relays of package outbox that run with this client, by their Config.Name.
 	Outboxes map[string]OutboxMetrics
 	// Processors has the processors of package state that run with this client, by their Config.Name.
 	Processors map[string]ProcessorMetrics
 	// SkippedRecords counts the offsets that this client's consumers have jumped over, by group; see Events.RecordsSkipped. It
-	// includes those that a group has skipped without an offset, if it is unknown whether the partition was created for its subscription.
+	// also counts the offsets that a group skips by starting at the end of a partition without a committed offset, if it is
+	// unknown whether the partition is newer than the group's subscription.
 	SkippedRecords map[string]int64
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
@@ -88,8 +89,8 @@ type ProducerMetrics struct {
 	// from the append to the sync, summed over AckedBatches. A ProduceSync that finds nothing buffered is not counted.
 	QueueTime, AckTime          time.Duration
 	QueuedBatches, AckedBatches int64
-	// BufferBytes is the part of BufferMemory in use. Waits and WaitTime are the number and total duration of waits for
-	// it.
+	// BufferBytes is the part of BufferMemory in use. Waits and WaitTime are the number and total duration of waits for buffer
+	// memory.
 	BufferBytes, BufferMemory int64
 	Waits                     int64
 	WaitTime                  time.Duration

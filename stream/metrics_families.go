@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// MetricFamily is one metric with its samples, as a monitoring system takes it.
+// MetricFamily is one metric with its samples, in the form that a monitoring system expects.
 type MetricFamily struct {
 	Name, Help string
 	Kind       MetricKind
@@ -90,7 +90,7 @@ func (m Metrics) Families() []MetricFamily {
 		standby.families, outboxFamilies(m.Outboxes), processorFamilies(m.Processors, m.At))
 }
 
-// addKnown fills the tables of which a cluster's client knows only a part.
+// addKnown fills the tables of the engine and of the queues. For a cluster's client, it leaves out the figures that are unknown.
 func (m Metrics) addKnown(engine *metricTable[Metrics], queues *metricTable[QueueMetrics]) {
 	known := *hidden.Of(&m)
 	if known == nil {
@@ -162,7 +162,8 @@ func (t *metricTable[Subject]) addEach(byName map[string]Subject, labels ...stri
 	}
 }
 
-// labelValue returns a name as a label has it. Line feeds alone need no quoting: the formats can escape them.
+// labelValue returns a name as the value of a label, quoted if necessary. Line feeds alone need no quoting: the formats can
+// escape them.
 func labelValue(name string) string {
 	if rest := strings.ReplaceAll(name, "\n", " "); kafka.Printable(rest) != rest {
 		return kafka.Printable(name)
@@ -170,7 +171,7 @@ func labelValue(name string) string {
 	return name
 }
 
-// unixSeconds returns 0 for the zero time.
+// unixSeconds returns t in seconds since 1970, or 0 for the zero time.
 func unixSeconds(t time.Time) float64 { return float64(max(t.UnixMilli(), 0)) / 1000 }
 
 func oneIf(condition bool) float64 {
@@ -218,7 +219,8 @@ func stateRows(partitions int) []metricRow {
 	}
 }
 
-// The kinds of requests have no label, since a new label could collide with one that a program gives to its collector.
+// rows returns the metrics of the remote copy. Each kind of request has a metric of its own instead of a label, since a new label
+// could collide with one that a program gives to its collector.
 func (m RemoteMetrics) rows() []metricRow {
 	return []metricRow{
 		gauge("lag_seconds", "Time since the last instant of which the remote copy has everything.", m.Lag.Seconds()),

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// GroupMetrics holds the state of a consumer group. Its lag is the sum over its topics, and its age the greatest.
+// GroupMetrics holds the state of a consumer group. Its Lag is the sum over its topics, and its LagTime is the maximum.
 type GroupMetrics struct {
 	LagMetrics
 	Members int
@@ -21,9 +21,10 @@ type GroupMetrics struct {
 // offset counts from its start. The figures are estimated from each log's offset sketch, a small summary that survives
 // restarts. Admin.Groups reads the logs instead, and is exact.
 type LagMetrics struct {
-	// Lag is the number of unread records, and 0 for a group that has read them all. Markers of transactions and aborted
-	// records do not count. Far behind the end it is an upper bound: it may include some of those, and some records
-	// that compaction or DeleteFinished has removed. In a read-only engine after a crash, it may lack the last records.
+	// Lag is the number of unread records, and 0 for a group that has read them all. Markers of transactions and aborted records
+	// do not count. For a group that is far behind, Lag is an upper bound: it may include some markers and aborted records, and
+	// some records that compaction or DeleteFinished has removed. In a read-only engine after a crash, it may lack the last
+	// records.
 	Lag int64
 	// Oldest is the timestamp of the oldest among the partitions' first unread records, and LagTime its age. Both are
 	// zero without lag.
@@ -31,7 +32,7 @@ type LagMetrics struct {
 	// LagTime is an estimate, which assumes that timestamps rise with the offsets:
 	//
 	//   - Near the end of a log, it is at most 100 ms too high.
-	//   - For a stalled group, the error is about the time between two calls of Metrics, if you call that regularly.
+	//   - For a stalled group, the error is about the time between two calls of Metrics, if you call Metrics regularly.
 	//   - Elsewhere it may be too high by half.
 	//   - For the last records before a crash, it is too low by up to a minute.
 	//   - Records that were imported, or written by a version without offset sketches, all count as about as old as
@@ -49,7 +50,8 @@ func (l *LagMetrics) add(records, oldest int64, now time.Time) {
 	}
 }
 
-// groupMetrics returns nil if there is no group, or another engine has the groups.
+// groupMetrics returns the metrics of all consumer groups. It returns nil if there is no group, or if another engine has locked
+// the metadata.
 func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
 	groups, err := e.b.GroupAdmin.DescribeGroups()
 	if errors.Is(err, kafka.ErrLocked) {
@@ -67,7 +69,8 @@ func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
 	return all, err
 }
 
-// measureGroup leaves out the partitions that its error is about.
+// measureGroup returns the metrics of one group. If it returns an error, the figures lack the partitions that could not be
+// measured.
 func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMetrics, err error) {
 	g = GroupMetrics{Members: len(d.Members), Topics: map[string]LagMetrics{}}
 	for tp, offset := range groupPositions(d) {

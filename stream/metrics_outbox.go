@@ -8,27 +8,29 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 )
 
-// OutboxMetrics is what a relay of package outbox reports to its client. A relay that stands by reports the table too.
+// OutboxMetrics is what a relay of package outbox reports to its client. A relay that is a standby also reports the figures of
+// the outbox table.
 type OutboxMetrics struct {
 	// At is when the relay last counted the rows, which it does every few seconds. If it is zero, the next four fields are unknown.
 	At time.Time
 	// Pending counts the rows that wait to be sent, and Failed those that have an error. Each stops at a million.
 	Pending, Failed int64
-	// Oldest is for how long this relay had seen the oldest pending row by then.
+	// Oldest is how long this relay had known of the oldest pending row at the time At.
 	Oldest time.Duration
 	// Failure has the id, the topic and the error of one of the failed rows.
 	Failure string
 
-	// Leader says that this relay is the one that sends the rows. HasLease is false while it lacks the tables or rights for the lease.
+	// Leader says that this relay is the one that sends the rows. HasLease is false while the tables for the relays' lease are
+	// missing, or the relay has no permission to use them.
 	Leader, HasLease bool
-	// Sent counts the rows that this call of Run has produced. Repeated counts those that it has made pending again, because no
-	// living engine had them.
+	// Sent counts the rows that this call of Run has produced. Repeated counts the rows that it has made pending again because no
+	// running engine had their records, as after a restore.
 	Sent, Repeated int64
 	// Err says why the relay cannot work, or why Run has returned. It is nil otherwise.
 	Err error
 }
 
-// OutboxReports is for package internals.
+// OutboxReports returns the registry to which outbox relays report their metrics. Package internals calls it.
 func (a admin) OutboxReports() *client.Reports[OutboxMetrics] { return &a.e.outboxes }
 
 func outboxFamilies(outboxes map[string]OutboxMetrics) []MetricFamily {

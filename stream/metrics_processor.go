@@ -14,7 +14,7 @@ type ProcessorMetrics struct {
 	IsOwner bool
 	Owner   string
 	// IsLoading says that the state or a lookup is not ready, so View and Update wait. LoadLeft is the number of offsets that are
-	// still to be read for that.
+	// still to be loaded.
 	IsLoading bool
 	LoadLeft  int64
 
@@ -22,32 +22,34 @@ type ProcessorMetrics struct {
 	Lag int64
 	// Clock is the processor's clock at its last commit. It is zero before the first record.
 	Clock time.Time
-	// Keys counts the live records of the state topic. A window, a timer and a key that expires have two each.
+	// Keys counts the live records of the state topic. Each window, timer and expiring key has two records.
 	Keys int64
 	// Late counts the late records, and Dead the dead letters, since the processor's first start.
 	Late, Dead int64
 
-	// Stuck names the record, window or timer whose handler has failed or the call that has not returned for a minute, or is "". No other
-	// is handled meanwhile. StuckSince is when that began, and StuckErr is the last error. Only the owner knows them.
+	// Stuck names the record, window or timer whose handler has failed, or the call that has not returned for a minute. It is ""
+	// if the processor is not stuck. A stuck processor handles nothing else. StuckSince is when it became stuck, and StuckErr is
+	// the last error. Only the owner sets these fields.
 	Stuck      string
 	StuckSince time.Time
 	StuckErr   error
-	// StuckIn and StuckOffset are the place of that record. They are zero for a window or a timer.
+	// StuckIn and StuckOffset are the partition and offset of the record that Stuck names. They are zero for a window or a timer.
 	StuckIn     TopicPartition
 	StuckOffset int64
-	// Holding has the partitions that hold the clock or the input, because they are offline or behind an open transaction.
+	// Holding lists the partitions that hold back the clock or the input, because they are offline or behind an open transaction.
 	Holding []TopicPartition
-	// Unhandled has the names of the windows and timers that are due, and have no handler.
+	// Unhandled lists the names of the windows and timers that are due, and have no handler.
 	Unhandled []string
 
 	// Err says why the instance cannot work for now, or why Run has returned. It is nil otherwise.
 	Err error
 }
 
-// Processors is for package internals.
+// Processors returns the registry of the processors that run with this engine. Package internals calls it.
 func (a admin) Processors() *client.Processors { return &a.e.processors }
 
-// processorFamilies leaves out the figures that an instance does not know. now is the time of the snapshot.
+// processorFamilies returns the metrics of the processors, without the figures that an instance does not know. now is the time of
+// the snapshot.
 func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []MetricFamily {
 	const prefix, label = "runnel_processor_", "processor"
 	instances := newMetricTable(prefix, func(m ProcessorMetrics) []metricRow { return m.instanceRows(now) }, label)
@@ -71,8 +73,8 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 	return slices.Concat(instances.families, lags.families, states.families, clocks.families)
 }
 
-// knowsState is false while an instance loads, and if it has failed before that. Its counters would then drop to 0 at each start, and
-// their return would look like new dead letters.
+// knowsState reports whether the figures about the state are valid. They are not while the instance loads, or if it failed before
+// loading. Exporting them then would drop the counters to 0 at each start, and their recovery would look like new dead letters.
 func (m ProcessorMetrics) knowsState() bool { return !m.IsLoading && (m.Err == nil || m.Keys > 0) }
 
 func (m ProcessorMetrics) instanceRows(now time.Time) []metricRow {

@@ -56,7 +56,7 @@ func (e *Engine) lag(p *broker.Partition, at, end int64, i Isolation) (Lag, erro
 	return e.lagOf(handle.Backlog(max(at, start), end, i == ReadCommitted))
 }
 
-// groupLag returns the lag of a group that stands at an offset; see GroupInfo.Lag.
+// groupLag returns the lag of a group whose position is at; see GroupInfo.Lag.
 func (e *Engine) groupLag(p *broker.Partition, at int64) (Lag, error) {
 	handle, err := p.Log()
 	if err != nil {

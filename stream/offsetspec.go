@@ -35,9 +35,9 @@ func ToOffset(offset int64) OffsetSpec { return OffsetSpec{kind: specOffset, n: 
 // ToTime is the first record at or after t, or the log end.
 func ToTime(t time.Time) OffsetSpec { return OffsetSpec{kind: specTime, t: t} }
 
-// ToShift is the committed offset plus by, which may be negative. Without a committed offset it counts from the log
-// start. As in Kafka it counts offsets, and transactions and compaction leave offsets without a record. To skip a
-// certain record, use ToOffset with its offset plus one.
+// ToShift is the committed offset plus by, which may be negative. Without a committed offset it counts from the log start. As in
+// Kafka it counts offsets, and transactions and compaction leave offsets without a record. To skip a particular record, use
+// ToOffset with its offset plus one.
 func ToShift(by int64) OffsetSpec { return OffsetSpec{kind: specShift, n: by} }
 
 // Resolve returns the offset that s describes, clamped to the log's start and end. committed is the group's committed

@@ -19,25 +19,27 @@ import (
 // sends its output through tx. The output and the group's offsets are committed in one transaction.
 //
 // Process returns when ctx ends (its error), the engine closes (ErrClosed), another producer takes the transactional id
-// (ErrFenced), or an error is permanent, such as an error from fn or a damaged partition. Any other error aborts the
-// transaction, and the records of the partitions that the member still owns are read again. That includes an
-// eviction, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before that doubles from
+// (ErrFenced), or an error is permanent, such as an error from fn or a damaged partition. Any other error aborts the transaction,
+// and the records of the partitions that the member still owns are read again. Such errors include the member's removal from its
+// group, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before each retry doubles from
 // 100 ms to 1 s.
 //
 // Options.Logger gets the partitions and offsets of the records on which a transaction has failed, or fn has panicked.
 //
-// The context of a call of fn ends when its transaction times out, which is TransactionTimeout after its first output, or soon after
-// MaxPollInterval. A call that returns in time keeps its context, so it may open a connection with it. That ends only with ctx, or
-// with a DrainTimeout when Process returns.
+// The context of a call of fn ends when its transaction times out, which is TransactionTimeout after its first output, or soon
+// after MaxPollInterval has passed. If the call returns in time, its context stays valid, so fn may use it to open a connection
+// that later calls share. That context ends only when ctx ends or, with a DrainTimeout, when Process returns.
 //
-// A call that has timed out is repeated with a quarter of the records, so an error of fn's own counts only once it has a single record.
-// The number doubles again while there is time for more. After three timeouts of one record, the next call's context lasts for at least
-// 15 minutes, so that fn can report a fault that takes long to show. A permanent error within that time is returned.
+// After a call has timed out, Process retries with a quarter of the records. It doubles the number again while the calls leave
+// time for more. The error that fn returns from a call that has timed out counts only if the call had a single record. After
+// three timeouts on one record, the next call's context lasts for at least 15 minutes, so that fn can report a fault that takes
+// long to show. If fn returns a permanent error within that time, Process returns it.
 //
-// With ResetLatest, Process commits where it starts before it calls fn, so that a restart skips nothing. When it is idle, it also
-// commits past the markers and aborted records that follow its last input, so that their removal causes no reset.
+// With ResetLatest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
+// it also commits past the markers and aborted records after its last input, so that their removal causes no reset.
 //
-// For totals and other state, use package state. State of your own must follow the transactions: see ProcessConfig.OnTxnEnd.
+// For totals and other state, use package state. If you keep state yourself, change it only when a transaction commits: see
+// ProcessConfig.OnTxnEnd.
 //
 // The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
 // each with its own TransactionalID.
@@ -241,16 +243,15 @@ func (processTxn) Abort(context.Context) error  { return client.ErrAbortInProces
 type ProcessConfig struct {
 	Producer   ProducerConfig
 	Consumer   ConsumerConfig
-	MaxRecords int // per transaction, at most; the default is 500
-	// DrainTimeout is how long the running function and its commit may go on after the context has ended. The function's
-	// context ends that much later, and has no deadline. No further records are read. Process still returns the
-	// context's error, joined with ErrTimeout or another cause if the transaction did not finish. The default,
-	// 0, aborts at once.
+	MaxRecords int // the maximum number of records in a transaction; the default is 500
+	// DrainTimeout is how long the running function and its commit may continue after the context has ended. The function's
+	// context ends that much later, and has no deadline. No further records are read. Process still returns the context's error,
+	// joined with ErrTimeout or another cause if the transaction did not finish. The default, 0, aborts at once.
 	DrainTimeout time.Duration
-	// OnTxnEnd, if not nil, is called once after each call of the function, with the outcome of its transaction. It runs
-	// on the same goroutine, before the next call and before Process returns. A function that keeps state in memory
-	// collects its changes, and OnTxnEnd applies them after TxnCommitted and drops them otherwise. A panic in it is not
-	// recovered, since that state would be wrong.
+	// OnTxnEnd, if not nil, is called once after each call of the function, with the outcome of its transaction. It runs on the
+	// same goroutine, before the next call and before Process returns. A function that keeps state in memory collects its
+	// changes, and OnTxnEnd applies them after TxnCommitted and drops them otherwise. A panic in OnTxnEnd is not recovered, since
+	// that state would be wrong.
 	OnTxnEnd func(TxnOutcome)
 }
 

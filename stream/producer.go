@@ -230,7 +230,8 @@ func (p *producer) Close(ctx context.Context) error {
 	return errors.Join(err, p.e.errIfKilled())
 }
 
-// shutDown gives every record its outcome, and ends all goroutines but that of the callbacks, which cannot hold it up.
+// shutDown gives every record its outcome, and stops all goroutines except the callback goroutine. It does not depend on that
+// goroutine, so a blocked callback cannot hang it.
 func (p *producer) shutDown(ctx context.Context) error {
 	defer close(p.ended)
 	p.pool.disable(kafka.ErrClosed)

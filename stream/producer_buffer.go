@@ -168,12 +168,13 @@ func (m *bufferPool) enable(err error) {
 // callbacks may hold the memory. Inspecting the stack takes a few microseconds, so it is done only before a wait.
 func inAnyCallback() bool { return usercode.CalledBy(callbackRunner) }
 
-// surplusShare says that a reused buffer may exceed its batch by a sixteenth of BufferMemory, and by its size.
+// surplusShare limits how much larger than its batch a reused buffer may be: by BufferMemory/surplusShare, and by no more than
+// the batch's own size.
 const surplusShare = 16
 
-// takeBuffer gives a new batch a buffer for the bytes that it holds. A new one for each large record would have to be
-// cleared, and would keep the garbage collector running. So such a record takes the buffer of an earlier one, if that is
-// large enough and the batch can hold the surplus too.
+// takeBuffer gives a new batch a buffer for the bytes that it holds. Allocating a buffer for each large record would cost time
+// for clearing it, and would keep the garbage collector running. So a large record reuses the buffer of an earlier large record,
+// if the buffer is big enough and the batch can acquire buffer memory for the surplus.
 func (p *producer) takeBuffer(b *producerBatch) {
 	if b.memory == int64(p.c.BatchSize) {
 		b.buf = p.buffers.Get().(*[]byte)

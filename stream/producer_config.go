@@ -40,52 +40,52 @@ type ProducerConfig struct {
 	// Acks applies to records that do not set their own (acks). The default is AcksSynced. For a transactional producer
 	// it is AcksWritten, because the commit makes all records durable.
 	Acks Acks
-	// Partitioner chooses partitions; nil: KeyPartitioner (partitioner.class). Record.Partition counts only with
-	// ManualPartitioner.
+	// Partitioner chooses the partition of each record (partitioner.class). The default is KeyPartitioner. Record.Partition
+	// counts only with ManualPartitioner.
 	Partitioner Partitioner
 	// Linger is how long a batch of Produce waits for more records (linger.ms). With 0 it is sent as soon as a goroutine
 	// is free: within microseconds, or up to 2 ms while batches keep filling up. A record that a caller waits for is sent
 	// at once, together with the records that linger.
 	Linger time.Duration
-	// MaxBlock is how long a call waits for buffer memory; 0: 60 s; negative: not at all (max.block.ms).
+	// MaxBlock is how long a call waits for buffer memory (max.block.ms). The default is 60 s. If it is negative, calls do not
+	// wait.
 	MaxBlock time.Duration
-	// DeliveryTimeout limits the time from Produce or ProduceAll to a record's outcome; 0: Linger + 120 s
-	// (delivery.timeout.ms). It must exceed Linger. If set, or with Remote.Sync, it also limits the sync of a
-	// ProduceSync, which otherwise only ctx does.
+	// DeliveryTimeout limits the time from Produce or ProduceAll to a record's outcome (delivery.timeout.ms). The default is
+	// Linger + 120 s, and it must exceed Linger. If you set it, or use Remote.Sync, it also limits how long ProduceSync waits for
+	// the sync. Otherwise only ctx limits that wait.
 	DeliveryTimeout time.Duration
-	// Retries is how often a batch is retried after a storage error that wrote nothing; 0: never; negative: until
-	// DeliveryTimeout (retries). The backoff grows from 0.1 s to 1 s (retry.backoff.ms).
+	// Retries is how often a batch is retried after a storage error that wrote nothing (retries). With 0 it is never retried, and
+	// with a negative value it is retried until DeliveryTimeout. The backoff grows from 0.1 s to 1 s (retry.backoff.ms).
 	//
 	// Retries are off by default: a caller in the same process can get the error at once, while a retry holds its memory
 	// and delays later records. Two cases are never retried: a ProduceSync that finds nothing buffered, and the first
 	// record of a named producer that finds its partition offline.
 	Retries int
-	// TransactionTimeout is how long a transaction may stay open after its first record or offsets. It is then aborted,
-	// and Commit returns ErrTxnAborted. 0: 1 minute; at most 15 minutes (transaction.timeout.ms).
+	// TransactionTimeout is how long a transaction may stay open after its first record or offsets (transaction.timeout.ms). The
+	// transaction is then aborted, and Commit returns ErrTxnAborted. The default is 1 minute, and the maximum 15 minutes.
 	TransactionTimeout time.Duration
-	// BatchSize is the size in bytes at which a batch is full, before compression; 0: 16 KiB; 1: every record is a batch
-	// (batch.size).
+	// BatchSize is the size in bytes at which a batch is full, before compression (batch.size). The default is 16 KiB. With 1,
+	// every record is a batch of its own.
 	BatchSize int
-	// MaxInFlight is how many appended batches per partition may be waiting for a sync; 0: 5, or 1000 with Remote.Sync
-	// (max.in.flight.requests.per.connection). Above 1, consecutive full batches of at least 8 KiB count as one, because
-	// one sync covers them. A ProduceSync that finds nothing buffered does not count.
+	// MaxInFlight is how many appended batches per partition may be waiting for a sync (max.in.flight.requests.per.connection).
+	// The default is 5, or 1000 with Remote.Sync. With a value above 1, consecutive full batches of at least 8 KiB count as one,
+	// because one sync covers them. A ProduceSync that finds nothing buffered does not count.
 	MaxInFlight int
-	// MaxMessageBytes is the maximum size in bytes of a record in a batch of its own, before compression; 0: 1 MiB + 12
-	// (max.request.size). The topic's max.message.bytes applies too.
+	// MaxMessageBytes is the maximum size in bytes of a record in a batch of its own, before compression (max.request.size). The
+	// default is 1 MiB + 12. The topic's max.message.bytes applies too.
 	MaxMessageBytes int
-	// BufferMemory limits the buffered bytes; 0: 32 MiB; at least BatchSize (buffer.memory). Each batch counts as
-	// BatchSize until it is appended. A larger record counts as its buffer, which is at most twice its size.
+	// BufferMemory limits the buffered bytes (buffer.memory). The default is 32 MiB, and it must be at least BatchSize. Each
+	// batch counts as BatchSize until it is appended. A larger record counts as its buffer, which is at most twice its size.
 	BufferMemory int64
-	// Compression is the codec for batches. CompressionLevel is its level; 0: the codec's default
-	// (compression.gzip.level, compression.lz4.level, compression.zstd.level). A batch that does not shrink is stored
-	// uncompressed.
+	// Compression is the codec for batches. CompressionLevel is its level (compression.gzip.level, compression.lz4.level,
+	// compression.zstd.level), and 0 selects the codec's default. A batch that does not shrink is stored uncompressed.
 	Compression      Compression
 	CompressionLevel int
 	// Interceptors are called in order for each record (interceptor.classes).
 	Interceptors []ProducerInterceptor
 }
 
-// Defaults of ProducerConfig that are the engine's own. Those that a cluster shares are in internal/client.
+// Defaults of ProducerConfig that apply only to an engine. The defaults that a cluster shares are in internal/client.
 const (
 	defaultBatchSize   = 16 << 10
 	defaultMaxInFlight = 5

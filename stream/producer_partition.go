@@ -122,9 +122,9 @@ func (p *producer) acks(r *Record) Acks {
 	return r.Acks
 }
 
-// putFast is the fast path of put: an open batch that takes short records, and one without headers, timestamp or a
-// context of its own. It reports whether it added the record. The context may have ended: the record then fails with the
-// batch's others, which share it.
+// putFast is the fast path of put, and reports whether it added the record. It applies if the open batch takes short records, and
+// the record has no headers, timestamp or context of its own. It does not check the context. If that has ended, the record fails
+// together with the batch's other records, which share the context.
 func (p *producer) putFast(done <-chan struct{}, pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
 	a := pp.mu.acc
 	if a == nil || a.open == nil {

@@ -20,8 +20,8 @@ const (
 	senderBatches = 64
 )
 
-// drain appends up to limit ready batches and leaves the rest to a sender. If another goroutine is already draining,
-// that one picks them up. pp.mu is held, but may be released during appends.
+// drain appends up to limit ready batches and leaves the rest to a sender. If another goroutine is already draining, that
+// goroutine picks them up. pp.mu is held, but may be released during appends.
 func (p *producer) drain(pp *partitionProducer, limit int) {
 	a := pp.mu.acc
 	if a.draining {
@@ -142,8 +142,8 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 	return nil
 }
 
-// beginAppend must succeed before a batch is appended, and endAppend must follow. It attaches to the partition's
-// current log and locks a named producer's state. Only the appending goroutine calls it.
+// beginAppend prepares for an append: it attaches to the partition's current log and locks a named producer's state. If it
+// succeeds, the caller must call endAppend after the append. Only the appending goroutine calls it.
 func (p *producer) beginAppend(pp *partitionProducer) error {
 	handle, err := pp.p.Log()
 	if err != nil {
@@ -383,20 +383,21 @@ func (p *producer) isDurable(b *producerBatch) bool {
 	return b.log.DurableEnd() >= b.upto && p.e.b.Remote.Covers(b.barrier)
 }
 
-// A producer writes in bulk if it is this many bytes ahead of the disk: in all, and for each partition that waits.
+// A producer writes in bulk if its unsynced bytes reach both bulkInFlight in total, and bulkPerPartition for each partition that
+// waits for a sync.
 const (
 	bulkInFlight     = 64 << 10
 	bulkPerPartition = 4 << 10
 )
 
-// inBulk reports whether a batch should stay out of the journal. Over many partitions, bulk comes in small batches too.
-// It shows in what is in flight, while no caller waits for the batch.
+// inBulk reports whether a batch is part of a bulk write, and so should bypass the journal. A bulk write over many partitions can
+// consist of small batches. So a batch also counts if many bytes are in flight and no caller waits for the batch.
 func (p *producer) inBulk(b *producerBatch) bool {
 	least := max(bulkInFlight, bulkPerPartition*int64(p.acking.Load()))
 	return b.bulk || !b.hasCall && p.unsynced.Load() >= least
 }
 
-// waitsForOthers reports whether another partition than that of a is waiting for a sync. pp.mu is held.
+// waitsForOthers reports whether any partition other than a's is waiting for a sync. pp.mu is held.
 func (p *producer) waitsForOthers(a *accumulator) bool {
 	if a.acking {
 		return p.acking.Load() > 1
@@ -420,7 +421,7 @@ func (p *producer) awaitSync(pp *partitionProducer) {
 		barrier := first.barrier
 		wait := handle.WaitDurable
 		if p.inBulk(first) {
-			wait = handle.WaitSynced // its bytes are not written twice
+			wait = handle.WaitSynced // bypasses the journal, so the bytes are not written twice
 		}
 		pp.mu.Unlock()
 		err := p.e.b.Remote.Wait(p.ctx, barrier)
@@ -520,7 +521,7 @@ func (p *producer) disarmDeadline(a *accumulator) {
 	}
 }
 
-// timedOut is the error of a batch at DeliveryTimeout. last is that of its last attempt, or nil.
+// timedOut returns the error for a batch that has reached DeliveryTimeout. last is the error of its last attempt, or nil.
 func (p *producer) timedOut(last error) error {
 	err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
 	if last != nil {

@@ -161,7 +161,7 @@ func (p *producer) markMissed(pp *partitionProducer, r *Record, err error) {
 	p.dropMissed(pp)
 }
 
-// dropMissed fails a named producer's buffered records that follow a missed sequence, and recomputes accepted.
+// dropMissed fails a named producer's buffered records that come after a missed sequence, and recomputes accepted.
 func (p *producer) dropMissed(pp *partitionProducer) {
 	if len(pp.mu.missed) == 0 {
 		return
@@ -174,8 +174,8 @@ func (p *producer) dropMissed(pp *partitionProducer) {
 	a.eachBuffered(func(b *producerBatch) { a.accepted = b.dropMissed(p, a.accepted) })
 }
 
-// dropMissed fails a named producer's records that follow a missed sequence, and duplicates of lost records. last is
-// the sequence before the batch. It returns the highest remaining sequence.
+// dropMissed fails a named producer's records that come after a missed sequence, and duplicates of lost records. last is the
+// sequence before the batch. It returns the highest remaining sequence.
 func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 	for i := range b.entries {
 		e := &b.entries[i]

@@ -24,7 +24,8 @@ func (p *producer) ProduceSync(ctx context.Context, r *Record) (rec Receipt, err
 	return rec, err
 }
 
-// produceSync fills in rec, which is empty. Returning a Receipt through each call would cost a tenth of an append.
+// produceSync sends one record, waits for it, and fills in rec, which must be empty. Returning a Receipt through each call would
+// cost a tenth of an append.
 func (p *producer) produceSync(ctx context.Context, r *Record, rec *Receipt) error {
 	err := p.sendSync(ctx, p.interceptSend(r), rec)
 	if err != nil {
@@ -169,7 +170,7 @@ func (p *producer) cancelCall(pp *partitionProducer, c *syncCall, err error) {
 	p.dropMissed(pp)
 }
 
-// waitDurable waits until the log is synced up to upto, and with Remote.Sync until the store has that.
+// waitDurable waits until the log is synced up to upto, and with Remote.Sync until the remote store has those records.
 func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, upto int64) error {
 	ctx, end := p.e.b.Injection.Expire(ctx)
 	defer end()

@@ -42,7 +42,7 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 		return nil, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}
 
-	// Most records go to the topic of the one before, which spares the lookup.
+	// Most records go to the topic of the previous record, which saves the lookup.
 	topic := p.lastTopic.Load()
 	if topic == nil || topic.t.Name() != r.Topic || topic.t.Deleted() {
 		var err error
@@ -86,7 +86,8 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	return pp, nil
 }
 
-// warnOfIgnoredPartition is apart from partitionFor to keep that function, which every record passes, small.
+// warnOfIgnoredPartition may log a warning that the partitioner has overruled Record.Partition. It is a separate function to keep
+// partitionFor small, since every record passes through partitionFor.
 func (p *producer) warnOfIgnoredPartition(r *Record, chosen int32) {
 	p.partitionWarning.Consider(p.e.o.Logger, client.Rerouted{
 		Topic: r.Topic, Requested: r.Partition, Chosen: chosen,
@@ -221,9 +222,9 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 	}
 }
 
-// keepPaceWithQueues waits if the record has an id or a due time, and an open queue of its topic is behind with such
-// records. A transaction waits after its commit, since no queue reads its records before. A producer whose MaxBlock
-// is shorter than such a wait may be does not wait.
+// keepPaceWithQueues throttles the producer: it waits if the record has an id or a due time, and an open queue of its topic is
+// behind with such records. A transaction waits after its commit instead, since no queue reads its records earlier. A producer
+// does not wait if its MaxBlock is shorter than the longest such wait.
 func (p *producer) keepPaceWithQueues(ctx context.Context, pp *partitionProducer, r *Record) {
 	if !slices.ContainsFunc(r.Headers, func(h Header) bool { return h.Key == HeaderJobID || h.Key == HeaderDue }) {
 		return

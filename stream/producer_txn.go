@@ -22,9 +22,9 @@ import (
 type transaction struct {
 	p  *producer
 	id txn.Producer
-	// alsoWrite is txn.EndRequest.AlsoWrite.
+	// alsoWrite, if not nil, adds writes to the metadata batch that commits the transaction; see txn.EndRequest.AlsoWrite.
 	alsoWrite func(*meta.Batch)
-	// skipsRemote lets a commit return before the store of Remote.Sync has it.
+	// skipsRemote lets a commit return before the remote store has it, even with Remote.Sync.
 	skipsRemote bool
 	// onSend, if not nil, is called before records or offsets are added.
 	onSend func()
@@ -76,8 +76,8 @@ func (p *producer) begin(ctx context.Context) (*transaction, error) {
 	return tx, nil
 }
 
-// beginSend registers a call that sends; endSend must follow. It fails rather than waits during Commit or Abort,
-// because those wait for callbacks, which may send.
+// beginSend registers a call that sends. If it succeeds, the caller must call endSend. It fails rather than waits during Commit
+// or Abort, because both wait for callbacks, which may send.
 func (tx *transaction) beginSend() error {
 	if tx.onSend != nil {
 		tx.onSend()
@@ -105,8 +105,8 @@ func (tx *transaction) endSend() {
 	}
 }
 
-// blockSends refuses new sends and waits for running ones, before Commit or Abort. interrupt, if not nil, makes them
-// return early. After success, unblockSends must follow.
+// blockSends refuses new sends and waits for running ones, before Commit or Abort. interrupt, if not nil, makes them return
+// early. If blockSends succeeds, the caller must call unblockSends.
 func (tx *transaction) blockSends(ctx context.Context, interrupt func()) error {
 	if err := tx.p.e.errIfKilled(); err != nil {
 		return err
@@ -313,7 +313,8 @@ func (tx *transaction) Commit(ctx context.Context) error {
 	return nil
 }
 
-// keepPaceWithQueues follows the commit; see producer.keepPaceWithQueues.
+// keepPaceWithQueues waits while an open queue is behind with the topics to which the transaction has sent records with an id or
+// a due time. Call it after the commit; see producer.keepPaceWithQueues.
 func (tx *transaction) keepPaceWithQueues(ctx context.Context) {
 	tx.mu.Lock()
 	jobs := tx.mu.jobs
@@ -386,7 +387,7 @@ func (tx *transaction) abort(ctx context.Context) error {
 	return tx.endTxn(ctx, false)
 }
 
-// endTxn sends the decision to the coordinator, if that may know of the transaction. All batches have been
+// endTxn sends the decision to the coordinator, if the coordinator may know of the transaction. All batches have been
 // acknowledged.
 func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 	tx.mu.Lock()

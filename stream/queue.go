@@ -25,38 +25,41 @@ import (
 // ErrLeaseLost: the delivery has been acknowledged already, or its lease has run out (INVALID_RECORD_STATE).
 var ErrLeaseLost error = kafka.ErrLeaseLost
 
-// Queue hands each durable, committed record of its topics to one free worker, at least once. The order is fixed
-// only by QueueConfig.PerKey. Kafka calls it a share group. Queue values with the same Group share the records, which are
-// called jobs; see Engine.Jobs. It is safe for concurrent use.
+// Queue hands each durable, committed record of its topics to one free worker, at least once. Kafka calls this a share group.
+// Order is guaranteed only with QueueConfig.PerKey. Queue values with the same Group share the records, which are called jobs;
+// see Engine.Jobs. It is safe for concurrent use.
 //
-// Accept, Release, Reject and Renew apply to all their deliveries or, with ErrLeaseLost, ErrClosed or a ctx that has
-// already ended, to none. The first three are acknowledgements, and return when they are durable. After
-// ErrOutcomeUnknown the acknowledgement is in effect in this process and is stored as soon as possible; do not repeat
-// it.
+// Accept, Release, Reject and Renew apply to all their deliveries or to none. They apply to none if they return ErrLeaseLost or
+// ErrClosed, or if ctx has already ended. The first three are acknowledgements, and return when they are durable. After
+// ErrOutcomeUnknown the acknowledgement is in effect in this process and is stored as soon as possible; do not repeat it.
 //
-// Run and Receive wait through storage errors, and pass over damaged records until Engine.SkipCorrupt gives them up.
-// Admin.Explain and the log name the cause.
+// During a storage error, Run and Receive wait instead of failing. They leave damaged records undelivered, and continue with the
+// others, until Engine.SkipCorrupt gives the damaged records up. Admin.Explain and the log name the cause.
 type Queue interface {
-	// Run calls fn for each record, on QueueConfig.Workers goroutines. If fn returns nil the record is accepted; Run
-	// does not wait until that is durable. An error made by Reject makes the record dead. One made by Snooze,
-	// Suspend or RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's
-	// context has the values of ctx. fn may also call Accept, Release, Reject or Finish for its delivery; what it returns
-	// is then ignored.
+	// Run calls fn for each record, on QueueConfig.Workers goroutines. fn's context has the values of ctx. What fn returns
+	// decides what happens to the record:
 	//
-	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
-	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their
-	// records without using an attempt. All outcomes are durable by then, unless the error says otherwise. A kill of the
-	// process meanwhile uses no attempt either. A handler that is past MaxRunTime uses its attempt in both cases.
+	//   - nil accepts it. Run does not wait until the accept is durable.
+	//   - An error from Reject makes it dead.
+	//   - An error from Snooze, Suspend or RetryAfter sets the delay until it is delivered again.
+	//   - Any other error, a panic or runtime.Goexit releases it, with the delay of QueueConfig.Backoff.
+	//
+	// fn may also call Accept, Release, Reject or Finish for its delivery; what it returns is then ignored.
+	//
+	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running handlers
+	// DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and gives their records back to the queue
+	// without using an attempt. All outcomes are durable when Run returns, unless the error says otherwise. If the process is
+	// killed while Run is stopping, no attempt is used either. A handler that is past MaxRunTime uses its attempt in both cases.
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
-	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and
-	// max is capped at 10000. Call Accept, Release or Reject for each within QueueConfig.Lease. Errors: ErrClosed;
-	// ctx's, together with any error that keeps records from being delivered. With FullQueues it waits for a server that
-	// is away, as Run does, and returns ErrUnknownGroup if that comes back without the queue.
+	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and max is
+	// capped at 10000. Call Accept, Release or Reject for each within QueueConfig.Lease. Errors: ErrClosed; ctx's, together with
+	// any error that keeps records from being delivered. With FullQueues it waits while the server is unreachable, as Run does,
+	// and returns ErrUnknownGroup if the server comes back without the queue.
 	Receive(ctx context.Context, max int) ([]*Delivery, error)
 	// Accept finishes the records.
 	Accept(ctx context.Context, ds ...*Delivery) error
-	// Release has the records delivered again after a delay; negative: after the backoff. A record that has had its
-	// last attempt is dead instead, as by Reject.
+	// Release gives the records back to the queue, which delivers them again after the given delay. A negative delay selects
+	// QueueConfig.Backoff. A record that has had its last attempt becomes dead instead, as with Reject.
 	Release(ctx context.Context, after time.Duration, ds ...*Delivery) error
 	// Reject makes the records dead. They keep the first 1024 bytes of the reason, which may be nil. If the copy for
 	// QueueConfig.DeadLetter fails for now, Reject returns that error; the record is dead all the same, and the copy is
@@ -64,9 +67,9 @@ type Queue interface {
 	Reject(ctx context.Context, reason error, ds ...*Delivery) error
 	// Renew restarts the leases and sets each Deadline. It does not extend MaxRunTime.
 	Renew(ctx context.Context, ds ...*Delivery) error
-	// Close stops Run and waits for it; if ctx ends first, that cuts DrainTimeout short. Records that have not been
-	// acknowledged go back to the queue without using an attempt. Close is idempotent. A handler that calls it waits
-	// for DrainTimeout.
+	// Close stops Run and waits for it; if ctx ends first, running handlers do not get the rest of DrainTimeout. Records that
+	// have not been acknowledged go back to the queue without using an attempt. Close is idempotent. A handler that calls it
+	// waits for DrainTimeout.
 	Close(ctx context.Context) error
 }
 
@@ -84,8 +87,9 @@ type queueClient struct {
 // NewQueue opens a queue, and creates it durably if it is new. It logs a warning if one of the topics does not exist yet,
 // and if it changes the settings of a queue that is open.
 //
-// Errors: ErrInvalidConfig; ErrInconsistentProtocol if the name is a consumer group's, but see FromGroup; ErrGroupNotEmpty
-// if that group has members; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed; ErrClosed.
+// Errors: ErrInvalidConfig; ErrInconsistentProtocol if the name belongs to a consumer group, but see QueueConfig.FromGroup;
+// ErrGroupNotEmpty if that group has members; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed;
+// ErrClosed.
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
@@ -109,7 +113,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	return q, nil
 }
 
-// joinQueue checks c and fills in its defaults. It completes the options from c.
+// joinQueue adds a member to the queue that c names. It first validates c, fills in its defaults, and completes options from c.
 func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options member.Options) (*queue.Member, error) {
 	if err := e.checkQueue(ctx, c); err != nil {
 		return nil, err
@@ -188,7 +192,7 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 	return ds, nil
 }
 
-// newDelivery takes the record out of a lease, so it is called once for each.
+// newDelivery returns the delivery for a lease. It takes the record out of the lease, so call it only once for each lease.
 func (q *queueClient) newDelivery(lease *lease.Lease) *Delivery {
 	attempt := q.newAttempt(lease, ownRecord(lease.TakeRecord()))
 	d := &attempt.delivery
@@ -264,7 +268,7 @@ func (q *queueClient) acknowledge(ctx context.Context, a lease.Ack, ds []*Delive
 	if err != nil {
 		return err
 	}
-	if commit == nil { // a lease is pinned, and its acknowledgement waits for that
+	if commit == nil { // a Finish or Save has pinned a lease, and the acknowledgement waits for its end
 		for _, a := range acks {
 			if err := a.Lease.AwaitPins(ctx); err != nil {
 				return kafka.OutcomeUnknown(err)
@@ -272,7 +276,7 @@ func (q *queueClient) acknowledge(ctx context.Context, a lease.Ack, ds []*Delive
 		}
 	}
 
-	// Only an accept cannot make a record dead, which takes a copy in the dead-letter topic.
+	// A release or a reject can make a record dead, and must then wait for its dead-letter copy. An accept need not.
 	shared := q.member.Queue()
 	if a.Type == lease.Accept && commit != nil {
 		shared.Hurry(commit)

@@ -33,10 +33,10 @@ type DeadLetter struct {
 
 // QueueInfo describes a queue at one moment.
 type QueueInfo struct {
-	QueueStats // of all partitions
+	QueueStats // the sum over all partitions
 	Partitions map[TopicPartition]QueueStats
-	Topics     []string // all that it has been opened with, unless DeleteOffsets has removed them
-	Open       int      // Queue values and Kafka clients
+	Topics     []string // all topics that the queue has been opened with, unless DeleteOffsets has removed them
+	Open       int      // the number of Queue values and Kafka clients that have the queue open
 	// The settings of the last NewQueue, with defaults filled in, or what a Kafka client has changed them to since.
 	MaxAttempts int
 	Lease       time.Duration
@@ -46,15 +46,16 @@ type QueueInfo struct {
 	KeepDead    time.Duration
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
-	// Clients are the Kafka clients that work on it through stream/wire, and the workers of FullQueues, by MemberID. A
+	// Clients are the Kafka clients that work on the queue through stream/wire, and the workers with FullQueues, by MemberID. A
 	// cluster without FullQueues lists none.
 	Clients []QueueClient
-	// These are further settings.
+	// KeepFinished, KeepValues and RatePerKey are settings too, like MaxAttempts and the fields after it.
 	KeepFinished time.Duration
 	KeepValues   bool
 	RatePerKey   float64
-	// Kinds has the sorted kinds of each worker of package job that is running, by its MemberID among Clients. Those of the workers in the
-	// queue's own process stand together under "". A worker without an entry takes jobs of all kinds. It is nil if there is none.
+	// Kinds lists, in sorted order, the kinds of jobs that each running worker of package job handles. Its keys are the MemberIDs
+	// of Clients, and the workers in the queue's own process share the key "". A worker without an entry takes jobs of all kinds.
+	// Kinds is nil if no worker has an entry.
 	Kinds map[string][]string
 }
 
@@ -67,36 +68,41 @@ type QueueClient struct {
 // QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction count only after a
 // call, such as one of Jobs, has made the queue read them.
 type QueueStats struct {
-	// Ready jobs wait for a worker. An open queue reads records as they arrive. If a queue is closed or behind, Groups and Explain
-	// first read a few thousand records. They go on if at most 100 000 are left and those have ids, for at most 3 s or half of the
-	// time until their deadline. While records are unread, the counts are an estimate: each such record counts as ready, even if it
-	// is a duplicate or scheduled, and a job that it replaces still counts too.
+	// Ready counts the jobs that wait only for a worker, and InWork the jobs that a worker has.
+	//
+	// An open queue reads records as they arrive. If a queue is closed or behind, Groups and Explain first read a few thousand
+	// records. If at most 100 000 records are then left and they have ids, the calls read those too, for at most 3 s or half of
+	// the time until their deadline. While records are unread, the counts are an estimate: each unread record counts as ready,
+	// even if it is a duplicate or scheduled, and a job that it replaces still counts too.
 	Ready  int64
 	InWork int64
-	// Waiting records wait for the end of a delay or for the first try of their dead-letter copy, or are damaged.
+	// Waiting counts the retrying jobs (JobRetrying): those that wait for the end of a backoff or another delay, and those whose
+	// records are damaged. It also counts jobs during the first try of their dead-letter copy. Despite its name, it does not
+	// count ready, scheduled or held jobs.
 	Waiting int64
 	Dead    int64
-	// WaitingUntil is when the first waiting record is due; zero if there is none.
+	// WaitingUntil is when the first of the jobs in Waiting is due; zero if there is none.
 	WaitingUntil time.Time
 	// Oldest is the longest time for which a job has been due, among those that are not finished, scheduled or dead. A
 	// job is due from its timestamp or its NotBefore, whichever is later.
 	Oldest time.Duration
-	// Scheduled jobs wait for their NotBefore. NextDue is the first of those times; zero if there is none.
+	// Scheduled counts the jobs that wait for their NotBefore or are suspended. NextDue is when the first of them is due; zero if
+	// there is no such time.
 	Scheduled int64
 	NextDue   time.Time
-	// Held jobs wait for earlier ones of their key, or for its rate.
+	// Held counts the jobs that wait for earlier jobs of their key, or for the key's rate limit.
 	Held int64
-	// Overrunning jobs are those in work whose handlers have taken longer than MaxRunTime.
+	// Overrunning counts the jobs in work whose handlers have run for longer than MaxRunTime.
 	Overrunning int64
-	// Dying jobs still lack their dead-letter copy. They are among the waiting ones during its first try, and among the
-	// dead ones once that has failed.
+	// Dying counts the jobs that still lack their dead-letter copy. They also count in Waiting during the first try of the copy,
+	// and in Dead once that try has failed.
 	Dying int64
 }
 
 // due returns the number of jobs that are neither finished, scheduled nor dead.
 func (s QueueStats) due() int64 { return s.Ready + s.InWork + s.Waiting + s.Held }
 
-// earlier returns the earlier of a time, which may be zero, and one in ms, which may be kafka.NoTimestamp.
+// earlier returns the earlier of t and millis. It ignores a zero t, and a millis of kafka.NoTimestamp.
 func earlier(t time.Time, millis int64) time.Time {
 	if other := time.UnixMilli(millis); millis != kafka.NoTimestamp && (t.IsZero() || other.Before(t)) {
 		return other
@@ -176,7 +182,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 				out[i] = a.queueInfo(name, d)
 				continue
 			}
-			if errors.Is(err, kafka.ErrClosed) { // or else it has been deleted, which consumerGroups reports
+			if errors.Is(err, kafka.ErrClosed) { // any other error means that the queue has been deleted, which consumerGroups reports
 				return nil, err
 			}
 		}
@@ -189,7 +195,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 	return out, nil
 }
 
-// allGroups is Groups without names.
+// allGroups describes all consumer groups and queues, sorted by name.
 func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 	out, err := a.consumerGroups(ctx)
 	if err != nil {
@@ -211,7 +217,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 	return out, nil
 }
 
-// newQueueInfo leaves out the counts.
+// newQueueInfo describes a queue's settings and members. It leaves the counts of jobs at zero.
 func newQueueInfo(settings *meta.Queue, members []member.Description) QueueInfo {
 	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: len(members), Paused: settings.Paused}
 	meta.CopyQueueSettings(&info, settings)
@@ -250,7 +256,7 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 	return g
 }
 
-// explainQueue is Explain for a queue.
+// explainQueue explains the wanted partitions of a queue, and its missing topics.
 func (a admin) explainQueue(ctx context.Context, q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
 	d, err := q.StatsAfterBacklog(ctx)
 	for _, topic := range d.Missing {
@@ -376,7 +382,7 @@ func until(first time.Time, jobs int64) string {
 	return text
 }
 
-// explainOverruns names the first of them.
+// explainOverruns describes the first handler that has exceeded MaxRunTime, and counts the others.
 func explainOverruns(overruns []stats.Overrun) string {
 	text := fmt.Sprintf("the handler of offset %d has run for %v, longer than MaxRunTime", overruns[0].Offset,
 		overruns[0].Running.Round(time.Millisecond))

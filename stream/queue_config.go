@@ -14,94 +14,102 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished and KeepValues belong to the queue's name:
-// they are stored with it, and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
-// stream/wire. The other settings belong to one Queue value, but those clients also get the Backoff and the MaxRunTime of
-// the last NewQueue, even after its Close.
+// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished and KeepValues are stored with the
+// queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka clients that work on the
+// queue through stream/wire.
+//
+// The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
+// Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.
 type QueueConfig struct {
 	// Group is the queue's name, of at most 255 bytes (group.id). A name is either a consumer group or a queue.
 	Group string
-	// Topics are read from their log start, partitions added later too. The queue waits for a topic that is missing.
-	// A topic stays the queue's, with its backlog, until Admin.DeleteOffsets removes it.
+	// Topics are the topics whose records are the queue's jobs. They are read from their log start, including partitions that are
+	// added later. The queue waits for a topic that is missing. A topic remains part of the queue, with its backlog, until
+	// Admin.DeleteOffsets removes it.
 	Topics []string
-	// Workers is how many handlers one call of Run runs at a time, at most 100000; 0: 1.
+	// Workers is how many handlers one call of Run runs at a time. The default is 1, and the maximum 100000.
 	Workers int
-	// MaxAttempts is the number of deliveries after which a failing record is dead (share.delivery.count.limit);
-	// 0: 10, negative: no limit.
+	// MaxAttempts is the number of deliveries after which a failing record is dead (share.delivery.count.limit). The default is
+	// 10. A negative value means no limit.
 	//
 	// A crash of the process uses an attempt of each job that was running, unless its Run was stopping. If the process
 	// keeps crashing, the queue looks for the job that causes it. From the second crash in a row on, it runs fewer of
 	// those jobs at a time, while other jobs run as usual. A crash makes a job dead only if that job was running alone,
 	// so some jobs may get more than MaxAttempts attempts.
 	MaxAttempts int
-	// Backoff returns the delay after a failed attempt, the first of which is 1. nil: 1 s, tripling up to 1 h, ± 20 %.
-	// It is called concurrently. Steps of the wall clock do not affect a delay while the engine runs. After a restart
-	// the wall clock says how much of it is left, which is at most all of it. Like leases, delays stand still where Go's
-	// monotonic clock does, as on a suspended Linux host. A negative result means 0; after a panic the default applies.
+	// Backoff returns the delay after a failed attempt. Attempts are numbered from 1. The default starts at 1 s and triples up to
+	// 1 h, with a jitter of ± 20 %. Backoff is called concurrently. A negative result means 0, and after a panic the default
+	// applies.
+	//
+	// Steps of the wall clock do not affect a delay while the engine runs. After a restart, the wall clock decides how much of a
+	// delay is left, but never more than the whole delay. Like leases, delays do not advance while Go's monotonic clock is
+	// stopped, as on a suspended Linux host.
 	Backoff func(attempt int) time.Duration
-	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name); "": none. The
-	// copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group,
-	// .delivery.count and .message. A crash can repeat the copy. A copy that fails is tried again; the record is dead
-	// meanwhile, and counts in QueueStats.Dying too. If the topic cannot take this record, because it is too large or has
-	// no key, it is dead without a copy, and its reason says so. The topic must not be among the Topics of any open Queue
-	// value of this name.
+	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name). By default there is none.
+	// The copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group, .delivery.count
+	// and .message. A crash can repeat the copy. A copy that fails is tried again; the record is dead meanwhile, and counts in
+	// QueueStats.Dying too. If the topic refuses the copy, because it is too large or has no key, the record is dead without a
+	// copy, and its reason says so. The topic must not be among the Topics of any open Queue value of this name.
 	DeadLetter string
-	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms); 0: 30 s. Then the
-	// attempt has failed, and the record is available at once. With cluster.Options.FullQueues, it is also how long a
-	// handler of Run keeps its job without contact with the server.
+	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms). The default is 30 s. When
+	// the lease runs out, the attempt has failed, and the record is available again at once. With cluster.Options.FullQueues,
+	// Lease is also how long a handler of Run keeps its job without contact with the server.
 	Lease time.Duration
-	// MaxRunTime is how long a handler of Run may take; 0: 1 h. Then its context ends. A handler that goes on is
-	// counted, named by Admin.Explain, and logged after another second. It keeps its worker and its record until it
-	// returns, and what it returns counts. MaxRunTime also limits how long the heartbeats of a Kafka client renew the
-	// lease of a job.
+	// MaxRunTime is how long a handler of Run may take before its context ends. The default is 1 h. A handler that keeps running
+	// is counted, named by Admin.Explain, and logged after another second. It keeps its worker and its record until it returns,
+	// and what it returns counts. MaxRunTime also limits how long the heartbeats of a Kafka client renew the lease of a job.
 	MaxRunTime time.Duration
-	// DrainTimeout is how long running handlers keep their context when Run is stopping; 0: 30 s.
+	// DrainTimeout is how long running handlers keep their context when Run is stopping. The default is 30 s.
 	DrainTimeout time.Duration
 	// Interceptors are called in order, from many goroutines at once. OnConsume gets the records of each delivery
 	// first. OnCommit is called for each record whose accept is durable, with the offset after it; earlier records may
 	// still be open. See also HandlerInterceptor.
 	Interceptors []ConsumerInterceptor
 
-	// PerKey is how many jobs of one key in a partition may be started at a time; 0: no limit. Each key has PerKey
-	// slots, which go to its due jobs in the order of the log. A job that has started keeps its slot until it is
-	// finished or dead, even while it waits for a retry or snoozes. With 1, for example, the second job of a key starts
-	// only after the first has succeeded, died or been cancelled. Records with a nil key are not limited, and no key
-	// delays another. A change of PerKey also applies to the jobs that are already in the queue.
+	// PerKey is how many jobs of one key in a partition may be started at a time. By default there is no limit. Each key has
+	// PerKey slots, which go to its due jobs in the order of the log. A job that has started keeps its slot until it is finished
+	// or dead, even while it waits for a retry or snoozes. With 1, for example, the second job of a key starts only after the
+	// first has succeeded, died or been cancelled. Records with a nil key are not limited, and no key delays another. A change of
+	// PerKey also applies to the jobs that are already in the queue.
 	PerKey int
-	// Rate is how many jobs this Queue value starts in a second, retries included; 0: no limit. Up to a rate of 100,
-	// starts are evenly spaced. Above that they come in bursts, each with the starts of at most 50 ms.
+	// Rate is how many jobs this Queue value starts in a second, retries included. By default there is no limit. Up to a rate of
+	// 100, starts are evenly spaced. Above that they come in bursts, each with the starts of at most 50 ms.
 	Rate float64
 	// Prioritize serves Topics in their order, not in turn: a job starts only if no earlier topic has a job that can
 	// start.
 	Prioritize bool
-	// DedupWindow is how long the id of an accepted job is remembered, by Options.WallClock; 0: not at all. See JobID.
-	// An id that has expired only by a jump of that clock is remembered again if the clock is corrected within a day,
-	// unless another job has taken it.
+	// DedupWindow is how long the id of an accepted job is remembered, according to Options.WallClock; see JobID. By default it
+	// is not remembered. An id that has expired only because that clock jumped is remembered again if the clock is corrected
+	// within a day, unless another job has taken it.
 	DedupWindow time.Duration
-	// KeepDead is how long a dead job is kept before it is dismissed, by Options.WallClock; 0: for ever. A job that has
-	// expired only by a jump of that clock is out of sight, but is dismissed up to a day later. If the clock is corrected
-	// before that, the job is back. Meanwhile Engine.Compact keeps its record, and the count of dead jobs can be too high.
-	// The queue logs the jump. One that is opened after more than a week without a change takes that for a jump too.
+	// KeepDead is how long a dead job is kept before it is dismissed, according to Options.WallClock. By default it is kept for
+	// ever.
+	//
+	// A job that has expired only because that clock jumped is hidden at once, but dismissed up to a day later. If the clock is
+	// corrected before then, the job reappears. Meanwhile Engine.Compact keeps its record, and the count of dead jobs can be too
+	// high. The queue logs the jump. If a queue is opened after more than a week without a change, it treats that as a jump too.
 	KeepDead time.Duration
-	// FromGroup names a consumer group without members. A new queue starts at its committed offsets, if it has any. If it
-	// is the same name as Group, the consumer group becomes the queue, in one durable step. It has no effect on a queue
-	// that exists, so it can stay in the program.
+	// FromGroup makes a new queue start at the committed offsets of this consumer group, if the group has any. The group must
+	// have no members. If FromGroup equals Group, the consumer group becomes the queue, in one durable step. FromGroup has no
+	// effect on a queue that already exists, so it can stay in the program.
 	FromGroup string
-	// KeepFinished is how long a job that was accepted, cancelled or replaced stays in the queue's history, by
-	// Options.WallClock; 0: there is no history. Jobs lists it there with its record, its times and its result, so
-	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It
-	// outlasts a jump of the clock as dead jobs do. When the disk is short of room, the oldest jobs leave it early, and the
-	// log says how many; see Options.MinFree. On Kafka they do so when the keeper's cache has a third of its room and no
-	// job is ready, or when results take it to 40 %.
+	// KeepFinished is how long a job that was accepted, cancelled or replaced stays in the queue's history, according to
+	// Options.WallClock. By default there is no history. Jobs lists a job in the history with its record, its times and its
+	// result, so TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It is
+	// protected from jumps of the clock as described for KeepDead.
+	//
+	// When the disk is short of space, the oldest jobs leave the history early, and the log says how many; see Options.MinFree.
+	// On Kafka, that happens when the keeper's cache has used a third of its space and no job is ready, or when results have
+	// filled it to 40 %.
 	KeepFinished time.Duration
-	// KeepValues has the history keep the values in a job's timeline: of its steps, signals, messages and children, up to 1024 bytes
-	// of each. They may be secrets, so by default they go when the job is finished. See Jobs.Timeline.
+	// KeepValues makes the history keep the values of a job's steps, signals, messages and children in its timeline, up to 1024
+	// bytes of each. The values may be secrets, so by default they are deleted when the job is finished. See Jobs.Timeline.
 	KeepValues bool
 
-	// RatePerKey is how many jobs of one key in a partition may start in a second, on all instances together; 0: no limit. Retries
-	// count, and so does each return of a workflow from a wait. Up to a rate of 20, starts are at least 1/RatePerKey apart. Above that
-	// they come in bursts, each with the starts of about 50 ms. The other jobs of the key are held meanwhile, in the order of the log,
-	// and delay no other key. Records with a nil key are not limited.
+	// RatePerKey is how many jobs of one key in a partition may start in a second, on all instances together. By default there is
+	// no limit. A retry counts as a start, and so does a workflow that resumes after a wait. Up to a rate of 20, starts are at
+	// least 1/RatePerKey apart. Above that they come in bursts, each with the starts of about 50 ms. The other jobs of the key
+	// are held meanwhile, in the order of the log, and delay no other key. Records with a nil key are not limited.
 	RatePerKey float64
 }
 

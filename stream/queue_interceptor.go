@@ -7,13 +7,13 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/lease"
 )
 
-// HandlerInterceptor is an interceptor in QueueConfig.Interceptors that also surrounds the handler of Queue.Run, as a
-// span of a trace does. A panic in it is recovered and logged.
+// HandlerInterceptor is an interceptor in QueueConfig.Interceptors that also wraps each call of the handler of Queue.Run, for
+// example in a span of a trace. A panic in it is recovered and logged.
 type HandlerInterceptor interface {
 	ConsumerInterceptor
-	// OnHandle is called on the handler's goroutine, after OnConsume. It returns the handler's context, which it
-	// derives from ctx, and a function that gets the handler's result; a panic is an error. Either may be nil. These
-	// functions are called in the reverse order of the interceptors.
+	// OnHandle is called on the handler's goroutine, after OnConsume. It returns the handler's context, which it derives from
+	// ctx, and a function that is called with the handler's result. A panic of the handler reaches that function as an error.
+	// Either return value may be nil. The returned functions are called in the reverse order of the interceptors.
 	OnHandle(ctx context.Context, d *Delivery) (context.Context, func(err error))
 }
 

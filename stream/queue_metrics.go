@@ -11,11 +11,12 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
-// QueueMetrics holds a queue's state, and its counters since the engine was opened or the queue created. While the queue
-// is not open, some of the jobs whose time has come may still count as scheduled or waiting. Oldest covers them.
+// QueueMetrics holds a queue's state, and its counters since the engine was opened or the queue created. While the queue is not
+// open, some jobs that are already due may still count in Scheduled or Waiting. Oldest includes them.
 type QueueMetrics struct {
 	QueueStats
-	// Delivered counts attempts. Of those, Accepted have succeeded and Released have failed, or a step of theirs has, and are tried again.
+	// Delivered counts attempts. Accepted counts the attempts that succeeded. Released counts the attempts that failed, or in
+	// which a step failed, and that are retried.
 	Delivered, Accepted, Released int64
 	// Expired counts leases of Receive that ran out. Each also counts as Released or Died.
 	Expired int64
@@ -31,22 +32,22 @@ type QueueMetrics struct {
 	Duplicates, Cancelled, Dismissed int64
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
-	// WaitTimes has, for each attempt, the time from when it could first start until it did. That is from the job's
-	// timestamp, its NotBefore or the end of its backoff, whichever is last. A cluster knows it only for first
-	// attempts. RunTimes has the time from there until the handler returns, or a job of Receive is acknowledged or
-	// expires.
+	// WaitTimes has, for each attempt, the time from when it could first start until it did. An attempt can first start at the
+	// job's timestamp, its NotBefore or the end of its backoff, whichever is last. A cluster knows this time only for first
+	// attempts. RunTimes has the time from the start of an attempt until the handler returns, or until a job from Receive is
+	// acknowledged or expires.
 	WaitTimes, RunTimes Histogram
-	// Clients is the number of Kafka clients that work on it through stream/wire. The other figures include their jobs.
+	// Clients is the number of Kafka clients that work on the queue through stream/wire. The other figures include their jobs.
 	Clients int
-	// OldestReady is for how long a job has been waiting for a worker and for nothing else; 0 if none is, and while the
-	// queue is paused. Unlike Oldest, it leaves out jobs that run, and the time for which a job was scheduled, snoozed,
-	// held by its key or waiting for a retry. It is the longest wait among the jobs that start next in each partition.
+	// OldestReady is how long a job has been ready, waiting only for a worker. It is 0 if no job is ready, and while the queue is
+	// paused. Unlike Oldest, it leaves out jobs that run, and the time for which a job was scheduled, snoozed, held by its key or
+	// waiting for a retry. It is the longest wait among the jobs that start next in each partition.
 	//
-	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held.
-	// After a restart, a job that had been held or in work counts from when it was due. Of a cluster's clients, only the
-	// keeper knows it; see also cluster.Monitor.
+	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held. After a
+	// restart, a job that had been held or in work counts from when it was due. On a cluster, only the keeper knows OldestReady;
+	// see also cluster.Monitor.
 	OldestReady time.Duration
-	// Replaced counts jobs that have given their ids to later records, and Suspended attempts that ended with Suspend.
+	// Replaced counts jobs that were replaced by later records with their ids, and Suspended attempts that ended with Suspend.
 	Replaced, Suspended int64
 }
 

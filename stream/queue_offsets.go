@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
-// setQueueOffsets is SetOffsets for a queue.
+// setQueueOffsets sets the position of a queue that is not open, for Admin.SetOffsets.
 func (a admin) setQueueOffsets(ctx context.Context, q *queue.Queue, o Offsets) error {
 	commits, err := a.e.resolveCommits(o)
 	if err != nil {
@@ -17,7 +17,8 @@ func (a admin) setQueueOffsets(ctx context.Context, q *queue.Queue, o Offsets) e
 	return a.e.b.QueueAdmin.SetQueueOffsets(ctx, q, commits)
 }
 
-// queueOffsets returns the floors of a queue that is not open. One that cannot be read is -1.
+// queueOffsets returns the floor of each partition of a queue that is not open: the offset below which all jobs are finished. The
+// floor is -1 if the partition's state cannot be read.
 func queueOffsets(q *queue.Queue) (map[TopicPartition]int64, error) {
 	d, err := q.Stats(stats.FromLogs)
 	if err != nil {
@@ -33,7 +34,7 @@ func queueOffsets(q *queue.Queue) (map[TopicPartition]int64, error) {
 	return floors, nil
 }
 
-// deleteQueueOffsets is DeleteOffsets for a queue.
+// deleteQueueOffsets removes the topics of tps from a queue, for Admin.DeleteOffsets.
 func deleteQueueOffsets(ctx context.Context, q *queue.Queue, tps []TopicPartition) error {
 	topics := make([]string, len(tps))
 	for i, tp := range tps {

@@ -12,18 +12,18 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
-// Reject returns the error with which a handler of Queue.Run makes its record dead at once. It may be wrapped further.
-// It has the text of err and matches it. err may be nil.
+// Reject returns an error that a handler of Queue.Run can return to make its record dead at once, without further attempts. The
+// error has the text of err, matches err in errors.Is, and may be wrapped. err may be nil.
 func Reject(err error) error { return kafka.Reject(usercode.SafeError(err)) }
 
-// Snooze returns the error with which a handler of Queue.Run says "not now". The job is delivered again after d, and the
-// attempt does not count. It keeps its slot (see QueueConfig.PerKey). The error may be wrapped further.
+// Snooze returns an error that a handler of Queue.Run can return to postpone its job. The job is delivered again after d, and the
+// attempt does not count. The job keeps its slot (see QueueConfig.PerKey). The error may be wrapped.
 //
-// On a cluster without FullQueues the attempt counts, so a job that snoozes at its last one is dead. See also RetryAfter.
+// On a cluster without FullQueues the attempt counts, so a job that snoozes in its last attempt is dead. See also RetryAfter.
 func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }
 
-// RetryAfter returns the error with which a handler of Queue.Run fails its attempt, with d in place of the backoff. It
-// may be wrapped further. It has the text of err and matches it. err may be nil.
+// RetryAfter returns an error that a handler of Queue.Run can return to fail its attempt and retry after d instead of the
+// backoff. The error has the text of err, matches err in errors.Is, and may be wrapped. err may be nil.
 //
 // On a cluster without FullQueues the client keeps the job locked for d. The delay ends early if the queue closes or
 // loses its connection.
@@ -47,7 +47,7 @@ func IsSuspension(err error) bool {
 	return ok && delayed.IsSuspension
 }
 
-// DelayOf returns the delay that was given to the Snooze or RetryAfter that err is or wraps. ok is false if there is none.
+// DelayOf returns the delay of an error from Snooze or RetryAfter. err may also wrap such an error. Otherwise ok is false.
 func DelayOf(err error) (d time.Duration, ok bool) {
 	if delayed, ok := errors.AsType[*kafka.Delayed](err); ok {
 		return delayed.Delay, true
@@ -119,8 +119,8 @@ func (d *runDriver) Finish(ctx context.Context) error {
 type runWorker struct {
 	driver *runDriver
 	worker *member.Worker
-	// scope is the parent of its handlers' contexts, until the queue ends it with interrupt. One for each job would cost
-	// more, and all workers would compete for the lock of the context above.
+	// scope is the parent of this worker's handler contexts, until the queue cancels it through interrupt. A scope for each job
+	// would cost more, and all workers would contend for the lock of the parent context.
 	scope     context.Context
 	interrupt *context.CancelCauseFunc
 }
@@ -132,7 +132,8 @@ func (w *runWorker) Acquire(ctx context.Context) (*lease.Lease, error) {
 	return w.worker.Acquire() // Drain ends the wait
 }
 
-// Limit only ends the context. The pool reports a handler that goes on.
+// Limit returns the handler's context, which ends after MaxRunTime or when the queue interrupts the job. The pool, not Limit,
+// reports a handler that keeps running.
 func (w *runWorker) Limit(parent context.Context, lease *lease.Lease) (context.Context, context.CancelFunc) {
 	if w.scope == nil || w.scope.Err() != nil {
 		w.endScope()
@@ -155,7 +156,7 @@ func (w *runWorker) Acknowledge(l *lease.Lease, ack client.Ack) {
 	a := lease.AckOf(ack)
 	a.Lease = l
 	commit, err := d.member.Acknowledge(a)
-	// After an error Run has stopped, or the handler has acknowledged it by itself.
+	// An error means that Run has stopped, or that the handler has already acknowledged the job itself.
 	if commit == nil || err != nil || ack.Type != client.Accept {
 		return
 	}

@@ -18,11 +18,12 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// queueTxnPrefix begins the transactional id of a queue. Its name follows.
+// queueTxnPrefix plus a queue's name is the queue's transactional id.
 const queueTxnPrefix = "_runnel.queue."
 
-// queueTxns commits the records of Delivery.Finish and Delivery.Save for one queue. No handler holds a transaction, since an
-// open one stops every job behind its first record. All calls that wait share the next transaction, and so its sync.
+// queueTxns commits the records of Delivery.Finish and Delivery.Save for one queue. No handler holds a transaction open, since
+// that would block every job after the transaction's first record. All waiting calls share the next transaction, and so share its
+// sync.
 type queueTxns struct {
 	engine *Engine
 	queue  string
@@ -32,14 +33,15 @@ type queueTxns struct {
 	mu struct {
 		sync.Mutex
 		waiting    []*txnCall
-		unresolved map[*txnCall]struct{} // those, and the ones that run has taken
-		idle       chan struct{}         // closed when run has ended; nil: it does not run
+		unresolved map[*txnCall]struct{} // the waiting calls, and the calls that run has taken
+		idle       chan struct{}         // closed when run has ended; nil while run is not running
 		closed     bool
 		producer   *producer // nil until it is needed; only run sets it
 	}
 }
 
-// txnPin is the change of a queue that goes with some records: a *lease.Pin, an *unwind.Pin or a *mail.Pin.
+// txnPin is a change to a queue that takes effect only if some records are committed: a *lease.Pin, an *unwind.Pin or a
+// *mail.Pin.
 type txnPin interface {
 	Link(places []ledger.Place) error
 	NeedsFlush() bool
@@ -50,7 +52,7 @@ type txnPin interface {
 	Resolve(isCommitted bool) error
 }
 
-// txnCall is one call of Finish or Save, an undo, or the start of a message.
+// txnCall is one call of Finish or Save, an undo, or the start of a job by a message.
 type txnCall struct {
 	pin     txnPin
 	records []Record
@@ -61,7 +63,7 @@ type txnCall struct {
 	produced []Result // of the records, in the last transaction that has tried them
 }
 
-// answer gives the caller its result, unless it has one.
+// answer gives the caller its result, unless the call has been answered already.
 func (c *txnCall) answer(err error) {
 	select {
 	case c.result <- err:
@@ -83,12 +85,13 @@ func (e *Engine) txnsOf(name string) *queueTxns {
 	return t
 }
 
-// call has the records committed, and resolves the pin. If ctx ends first, that goes on.
+// call commits the records of c and resolves its pin, and with Remote.Sync waits for the remote store. If ctx ends first, the
+// commit continues in the background.
 func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
 	return t.engine.confirm(ctx, t.await(ctx, c))
 }
 
-// await is call without the wait for a remote store.
+// await queues c for the next transaction, and waits for its result. Unlike call, it does not wait for the remote store.
 func (t *queueTxns) await(ctx context.Context, c *txnCall) error {
 	c.result = make(chan error, 1)
 	t.mu.Lock()
@@ -129,7 +132,8 @@ func (t *queueTxns) run() {
 	}
 }
 
-// commit answers the calls. One that fails does not take the others with it.
+// commit commits the records of the calls in one transaction, and answers the calls. A call whose records cannot be produced does
+// not fail the others.
 func (t *queueTxns) commit(calls []*txnCall) {
 	if t.engine.b.IsCache() {
 		t.commitOnCluster(calls)
@@ -150,7 +154,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 	for _, c := range calls {
 		c.observed.committing(c.produced)
 	}
-	tx.skipsRemote = true // each call waits by itself, while the next transaction runs
+	tx.skipsRemote = true // each call waits for the remote store itself, while the next transaction runs
 	tx.alsoWrite = vouchersOf(calls)
 	switch err := tx.commit(t.ctx); {
 	case errors.Is(err, kafka.ErrOutcomeUnknown):
@@ -164,7 +168,8 @@ func (t *queueTxns) commit(calls []*txnCall) {
 	}
 }
 
-// commitHalves looks for the call that has made a transaction fail.
+// commitHalves retries each half of the calls in a transaction of its own, to isolate the call that caused the failure. A single
+// call fails.
 func (t *queueTxns) commitHalves(calls []*txnCall, failure error) {
 	if half := len(calls) / 2; half > 0 {
 		t.commit(calls[:half])
@@ -254,7 +259,7 @@ func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 	return nil
 }
 
-// abort ends a transaction that is not committed. If it cannot, the next producer does so, or else the timeout.
+// abort aborts tx. If that fails, it drops the producer, and the next producer or the transaction timeout aborts tx.
 func (t *queueTxns) abort(tx *transaction) {
 	if tx.abort(t.ctx) != nil {
 		t.dropProducer(t.ctx)
@@ -296,7 +301,8 @@ func (t *queueTxns) resolveDoubt(tx *transaction, calls []*txnCall, cause error)
 	}
 }
 
-// hasVoucher reports whether the store has the voucher of one of the calls. Those of a deleted topic are gone.
+// hasVoucher reports whether the store has the voucher of one of the calls. It has to check them all, because the vouchers of a
+// deleted topic are gone.
 func hasVoucher(calls []*txnCall) (bool, error) {
 	for _, c := range calls {
 		if found, err := c.pin.IsCommitted(); found || err != nil {
@@ -306,7 +312,7 @@ func hasVoucher(calls []*txnCall) (bool, error) {
 	return false, nil
 }
 
-// retry calls fn until it succeeds, and reports whether it has before the engine closed.
+// retry calls fn until it succeeds, and returns false if the engine begins to close first.
 func (t *queueTxns) retry(fn func() error) bool {
 	for pause := kafka.StorageBackoff.First; fn() != nil; pause = kafka.StorageBackoff.Next(pause) {
 		t.setAllInDoubt()
@@ -319,7 +325,7 @@ func (t *queueTxns) retry(fn func() error) bool {
 	return true
 }
 
-// setAllInDoubt keeps a drain from waiting for the calls that are held up behind a failure.
+// setAllInDoubt marks all unresolved calls as in doubt, so that a drain does not wait for calls that a failure is blocking.
 func (t *queueTxns) setAllInDoubt() {
 	t.mu.Lock()
 	calls := slices.Collect(maps.Keys(t.mu.unresolved))

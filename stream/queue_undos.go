@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// undosOf returns the records of a note as a queue keeps them. The last undo runs first, and the records of one call in their order.
+// undosOf converts the records of one call of job.Undo to the form that a queue stores. It reverses them: the queue runs the last
+// undo first, but the records of one call must run in their order.
 func undosOf(note string, records []Record) (undos []jobtable.Undo) {
 	_, name := callnote.Split(note)
 	for _, r := range slices.Backward(records) {
@@ -22,7 +23,7 @@ func undosOf(note string, records []Record) (undos []jobtable.Undo) {
 	return undos
 }
 
-// produceUndo is unwind.Parts.Produce.
+// produceUndo commits the record of an undo as a child of its job. The queue calls it as unwind.Parts.Produce.
 func (e *Engine) produceUndo(pin *unwind.Pin) error {
 	undo := &pin.Undo
 	r := Record{Topic: undo.Topic, Key: undo.Key, Value: undo.Value, Headers: append(slices.Clip(undo.Headers), Child(undo.Name))}

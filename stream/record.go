@@ -52,20 +52,24 @@ func (a Acks) String() string {
 // Record is what is produced and consumed.
 type Record struct {
 	Topic string
-	// Partition is the partition that a delivered record is from. When producing it is IGNORED, unless
-	// ProducerConfig.Partitioner is ManualPartitioner: by default the Key chooses. A producer logs a warning the first
-	// time that it overrules a Partition above 0, unless the record seems to come from a consumer: it has an Offset, a
-	// LeaderEpoch, or a Timestamp in whole milliseconds.
+	// Partition is the partition that a delivered record is from. When producing it is IGNORED, unless ProducerConfig.Partitioner
+	// is ManualPartitioner: by default the Key chooses the partition. A producer logs a warning the first time that it ignores a
+	// Partition above 0. It does not warn if the record seems to come from a consumer, because it has an Offset, a LeaderEpoch,
+	// or a Timestamp in whole milliseconds.
 	Partition  int32
 	Key, Value []byte // nil and empty are different; a nil Value is a tombstone
 	Headers    []Header
-	Timestamp  time.Time // stored in milliseconds; zero: the time at which its batch was opened
-	Acks       Acks      // producing only; AcksDefault: the producer's
-	// Sequence is the record's number in its source, for named producers; 0: none. The record is appended only if
-	// Sequence is above the last one written to the partition under the producer's name. Producing only.
+	// Timestamp is the record's time, which is stored in milliseconds. If it is zero, the producer uses the time at which it
+	// opened the record's batch. TopicConfig.Retention counts from the timestamp, not from the time of the write, so a record
+	// with an old timestamp can be deleted within seconds. A topic with message.timestamp.type=LogAppendTime replaces the
+	// timestamp with the time of the write.
+	Timestamp time.Time
+	Acks      Acks // producing only; AcksDefault uses ProducerConfig.Acks
+	// Sequence is the record's number in its source, for named producers; 0 means that it has none. The record is appended only
+	// if Sequence is above the last one written to the partition under the producer's name. Producing only.
 	Sequence    int64
 	Offset      int64 // delivery only
-	LeaderEpoch int32 // delivery only: the engine's incarnation that wrote the record
+	LeaderEpoch int32 // delivery only: Kafka's leader epoch when the record was written
 }
 
 // header returns the value of the record's last header with that key, and whether it has one.
@@ -107,11 +111,11 @@ type Result struct {
 	Err     error
 }
 
-// OffsetMetadata is a position: Offset is that of the next record to be read.
+// OffsetMetadata is a position: Offset is the offset of the next record to be read.
 type OffsetMetadata struct {
 	Offset int64
-	// LeaderEpoch is that of the record before; -1 if not known. You may leave it out of a commit, because Kafka
-	// clients and a cluster then see -1 in place of the 0.
+	// LeaderEpoch is the leader epoch of the record before Offset, or -1 if it is not known. You may leave it at 0 in a commit:
+	// Kafka clients and a cluster then see -1.
 	LeaderEpoch int32
 	Metadata    string // free text kept with a commit, at most 4096 bytes
 }
@@ -131,7 +135,7 @@ type Lag struct {
 	Time    time.Duration
 }
 
-// locate is for client.SpansOf.
+// locate returns where a record is, in the form that client.SpansOf takes.
 func locate(r *Record) (topic string, partition int32, offset int64) {
 	return r.Topic, r.Partition, r.Offset
 }

@@ -21,42 +21,46 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// Remote configures a continuous copy of an engine in an object store. The copy has records, offsets, transactions and jobs
-// of one instant. Open restores it into an empty directory, and only one instance at a time can write to it. See OpenContext.
+// Remote configures a continuous copy of an engine in an object store. The copy is always consistent: its records, offsets,
+// transactions and jobs are from the same instant. Open restores it into an empty directory, and only one instance at a time can
+// write to it. See OpenContext.
 type Remote struct {
-	// Store holds the copy, and nothing of another engine. It is required. See package remote/bucket for S3.
+	// Store holds the copy. It is required, and must not be shared with another engine. See package remote/bucket for S3.
 	Store remote.Store
-	// Name names the service, in up to 255 bytes. The copy keeps it, and Open refuses an instance with another name or none. With
-	// a name, Open also refuses an empty store if the directory belongs to a copy, as it does after a mistake in the prefix.
-	// Without one it only warns of that.
+	// Name names the service, in up to 255 bytes. The name is stored in the copy, and Open refuses an instance with a different
+	// name or none. With a name, Open also refuses an empty store if the directory already belongs to a copy, which catches a
+	// mistyped prefix. Without a name, Open only logs a warning in that case.
 	Name string
-	// Move lets a directory that belongs to a copy begin a new one in an empty store. Stop the other instances first, and set it for
-	// one start only.
+	// Move lets a directory that already belongs to a copy start a new copy in an empty store. Stop the other instances first,
+	// and set it for one start only.
 	Move bool
-	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is
-	// lost with the machine. While the store is out of reach, those calls wait and jobs stop. Without Sync no call waits,
-	// and the loss of the machine costs the last Interval and one upload.
+	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is lost
+	// with the machine. While the store is unreachable, those calls wait and jobs stop. Without Sync no call waits, and losing
+	// the machine loses the changes of the last Interval plus the time of one upload.
 	//
-	// A call that gives up the wait returns ErrOutcomeUnknown. Reads do not wait, nor do automatic commits, the accepts
-	// of Queue.Run, and the skipping of damage. When the store has been silent for four fifths of the Lease, handlers'
-	// contexts end with a cause that matches ErrLeaseLost, and their jobs go back without using an attempt.
+	// A call that stops waiting returns ErrOutcomeUnknown. Reads do not wait, nor do automatic commits, the accepts of Queue.Run,
+	// and the skipping of damage. When the store has been silent for four fifths of the Lease, handlers' contexts end with a
+	// cause that matches ErrLeaseLost, and their jobs go back to the queue without using an attempt.
 	Sync bool
-	// Interval is the least time between two uploads of changes; 0: 1 s, or 100 ms with Sync. Each is a request that the
-	// store may charge for. An engine without changes only sends a heartbeat.
+	// Interval is the minimum time between two uploads of changes. The default is 1 s, or 100 ms with Sync. Each upload is a
+	// request that the store may charge for. An engine without changes only sends a heartbeat.
 	Interval time.Duration
-	// Keep is how far back RestoreRemote can go; 0: 24 h; at least 1 h. Deleted records stay in the store for up to a day
-	// longer.
+	// Keep is how far back RestoreRemote can go. The default is 24 h, and the minimum 1 h. Deleted records stay in the store for
+	// up to a day longer.
 	Keep time.Duration
-	// Lease is how long a standby waits for a silent writer before it takes over; 0: 30 s; from 1 s to 24 h.
+	// Lease is how long a standby waits for a silent writer before it takes over. The default is 30 s, and it must be between 1 s
+	// and 24 h.
 	Lease time.Duration
-	// Rank orders instances, for example by the time of their deploy. A standby asks a writer of lower rank to close, once
-	// it has caught up. Instances of equal rank never ask each other.
+	// Rank decides which instance should be the writer; use the time of the deploy, for example. Once a standby has caught up, it
+	// asks a writer of lower rank to hand over. Instances of equal rank never ask each other.
 	//
-	// For a minute after a handover, the new writer is on probation: if it dies, a standby of lower rank takes over after 5 s. That
-	// rank then waits 2 minutes before it asks again, and four times as long after each further failure.
+	// For a minute after a handover, the new writer is on probation: if it dies, a standby of lower rank takes over after 5 s.
+	// Instances with the failed rank then wait 2 minutes before they ask again, and four times as long after each further
+	// failure.
 	Rank int64
-	// AutoRank sets Rank to the time at which the directory was first opened with it, in seconds since 1970. Use it where each deploy
-	// starts with an empty directory, and a restart keeps its own, as a pod does. The newest instance then takes over.
+	// AutoRank sets Rank to the time at which the directory was first opened with AutoRank, in seconds since 1970. Use it where
+	// each deploy starts with an empty directory, and a restart keeps the directory, as in a Kubernetes pod. The newest instance
+	// then takes over.
 	AutoRank bool
 	// MustExist makes Open fail if both the store and the directory are empty, as they are after a mistake in the prefix.
 	MustExist bool
@@ -124,21 +128,22 @@ func (o *Options) remoteSettings() *replica.Settings {
 
 // RemoteMetrics describes the remote copy. Counters run from the start of Open.
 type RemoteMetrics struct {
-	// Lag is the time since the last instant of which the store is known to have everything. While all is well it stays
-	// below Remote.Interval and one upload, also in an idle engine.
+	// Lag is the time since the last instant up to which the store is known to have everything. Normally it stays below
+	// Remote.Interval plus the time of one upload, even in an idle engine.
 	Lag time.Duration
-	// Err is why the copy does not advance, why it cannot be restored, why its old objects are not removed, or why its new objects
-	// lack the KMS key that Google was asked for. It is nil once that works again.
+	// Err is the current problem with the copy, or nil. It says why the copy does not advance, cannot be restored or keeps its
+	// old objects, or why new objects on Google Cloud Storage lack the configured KMS key.
 	Err error
-	// Errors counts the requests and the readings of the engine that have failed.
+	// Errors counts the failed requests to the store, and the failed reads of the engine's own data.
 	Errors int64
 	// The calls of each method of the Store, and the bytes of the objects in them.
 	Creates, Gets, Lists, Deletes int64
 	SentBytes, ReceivedBytes      int64
-	// Damaged counts the objects of the copy that were found missing, archived or damaged. The engine sends their contents again.
+	// Damaged counts the objects of the copy that were found missing, archived or damaged. The engine uploads their contents
+	// again.
 	Damaged int64
-	// Standbys is the number of instances that follow the copy. SilentStandbys counts those that have not been heard for three times
-	// Remote.Lease, for an hour. Standbys of release 4 are in neither.
+	// Standbys is the number of standbys that keep up with the copy. SilentStandbys counts those that have been silent for three
+	// times Remote.Lease, and forgets each after an hour. Neither counts standbys that run release 4.
 	Standbys, SilentStandbys int
 }
 
@@ -150,8 +155,9 @@ func (e *Engine) remoteMetrics() *RemoteMetrics {
 	return new(RemoteMetrics(writer.Metrics()))
 }
 
-// WaitRemote waits until the store has all that the engine had written before the call. Records that a producer still
-// buffers are not written yet: flush it first. With an engine that has Remote.Sync, it adds the records of AcksWritten.
+// WaitRemote waits until the store has everything that the engine had written before the call. Records that a producer still
+// buffers are not written yet: flush it first. With Remote.Sync, WaitRemote is still useful for records with AcksWritten, whose
+// calls do not wait for the store.
 //
 // Errors: ErrInvalidConfig without Options.Remote; ErrClosed, also if another instance has taken over; ctx's.
 func (e *Engine) WaitRemote(ctx context.Context) error {
@@ -162,10 +168,10 @@ func (e *Engine) WaitRemote(ctx context.Context) error {
 	return e.b.Remote.Wait(usercode.OrBackground(ctx), writer.Barrier())
 }
 
-// confirm ends a call whose change is durable unless it has failed with err. With Remote.Sync, it waits until the store has
-// the change.
+// confirm waits, with Remote.Sync, until the store has the change that a call has just made durable. err is the call's own
+// result: if the call has failed, confirm returns err without waiting.
 func (e *Engine) confirm(ctx context.Context, err error) error {
-	// A caller that repeats a call takes these errors for the success of the first.
+	// These errors do wait, because a caller that repeats a call takes them as proof that the first call succeeded.
 	isDone := errors.Is(err, kafka.ErrTopicExists) || errors.Is(err, kafka.ErrUnknownTopic) || errors.Is(err, kafka.ErrUnknownGroup)
 	if err != nil && !isDone {
 		return err
@@ -173,7 +179,7 @@ func (e *Engine) confirm(ctx context.Context, err error) error {
 	return cmp.Or(e.b.Remote.Await(ctx), err)
 }
 
-// confirmCount is confirm for a call that may have changed some jobs before its error.
+// confirmCount is like confirm, but also waits after an error if the call has changed some jobs. It returns their number.
 func (e *Engine) confirmCount(ctx context.Context, changed int64, err error) (int, error) {
 	if err == nil || changed > 0 {
 		err = cmp.Or(e.b.Remote.Await(ctx), err)
@@ -181,8 +187,8 @@ func (e *Engine) confirmCount(ctx context.Context, changed int64, err error) (in
 	return int(changed), err
 }
 
-// limitClose returns the context for the end of a client. An outage must not keep a program with Remote.Sync from stopping,
-// so that gives up after Options.CloseTimeout.
+// limitClose returns the context for closing a consumer or a queue. With Remote.Sync it ends after Options.CloseTimeout, so that
+// an outage of the store cannot keep the program from stopping.
 func (e *Engine) limitClose(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !e.b.Remote.Syncs() {
 		return ctx, func() {}
@@ -190,7 +196,7 @@ func (e *Engine) limitClose(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeoutCause(ctx, e.o.CloseTimeout, errCloseTimeout)
 }
 
-// confirmClose is confirm within limitClose.
+// confirmClose is like confirm, but waits for at most Options.CloseTimeout.
 func (e *Engine) confirmClose(ctx context.Context, err error) error {
 	ctx, cancel := e.limitClose(ctx)
 	defer cancel()
@@ -246,7 +252,7 @@ func (e *Engine) closeWhenTakenOver(writer *replica.Writer) {
 	}
 }
 
-// stopHandlers ends the jobs of a fenced engine without a drain, since they run on the new writer too.
+// stopHandlers cancels the running handlers of a fenced engine without a drain, since their jobs run on the new writer too.
 func (e *Engine) stopHandlers() {
 	e.mu.Lock()
 	clients := slices.Collect(maps.Keys(e.mu.clients))
@@ -256,13 +262,14 @@ func (e *Engine) stopHandlers() {
 	}
 }
 
-// RestoreRemote creates the data directory dir from the remote copy in a store, as the engine was at the given time by its
-// own clock. The zero time means the newest state. It only reads the store, so the engine may be running. dir must be
-// missing, empty, or left by an interrupted restore. Of the options it uses Rate and Progress. Each byte is compared with
-// the checksum that the engine gave it.
+// RestoreRemote creates the data directory dir from the remote copy in a store, as the engine was at the given time, according to
+// the engine's clock. The zero time means the newest state. It only reads the store, so the engine may be running. dir must be
+// missing, empty, or left by an interrupted restore. Of the options it uses Rate and Progress. Each byte is compared with the
+// checksum that the engine gave it.
 //
-// The result is like a restored backup. Only its owner can read it, unless dir has existed and keeps other users out itself.
-// To go on from an earlier time with a remote copy, give it an empty prefix and Remote.Move, or run 'runnel remote rewind' instead.
+// The result is like a restored backup. Only its owner can read it, unless dir already existed and itself keeps other users out.
+// To run the restored directory with a remote copy again, open it with an empty prefix and Remote.Move. To take the service and
+// its existing copy back to an earlier time, run 'runnel remote rewind' instead.
 //
 // Errors: ErrInvalidConfig if dir holds something else, the store is empty, or the time lies before its history;
 // ErrCorrupt for a damaged, archived or missing object, or a wrong key; ErrUnsupported for a newer format; ErrLocked if dir is in

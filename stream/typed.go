@@ -14,7 +14,7 @@ import (
 type Codec[T any] interface {
 	// Append appends the encoded v to dst.
 	Append(dst []byte, v T) ([]byte, error)
-	// Decode decodes src, which belongs to the record: a codec that keeps bytes of it copies them.
+	// Decode decodes src. src belongs to the record, so the codec must copy any bytes that it keeps.
 	Decode(src []byte) (T, error)
 }
 
@@ -24,7 +24,7 @@ type TypedRecord[K, V any] struct {
 	Partition   int32
 	Key         K
 	Value       V
-	Tombstone   bool // there is no value: producing, Value is not encoded; delivery, Value is zero
+	Tombstone   bool // the record has no value: a producer does not encode Value, and a consumer leaves it zero
 	Headers     []Header
 	Timestamp   time.Time
 	Acks        Acks
@@ -74,7 +74,7 @@ func notNil(b []byte) []byte {
 	return b
 }
 
-// Produce is Sender.Produce. An encoding error is passed to the callback like any other.
+// Produce encodes r and calls Sender.Produce. An encoding error is passed to the callback like any other.
 func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V], callback func(Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	rec, err := p.encode(r)
@@ -92,7 +92,7 @@ func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V],
 	})
 }
 
-// ProduceSync is Sender.ProduceSync.
+// ProduceSync encodes r and calls Sender.ProduceSync.
 func (p *TypedProducer[K, V]) ProduceSync(ctx context.Context, r *TypedRecord[K, V]) (Receipt, error) {
 	rec, err := p.encode(r)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p *TypedProducer[K, V]) ProduceSync(ctx context.Context, r *TypedRecord[K,
 	return p.s.ProduceSync(ctx, &rec)
 }
 
-// ProduceAll is Sender.ProduceAll. If a record cannot be encoded, none is sent.
+// ProduceAll encodes rs and calls Sender.ProduceAll. If a record cannot be encoded, none is sent.
 func (p *TypedProducer[K, V]) ProduceAll(ctx context.Context, rs []TypedRecord[K, V], out []Result) ([]Result, error) {
 	recs := make([]Record, len(rs))
 	for i := range rs {
@@ -168,8 +168,8 @@ func (c *TypedConsumer[K, V]) decode(r Record) (TypedRecord[K, V], error) {
 	return out, nil
 }
 
-// Poll is Consumer.Poll. If a record cannot be decoded, Poll returns the records before it and a *DecodeError. The next
-// poll continues after it.
+// Poll calls Consumer.Poll and decodes the records. If a record cannot be decoded, Poll returns the records before it and a
+// *DecodeError. The next poll continues after the bad record.
 func (c *TypedConsumer[K, V]) Poll(ctx context.Context, max int) ([]TypedRecord[K, V], error) {
 	rs, err := c.Consumer.Poll(ctx, max)
 	if err != nil {
@@ -202,7 +202,7 @@ func (c *TypedConsumer[K, V]) putBack(rs []Record) error {
 	return nil
 }
 
-// PollInto is Poll into dst, whose length is the limit.
+// PollInto is like Poll, but stores up to len(dst) records in dst and returns their number.
 func (c *TypedConsumer[K, V]) PollInto(ctx context.Context, dst []TypedRecord[K, V]) (int, error) {
 	if len(dst) == 0 {
 		return c.Consumer.PollInto(ctx, nil)
@@ -211,7 +211,7 @@ func (c *TypedConsumer[K, V]) PollInto(ctx context.Context, dst []TypedRecord[K,
 	return copy(dst, rs), err
 }
 
-// CommitRecords is Consumer.CommitRecords.
+// CommitRecords commits, for each partition, the offset after the highest of these records; see Consumer.CommitRecords.
 func (c *TypedConsumer[K, V]) CommitRecords(ctx context.Context, rs ...TypedRecord[K, V]) error {
 	raw := make([]Record, len(rs))
 	for i := range rs {
@@ -220,8 +220,8 @@ func (c *TypedConsumer[K, V]) CommitRecords(ctx context.Context, rs ...TypedReco
 	return c.Consumer.CommitRecords(ctx, raw...)
 }
 
-// Batches is Consumer.Batches. Records that cannot be decoded are left out of their slice and yielded after it, each as
-// a *DecodeError.
+// Batches is like Consumer.Batches, but decodes the records. Records that cannot be decoded are left out of their slice and
+// yielded after it, each as a *DecodeError.
 func (c *TypedConsumer[K, V]) Batches(
 	ctx context.Context, max int, wait time.Duration,
 ) iter.Seq2[[]TypedRecord[K, V], error] {
@@ -255,7 +255,8 @@ func (c *TypedConsumer[K, V]) Batches(
 	}
 }
 
-// Records is Consumer.Records. A *DecodeError is yielded in the place of its record, and the loop goes on.
+// Records is like Consumer.Records, but decodes the records. For a record that cannot be decoded it yields a *DecodeError, and
+// the loop continues.
 func (c *TypedConsumer[K, V]) Records(ctx context.Context) iter.Seq2[TypedRecord[K, V], error] {
 	return func(yield func(TypedRecord[K, V], error) bool) {
 		for r, err := range c.Consumer.Records(ctx) {

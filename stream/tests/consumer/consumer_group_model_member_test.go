@@ -199,7 +199,7 @@ func (m *stepMember) run() {
 	m.allow("Close", m.Close(ctx))
 }
 
-// round follows the model's orders, and reads until it is interrupted. It reports whether the member goes on.
+// round carries out the model's orders, and reads until it is interrupted. It reports whether the member continues.
 func (m *stepMember) round() bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -393,7 +393,7 @@ func (m *stepMember) Lost(tps []stream.TopicPartition) {
 func (m *stepMember) forget(tps []stream.TopicPartition) {
 	m.g.locked(func() {
 		for _, p := range tps {
-			if _, ok := m.heard[p]; !ok && m.safe() { // Lost may follow a Revoked that took too long
+			if _, ok := m.heard[p]; !ok && m.safe() { // Lost may be called after a Revoked that took too long
 				m.g.fail("%s gives up %v without Assigned", m.name, p)
 			}
 			delete(m.heard, p)

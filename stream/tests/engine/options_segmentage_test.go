@@ -90,7 +90,7 @@ func TestSegmentsFollowCompaction(t *testing.T) {
 	})
 }
 
-// The segments follow a change of the retention, and the settings show nothing of them.
+// The age at which a segment is started adapts to a changed retention, and does not appear in the topic's settings.
 func TestSegmentsFollowAChangedRetention(t *testing.T) {
 	runLogged(t, stream.Options{}, func(t *testing.T, eng *stream.Engine, _ *kit.Log) {
 		ctx, admin := t.Context(), eng.Admin()

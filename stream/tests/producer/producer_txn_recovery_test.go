@@ -67,7 +67,7 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				rig.Create(t, eng, "a", 2)
 				p := rig.TxnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Acks, c.Compression = acks, codec })
 				want := []string{}
-				for n := range turns { // the last one commits; no sync follows it, and none precedes the first
+				for n := range turns { // the last one commits; there is no sync after it, or before the first
 					tx := rig.Begin(t, p)
 					for k := range 20 {
 						v := fmt.Sprintf("%d, and something that can be compressed: %0100d", n, k)

@@ -110,7 +110,7 @@ func runQueueRig(t *testing.T, kind backendtest.Kind, records int, fn func(t *te
 	})
 }
 
-// start follows close or crash.
+// start opens the engine and connects its worker, or starts an instance on the cluster. Call it again after close or crash.
 func (r *queueRig) start() {
 	r.t.Helper()
 	if r.cluster != nil {
@@ -239,14 +239,16 @@ func (r *queueRig) removedRecords() int64 {
 	return r.removed.Load()
 }
 
-// noticeTopics follows a change of topics. An elected keeper sees that within MetadataMaxAge, or at a lookup.
+// noticeTopics makes the queue see a change of topics at once. An elected keeper would otherwise see it only within
+// MetadataMaxAge, or at the next lookup.
 func (r *queueRig) noticeTopics() {
 	if r.cluster != nil {
 		r.explains()
 	}
 }
 
-// keepFinishedRecords is for a scenario that looks at the records of finished jobs without KeepFinished.
+// keepFinishedRecords keeps an elected keeper from dropping the records of finished jobs, for a scenario that looks at them
+// without KeepFinished.
 func (r *queueRig) keepFinishedRecords() {
 	if r.differs(dropsFinishedCopies) {
 		r.cluster.RewriteBytes = math.MaxInt32
@@ -263,7 +265,8 @@ func (r *queueRig) deleteQueue() {
 	r.ok(r.admin().DeleteGroup(r.ctx, "q"))
 }
 
-// awaitArrival follows a produce. A record arrives at an elected keeper only when that has copied it.
+// awaitArrival waits until the produced records have reached the queue. An elected keeper has a record only once it has copied
+// it.
 func (r *queueRig) awaitArrival() {
 	if r.cluster != nil {
 		synctest.Wait()

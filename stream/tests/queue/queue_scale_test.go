@@ -22,8 +22,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Memory, keys, tombstones and the work of a restart follow the open records, however many are finished behind a
-// poison record at the head of each partition.
+// Memory, keys, tombstones and the work of a restart grow only with the open records, however many are finished behind a poison
+// record at the head of each partition.
 func TestQueueCostFollowsOpenRecords(t *testing.T) {
 	const partitions, holes = 4, 250 // in each partition
 	each := 2500 * kit.Rounds(1, 20) // ten million records with -long -scale 50

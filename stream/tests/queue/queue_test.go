@@ -200,7 +200,7 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 	})
 }
 
-// A queue follows added partitions and new topics. An answer for a deleted topic does not touch its successor.
+// A queue picks up added partitions and new topics. An answer for a deleted topic does not touch its successor.
 func TestQueueFollowsTopics(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
