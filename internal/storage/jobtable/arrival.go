@@ -2,18 +2,19 @@ package jobtable
 
 import "cmp"
 
-// Arrival marks how far a log reached at a moment. It dates the records that no earlier mark covers, for as long as the
-// queue has not read them.
+// Arrival is a mark that records how far a log reached at some moment. It gives an arrival time to the records that no earlier
+// mark covers, until the queue has read them.
 type Arrival struct {
 	// Event numbers the marks of a queue. An id that was freed after this mark has the same or a higher Owner.Event.
 	Event int64
 	End   int64 // the log end offset
-	// Epoch is the log's leader epoch. A record of a later one is not covered: it has the offset of one that was lost.
+	// Epoch is the log's leader epoch. The mark does not cover a record of a later epoch, which reuses the offset of a lost record.
 	Epoch    int32
 	From, To int64     // wall clock in ms between which the records arrived
 	OpenTxns []OpenTxn // their records are not covered, since they arrive with the commit
-	// HeldBack is the number of offsets before End that an open transaction has kept a keeper from copying. The stored key leaves them
-	// out, so that a keeper of release 5 takes them for uncovered. Its copies do not say which records were in a transaction.
+	// HeldBack is the number of offsets before End that the keeper, on Kafka, could not copy yet because a transaction was open.
+	// The stored key subtracts them from End, so that a keeper of release 5 treats them as not covered: the copies of that
+	// release do not say which records were in a transaction.
 	HeldBack int64
 }
 
@@ -32,7 +33,7 @@ func (t *Table) AddArrival(a Arrival) { t.addEntry(Arrivals, a.Entry(), a.encode
 // RemoveArrival removes a mark that the table has.
 func (t *Table) RemoveArrival(e Entry) { t.removeEntry(Arrivals, e) }
 
-// ArrivalFrom returns the first mark from a position on.
+// ArrivalFrom returns the first mark at or after a position.
 func (t *Table) ArrivalFrom(from Entry) (_ Arrival, ok bool, err error) {
 	entries, err := t.Entries(Arrivals, from, 1)
 	if len(entries) == 0 {

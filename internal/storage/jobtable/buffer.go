@@ -1,7 +1,8 @@
 package jobtable
 
-// buffer has the changes of the keys that no delta describes: a table's notes, links, vouchers and ids of the history, and a topic's
-// mail. Each commit writes them as they are. Reads see them until a commit of them has succeeded.
+// buffer holds the uncommitted changes of the keys that deltas do not describe: a table's notes, links, vouchers and history ids,
+// and a topic's mail. Each commit writes these keys directly. Until a commit of a change has succeeded, reads find the change
+// here.
 type buffer struct {
 	draft *draft // the keys as they are stored
 	bytes *int   // Topic.bufferedBytes
@@ -16,7 +17,7 @@ const changeOverhead = 96
 
 func (c change) size() int { return changeOverhead + len(c.key) + len(c.value) }
 
-// set keeps value.
+// set buffers a write of key. It keeps value, so the caller must not change it.
 func (b *buffer) set(key string, value []byte) { b.add(change{key: key, value: value}) }
 
 func (b *buffer) delete(key string) { b.add(change{key: key, deleted: true}) }
@@ -30,7 +31,7 @@ func (b *buffer) add(c change) {
 	*b.bytes += c.size()
 }
 
-// get is Store.Get for a key of the buffer's kinds.
+// get reads a key as Store.Get does, and sees the buffered changes. The key must be of a kind that the buffer handles.
 func (b *buffer) get(key string, fn func(value []byte) error) (found bool, err error) {
 	if c, ok := b.changes.get(key); ok && c.deleted {
 		return false, nil
@@ -40,14 +41,15 @@ func (b *buffer) get(key string, fn func(value []byte) error) (found bool, err e
 	return b.draft.get(key, fn)
 }
 
-// scan is Store.Scan for keys of one of the buffer's kinds. fn must not change the buffer.
+// scan visits keys as Store.Scan does, and sees the buffered changes. The range must lie within one kind of key that the buffer
+// handles. fn must not change the buffer.
 func (b *buffer) scan(from, to string, fn func(key, value []byte) (more bool)) error {
 	if !b.hasChangeIn(from, to) {
 		return b.draft.scan(from, to, fn)
 	}
 
 	more := true
-	// takeBuffered visits the changes from the position up to a key, which it leaves out.
+	// takeBuffered visits the buffered changes in [from, before), and advances from to before.
 	takeBuffered := func(before string) {
 		b.changes.eachIn(from, before, func(c change) bool {
 			more = c.deleted || fn([]byte(c.key), c.value)
@@ -89,7 +91,7 @@ func (b *buffer) stage(batch Batch) {
 	})
 }
 
-// saved follows the commit of that batch.
+// saved drops the changes that stage added to the batch, and keeps later ones. Call it once that batch is committed.
 func (b *buffer) saved() {
 	b.drop(func(c change) bool { return c.serial <= b.staged })
 }
@@ -111,7 +113,7 @@ func (b *buffer) drop(chosen func(change) bool) {
 	}
 }
 
-// setKey keeps value.
+// setKey writes one of the table's buffered keys with the next commit. It keeps value, so the caller must not change it.
 func (t *Table) setKey(key string, value []byte) {
 	t.buffered.set(key, value)
 	t.Touch()

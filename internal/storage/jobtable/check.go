@@ -64,7 +64,7 @@ func (t *Table) Check() ([]Job, error) {
 	return jobs, t.checkKeyQueues(queues)
 }
 
-// checkKeyQueues compares the key queues with those that follow from the jobs. It loads none.
+// checkKeyQueues compares the table's key queues with want, which the caller has computed from the jobs. It loads no key queue.
 func (t *Table) checkKeyQueues(want map[int64]KeyQueue) error {
 	freed, err := t.Entries(FreedSlots, Start, math.MaxInt)
 	if err != nil {

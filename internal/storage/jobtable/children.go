@@ -56,8 +56,8 @@ func Heir(at Place, handsOverUndos bool) Note {
 	return n
 }
 
-// HandsOverUndos reports whether the job of a ChildNote or a HeirNote gives its undos to the job with that note if it succeeds. An heir
-// does if it was the child of a job that has done so.
+// HandsOverUndos reports whether the job that this ChildNote or HeirNote names passes its undos to the note's owner if it
+// succeeds. A child always does. An heir does if its parent was a job that has passed its own undos on.
 func (n *Note) HandsOverUndos() bool { return n.Kind == ChildNote || len(n.Value) > 0 }
 
 // DecodeHeir reverses HeirName.
@@ -70,7 +70,7 @@ func DecodeHeir(name string) (Place, error) {
 	return at, nil
 }
 
-// Link leads from a child to its parent. It is stored under the child's offset, before the queue reads that record.
+// Link points from a child to its parent. It is stored under the child's offset, before the queue reads the child's record.
 type Link struct {
 	Parent Place
 	Name   string // of the parent's ChildNote; "": the parent has a HeirNote or an UndoJobNote
@@ -93,7 +93,7 @@ func (t *Table) Link(offset int64) (l Link, found bool, err error) {
 	return l, found && err == nil, err
 }
 
-// FirstWithLink returns the lowest offset from this one on that has a link, or math.MaxInt64.
+// FirstWithLink returns the lowest offset at or after from that has a link, or math.MaxInt64 if there is none.
 func (t *Table) FirstWithLink(from int64) (int64, error) { return t.firstOffset(kindLink, from) }
 
 func decodeLink(v []byte) (Link, error) {
@@ -105,13 +105,13 @@ func decodeLink(v []byte) (Link, error) {
 	return l, nil
 }
 
-// Report says that a job has ended, and that its parent has yet to learn of that, or its notes have yet to be removed.
+// Report records that a job has ended and that work remains: its parent has yet to be told, or its notes have yet to be removed.
 type Report struct {
 	Entry Entry // in the index Reports; it has the job's offset
 	End
 }
 
-// AddReport adds a report behind all others.
+// AddReport appends a report for the job at an offset, after all other reports.
 func (t *Table) AddReport(offset int64, e End) {
 	t.addEntry(Reports, Entry{t.Sequence(), offset}, e.appendTo(nil))
 }

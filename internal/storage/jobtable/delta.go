@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// delta lists changes of a topic's tables in their order. Each is its kind, its partition, and what the kind needs.
+// delta is the encoded list of the changes to a topic's tables, in their order. Each change consists of its kind, its partition,
+// and the fields that the kind needs.
 type delta struct{ bytes []byte }
 
 // The kinds of changes. The numbers are stored.
@@ -21,7 +22,7 @@ const (
 	opFreeID         = 6
 )
 
-// numbers returns the fields of a job that a delta has only if they have changed.
+// numbers returns the numeric fields of a job. A delta stores each of them only if it has changed.
 func (j *Job) numbers() [9]int64 {
 	return [...]int64{
 		int64(j.Flags), int64(j.Attempts), j.Since, j.ReadyBatch, j.Key, j.NotBefore, j.RetryAt, j.Time, int64(j.Crashes),
@@ -40,7 +41,7 @@ func (j *Job) setNumbers(n [9]int64) {
 	j.Crashes = uint8(n[8])
 }
 
-// In the mask of changed fields, these follow the bits of the numbers.
+// In the mask of changed fields, the first nine bits stand for Job.numbers, and these two come next.
 const (
 	changedID     = 1 << 9
 	changedReason = 1 << 10
@@ -116,7 +117,7 @@ type op struct {
 	kind      int64
 	partition int32
 
-	// For opPut and opPutKeepingSlot. Job has the changed texts, and differences has those of the numbers.
+	// For opPut and opPutKeepingSlot. job has the changed strings, and differences says how much each of Job.numbers has changed.
 	job         Job
 	rest, mask  int64
 	differences [9]int64
@@ -127,7 +128,7 @@ type op struct {
 	owner Owner
 }
 
-// decodeDelta calls visit for each change, until that returns an error.
+// decodeDelta calls visit for each change, and stops at the first error.
 func decodeDelta(value []byte, visit func(*op) error) error {
 	r := reader{rest: value}
 	for len(r.rest) > 0 {
@@ -195,8 +196,8 @@ func (r *reader) put(o *op) {
 	}
 }
 
-// Replay applies the stored deltas. tableOf opens the table of a partition, or returns the one that is open. It returns
-// nil for a table that is given up. After an error the topic and its tables must not be used.
+// Replay applies the stored deltas to the topic's tables. tableOf must open the table of a partition, or return it if it is open
+// already. To skip the changes of a table, tableOf returns nil. After an error the topic and its tables must not be used.
 func (t *Topic) Replay(tableOf func(partition int32) (*Table, error)) (err error) {
 	var deltas [][]byte
 	scanErr := t.ids.draft.scan(deltaKey(0), deltaKey(math.MaxInt64), func(key, value []byte) (more bool) {
@@ -272,7 +273,7 @@ func (t *Table) replayPut(o *op) (err error) {
 		}
 	}
 
-	// The process that made the change may have had the key queue in memory without needing a read.
+	// apply needs the key queue in memory. The process that made the change may have had it loaded already, so read it here.
 	if job.State == Held || old.State == Held || (job.Flags|old.Flags)&HasSlot != 0 {
 		if _, err := t.KeyQueue(cmp.Or(job.Key, old.Key)); err != nil {
 			return err

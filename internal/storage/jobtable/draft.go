@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Store is the sorted keys in which tables live. A key that damage may have taken is an error.
+// Store is the sorted key-value store that holds the tables. Reading a key that damage may have destroyed returns an error.
 type Store interface {
 	// Get calls fn with the value of a key, which is valid during the call, and reports whether there is one.
 	Get(key []byte, fn func(value []byte) error) (found bool, err error)
@@ -13,7 +13,7 @@ type Store interface {
 	Scan(from, to []byte, fn func(key, value []byte) (more bool)) error
 }
 
-// Batch is changes of a Store that take effect together, in their order. It keeps nothing of its arguments.
+// Batch collects changes to a Store that take effect together, in their order. Its methods do not keep their arguments.
 type Batch interface {
 	Set(key, value []byte)
 	Delete(key []byte)
@@ -21,23 +21,23 @@ type Batch interface {
 	DeleteRange(from, to []byte)
 }
 
-// draft is the keys under one prefix, as the last checkpoint has left them. It keeps that checkpoint's changes until
-// their commit has succeeded, and reads see them. Its keys lack the prefix.
+// draft is a view of the keys under one prefix, as of the last checkpoint. It keeps the checkpoint's changes in memory until
+// their commit has succeeded, so that reads see them meanwhile. Its methods take and return keys without the prefix.
 type draft struct {
 	store   Store
 	prefix  []byte
 	changes []change // sorted by key
 	serial  int      // of the last change
-	// cleared says that the stored keys do not count. clearIsStaged says that the running commit deletes them.
+	// cleared says that reads ignore the stored keys. clearIsStaged says that the running commit deletes those keys.
 	cleared, clearIsStaged bool
-	// These say the same of the notes and links, which are only cleared together with the rest.
+	// These two mean the same for the notes and links, which are never cleared without the other keys.
 	notesCleared, notesClearIsStaged bool
 }
 
-// isNoteOrLink reports whether a key is one of those that a table can keep when it is cleared.
+// isNoteOrLink reports whether a key holds a note or a link. A table can keep such keys when it is cleared.
 func isNoteOrLink(key string) bool { return key != "" && (key[0] == kindNote || key[0] == kindLink) }
 
-// hides reports whether the stored key does not count.
+// hides reports whether reads must ignore the stored value of a key, because the draft has been cleared.
 func (d *draft) hides(key string) bool {
 	if isNoteOrLink(key) {
 		return d.notesCleared
@@ -56,10 +56,10 @@ func (d *draft) storedKey(key string) []byte {
 	return append(append(make([]byte, 0, len(d.prefix)+len(key)), d.prefix...), key...)
 }
 
-// set keeps value. stage must follow before the next read.
+// set records a write of key, and keeps value. Call stage before the next read: reads need the changes sorted.
 func (d *draft) set(key string, value []byte) { d.add(change{key: key, value: value}) }
 
-// delete is like set.
+// delete records a deletion of key. As with set, call stage before the next read.
 func (d *draft) delete(key string) { d.add(change{key: key, deleted: true}) }
 
 func (d *draft) add(c change) {
@@ -85,7 +85,7 @@ func (d *draft) changesFrom(key string) []change {
 	return d.changes[i:]
 }
 
-// get is Store.Get.
+// get reads a key as Store.Get does, and sees the draft's changes.
 func (d *draft) get(key string, fn func(value []byte) error) (found bool, err error) {
 	if rest := d.changesFrom(key); len(rest) > 0 && rest[0].key == key {
 		if rest[0].deleted {
@@ -99,7 +99,7 @@ func (d *draft) get(key string, fn func(value []byte) error) (found bool, err er
 	return d.store.Get(d.storedKey(key), fn)
 }
 
-// scan is Store.Scan.
+// scan visits keys as Store.Scan does, and sees the draft's changes.
 func (d *draft) scan(from, to string, fn func(key, value []byte) (more bool)) (err error) {
 	if from >= to {
 		return nil
@@ -133,7 +133,7 @@ func (d *draft) scan(from, to string, fn func(key, value []byte) (more bool)) (e
 	return err
 }
 
-// stage adds all changes to b. If b is committed, saved must follow.
+// stage sorts the changes and adds them all to b. Call saved once b is committed.
 func (d *draft) stage(b Batch) {
 	// Of the changes of one key, the last counts.
 	slices.SortFunc(d.changes, func(a, b change) int {

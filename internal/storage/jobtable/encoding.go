@@ -17,12 +17,12 @@ const (
 	kindLink      = kindNote + 1
 	kindVoucher   = 'r'
 
-	// These stand under AllPartitions.
+	// These kinds are stored under AllPartitions.
 	kindOwner  = 'i'
 	kindDeadID = 'd'
 	kindDelta  = 'y'
 
-	// So do these, which release 4 passes over.
+	// These kinds are under AllPartitions too. Release 4 ignores them.
 	kindMailbox       = 'b'
 	kindBox           = 'c'
 	kindClosedMailbox = 'e'
@@ -32,7 +32,7 @@ const (
 	kindUndoMark      = 'u'
 	kindEndingID      = 'w'
 
-	// And these, which release 5 passes over too. Package meta has taken 'x'.
+	// These kinds are under AllPartitions too, and releases 4 and 5 ignore them. Package meta uses 'x'.
 	kindDueStart       = 'p'
 	kindStart          = 's'
 	kindDroppedMessage = 'z'
@@ -101,7 +101,7 @@ func appendText(v []byte, text string) []byte {
 	return append(appendVarints(v, int64(len(text))), text...)
 }
 
-// appendBytes is appendText that keeps nil apart from empty.
+// appendBytes appends b as appendText would, with a flag before it that distinguishes nil from empty.
 func appendBytes(v, b []byte) []byte {
 	if b == nil {
 		return appendVarints(v, 0)
@@ -177,7 +177,8 @@ func decodeEntry(k []byte) (Entry, error) {
 
 func (s State) isStored() bool { return slices.Contains(States, s) }
 
-// extendedJob in the byte of a job's state says that its followers and its further flags come first among its numbers.
+// extendedJob is a bit in the stored byte of a job's state. It says that the job's numbers begin with two extra ones: Followers,
+// and the flags above the lowest eight.
 const extendedJob = 0x80
 
 func (j *Job) encode() []byte {
@@ -250,7 +251,7 @@ func decodeOwner(v []byte) (o Owner, err error) {
 		o.Time = r.number()
 		o.Attempts = int32(r.upTo(math.MaxInt32))
 	}
-	if len(r.rest) > 0 { // earlier versions end before
+	if len(r.rest) > 0 { // earlier versions did not store these fields
 		o.List = Index(r.upTo(int64(indexCount)))
 		o.Event = r.number()
 		r.require(o.List == AcceptedIDs || o.List == FreedIDs)
@@ -289,7 +290,8 @@ func decodeDeltaKey(k []byte) (int64, error) {
 	return int64(binary.BigEndian.Uint64(k[1:])), nil
 }
 
-// heldBackTag is stored like the producer id of an open transaction, and is followed by Arrival.HeldBack. No transaction has this id.
+// heldBackTag marks Arrival.HeldBack in a stored arrival. The pair is stored like an open transaction, with the tag in place of
+// the producer id. No transaction has this id.
 const heldBackTag = -1
 
 func (a *Arrival) encode() []byte {
@@ -321,7 +323,8 @@ func decodeArrival(e Entry, v []byte) (Arrival, error) {
 	return a, nil
 }
 
-// A summary begins with the indexes up to this one, which is all that release 3 has. The rest extends it.
+// A stored summary begins with a fixed part for the indexes up to this one. Release 3 has only that part, and the rest of the
+// summary is an extension.
 const lastFixedIndex = FreedSlots
 
 // The flags of a summary's extension.

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Ending is what is left to do for a job that has been cancelled or replaced. The job's notes stay for as long.
+// Ending records the work that remains for a job that has been cancelled or replaced. The job's notes stay until that work is done.
 type Ending struct {
 	Offset int64
 	ID     string // of the job
@@ -18,7 +18,7 @@ type Ending struct {
 	Call      int64 // a random number that the endings of one call of CancelTree share, or 0
 
 	Stage EndingStage
-	Child string // the name of the note at which that stage goes on
+	Child string // the name of the note at which the stage continues
 	End          // how the job has ended; NoOutcome until its report has come
 }
 
@@ -34,7 +34,7 @@ const (
 	RunUndos
 )
 
-// SetEnding stores or changes one.
+// SetEnding stores an ending, or replaces the one at the same offset.
 func (t *Table) SetEnding(e *Ending) {
 	v := appendVarints(nil, oneIf(e.IsTree), oneIf(e.SkipsUndo), e.Call, int64(e.Stage))
 	v = appendText(appendText(appendText(v, e.ID), e.Reason), e.Child)
@@ -50,7 +50,7 @@ func (t *Table) RemoveEnding(e *Ending) {
 	t.topic.RemoveEndingID(e.ID, Location{t.partition, e.Offset})
 }
 
-// Ending returns that of the job at an offset.
+// Ending returns the ending of the job at an offset.
 func (t *Table) Ending(offset int64) (e Ending, found bool, err error) {
 	if _, hasAny, err := t.firstListed(endingList); !hasAny {
 		return Ending{}, false, err
@@ -63,7 +63,7 @@ func (t *Table) Ending(offset int64) (e Ending, found bool, err error) {
 	return e, found && err == nil, err
 }
 
-// EndingFrom returns the first from an offset on.
+// EndingFrom returns the first ending at or after an offset.
 func (t *Table) EndingFrom(offset int64) (_ Ending, ok bool, _ error) {
 	first, hasAny, err := t.firstListed(endingList)
 	if !hasAny {
@@ -94,7 +94,7 @@ func decodeEnding(name string, v []byte) (Ending, error) {
 // HasEndings reports whether one of the topic's tables may have an ending.
 func (t *Topic) HasEndings() (bool, error) { return t.hasListed(endingIDList) }
 
-// EndingsOfID returns where the jobs with an id have endings. A table may have been cleared since.
+// EndingsOfID returns the locations of the jobs with this id that have endings. A location may be stale if its table has been cleared.
 func (t *Topic) EndingsOfID(id string) (locations []Location, err error) {
 	if hasAny, err := t.HasEndings(); !hasAny {
 		return nil, err
@@ -126,7 +126,7 @@ type Undo struct {
 	Headers    []kafka.Header
 }
 
-// NoteName returns the name of its UndoNote and its UndoJobNote.
+// NoteName returns the name under which the undo's UndoNote and UndoJobNote are stored. The names sort by falling Order.
 func (u *Undo) NoteName() string { return numberName(math.MaxInt64 - u.Order) }
 
 // Size returns the bytes of its record's key, value and headers.
@@ -152,7 +152,7 @@ func (t *Table) SetUndo(offset int64, u *Undo) {
 // HasHadUndos reports whether SetUndo has ever been called for one of the topic's tables.
 func (t *Topic) HasHadUndos() (bool, error) { return t.hasListed(undoMarkList) }
 
-// NewestUndo returns the undo of a job that runs first, from a NoteName on.
+// NewestUndo returns the job's undo that runs first, among those whose NoteName is at or after from.
 func (t *Table) NewestUndo(offset int64, from string) (_ Undo, ok bool, _ error) {
 	notes, err := t.Notes(offset, UndoNote, from, 1)
 	if len(notes) == 0 {
@@ -178,8 +178,8 @@ func DecodeUndo(n Note) (Undo, error) {
 	return u, nil
 }
 
-// UndoJob is the job that an undo has become. The batch that commits its record stores it, since that is the only proof that the
-// undo has been enqueued.
+// UndoJob records the job that was enqueued for an undo. It is stored by the same batch that commits the job's record, since it
+// is the only proof that the undo has been enqueued.
 type UndoJob struct {
 	Name string // of the undo
 	Child
@@ -188,7 +188,7 @@ type UndoJob struct {
 // Encode returns the value of an UndoJobNote.
 func (j *UndoJob) Encode() []byte { return append(appendText(nil, j.Name), j.Child.Encode()...) }
 
-// DecodeUndoJob reads such a value.
+// DecodeUndoJob decodes the value of an UndoJobNote.
 func DecodeUndoJob(v []byte) (UndoJob, error) {
 	r := reader{rest: v}
 	j := UndoJob{r.text(math.MaxInt32), Child{r.place(), r.end()}}
@@ -201,7 +201,7 @@ func DecodeUndoJob(v []byte) (UndoJob, error) {
 // UndoJobKey returns the key of an UndoJobNote, without the table's prefix.
 func UndoJobKey(offset int64, name string) string { return noteKey(offset, UndoJobNote, name) }
 
-// UndoJob returns the job that the undo with a NoteName has become.
+// UndoJob returns the job that was enqueued for an undo of the job at an offset. name is the undo's NoteName.
 func (t *Table) UndoJob(offset int64, name string) (j UndoJob, found bool, err error) {
 	found, err = t.buffered.get(UndoJobKey(offset, name), func(value []byte) (err error) {
 		j, err = DecodeUndoJob(value)

@@ -110,7 +110,7 @@ func (r *reader) event() (e Event) {
 // Encode returns the value of a CallNote or a SlotNote.
 func (e *Event) Encode() []byte { return e.appendTo(make([]byte, 0, 64+len(e.Name)+len(e.Error))) }
 
-// DecodeEvent reads such a value.
+// DecodeEvent decodes the value of a CallNote or a SlotNote.
 func DecodeEvent(v []byte) (Event, error) {
 	r := reader{rest: v}
 	e := r.event()
@@ -137,7 +137,8 @@ func (t *Table) SetEvent(offset, slot int64, e *Event) {
 	t.setKey(noteKey(offset, SlotNote, numberName(slot)), e.Encode())
 }
 
-// KeepTimeline stores the events of a job that is finished, whose notes are about to be removed. stored.Of is its offset.
+// KeepTimeline stores the events of a finished job under one key, so that they outlive the job's notes. stored.Of is the job's
+// offset. It returns the number of bytes stored.
 func (t *Table) KeepTimeline(stored Timer, events []Event) (size int) {
 	var v []byte
 	for i := range events {
@@ -150,7 +151,7 @@ func (t *Table) KeepTimeline(stored Timer, events []Event) (size int) {
 
 func timelineKey(offset int64) string { return noteKey(tableNotes, timelineNote, numberName(offset)) }
 
-// KeptTimeline returns the events of KeepTimeline.
+// KeptTimeline returns the events that KeepTimeline has stored for the job at an offset.
 func (t *Table) KeptTimeline(offset int64) (events []Event, found bool, err error) {
 	found, err = t.buffered.get(timelineKey(offset), func(value []byte) (err error) {
 		events, err = decodeTimeline(value)
@@ -165,12 +166,13 @@ func (t *Table) KeptTimeline(offset int64) (events []Event, found bool, err erro
 // eventUnlisted is the kind of the first event of an Unlisted timeline. No caller sees it.
 const eventUnlisted = "unlisted"
 
-// Unlisted returns the events that KeepTimeline needs for a job which the history does not list. They have its id too.
+// Unlisted prepares the events of a job that the history does not list for KeepTimeline. It prepends an event with the job's id.
 func Unlisted(id string, events []Event) []Event {
 	return slices.Insert(events, 0, Event{Kind: eventUnlisted, Name: id})
 }
 
-// UnlistedID returns the id in the timeline at an offset, if that is Unlisted. It decodes only the first event.
+// UnlistedID returns the job id from the timeline at an offset, if Unlisted has prepared that timeline. It decodes only the first
+// event.
 func (t *Table) UnlistedID(offset int64) (id string, isUnlisted bool, err error) {
 	_, err = t.buffered.get(timelineKey(offset), func(value []byte) error {
 		r := reader{rest: value}
@@ -194,7 +196,7 @@ func decodeTimeline(v []byte) (events []Event, _ error) {
 	return events, nil
 }
 
-// OldestTimeline returns the first that KeepTimeline has stored.
+// OldestTimeline returns the time and the offset of the oldest timeline that KeepTimeline has stored.
 func (t *Table) OldestTimeline() (_ Timer, ok bool, _ error) { return t.firstTimer(timelineAgeList) }
 
 // ForgetTimeline removes a result of OldestTimeline.

@@ -1,7 +1,7 @@
 package jobtable
 
-// The notes of signals and children have no room for further fields that release 4 would pass over. So what a queue knows of them
-// besides is in notes of the same names. Those count towards no limit.
+// The notes of signals and children cannot get further fields in a way that release 4 would ignore. So further facts about a
+// signal or a child are stored in a second note, of another kind and with the same name. These notes count towards no limit.
 
 // SignalFacts says what has become of a signal.
 type SignalFacts struct {
@@ -11,7 +11,7 @@ type SignalFacts struct {
 	JobID   string // for the log, once the job is gone
 }
 
-// SignalFacts returns those of a job's signal. One that release 4 has stored has none.
+// SignalFacts returns the facts of a job's signal. A signal that release 4 has stored has none.
 func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
 	found, err = t.buffered.get(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeSignalFacts(name, value)
@@ -20,7 +20,7 @@ func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found
 	return facts, found && err == nil, err
 }
 
-// SetSignalFacts stores them.
+// SetSignalFacts stores the facts of a job's signal.
 func (t *Table) SetSignalFacts(offset int64, f SignalFacts) {
 	t.setKey(noteKey(offset, signalFactsNote, f.Name), appendText(appendVarints(nil, f.Time, oneIf(f.WasRead)), f.JobID))
 }
@@ -46,7 +46,7 @@ type ChildFacts struct {
 	End             // the child's success since, if any
 }
 
-// ChildFacts returns zeros if there are none.
+// ChildFacts returns the facts of a job's child, or the zero value if there are none.
 func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err error) {
 	_, err = t.buffered.get(noteKey(offset, childFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeChildFacts(value)
@@ -55,7 +55,7 @@ func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err err
 	return facts, err
 }
 
-// SetChildFacts stores them.
+// SetChildFacts stores the facts of a job's child.
 func (t *Table) SetChildFacts(offset int64, name string, f ChildFacts) {
 	t.setKey(noteKey(offset, childFactsNote, name), f.End.appendTo(appendVarints(nil, f.CheckedAt)))
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// The history lists the jobs that have been finished. Those of one millisecond and one commit are a chunk, which is one
-// entry of History and one of HistoryByAge. Its neighbouring offsets share an entry of HistoryByOffset. So a job without
-// an id costs only some bytes.
+// The history lists the finished jobs. The jobs that ended in the same millisecond and the same commit form a chunk, which takes
+// one entry in History and one in HistoryByAge. Neighbouring offsets of a chunk share an entry in HistoryByOffset. So a job
+// without an id costs only a few bytes.
 
 // Ended is a finished job, or a span of them. Times are in ms of the wall clock.
 type Ended struct {
@@ -18,13 +18,13 @@ type Ended struct {
 	ID       string
 	Attempts int32
 	Reason   string // of its last failure
-	Started  int64  // its last attempt; 0: it has had none, or that is not known
+	Started  int64  // when its last attempt began; 0: it has had none, or the time is not known
 	Time     int64
 
 	// RecordTime is the timestamp of its record, or 0 if that is not known. Of the calls that read, only InHistory sets it.
 	RecordTime int64
 
-	// Position is that of its first job in History. Each further job of the span comes just before the last.
+	// Position is the position of the span's first job in the index History. Each further job comes just before the previous one.
 	Position Entry
 }
 
@@ -35,7 +35,7 @@ const (
 	maxChunkBytes = 32 << 10
 )
 
-// openChunk is the jobs that have ended last, and are in no index yet.
+// openChunk collects the jobs that have ended most recently, and are in no index yet.
 type openChunk struct {
 	time  int64
 	jobs  int64
@@ -43,11 +43,11 @@ type openChunk struct {
 	runs  []Run
 	ids   []idInHistory
 
-	recordTimes    []byte // for each span, the difference to the last one
+	recordTimes    []byte // for each span, the difference from the previous span's RecordTime
 	lastRecordTime int64
 }
 
-// Run is neighbouring offsets that are in the history, up to End.
+// Run is a range [Offset, End) of offsets that are in the history.
 type Run struct {
 	Offset, End int64
 	Time        int64 // at which their jobs have ended
@@ -73,7 +73,7 @@ func (c *openChunk) add(e *Ended) {
 	c.note(e)
 }
 
-// note is the part of add that a decoded chunk needs too.
+// note adds a span to the chunk's count, runs and ids, without encoding it.
 func (c *openChunk) note(e *Ended) {
 	c.time = e.Time
 	c.jobs += e.Followers + 1
@@ -96,7 +96,7 @@ func (c *openChunk) mergedRuns() (merged []Run) {
 	return merged
 }
 
-// AddToHistory adds jobs that are not in the history. It keeps nothing of e, and needs no read.
+// AddToHistory adds a finished job or span, which must not be in the history yet. It keeps no reference to e, and needs no read.
 func (t *Table) AddToHistory(e Ended) {
 	for left := e.Followers + 1; left > 0; {
 		if t.chunk.time != e.Time || t.chunk.jobs == maxChunkJobs || len(t.chunk.value) >= maxChunkBytes {
@@ -111,14 +111,14 @@ func (t *Table) AddToHistory(e Ended) {
 	t.touchYoung()
 }
 
-// sealChunk moves the open chunk to the indexes. It precedes each read of them, and each commit.
+// sealChunk moves the open chunk into the history's indexes. Call it before each read of those indexes, and before each commit.
 func (t *Table) sealChunk() {
 	if t.chunk.jobs > 0 {
 		t.sealChunkAs(maxOffset-t.Sequence()<<chunkJobBits, t.next)
 	}
 }
 
-// sealChunkAs is sealChunk with the chunk's number, and with the offset for UnreadAfter.
+// sealChunkAs seals the open chunk under the given number. unread is the offset that UnreadAfter will return for it.
 func (t *Table) sealChunkAs(number, unread int64) {
 	c := &t.chunk
 	t.addEntry(History, Entry{-c.time, number}, slices.Clone(c.value))
@@ -171,8 +171,8 @@ func (t *Table) readChunk(at Entry) ([]Ended, error) {
 	return decodeChunk(at, value)
 }
 
-// readChunkWithRecordTimes is readChunk, and sets RecordTime. Those times follow the value of HistoryByAge, where release 4 passes
-// over them.
+// readChunkWithRecordTimes returns the jobs of a chunk with RecordTime set. The record times are stored at the end of the chunk's
+// value in HistoryByAge, where release 4 ignores them.
 func (t *Table) readChunkWithRecordTimes(time, number int64) ([]Ended, error) {
 	spans, err := t.readChunk(Entry{-time, number})
 	if err != nil {
@@ -209,8 +209,8 @@ func (e Ended) Job(offset int64) Ended {
 	return e
 }
 
-// HistoryFrom returns the next jobs from a position on, the newest first: one by one, and up to limit. It returns none
-// only at the end.
+// HistoryFrom returns up to limit jobs of the history from a position on, the newest first, with spans split into single jobs. It
+// may return fewer than there are, but returns none only at the end of the history.
 func (t *Table) HistoryFrom(from Entry, limit int) (jobs []Ended, err error) {
 	t.sealChunk()
 	for len(jobs) == 0 {
@@ -291,7 +291,8 @@ func (t *Table) InHistory(offset int64) (_ Ended, ok bool, err error) {
 	return Ended{}, false, errMismatch
 }
 
-// HistoryOfID returns the newest job with an id that has ended before another. That is nil for the newest of all.
+// HistoryOfID returns the newest job with this id that ended earlier than the job before. If before is nil, it returns the newest
+// job with the id.
 func (t *Table) HistoryOfID(id string, before *Ended) (_ Ended, ok bool, err error) {
 	t.sealChunk()
 	if t.Spans(History) == 0 || len(id) > MaxID {
@@ -328,8 +329,8 @@ func (t *Table) OldestInHistory() (time int64, ok bool, err error) {
 	return first.At, ok, err
 }
 
-// UnreadAfter returns what Next was at the first end of a job from a time on. So all jobs from that offset on that are
-// finished have ended since. Without ok, no job of the history has ended since.
+// UnreadAfter finds the first job of the history that ended at or after a time, and returns what Next was then. So every finished
+// job at or above the returned offset has ended since that time. ok is false if no job of the history has ended since.
 func (t *Table) UnreadAfter(time int64) (offset int64, ok bool, err error) {
 	t.sealChunk()
 	entries, err := t.Entries(HistoryByAge, Entry{At: time}, 1)
@@ -355,17 +356,18 @@ func decodeUnread(v []byte) (int64, error) {
 // Forgotten counts what has left the history.
 type Forgotten struct {
 	Jobs, Bytes int64
-	Keys        int // that this has changed
+	Keys        int // keys of the store that the removal has changed
 }
 
-// ForgetOldest removes the oldest jobs of the history, all of one time.
+// ForgetOldest removes one chunk from the history: its oldest jobs, which all ended at the same time.
 func (t *Table) ForgetOldest() (Forgotten, error) {
 	t.sealChunk()
 	first, ok, err := t.FirstEntry(HistoryByAge)
 	if !ok {
 		return Forgotten{}, err
 	}
-	// That index has the chunks of one millisecond from the newest to the oldest, but GC gains most from the first records.
+	// HistoryByAge lists the chunks of one millisecond from newest to oldest. Prefer the chunk with the lowest offsets, since
+	// removing it frees the most for GC.
 	runs, err := t.HistoryRuns(0, 1)
 	if err != nil {
 		return Forgotten{}, err
@@ -379,7 +381,8 @@ func (t *Table) ForgetOldest() (Forgotten, error) {
 // KeyRange is the keys of the store from From up to To.
 type KeyRange struct{ From, To []byte }
 
-// HistoryKeys returns the keys that hold the jobs which have ended up to a time, and their results. The last range has all timelines.
+// HistoryKeys returns the ranges of keys that hold the jobs which ended up to a time, with their results. The last range covers
+// all timelines, whatever their time.
 func (t *Table) HistoryKeys(until int64) []KeyRange {
 	return []KeyRange{
 		{t.draft.storedKey(Entry{At: -until}.key(History)), t.draft.storedKey(end.key(History))},
@@ -393,8 +396,8 @@ var historyPrefixes = [...]string{
 	noteKey(tableNotes, timelineAgeList, ""), noteKey(tableNotes, timelineNote, ""),
 }
 
-// EndOfHistory returns "" unless a key belongs to the history, and otherwise the first key after those of its kind. Both lack the
-// prefix of their table.
+// EndOfHistory lets a scan skip the history. If key belongs to the history, it returns the first key after all keys of the same
+// kind. Otherwise it returns "". Neither key has the table's prefix.
 func EndOfHistory(key []byte) string {
 	for _, prefix := range historyPrefixes {
 		if len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix {
@@ -404,11 +407,11 @@ func EndOfHistory(key []byte) string {
 	return ""
 }
 
-// NoteHistoryArrived says that the store has got those keys only after the table was opened. Until then the table must not be asked
-// for its oldest job or timeline, since it would remember the answer.
+// NoteHistoryArrived tells the table that the keys of its history were added to the store after the table was opened. Before this
+// call the table must not be asked for its oldest job or timeline, since it would cache the answer.
 func (t *Table) NoteHistoryArrived() { t.lists[timelineAgeList-firstTableList] = list{} }
 
-// ForgetFrom removes the jobs from an offset up to NoRecord from the history, and those that have ended together with them.
+// ForgetFrom removes the jobs with offsets in [offset, NoRecord) from the history, and all other jobs of their chunks.
 func (t *Table) ForgetFrom(offset int64) error {
 	for {
 		runs, err := t.HistoryRuns(offset, 1)

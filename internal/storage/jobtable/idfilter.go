@@ -4,21 +4,22 @@ import (
 	"hash/maphash"
 )
 
-// Nearly every id that is looked up is new. The store takes 20 µs to say so, and more as it grows. So a topic that is asked
-// often keeps a Bloom filter of its stored ids in memory. It is only a cache, and is built from the keys, step by step.
-// Pebble's own filters would still cost a visit to a table of each level.
+// Nearly every id that is looked up is new. The store takes 20 µs to find that an id is absent, and longer as it grows. So a
+// topic with many lookups keeps a Bloom filter of its stored ids in memory. The filter is only a cache, and is built step by step
+// from the stored keys. Pebble's own filters would still cost a visit to one table on each level.
 
 const (
-	// A filter is made for twice the ids that there are, with a byte for each. It then lets 0.1 to 3 % of new ids pass.
+	// A filter is sized for twice the current number of ids, at one byte for each. Its false positive rate is then 0.1 to 3 %.
 	minFilterBytes = 16 << 10
 	maxFilterBytes = 32 << 20
-	// An idle topic keeps a filter of up to this size. Building one passes the tombstones of all ids that are gone.
+	// An idle topic keeps a filter of up to this size, because building a new one has to scan the tombstones of all removed ids.
 	idleFilterBytes = 64 << 10
 
-	// A step of the building reads filterStep times Limits.HeadLength ids, and follows readsPerStep reads of the store.
+	// While a filter is built, one step runs after every readsPerStep reads of the store, and adds filterStep times
+	// Limits.HeadLength ids.
 	filterStep   = 16
 	readsPerStep = 32
-	// idsPerRead is about the number of ids that a scan passes in the time of one read, twice over.
+	// idsPerRead is about twice the number of ids that a scan visits in the time of one point read.
 	idsPerRead = 256
 )
 
@@ -58,14 +59,14 @@ func (b *bloom) mayHave(id string) bool {
 // idFilter knows which ids the store lacks.
 type idFilter struct {
 	complete *bloom // has every stored id; nil: there is none
-	building *bloom // has those before nextKey, and those stored since it was begun
+	building *bloom // has the ids before nextKey, and the ids stored since the building began
 	nextKey  string
 	reads    int // of the store, since the last filter was completed or dropped
 }
 
 func (f *idFilter) mayHave(id string) bool { return f.complete == nil || f.complete.mayHave(id) }
 
-// add follows the storing of an id.
+// add puts an id that has just been stored into the complete filter and into the one that is being built.
 func (f *idFilter) add(id string) {
 	for _, b := range [...]*bloom{f.complete, f.building} {
 		if b != nil {
@@ -74,13 +75,14 @@ func (f *idFilter) add(id string) {
 	}
 }
 
-// noteRead follows a read of the store for an id, and builds a filter once that pays.
+// noteRead counts a lookup of an id that had to read the store. Once lookups are frequent enough to pay for a filter, or the
+// filter is too full, it builds a new filter step by step.
 func (t *Topic) noteRead() {
 	f := &t.ids.filter
 	f.reads++
 	isWornOut := f.complete == nil || f.complete.added > f.complete.bytes()
 	interval := min(readsPerStep, t.limits.HeadLength)
-	if f.complete != nil { // only the ids that it lets pass are read
+	if f.complete != nil { // with a filter, only the ids that pass it are read, so reads are rare
 		interval = max(interval/8, 1)
 	}
 	if !isWornOut || f.reads%interval != 0 {
@@ -106,7 +108,7 @@ func (t *Topic) countIDs() (ids int) {
 	return ids
 }
 
-// build adds the next stored ids. After an error it tries again later.
+// build adds up to limit further stored ids to the filter that is being built. After an error, the next call repeats the step.
 func (f *idFilter) build(d *draft, limit int) {
 	left := limit
 	var last []byte

@@ -18,7 +18,7 @@ type Owner struct {
 	// List is AcceptedIDs or FreedIDs if the job has ended, and 0 while it is open.
 	List Index
 
-	// These describe its end.
+	// These fields describe the job's end.
 	Event    int64 // see Arrival
 	Time     int64 // wall clock in ms
 	Attempts int32
@@ -69,7 +69,7 @@ func (ids *ids) free(id string) {
 	}
 }
 
-// follow keeps the ids in step with a change of a job.
+// follow updates the owners and the dead ids for a job that changes from old to job.
 func (ids *ids) follow(partition int32, old, job *Job) {
 	id := cmp.Or(job.ID, old.ID)
 	if id == "" {
@@ -119,7 +119,7 @@ func (ids *ids) checkpoint() {
 	ids.dead = nil
 }
 
-// Owner returns the owner of an id. Before a job takes an id that has one, Table.Forget must remove that.
+// Owner returns the owner of an id. If an id has an owner, Table.Forget must remove the owner before another job takes the id.
 func (t *Topic) Owner(id string) (owner Owner, found bool, err error) {
 	if young, isYoung := t.ids.owners[id]; isYoung {
 		return young.Owner, !young.isFree, nil
@@ -156,7 +156,7 @@ func (t *Topic) DeadWithID(id string) (_ []Location, err error) {
 	}), nil
 }
 
-// ClearIDs forgets all ids, with their mail. It follows the clearing of all tables.
+// ClearIDs forgets all ids of the topic, with their mail. Clear all of the topic's tables first.
 func (t *Topic) ClearIDs() {
 	t.buffered.drop(func(change) bool { return true })
 	t.lists = [topicLists]list{}
@@ -174,7 +174,7 @@ func (t *Table) Remember(id string, owner Owner) {
 	t.addEntry(owner.List, owner.entry(), []byte(id))
 }
 
-// Has reports whether the table lists an owner that has ended. It does not if it has been cleared since.
+// Has reports whether the table still lists an owner that has ended. Clearing the table removes such entries.
 func (t *Table) Has(owner Owner) (bool, error) {
 	_, found, err := t.valueOf(owner.List, owner.entry())
 	return found, err
@@ -217,7 +217,7 @@ func (t *Table) ForgetEntry(list Index, e Entry) error {
 	return nil
 }
 
-// idAt returns the id of an entry that the table has. Entries are forgotten in order, so it reads the next ones too.
+// idAt returns the id of an entry of AcceptedIDs or FreedIDs. Entries are forgotten in order, so it prefetches the next ids too.
 func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
 	if young, ok := t.values[indexed{list, e}]; ok {
 		return string(young), true, nil
@@ -234,8 +234,8 @@ func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
 	return id, found, err
 }
 
-// ownerAt returns the id of an entry, and its owner. ok is false if a later job has taken the id, for which earlier
-// releases did not remove the entry.
+// ownerAt returns the id of an entry, and the id's owner. ok is false if a later job has taken the id: earlier releases left the
+// old entry in place when that happened.
 func (t *Table) ownerAt(list Index, e Entry) (id string, owner Owner, ok bool, err error) {
 	value, found, err := t.valueOf(list, e)
 	if !found {
@@ -246,7 +246,7 @@ func (t *Table) ownerAt(list Index, e Entry) (id string, owner Owner, ok bool, e
 	return id, owner, found && owner.Partition == t.partition && owner.List == list && owner.entry() == e, err
 }
 
-// AcceptedAt returns the job of an entry of AcceptedIDs, if that still owns its id.
+// AcceptedAt returns the job of an entry of AcceptedIDs. ok is false if the job no longer owns its id.
 func (t *Table) AcceptedAt(e Entry) (_ Job, ok bool, err error) {
 	id, owner, ok, err := t.ownerAt(AcceptedIDs, e)
 	return owner.AcceptedJob(id), ok, err

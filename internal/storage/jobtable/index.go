@@ -12,19 +12,20 @@ type Index uint8
 const (
 	// ByOffset has all jobs.
 	ByOffset Index = 9
-	// ByAge has the jobs that are due and neither in work nor dead, by Since. It lacks the fresh ones, whose offsets say
-	// nearly the same.
+	// ByAge has the jobs that are due and neither in work nor dead, ordered by Since. It leaves out Fresh jobs, since their order
+	// by offset is nearly the same.
 	ByAge Index = 10
 	// UndatedByOffset has the Undated jobs that would otherwise be in ByAge.
 	UndatedByOffset Index = 21
-	// ScheduledByKey has the scheduled jobs with a Key, by that.
+	// ScheduledByKey has the scheduled jobs with a Key, ordered by Key.
 	ScheduledByKey Index = 18
 
-	// AcceptedIDs has the remembered ids of accepted jobs, by the time of that.
+	// AcceptedIDs has the remembered ids of accepted jobs, ordered by the time of acceptance.
 	AcceptedIDs = Index(Accepted)
-	// FreedIDs has the ids that block only records that arrived earlier, by Owner.Event.
+	// FreedIDs has the ids that are free again, but still block the records that arrived before they were freed. It is ordered by
+	// Owner.Event.
 	FreedIDs Index = 19
-	// FreedSlots has an entry for each slot that a job has left and that its KeyQueue still counts, by key.
+	// FreedSlots has an entry for each slot that a job has released and that its KeyQueue still counts as taken, ordered by key.
 	FreedSlots Index = 12
 	// Arrivals has the Arrival marks, by Event.
 	Arrivals Index = 20
@@ -40,13 +41,13 @@ const (
 	indexCount Index = 26
 )
 
-// withoutJobs are the indexes whose entries are no jobs.
+// withoutJobs are the indexes whose entries are not jobs.
 var withoutJobs = [...]Index{AcceptedIDs, FreedIDs, FreedSlots, Arrivals, Reports, History, HistoryByAge, HistoryByOffset}
 
 // Entry is a position in an index.
 type Entry struct {
 	At int64 // what the index is ordered by; 0 if that is only the offset
-	// Offset is the last one of a span. So taking the first job of a span moves no entry.
+	// Offset is the last offset of a span, so that taking the first job of a span moves no entry.
 	Offset int64
 }
 
@@ -112,7 +113,7 @@ func (j *Job) indexes() [3]Index {
 	return [3]Index{ByOffset, j.State.Index(), third}
 }
 
-// index is what memory has of one Index. Its entries are the young ones, and the stored ones that are not deleted.
+// index is the in-memory state of one Index. The index consists of the young entries, and the stored entries that are not deleted.
 type index struct {
 	entries   int64
 	followers int64 // of the jobs in it
@@ -120,8 +121,8 @@ type index struct {
 	young   entrySet
 	deleted map[Entry]struct{} // stored entries that are gone, or are young again
 
-	// head is the first stored entries. With it, neither finding the first entry nor removing it reads the store, where
-	// each removal leaves a tombstone that a scan would have to pass.
+	// head caches the first stored entries, so that neither finding nor removing the first entry reads the store. In the store
+	// each removal leaves a tombstone, which a scan would have to skip.
 	head   []Entry
 	unread Entry // head has all stored entries before this one
 
@@ -151,7 +152,7 @@ func (x *index) add(e Entry) {
 	x.entries++
 }
 
-// remove reports whether the entry was young.
+// remove removes an entry, and reports whether it was young.
 func (x *index) remove(e Entry) (wasYoung bool) {
 	x.entries--
 	if x.young.remove(e) {
@@ -180,7 +181,8 @@ func (x *index) youngIn(from, to Entry, limit int) (entries []Entry) {
 	return entries
 }
 
-// makeStored follows a checkpoint. The head takes young entries, up to about its length.
+// makeStored treats all young entries as stored, once a checkpoint has moved them to the draft. The first of them join the head,
+// which is cut back to headLength if it grows beyond twice that.
 func (x *index) makeStored(headLength int) {
 	if x.young.len() > 0 {
 		if x.hasWholeHead() {
@@ -198,7 +200,7 @@ func (x *index) makeStored(headLength int) {
 	x.deleted = nil
 }
 
-// dropCache frees all memory but that of the changes, and keeps the first entry.
+// dropCache frees the index's caches. It keeps the changes since the last checkpoint, and the first entry of the head.
 func (x *index) dropCache() {
 	if len(x.head) > 1 {
 		x.unread = x.head[1]

@@ -6,41 +6,41 @@ import "fmt"
 type State uint8
 
 const (
-	// Finished is the state of an offset that the table does not have.
+	// Finished is the state of an offset for which the table has no job.
 	Finished State = 0
 
 	// Unclassified records have yet to be read. Some of their offsets may hold no job.
 	Unclassified State = 14
 	// Uncommitted is Unclassified for the records of a transaction that was open. Job.Key is its producer's id.
 	Uncommitted State = 15
-	// Deferred waits for the end of a transaction that is before it in the log.
+	// Deferred waits for the end of a transaction that began earlier in the log.
 	Deferred State = 16
 	// Scheduled waits for NotBefore.
 	Scheduled State = 2
 	// Held waits for a slot of its key.
 	Held State = 3
-	// Fresh waits for a worker, and has waited for nothing else. Such jobs start in the order of the log.
+	// Fresh waits for a worker, and has never waited for anything else. Fresh jobs start in the order of the log.
 	Fresh State = 13
-	// Ready waits for a worker after another state. Such jobs start by ReadyBatch.
+	// Ready waits for a worker after it has been in another state. Ready jobs start in the order of ReadyBatch.
 	Ready State = 1
 	// PoisonCandidate waits for a worker, and was in work at several crashes in a row.
 	PoisonCandidate State = 5
-	// InWork has a lease. In a table that has just been loaded, it had one at a crash.
+	// InWork has a lease. In a table that has just been loaded, the job had a lease when the process crashed.
 	InWork State = 4
 	// Retrying waits for RetryAt.
 	Retrying State = 6
 	// CopyPending has been given up, and waits for the first try to copy it to the dead-letter topic.
 	CopyPending State = 7
-	// CopyFailed is dead. Its copy is tried again at RetryAt.
+	// CopyFailed is dead, and could not be copied to the dead-letter topic. The copy is retried at RetryAt.
 	CopyFailed State = 17
-	// Dead needs no further copy.
+	// Dead has been given up, and no copy to the dead-letter topic is pending.
 	Dead State = 8
 
 	// Accepted is finished, and its id is remembered. No job of a table has this state; see Table.AcceptedAt.
 	Accepted State = 11
 )
 
-// States are those that a job of a table can have.
+// States lists the states that a job in a table can have.
 var States = []State{
 	Unclassified, Uncommitted, Deferred, Scheduled, Held, Fresh, Ready, PoisonCandidate, InWork, Retrying, CopyPending,
 	CopyFailed, Dead,
@@ -72,21 +72,21 @@ type Flags uint32
 const (
 	// HasSlot says that the job takes one of the slots of its key.
 	HasSlot Flags = 1 << iota
-	// Started says that it has had an attempt, so it does not give its slot to an earlier job.
+	// Started says that the job has had an attempt, so it does not give its slot to an earlier job.
 	Started
-	// Waited says that it has been scheduled, held or released, so it takes turns with fresh jobs.
+	// Waited says that the job has been scheduled, held or released. Such jobs take turns with fresh jobs when they start.
 	Waited
-	// Alone says that it is in work, and no other job of the queue is.
+	// Alone says that the job is in work, and no other job of the queue is.
 	Alone
-	// Draining says that it is in work, and that a crash does not count against it.
+	// Draining says that the job is in work, and that a crash does not count against it.
 	Draining
-	// Cancelled says that it is in work, and finished once its lease ends.
+	// Cancelled says that the job is in work, and will be finished when its lease ends.
 	Cancelled
-	// Unreadable says that it is retrying because its record is damaged.
+	// Unreadable says that the job is retrying because its record is damaged.
 	Unreadable
 	// Snoozed says that an attempt has ended with a snooze.
 	Snoozed
-	// NeverRead says that it is Unreadable, and becomes Unclassified again at its retry.
+	// NeverRead says that the job is Unreadable, and becomes Unclassified again at its retry.
 	NeverRead
 	// Undated says that Since may be too early. The record has the exact time.
 	Undated
@@ -96,28 +96,28 @@ const (
 
 	// HasNotes says that the table may have notes of the job.
 	HasNotes
-	// IsChild says that its record asks for a parent. Only a Link gives it one.
+	// IsChild says that the job's record claims to have a parent. The job has a parent only if there is a Link.
 	IsChild
-	// Suspended says that it is scheduled, and that a signal or its last child ends that.
+	// Suspended says that the job is scheduled, and that a signal or the end of its last child wakes it early.
 	Suspended
-	// Replaces says that its record takes its id from an open job.
+	// Replaces says that the job's record takes over its id from an open job.
 	Replaces
-	// Replaced says that it is Cancelled because a later record has taken its id.
+	// Replaced says that the job is Cancelled because a later record has taken its id.
 	Replaced
-	// Removed says that it is Cancelled because its record has left the log.
+	// Removed says that the job is Cancelled because its record has been removed from the log.
 	Removed
-	// Numbered says that it is in work in another process, under a lease that outlives this one; see Job.LeaseNumber.
+	// Numbered says that the job is in work in another process, under a lease that outlives this process; see Job.LeaseNumber.
 	Numbered
-	// Woken says that it is Numbered, and that a signal has come or its last child has ended during this attempt.
+	// Woken says that the job is Numbered, and that a signal has come or its last child has ended during this attempt.
 	Woken
-	// Superseded says that it is dead, and that a later record of its id has taken its place.
+	// Superseded says that the job is dead, and that a later record with the same id has taken its place.
 	Superseded
-	// Overdue says that the limit of its debounce has run out. If it waits, it has the place in the line of the job that it has
-	// replaced. If it is Replaced, its attempt may still succeed.
+	// Overdue says that the job's debounce has reached its time limit. A waiting job with this flag keeps the place in line of
+	// the job that it has replaced. A Replaced job with this flag may still finish its attempt successfully.
 	Overdue
-	// Interrupted says that an attempt has ended without a word from its handler, which may have been in a step.
+	// Interrupted says that an attempt has ended without a result from its handler, which may have been in the middle of a step.
 	Interrupted
-	// Extended says that its handler has asked for further attempts, whatever the queue's limit.
+	// Extended says that the job's handler has asked for further attempts, whatever the queue's limit.
 	Extended
 )
 
@@ -130,7 +130,7 @@ type Job struct {
 	Followers int64 // how many of the next offsets have the same status; 0 for a job with an id or a slot
 
 	State    State
-	Crashes  uint8 // in a row at which it was in work; 1 also after its workers have fallen silent twice
+	Crashes  uint8 // consecutive crashes while it was in work; also set to 1 when its workers have fallen silent twice
 	Flags    Flags
 	Attempts int32
 
@@ -140,8 +140,8 @@ type Job struct {
 	Since      int64 // when it became due: the later of its timestamp and NotBefore
 	ReadyBatch int64 // jobs that became ready together share this number, as do those that are set aside for one kind
 	RetryAt    int64 // by Summary.Steady
-	// Time is that of its last failure. Before the first attempt of a job that has replaced others, it is when the first
-	// of those was due. For a Cancelled job, it is when it got that flag.
+	// Time is when the job last failed. Before the first attempt of a job that has replaced others, it is when the first of the
+	// replaced jobs was due. For a Cancelled job, it is when the job got that flag.
 	Time   int64
 	Reason string
 }
@@ -158,7 +158,8 @@ func (j *Job) Clear(flags Flags) { j.Flags &^= flags }
 // LeaseNumber returns the number of a Numbered job's lease. A job in work needs no ReadyBatch, so that field holds it.
 func (j *Job) LeaseNumber() int64 { return j.ReadyBatch }
 
-// SetLeaseNumber makes the job Numbered, or for 0 ends that.
+// SetLeaseNumber stores the number of the job's lease, and sets the flag Numbered. A number of 0 clears the flag. Woken is
+// cleared in both cases.
 func (j *Job) SetLeaseNumber(number int64) {
 	j.ReadyBatch = number
 	j.Clear(Numbered | Woken)
@@ -172,7 +173,7 @@ func (j *Job) IsOpen() bool {
 	return j.State != Finished && j.State != Accepted && !j.State.IsDead() && !j.Is(Cancelled)
 }
 
-// MayStillSucceed reports whether the job has given its id to a later record, and may finish its attempt all the same.
+// MayStillSucceed reports whether the job has lost its id to a later record, but may still finish its attempt successfully.
 func (j *Job) MayStillSucceed() bool { return j.Is(Replaced) && j.Is(Overdue) }
 
 // Len returns the number of offsets in the span.
@@ -183,7 +184,7 @@ func (j *Job) End() int64 { return j.Offset + j.Len() }
 
 func (j *Job) last() int64 { return j.Offset + j.Followers }
 
-// Cut returns the part of the span that lies in [from, to). There must be one.
+// Cut returns the part of the span that lies in [from, to). That part must not be empty.
 func (j Job) Cut(from, to int64) Job {
 	from = max(from, j.Offset)
 	to = min(to, j.End())
@@ -201,8 +202,8 @@ func (j Job) Cut(from, to int64) Job {
 // First returns the first job of the span.
 func (j Job) First() Job { return j.Cut(j.Offset, j.Offset+1) }
 
-// Absorb makes next a part of the span if it follows at once and has the same status, and reports whether it has. The
-// span's first job stays its oldest.
+// Absorb appends next to the span if next begins right after it and has the same status, and reports whether it did. It refuses a
+// next with an earlier Since, so that the span's first job stays its oldest.
 func (j *Job) Absorb(next *Job) bool {
 	const private = mixedAges | keyIndexed | Undated
 	mayShare := next.ID == "" && !next.Is(HasSlot|HasNotes|IsChild|Numbered) && next.State != Finished && next.Since >= j.Since
@@ -225,7 +226,7 @@ func (j *Job) Absorb(next *Job) bool {
 	return true
 }
 
-// Extend is Absorb for a job that differs from the span only in its offset and in Since.
+// Extend appends one job to the span as Absorb does, for a job that differs from the span only in its offset and in Since.
 func (j *Job) Extend(offset, since int64) bool {
 	if offset != j.End() || since < j.Since {
 		return false

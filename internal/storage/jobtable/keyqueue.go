@@ -4,26 +4,26 @@ import "cmp"
 
 // KeyQueue counts the jobs of one key in a partition, as far as a limit applies to them.
 type KeyQueue struct {
-	Slots int64 // that are taken: by jobs with HasSlot, and by entries of FreedSlots
-	Held  int64 // spans that wait for one
+	Slots int64 // taken slots: one for each job with HasSlot, and for each entry of FreedSlots
+	Held  int64 // spans that wait for a slot
 
-	heldFrom int64 // none of those ends below this offset
+	heldFrom int64 // no held span ends below this offset
 }
 
-// keyQueues is the key queues that have been used since the last checkpoint.
+// keyQueues caches the key queues that have been used since the last checkpoint.
 type keyQueues struct {
 	loaded     map[int64]loadedKeyQueue
-	onlyStored int64 // the number of the others
+	onlyStored int64 // the number of key queues that are stored and not loaded
 }
 
 type loadedKeyQueue struct {
 	KeyQueue
 	isStored bool
 
-	// firstHeld is the first held spans, as far as they have been read. The next read takes heldReads+1 of them, so memory
-	// follows the work that has been done for the key, and a key that gets one turn pays for one.
+	// firstHeld caches the key's first held spans. The next read fetches heldReads+1 spans, so the cache grows with the work that
+	// has been done for the key, and a key that starts only one job reads only one span.
 	firstHeld []Job
-	heldReads int // spans
+	heldReads int // spans read so far
 }
 
 func (q *KeyQueue) isEmpty() bool { return q.Slots == 0 && q.Held == 0 }
@@ -62,7 +62,7 @@ func (t *Table) setKeyQueue(key int64, q loadedKeyQueue) {
 	t.enlistYoung()
 }
 
-// loadKeyQueue reads the key queue that a change of a job needs. Giving up a slot needs none.
+// loadKeyQueue loads the key queue if the change from old to job needs it. Releasing a slot does not need it.
 func (t *Table) loadKeyQueue(old, job *Job) error {
 	if old.State != Held && job.State != Held && (old.Is(HasSlot) || !job.Is(HasSlot)) {
 		return nil
@@ -77,7 +77,7 @@ func (queues *keyQueues) mayHaveHeld(key int64, job *Job) bool {
 	return !isLoaded || q.Held > 0 || job.State == Held
 }
 
-// followKeyQueue keeps a key queue in step with the exchange of two spans.
+// followKeyQueue updates the counts of a key queue when the span old is replaced by job.
 func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	var slots, held int64
 	if job.Is(HasSlot) {
@@ -107,10 +107,11 @@ func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	t.setKeyQueue(key, q)
 }
 
-// followHeld keeps firstHeld true. Spans mostly leave it at the front, and new ones mostly come behind it.
+// followHeld updates firstHeld when the span old is replaced by job, or drops the cache if the change lies inside it. Usually a
+// span leaves at the front, and a new span comes after the cached ones.
 func (q *loadedKeyQueue) followHeld(old, job *Job) {
 	if old.State == Held && job.State == Finished {
-		q.heldReads = 0 // the jobs behind a cancelled one are likely to be cancelled too, and not to get a turn
+		q.heldReads = 0 // the jobs after a cancelled one are likely to be cancelled too, so reading ahead would not pay
 	}
 	read := q.firstHeld
 	switch {
@@ -136,7 +137,7 @@ func (t *Table) FreeSlot(e Entry) error {
 	return nil
 }
 
-// MayHaveHeldBefore is false if no held span of the key ends below the offset. It reads nothing.
+// MayHaveHeldBefore reports whether a held span of the key may end below the offset. It reads nothing.
 func (q *KeyQueue) MayHaveHeldBefore(offset int64) bool { return q.Held > 0 && q.heldFrom < offset }
 
 // FirstHeld returns the first held span of a key.

@@ -2,15 +2,15 @@ package jobtable
 
 import "strings"
 
-// list is what memory has of the keys with one prefix, for a queue that asks for the first of them in each round. It spares that
-// a read, and a later scan the tombstones of the keys that have been removed.
+// list caches the first of the keys with one prefix, because the queue asks for that key in each round. The cache saves a read,
+// and lets a later scan start after the tombstones of removed keys.
 type list struct {
 	first   string // without the prefix; no name is lower
-	isExact bool   // first is there, unless the list is empty
+	isExact bool   // first is the name of an existing key, unless the list is empty
 	isEmpty bool
 }
 
-// peek returns the name of the first key. prefix is called only for a read.
+// peek returns the name of the first key. It calls prefix only if it has to read the store.
 func (l *list) peek(b *buffer, prefix func() string) (name string, ok bool, err error) {
 	if !l.isExact {
 		from := prefix()
@@ -39,7 +39,7 @@ func (l *list) noteRemoved(name string) {
 	}
 }
 
-// prefixEnd returns the first key after all that begin with a prefix. That has a byte below 0xff.
+// prefixEnd returns the first key after all keys that begin with prefix. The prefix must have a byte below 0xff.
 func prefixEnd(prefix string) string {
 	for strings.HasSuffix(prefix, "\xff") {
 		prefix = prefix[:len(prefix)-1]
@@ -54,7 +54,8 @@ const (
 	tableLists     = timelineAgeList - firstTableList + 1
 )
 
-// firstListed returns the name of the first note of a list. Most tables have none in any, which one read finds out.
+// firstListed returns the name of the first note of a list. In most tables all lists are empty, so the first call checks them all
+// with one read.
 func (t *Table) firstListed(kind NoteKind) (name string, ok bool, err error) {
 	if !t.hasSeenLists {
 		hasAny := false
@@ -74,7 +75,7 @@ func (t *Table) firstListed(kind NoteKind) (name string, ok bool, err error) {
 	return t.lists[kind-firstTableList].peek(&t.buffered, func() string { return noteKey(tableNotes, kind, "") })
 }
 
-// enlist keeps value.
+// enlist adds a note to one of the table's lists. It keeps value, so the caller must not change it.
 func (t *Table) enlist(kind NoteKind, name string, value []byte) {
 	t.setKey(noteKey(tableNotes, kind, name), value)
 	t.lists[kind-firstTableList].noteAdded(name)
@@ -109,13 +110,13 @@ func (t *Table) firstTimer(kind NoteKind) (_ Timer, ok bool, _ error) {
 	return first, err == nil, err
 }
 
-// AddDeadline lists the offset of a job that has one.
+// AddDeadline lists a job's deadline. d.Of is the job's offset.
 func (t *Table) AddDeadline(d Timer) { t.enlist(deadlineList, d.name(), nil) }
 
 // RemoveDeadline undoes AddDeadline.
 func (t *Table) RemoveDeadline(d Timer) { t.unlist(deadlineList, d.name()) }
 
-// FirstDeadline returns the earliest. Its job may have ended.
+// FirstDeadline returns the earliest deadline. Its job may have ended.
 func (t *Table) FirstDeadline() (_ Timer, ok bool, _ error) { return t.firstTimer(deadlineList) }
 
 // The lists of a topic are keys under AllPartitions.
@@ -146,7 +147,7 @@ func (t *Topic) hasListed(i int) (bool, error) {
 	return ok, err
 }
 
-// enlist keeps value.
+// enlist adds a key to one of the topic's lists. It keeps value, so the caller must not change it.
 func (t *Topic) enlist(i int, name string, value []byte) {
 	t.buffered.set(topicListKinds[i]+name, value)
 	t.lists[i].noteAdded(name)

@@ -5,11 +5,12 @@ import (
 	"math"
 )
 
-// Mail belongs to an id, and not to a job, so a topic has it. Names of boxes have at most MaxID bytes.
+// Mail belongs to an id and not to a job, so it is stored in the Topic. Names of boxes have at most MaxID bytes.
 
-// Mailbox is the unread messages of an id. It exists only while there are some.
+// Mailbox describes the unread messages of an id. It exists only while there are some.
 type Mailbox struct {
-	// Number is random, and part of the keys of the boxes and messages. So closing a mailbox changes two keys, however much it holds.
+	// Number is random, and is part of the keys of the mailbox's boxes and messages. So closing a mailbox changes only two keys,
+	// however much it holds.
 	Number      int64
 	Messages    int64
 	LastMessage int64 // the highest Message.Number so far
@@ -19,11 +20,11 @@ type Mailbox struct {
 	StartsFrom int64 // no message with a lower number has a MessageStart; a scan from there skips the tombstones
 }
 
-// HasMail reports whether an id may have a mailbox. Once that is so, it stays so in this process, since finding out that none is left
-// would pass all their tombstones.
+// HasMail reports whether any id may have a mailbox. Once it has returned true, it does so for the rest of the process, since
+// finding out that no mailbox is left would scan all their tombstones.
 func (t *Topic) HasMail() (bool, error) { return t.hasListed(mailboxList) }
 
-// Mailbox returns that of an id.
+// Mailbox returns the mailbox of an id.
 func (t *Topic) Mailbox(id string) (m Mailbox, found bool, err error) {
 	if hasAny, err := t.HasMail(); !hasAny {
 		return Mailbox{}, false, err
@@ -48,7 +49,7 @@ func decodeMailbox(v []byte) (Mailbox, error) {
 	return m, nil
 }
 
-// SetMailbox stores that of an id, or removes it if it has no message.
+// SetMailbox stores the mailbox of an id, or removes it if it has no message.
 func (t *Topic) SetMailbox(id string, m Mailbox) {
 	if m.Messages <= 0 {
 		t.buffered.delete(string(kindMailbox) + id)
@@ -61,7 +62,7 @@ func (t *Topic) SetMailbox(id string, m Mailbox) {
 	t.enlist(mailboxList, id, v)
 }
 
-// CloseMailbox takes a mailbox from its id. RemoveClosedMail removes its contents.
+// CloseMailbox detaches a mailbox from its id. Its contents stay until RemoveClosedMail removes them.
 func (t *Topic) CloseMailbox(id string, m Mailbox) {
 	t.SetMailbox(id, Mailbox{})
 	t.enlist(closedMailboxList, numberName(m.Number), nil)
@@ -95,15 +96,15 @@ func (t *Topic) RemoveClosedMail(limit int) (removed int, _ error) {
 	return len(keys) + 1, nil
 }
 
-// Box counts the messages of a mailbox that have one name.
+// Box counts the messages of a mailbox that were sent under one name.
 type Box struct {
 	Messages, Bytes int64
-	From            int64 // none has a lower number; a scan from there skips the tombstones
+	From            int64 // no message has a lower number; a scan from there skips the tombstones
 }
 
 func boxKey(m *Mailbox, name string) string { return string(kindBox) + numberName(m.Number) + name }
 
-// Box returns the zero value for one without messages.
+// Box returns the mailbox's box with this name, or the zero value if the box has no messages.
 func (t *Topic) Box(m *Mailbox, name string) (b Box, err error) {
 	_, err = t.buffered.get(boxKey(m, name), func(value []byte) (err error) {
 		b, err = decodeBox(value)
@@ -121,7 +122,7 @@ func decodeBox(v []byte) (Box, error) {
 	return b, nil
 }
 
-// SetBox stores one, or removes it if it has no message.
+// SetBox stores a box, or removes it if it has no message.
 func (t *Topic) SetBox(m *Mailbox, name string, b Box) {
 	if b.Messages <= 0 {
 		t.buffered.delete(boxKey(m, name))
@@ -151,7 +152,7 @@ func (t *Topic) hasMessage(m *Mailbox, box string, number int64) (bool, error) {
 	return t.buffered.get(messageKey(m, box, number), func([]byte) error { return nil })
 }
 
-// AddMessage stores one. The caller counts it.
+// AddMessage stores a message. The caller updates the counts of the Box and the Mailbox.
 func (t *Topic) AddMessage(m *Mailbox, message *Message) {
 	t.buffered.set(messageKey(m, message.Box, message.Number), append(appendVarints(nil, message.Time), message.Value...))
 }
@@ -202,7 +203,8 @@ func decodeMessage(key string, v []byte) (Message, error) {
 	return message, nil
 }
 
-// FatalMessage is a message of which a job has died. It is in the box of the id until another job has that, and then only in this note.
+// FatalMessage is a message that has caused a job to die. It stays in the id's box until another job takes the id. From then on,
+// only the dead job's note has it.
 type FatalMessage struct {
 	Message      // without IsMoved, only its Box and its Number
 	IsMoved bool // it has left its box
@@ -219,7 +221,7 @@ func (m *FatalMessage) Note() Note {
 	return n
 }
 
-// FatalMessages returns those of a job, the oldest first. There is at most one for each death and box.
+// FatalMessages returns the fatal messages of a job, the oldest first. There is at most one for each death and box.
 func (t *Table) FatalMessages(offset int64) (messages []FatalMessage, err error) {
 	scanErr := t.ScanNotes(offset, Note{Kind: fatalMessageNote}, fatalMessageNote, func(_ NoteKind, name, value []byte) (more bool) {
 		var m FatalMessage
@@ -233,7 +235,7 @@ func (t *Table) FatalMessages(offset int64) (messages []FatalMessage, err error)
 	return messages, nil
 }
 
-// RemoveFatalMessage removes the note of one.
+// RemoveFatalMessage removes the note in which a job keeps a fatal message.
 func (t *Table) RemoveFatalMessage(offset int64, m *FatalMessage) {
 	t.RemoveNote(offset, fatalMessageNote, m.noteName())
 }
@@ -254,7 +256,7 @@ func decodeFatalMessage(name string, v []byte) (FatalMessage, error) {
 	return m, nil
 }
 
-// checkMailKey is CheckKey for the kinds of mail. It passes all others.
+// checkMailKey returns kafka.ErrCorrupt if a key of one of the mail's kinds does not decode. It accepts keys of all other kinds.
 func checkMailKey(key, value []byte) (err error) {
 	switch key[0] {
 	case kindMailbox:

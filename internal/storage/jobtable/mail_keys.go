@@ -2,7 +2,7 @@ package jobtable
 
 import "math"
 
-// SendKey is the hash of the key by which a repeated message is known.
+// SendKey is the hash of a message's key, by which a repeated message is recognized.
 type SendKey [16]byte
 
 func (k SendKey) key() string { return string(kindSendKey) + string(k[:]) }
@@ -42,7 +42,7 @@ func decodeSent(v []byte) (Sent, error) {
 	return sent, nil
 }
 
-// SetSendKey remembers one. The topic must not have it with another time.
+// SetSendKey remembers a send key. The topic must not have the key with another time.
 func (t *Topic) SetSendKey(k SendKey, sent Sent) {
 	t.buffered.set(k.key(), appendVarints(nil, sent.Time, sent.Mailbox, sent.Message, oneIf(sent.HasHadStart)))
 	t.enlist(sendKeyAgeList, numberName(sent.Time)+string(k[:]), nil)
@@ -54,7 +54,7 @@ func (t *Topic) RemoveSendKey(k SendKey, time int64) {
 	t.unlist(sendKeyAgeList, numberName(time)+string(k[:]))
 }
 
-// OldestSendKey returns the one with the lowest time.
+// OldestSendKey returns the send key with the earliest time.
 func (t *Topic) OldestSendKey() (k SendKey, time int64, ok bool, _ error) {
 	name, ok, err := t.firstListed(sendKeyAgeList)
 	if !ok {
@@ -67,7 +67,7 @@ func (t *Topic) OldestSendKey() (k SendKey, time int64, ok bool, _ error) {
 	return k, numberAt(name, 0), true, nil
 }
 
-// WasDropped reports whether a message of this box has been unread when its mailbox was closed.
+// WasDropped reports whether the message that sent describes was still unread in this box when its mailbox was closed.
 func (t *Topic) WasDropped(sent Sent, box string) (bool, error) {
 	isThere := func(key string) (bool, error) { return t.buffered.get(key, func([]byte) error { return nil }) }
 	if isListed, err := isThere(string(kindDroppedMessage) + DroppedMessage{sent.Message, sent.Mailbox}.name()); isListed || err != nil {
@@ -91,7 +91,7 @@ func decodeDroppedMessage(name string) (DroppedMessage, error) {
 	return DroppedMessage{numberAt(name, 0), numberAt(name, 1)}, nil
 }
 
-// OldestDroppedMessage returns the one with the lowest number.
+// OldestDroppedMessage returns the dropped message with the lowest number.
 func (t *Topic) OldestDroppedMessage() (_ DroppedMessage, ok bool, _ error) {
 	name, ok, err := t.firstListed(droppedMessageList)
 	if !ok {
@@ -101,5 +101,5 @@ func (t *Topic) OldestDroppedMessage() (_ DroppedMessage, ok bool, _ error) {
 	return d, err == nil, err
 }
 
-// ForgetDroppedMessage removes one.
+// ForgetDroppedMessage removes the entry of a dropped message.
 func (t *Topic) ForgetDroppedMessage(d DroppedMessage) { t.unlist(droppedMessageList, d.name()) }

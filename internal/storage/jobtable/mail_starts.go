@@ -15,7 +15,7 @@ type StartRecord struct {
 	Headers    []kafka.Header
 }
 
-// MessageStart is the right of an unread message to start one job. It goes with the message.
+// MessageStart lets an unread message start one job. It is removed together with the message.
 type MessageStart struct {
 	Mailbox, Message int64 // their numbers
 	Box              string
@@ -29,10 +29,10 @@ type MessageStart struct {
 
 func (s *MessageStart) name() string { return numberName(s.Mailbox, s.Message) }
 
-// Key returns its key, without the prefix of AllPartitions.
+// Key returns the start's key in the store, without the prefix of AllPartitions.
 func (s *MessageStart) Key() string { return string(kindStart) + s.name() }
 
-// Encode returns its value.
+// Encode returns the value for Key.
 func (s *MessageStart) Encode() []byte {
 	v := appendText(appendVarints(nil, s.Size, oneIf(s.IsSpent)), s.Box)
 	if s.IsSpent {
@@ -47,7 +47,7 @@ func (s *MessageStart) Encode() []byte {
 	return v
 }
 
-// IsSpentStart reports whether a result of MessageStart.Encode is that of a spent one.
+// IsSpentStart reports whether a result of MessageStart.Encode has IsSpent set.
 func IsSpentStart(v []byte) bool {
 	r := reader{rest: v}
 	r.number()
@@ -74,13 +74,13 @@ func decodeStart(key string, v []byte) (MessageStart, error) {
 	return s, nil
 }
 
-// AddStart stores one. The caller counts it.
+// AddStart stores a start. The caller counts its Size.
 func (t *Topic) AddStart(s *MessageStart) { t.enlist(startList, s.name(), s.Encode()) }
 
 // RemoveStart undoes AddStart.
 func (t *Topic) RemoveStart(s *MessageStart) { t.unlist(startList, s.name()) }
 
-// StartOf returns that of a message, or nil.
+// StartOf returns the start of a message, or nil if it has none.
 func (t *Topic) StartOf(m *Mailbox, message int64) (s *MessageStart, err error) {
 	if hasAny, err := t.hasListed(startList); !hasAny {
 		return nil, err
@@ -96,7 +96,7 @@ func (t *Topic) StartOf(m *Mailbox, message int64) (s *MessageStart, err error) 
 	return s, err
 }
 
-// StartFrom returns the first one of a mailbox from a message on, or nil. It passes over those whose messages are gone.
+// StartFrom returns the mailbox's first start at or after a message number, or nil. It skips starts whose messages are gone.
 func (t *Topic) StartFrom(m *Mailbox, message int64) (*MessageStart, error) {
 	for end := prefixEnd(string(kindStart) + numberName(m.Number)); ; {
 		s, err := t.firstStartIn((&MessageStart{Mailbox: m.Number, Message: message}).Key(), end)
@@ -126,8 +126,8 @@ func (t *Topic) firstStartIn(from, to string) (s *MessageStart, err error) {
 	return s, nil
 }
 
-// RemoveStrayStarts checks the next start, and removes it if its message is gone, since a keeper of release 5 leaves those behind. It goes
-// through the starts once in a process.
+// RemoveStrayStarts checks the next start, and removes it if its message is gone. A keeper of release 5 leaves such starts
+// behind. Repeated calls check each start once in a process, and isChecked is false when none is left.
 func (t *Topic) RemoveStrayStarts() (isChecked, isRemoved bool, _ error) {
 	end := prefixEnd(string(kindStart))
 	if t.startsCheckedTo == end {
@@ -151,13 +151,13 @@ func (t *Topic) RemoveStrayStarts() (isChecked, isRemoved bool, _ error) {
 	return true, !hasMessage, nil
 }
 
-// DueStart says that an id has no open job, and that one of its messages is to start one.
+// DueStart says that an id has no open job, and that one of its messages has to start a job.
 type DueStart struct {
 	Time int64 // since when, in ms of the wall clock
-	From int64 // the messages below this number start none
+	From int64 // messages below this number start no job
 }
 
-// SetDueStart stores that of an id.
+// SetDueStart stores the due start of an id.
 func (t *Topic) SetDueStart(id string, d DueStart) {
 	t.enlist(dueStartList, id, appendVarints(nil, d.Time, d.From))
 }
@@ -165,7 +165,7 @@ func (t *Topic) SetDueStart(id string, d DueStart) {
 // RemoveDueStart undoes SetDueStart.
 func (t *Topic) RemoveDueStart(id string) { t.unlist(dueStartList, id) }
 
-// DueStart returns that of an id.
+// DueStart returns the due start of an id.
 func (t *Topic) DueStart(id string) (d DueStart, found bool, err error) {
 	if hasAny, err := t.hasListed(dueStartList); !hasAny {
 		return DueStart{}, false, err
@@ -177,7 +177,7 @@ func (t *Topic) DueStart(id string) (d DueStart, found bool, err error) {
 	return d, found && err == nil, err
 }
 
-// IDsWithDueStarts returns the ids that have one.
+// IDsWithDueStarts returns all ids that have a due start.
 func (t *Topic) IDsWithDueStarts() (ids []string, _ error) {
 	first, hasAny, err := t.firstListed(dueStartList)
 	if !hasAny {

@@ -17,7 +17,7 @@ const (
 	// ChildNote holds a Child.
 	ChildNote NoteKind = 3
 
-	// Release 4 lacks the others. It passes over them, and removes those of a job together with the rest.
+	// Release 4 does not know the kinds from here on. It ignores such notes, and removes them together with the job's other notes.
 	signalFactsNote NoteKind = 4
 	childFactsNote  NoteKind = 5
 	successorNote   NoteKind = 6
@@ -30,21 +30,23 @@ const (
 	// UndoNote holds an Undo, and UndoJobNote an UndoJob.
 	UndoNote    NoteKind = 10
 	UndoJobNote NoteKind = 11
-	// HeirNote has as its name the place of a descendant that is no child, such as the next round of one. See HandsOverUndos.
+	// HeirNote lists an heir: a descendant that is not a child, such as a child's next round. The note's name is the heir's
+	// place. See HandsOverUndos.
 	HeirNote NoteKind = 12
 
-	// Release 5 lacks these, and treats them in the same way.
+	// Release 5 does not know the kinds from here on, and treats them in the same way.
 	verdictNote NoteKind = 13
-	// UndoTokenNote is empty. It has the name of an UndoNote from a child or an earlier round, and says that a token was taken for that.
+	// UndoTokenNote has no value. It has the name of an UndoNote that came from a child or an earlier round, and says that a
+	// token was taken for that undo.
 	UndoTokenNote NoteKind = 14
 	// roundNote holds a Round.
 	roundNote NoteKind = 15
 	// fatalMessageNote holds a FatalMessage.
 	fatalMessageNote NoteKind = 22
-	// laterSuccessNote is that of SetHasLaterSuccess.
+	// laterSuccessNote holds the value of SetHasLaterSuccess.
 	laterSuccessNote NoteKind = 23
 
-	// These stand under tableNotes, as do successorNote and overdueNote.
+	// These kinds are stored under the offset tableNotes, as are successorNote and overdueNote.
 	endingList      NoteKind = 16
 	deadlineList    NoteKind = 17
 	windowEndList   NoteKind = 18
@@ -85,7 +87,7 @@ func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, fo
 	return value, found, err
 }
 
-// SetNote keeps the note's value. The kinds that belong to a round need SetRoundNote.
+// SetNote stores a note of the job at an offset, and keeps n.Value. For the kinds that belong to a round, use SetRoundNote.
 func (t *Table) SetNote(offset int64, n Note) { t.setKey(noteKey(offset, n.Kind, n.Name), n.Value) }
 
 // RemoveNote undoes SetNote.
@@ -93,8 +95,8 @@ func (t *Table) RemoveNote(offset int64, kind NoteKind, name string) {
 	t.deleteKey(noteKey(offset, kind, name))
 }
 
-// ScanNotes visits the notes of a job from a kind and a name on, up to the end of the last kind, until visit returns false. Name
-// and value are valid during the visit, which must not change the table.
+// ScanNotes visits the notes of a job in order, until visit returns false. It begins at the kind and the name of from, and ends
+// after the notes of the kind last. Name and value are valid only during the visit, which must not change the table.
 func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kind NoteKind, name, value []byte) (more bool)) error {
 	var totals NoteTotals
 	if from.Kind <= SignalNote || from.Kind <= CallNote && CallNote <= last {
@@ -115,11 +117,11 @@ func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kin
 	})
 }
 
-// maxScanBytes ends a scan of notes, whose values may be large.
+// maxScanBytes limits the bytes that one call of Notes collects, since values may be large.
 const maxScanBytes = 1 << 20
 
-// Notes returns some of a job's notes of one kind, by name from that one on. It returns up to limit, and none only if
-// there is none.
+// Notes returns up to limit of a job's notes of one kind, ordered by name and beginning at from. It may return fewer than there
+// are, but returns none only if there is none.
 func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (notes []Note, err error) {
 	size := 0
 	err = t.ScanNotes(offset, Note{Kind: kind, Name: from}, kind, func(_ NoteKind, name, value []byte) (more bool) {
@@ -130,8 +132,8 @@ func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (note
 	return notes, err
 }
 
-// RemoveNotes removes up to limit notes of a job. from is "" or the next of the last call, which is "" if none is left. It also
-// returns the signals among them that no handler has read.
+// RemoveNotes removes up to limit notes of a job. Pass "" as from at first, and then the next that the previous call returned.
+// next is "" once no note is left. unread lists the removed signals that no handler has read.
 func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, unread []SignalFacts, err error) {
 	var keys []string
 	from = max(from, offsetKey(kindNote, offset))
@@ -157,10 +159,10 @@ func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, 
 	return keys[limit-1] + "\x00", unread, nil
 }
 
-// FirstWithNotes returns the lowest offset from this one on that has notes, or math.MaxInt64.
+// FirstWithNotes returns the lowest offset at or after from that has notes, or math.MaxInt64 if there is none.
 func (t *Table) FirstWithNotes(from int64) (int64, error) { return t.firstOffset(kindNote, from) }
 
-// FirstJobWithNotes is FirstWithNotes without the notes that belong to no job.
+// FirstJobWithNotes is like FirstWithNotes, but ignores the notes that belong to no job.
 func (t *Table) FirstJobWithNotes(from int64) (offset int64, ok bool, err error) {
 	offset, err = t.FirstWithNotes(from)
 	return offset, offset < tableNotes && err == nil, err
@@ -182,7 +184,8 @@ func decodeOffsetKey(key []byte) (int64, error) {
 	return int64(binary.BigEndian.Uint64(key[1:])), nil
 }
 
-// NotesFrom returns the ranges of a table's keys, without the prefix, that have to go if its log loses the offsets from this one on.
+// NotesFrom returns the ranges of keys that must be deleted if a table's log loses the offsets from this one on. The keys lack
+// the table's prefix.
 func NotesFrom(offset int64) []KeyRange {
 	return []KeyRange{
 		{[]byte(offsetKey(kindNote, offset)), []byte(offsetKey(kindNote, NoRecord))},
@@ -198,12 +201,12 @@ type NoteTotals struct {
 	Children, OpenChildren int64
 	Continued              int64 // how often it has begun a further round; see RoundUnit
 
-	// A keeper of release 4 sets these back to 0.
+	// A keeper of release 4 resets the next three fields to 0.
 	Reached   int64 // the most calls that its handler had begun when it saved one
 	RevivedAt int64 // when it was last brought back from the dead
 	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
 
-	// It drops these; see recount.
+	// A keeper of release 4 drops the remaining fields; see recount.
 	Order       int64 // of its last Event or Undo
 	Events      int64 // that have been given a slot
 	Undos       int64
@@ -215,13 +218,13 @@ type NoteTotals struct {
 // HasUndosOrDescendants reports whether the job has undos, or has ever had a child or an heir.
 func (n *NoteTotals) HasUndosOrDescendants() bool { return n.Undos+n.Children+n.Heirs > 0 }
 
-// NoteTotals returns zeros for a job without notes.
+// NoteTotals returns the totals of the job at an offset, or the zero value for a job without notes.
 func (t *Table) NoteTotals(offset int64) (NoteTotals, error) {
 	totals, _, err := t.FindNoteTotals(offset)
 	return totals, err
 }
 
-// FindNoteTotals is NoteTotals, and reports whether there are any. They are the first note that RemoveNotes removes.
+// FindNoteTotals is like NoteTotals, but also reports whether totals are stored. They are the first note that RemoveNotes removes.
 func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err error) {
 	if totals, ok := t.totalsInWork[offset]; ok {
 		return totals, true, nil
@@ -236,7 +239,8 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 	return totals, found && err == nil, err
 }
 
-// recount finds the numbers again that a keeper of release 4 may have dropped from the totals. Without them, a cancel would lose undos.
+// recount restores Events, Undos and Heirs by counting the job's notes, since a keeper of release 4 may have dropped them from
+// the totals. Without them, a cancel would lose undos.
 func (t *Table) recount(offset int64, totals *NoteTotals) error {
 	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, HeirNote: &totals.Heirs}
 	return t.ScanNotes(offset, Note{Kind: SlotNote}, HeirNote, func(kind NoteKind, _, _ []byte) (more bool) {
@@ -247,7 +251,8 @@ func (t *Table) recount(offset int64, totals *NoteTotals) error {
 	})
 }
 
-// CacheNoteTotals spares the reads of the totals of a job that is in work and has notes, for as long as that is so.
+// CacheNoteTotals keeps the totals of a job in memory, which saves reading them. The job must be in work and have notes. The
+// totals are dropped from memory when it is no longer in work.
 func (t *Table) CacheNoteTotals(offset int64, totals NoteTotals) {
 	if t.totalsInWork == nil {
 		t.totalsInWork = map[int64]NoteTotals{}

@@ -2,15 +2,15 @@ package jobtable
 
 import "iter"
 
-// NoRecord is the first of the offsets that no log reaches. A finished job gets one when its queue is translated and its
-// record has no copy: the history, the ids and a parent all need an offset that is the job's alone.
+// NoRecord is the first of the offsets that no log reaches. When a queue is translated, a finished job whose record has no copy
+// gets such an offset, because the history, the ids and its parent all need a unique offset for the job.
 const NoRecord = maxOffset / 2
 
-// Stretch is the offsets [From, To) of a log, whose records have neighbouring offsets from Base in a copy of that log.
+// Stretch is a range [From, To) of a log's offsets whose records have consecutive offsets, beginning at Base, in a copy of that log.
 type Stretch struct{ From, To, Base int64 }
 
-// OffsetMap leads from a log to a copy that has some of its records, in the same order. It returns the first stretch that ends
-// after an offset. If there is none, From and To are math.MaxInt64, and Base is the end of the copy.
+// OffsetMap maps the offsets of a log to the offsets of a copy, which has some of the log's records in the same order. It returns
+// the first stretch that ends after an offset. If there is none, From and To are math.MaxInt64, and Base is the end of the copy.
 type OffsetMap func(offset int64) Stretch
 
 // Of returns the new offset of a job. It is NoRecord or higher if the record has no copy.
@@ -22,7 +22,7 @@ func (m OffsetMap) AtOrAfter(offset int64) int64 {
 	return s.Base + max(offset-s.From, 0)
 }
 
-// firstPart returns as much of [from, to) as keeps neighbouring offsets.
+// firstPart returns the longest start of [from, to) that maps to consecutive offsets. Without a copy, its Base is NoRecord or higher.
 func (m OffsetMap) firstPart(from, to int64) Stretch {
 	s := m(from)
 	if from < s.From {

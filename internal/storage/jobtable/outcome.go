@@ -4,7 +4,7 @@ package jobtable
 type Outcome uint8
 
 const (
-	// NoOutcome is that of a job that is open.
+	// NoOutcome is the outcome of a job that is still open.
 	NoOutcome Outcome = iota
 	// Succeeded jobs were accepted.
 	Succeeded
@@ -32,7 +32,7 @@ func (e *End) appendTo(v []byte) []byte {
 	return append(appendVarints(v, int64(e.Outcome)), e.Value...)
 }
 
-// end reads all that is left, and copies it.
+// end decodes an End from all remaining bytes. It copies the value.
 func (r *reader) end() End {
 	e := End{Outcome: Outcome(r.upTo(int64(outcomeCount - 1)))}
 	e.Value = append(e.Value, r.rest...)

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Get returns the span that has an offset. Without one it returns the zero Job.
+// Get returns the span that contains an offset, or the zero Job if there is none.
 func (t *Table) Get(offset int64) (Job, error) {
 	job, err := t.endingAt(offset)
 	mayBeInSpan := t.Count(ByOffset) > t.Spans(ByOffset)
@@ -20,7 +20,8 @@ func (t *Table) Get(offset int64) (Job, error) {
 	return later[0], nil
 }
 
-// GetSingle is Get for a job that cannot be part of a span, such as one with an id. It is faster if there is none.
+// GetSingle is like Get, for a job that cannot be part of a longer span, such as a job with an id. It is faster than Get if the
+// job does not exist.
 func (t *Table) GetSingle(offset int64) (Job, error) { return t.endingAt(offset) }
 
 // endingAt returns the span with that last offset, or the zero Job.
@@ -113,8 +114,8 @@ func (t *Table) First(i Index) (_ Job, ok bool, err error) {
 	return job, err == nil, err
 }
 
-// prefetch reads the job of the first stored entry of an index, and those of the next entries as far as they are its
-// neighbours in the log. One scan costs about as much as three single reads.
+// prefetch caches the job of an index's first stored entry, and the jobs of the next entries as long as they are close to it in
+// the log. One scan costs about as much as three single reads.
 func (t *Table) prefetch(i Index) error {
 	x := t.indexes[i]
 	if len(x.head) == 0 { // a damaged delta has left an entry without its job
@@ -183,7 +184,7 @@ func (t *Table) Entries(i Index, from Entry, limit int) ([]Entry, error) {
 	return t.entriesIn(i, from, end, limit)
 }
 
-// entriesIn is Entries for [from, to).
+// entriesIn returns up to limit entries of an index in [from, to).
 func (t *Table) entriesIn(i Index, from, to Entry, limit int) (entries []Entry, err error) {
 	x := t.indexes[i]
 	if x == nil || x.entries == 0 {
@@ -216,7 +217,7 @@ func (t *Table) entriesIn(i Index, from, to Entry, limit int) (entries []Entry, 
 	return entries[:min(len(entries), limit)], nil
 }
 
-// Scan is Entries for the spans of an index of jobs. The first of them may begin before the position.
+// Scan returns up to limit spans of an index of jobs, from a position on. The first span may begin before the position.
 func (t *Table) Scan(i Index, from Entry, limit int) ([]Job, error) {
 	if i == ByOffset {
 		return t.scanByOffset(from, limit)
@@ -236,7 +237,7 @@ func (t *Table) jobsIn(i Index, from, to Entry, limit int) ([]Job, error) {
 	return jobs, nil
 }
 
-// scanByOffset is jobsIn for the index that has the jobs as its values.
+// scanByOffset implements Scan for the index ByOffset. Its values are the jobs themselves, so one scan reads them all.
 func (t *Table) scanByOffset(from Entry, limit int) (jobs []Job, err error) {
 	if t.Spans(ByOffset) == 0 {
 		return nil, nil
@@ -273,8 +274,7 @@ func (t *Table) ScheduledBefore(key, offset int64, limit int) ([]Job, error) {
 	return t.jobsIn(ScheduledByKey, Entry{At: key}, Entry{key, offset}, limit)
 }
 
-// valueOf returns the value of an entry that is no job, and whether the table has the entry. The caller must not change
-// the value.
+// valueOf returns the value of an entry that is not a job, and whether the table has the entry. The caller must not change the value.
 func (t *Table) valueOf(i Index, e Entry) (value []byte, found bool, err error) {
 	if young, ok := t.values[indexed{i, e}]; ok {
 		return young, true, nil

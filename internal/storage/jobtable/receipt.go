@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// Voucher is the effect that a transaction has on a job in work. The batch that commits the transaction stores it, since
-// only the queue's own commits may change the table. The commit that stores the effect deletes it.
+// Voucher records the effect that a transaction has on a job in work. Only the queue's own commits may change the table, so the
+// batch that commits the transaction stores a voucher instead. The queue's commit that stores the effect deletes the voucher.
 type Voucher struct {
 	Offset int64
 	Serial int64 // tells apart the vouchers of one job, and orders them
@@ -15,8 +15,9 @@ type Voucher struct {
 
 	Finishes bool   // the job is accepted; otherwise it gets a HandlerNote
 	Name     string // of the note
-	Value    []byte // the result, or that of the note
-	// Children are those of a note. A voucher that finishes its job has the job's next rounds here, without names.
+	Value    []byte // the job's result, or the note's value
+	// Children are the children that are added with the note. In a voucher that finishes its job, they are the job's next rounds,
+	// and have no names.
 	Children []NamedChild
 }
 

@@ -2,19 +2,21 @@ package jobtable
 
 import "math"
 
-// Round is what a job that has continued is delivered with. Its record stays that of its first round.
+// Round is the value and the token with which a job is delivered after it has continued. The job's record is still the record of
+// its first round.
 type Round struct {
 	Value []byte // in place of the record's
 	Token string // in place of the record's identity, as kafka.HeaderOutbox is
 }
 
-// The notes of a handler, their events and the signals belong to one round. Their keys have its number, so that a scan does not pass over
-// what the store has yet to drop of earlier rounds. The table's reads are always of the present round. Its changes make no reads, so
-// they are given the totals.
+// A handler's notes, their events and the signals belong to one round. Their keys contain the round's number, so that a scan need
+// not skip the tombstones of earlier rounds. The table always reads the current round. Methods that change notes must not read,
+// so the caller passes them the totals, which have the round's number.
 
 func (k NoteKind) belongsToRound() bool { return k == HandlerNote || k == SignalNote || k == CallNote }
 
-// roundPrefix returns what precedes the names of a kind in the keys of the job with these totals.
+// roundPrefix returns the prefix that the job's current round puts before the names of notes of this kind. It is empty in the
+// first round, and for kinds that belong to no round.
 func (n *NoteTotals) roundPrefix(kind NoteKind) string {
 	if n.Continued == 0 || !kind.belongsToRound() {
 		return ""
@@ -31,7 +33,7 @@ func (t *Table) storedName(offset int64, kind NoteKind, name string) (string, er
 	return totals.roundPrefix(kind) + name, err
 }
 
-// SetRoundNote is SetNote for any kind, in the round of the totals.
+// SetRoundNote stores a note of any kind. A kind that belongs to a round is stored in the current round of the totals.
 func (t *Table) SetRoundNote(offset int64, totals *NoteTotals, n Note) {
 	n.Name = totals.roundPrefix(n.Kind) + n.Name
 	t.SetNote(offset, n)
@@ -42,11 +44,12 @@ func (t *Table) RemoveRoundNote(offset int64, totals *NoteTotals, kind NoteKind,
 	t.RemoveNote(offset, kind, totals.roundPrefix(kind)+name)
 }
 
-// RoundUnit is what each round adds to the stored count of a job's notes. Earlier releases would deliver a later round with the value of
-// the first. To them the job has far too many notes, so they run none of its steps. They also keep the number when they write the totals.
+// RoundUnit is added to the stored count of a job's notes for each round. Earlier releases would deliver a later round with the
+// value of the first round. With this offset they see far too many notes, and so run none of the job's steps. They also preserve
+// the round's number when they write the totals.
 const RoundUnit = 1 << 20
 
-// Round returns that of a job whose NoteTotals.Continued is above 0.
+// Round returns the current round of a job. Only a job whose NoteTotals.Continued is above 0 has one.
 func (t *Table) Round(offset int64) (round Round, found bool, err error) {
 	found, err = t.buffered.get(noteKey(offset, roundNote, ""), func(value []byte) (err error) {
 		round, err = decodeRound(value)
@@ -55,7 +58,7 @@ func (t *Table) Round(offset int64) (round Round, found bool, err error) {
 	return round, found && err == nil, err
 }
 
-// SetRound stores a copy of it.
+// SetRound stores a copy of round as the job's current round.
 func (t *Table) SetRound(offset int64, round Round) {
 	t.setKey(noteKey(offset, roundNote, ""), appendBytes(appendText(nil, round.Token), round.Value))
 }

@@ -29,7 +29,7 @@ func numberAt(name string, i int) int64 {
 	return int64(binary.BigEndian.Uint64([]byte(name[8*i : 8*i+8])))
 }
 
-// SetSuccessor stores or changes one.
+// SetSuccessor stores a successor, or replaces the one at the same offset.
 func (t *Table) SetSuccessor(s Successor) {
 	value := appendText(appendVarints(nil, oneIf(s.IsNextRound), oneIf(s.IsSuperseded)), s.ID)
 	t.setKey(noteKey(tableNotes, successorNote, numberName(s.Offset)), value)
@@ -40,7 +40,7 @@ func (t *Table) RemoveSuccessor(offset int64) {
 	t.deleteKey(noteKey(tableNotes, successorNote, numberName(offset)))
 }
 
-// Successors returns all, by offset.
+// Successors returns all successors of the table, ordered by offset.
 func (t *Table) Successors() (all []Successor, err error) {
 	scanErr := t.buffered.scan(noteKey(tableNotes, successorNote, ""), noteKey(tableNotes, successorNote+1, ""), func(key, value []byte) bool {
 		var s Successor
@@ -64,7 +64,8 @@ func decodeSuccessor(name string, v []byte) (Successor, error) {
 	return s, nil
 }
 
-// OverdueEntry lists a job that is Held and Overdue. The index of held jobs is by offset, and such a job's place is by time.
+// OverdueEntry lists a job that is Held and Overdue. Such a job's place in line depends on its time, but the index of held jobs
+// is ordered by offset.
 type OverdueEntry struct{ Key, NotBefore, Offset int64 }
 
 func (e OverdueEntry) key() string {
@@ -80,7 +81,7 @@ func (t *Table) AddOverdue(e OverdueEntry) {
 // RemoveOverdue undoes AddOverdue.
 func (t *Table) RemoveOverdue(e OverdueEntry) { t.deleteKey(e.key()) }
 
-// FirstOverdue returns the entry of a key with the earliest time. A keeper of release 4 may have changed its job since.
+// FirstOverdue returns the key's entry with the earliest time. The entry may be stale: a keeper of release 4 may have changed the job.
 func (t *Table) FirstOverdue(key int64) (_ OverdueEntry, ok bool, err error) {
 	if t.lacksOverdue {
 		return OverdueEntry{}, false, nil

@@ -16,17 +16,17 @@ type Table struct {
 	next       int64
 	floor      int64 // no job is below it
 	sequence   int64
-	unreadable int64 // jobs with that flag
-	tail       Job   // the span that Append has made last, as it is now
-	// unindexedFrom is the offset at which IndexKeys goes on, or allIndexed.
+	unreadable int64 // jobs with the flag Unreadable
+	tail       Job   // the current state of the span that Append has added last
+	// unindexedFrom is the offset at which IndexKeys continues, or allIndexed.
 	unindexedFrom int64
-	// sharedIDsUntil is 0, or the last commit of an earlier version by the wall clock. An entry of AcceptedIDs up to then
-	// may have lost its id to a later job.
+	// sharedIDsUntil is the wall-clock time of the last commit by an earlier version, or 0. An entry of AcceptedIDs up to that
+	// time may have lost its id to a later job.
 	sharedIDsUntil int64
 
 	indexes   [indexCount]*index // created on first use
 	young     map[int64]*Job     // by their last offsets
-	values    map[indexed][]byte // of the young entries that have one, other than jobs
+	values    map[indexed][]byte // the values of the young entries that are not jobs
 	keyQueues keyQueues
 	buffered  buffer
 	chunk     openChunk
@@ -48,23 +48,23 @@ type indexed struct {
 	Entry
 }
 
-// errMismatch is damage that no checksum has shown.
+// errMismatch reports damage that no checksum has detected.
 var errMismatch = fmt.Errorf("%w: the jobs of a queue do not match their index", kafka.ErrCorrupt)
 
 // Partition returns the number of the table's partition.
 func (t *Table) Partition() int32 { return t.partition }
 
-// Next returns the offset from which the table knows nothing of the records.
+// Next returns the first offset whose record the table knows nothing about.
 func (t *Table) Next() int64 { return t.next }
 
-// SetNext moves Next. The offsets that it passes are finished. It may go back only over finished offsets.
+// SetNext moves Next. The offsets that it skips count as finished. Next may move back only over finished offsets.
 func (t *Table) SetNext(offset int64) {
 	t.next = offset
 	t.floor = min(t.floor, offset)
 	t.Touch()
 }
 
-// Floor returns the offset of the first job, or Next. After an error it may be lower.
+// Floor returns the offset of the first job, or Next if there is no job. With an error, the result may be too low.
 func (t *Table) Floor() (int64, error) {
 	first, ok, err := t.First(ByOffset)
 	switch {
@@ -82,7 +82,7 @@ func (t *Table) Sequence() int64 {
 	return t.sequence
 }
 
-// Count returns the number of jobs in an index, or of its entries if those are no jobs.
+// Count returns the number of jobs in an index. For an index whose entries are not jobs, it returns the number of entries.
 func (t *Table) Count(i Index) int64 {
 	if x := t.indexes[i]; x != nil {
 		return x.entries + x.followers
@@ -98,7 +98,7 @@ func (t *Table) Spans(i Index) int64 {
 	return 0
 }
 
-// Unreadable returns the number of jobs with that flag.
+// Unreadable returns the number of jobs with the flag Unreadable.
 func (t *Table) Unreadable() int64 { return t.unreadable }
 
 func (t *Table) isEmpty() bool {
@@ -116,7 +116,7 @@ func (t *Table) index(i Index) *index {
 // Append adds a span at Next or later, and moves Next beyond it. After an error nothing has changed.
 func (t *Table) Append(job Job) error {
 	if joined := t.tail; joined.Absorb(&job) {
-		// The key queue that both steps may need is read first.
+		// Both changes may need the key queue. Read it first, so that an error leaves the table unchanged.
 		if err := t.loadKeyQueue(&t.tail, &joined); err != nil {
 			return err
 		}
@@ -130,8 +130,9 @@ func (t *Table) Append(job Job) error {
 	return nil
 }
 
-// Put gives the offsets of job its status. old is the whole span that has them now. It is the zero Job if they are
-// finished, which they may be only below Next. The rest of old stays as it is. After an error nothing has changed.
+// Put stores job as the new status of its offsets. old must be the whole span that contains these offsets now, or the zero Job if
+// they are finished, in which case they must lie below Next. The other jobs of old keep their status. After an error nothing has
+// changed.
 func (t *Table) Put(old, job Job) error {
 	if err := t.loadKeyQueue(&old, &job); err != nil {
 		return err
@@ -140,7 +141,7 @@ func (t *Table) Put(old, job Job) error {
 	return nil
 }
 
-// AsStored returns the job as a table has it after Put. Only that may be the old job of the next Put.
+// AsStored returns the job as the table holds it after Put. The argument old of the next Put must be in this form.
 func (j Job) AsStored() Job {
 	j.Clear(keyIndexed)
 	switch {
@@ -152,14 +153,14 @@ func (j Job) AsStored() Job {
 	return j
 }
 
-// change is Put once the key queue is loaded. It returns the job as the table has it.
+// change does the work of Put, and returns the job as the table holds it. The key queue must be loaded if the change needs it.
 func (t *Table) change(old, job Job) Job {
 	if old.State == Finished && job.State == Finished {
 		return job
 	}
 	job = job.AsStored()
 
-	// Without a read, the key queue cannot tell whether a job waits for the slot. So it stays taken until FreeSlot.
+	// Finding out whether a job waits for the slot may need a read. So if one may be waiting, the slot stays taken until FreeSlot.
 	keepsSlotTaken := old.Is(HasSlot) && !job.Is(HasSlot) && t.keyQueues.mayHaveHeld(old.Key, &job)
 	t.topic.delta.put(t.partition, &old, &job, keepsSlotTaken)
 	t.apply(&old, &job, keepsSlotTaken)
@@ -169,7 +170,7 @@ func (t *Table) change(old, job Job) Job {
 	return job
 }
 
-// apply is the part of change that the replay of a delta repeats.
+// apply replaces old by job in memory, and splits old if job is only a part of it. Both change and the replay of a delta call it.
 func (t *Table) apply(old, job *Job, keepsSlotTaken bool) {
 	t.touchYoung()
 	if old.State != Finished && old.Offset < job.Offset {
@@ -184,7 +185,7 @@ func (t *Table) apply(old, job *Job, keepsSlotTaken bool) {
 	t.replace(old, job, keepsSlotTaken)
 }
 
-// replace exchanges two spans that end at the same offset. Either may be finished.
+// replace replaces the span old by job, which ends at the same offset, in all indexes and counts. Either span may be finished.
 func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
 	if old.State == Finished && job.State == Finished {
 		return
@@ -256,7 +257,7 @@ func (t *Table) remove(i Index, e Entry) {
 	}
 }
 
-// addEntry adds an entry that is no job. It keeps value.
+// addEntry adds an entry that is not a job to an index. It keeps value, so the caller must not change it.
 func (t *Table) addEntry(i Index, e Entry, value []byte) {
 	t.topic.delta.addEntry(t.partition, i, e, value)
 	t.touchYoung()
@@ -278,10 +279,10 @@ func (t *Table) removeEntry(i Index, e Entry) {
 	delete(t.indexes[i].prefetchedIDs, e)
 }
 
-// Clear forgets all jobs, and sets Next. The owners of their ids stay, so each has to be checked against its job.
+// Clear forgets all jobs, and sets Next. The owners of their ids stay in the topic, so callers must check each owner against its job.
 func (t *Table) Clear(next int64) { t.clear(next, false) }
 
-// ClearButNotes is Clear for a queue that reads the same records again. Their notes and links stay.
+// ClearButNotes is like Clear, but keeps the notes and links. It is for a queue that will read the same records again.
 func (t *Table) ClearButNotes(next int64) { t.clear(next, true) }
 
 func (t *Table) clear(next int64, keepsNotes bool) {
@@ -301,8 +302,8 @@ func (t *Table) IsCleared() bool { return t.draft.cleared }
 
 const allIndexed = -1
 
-// HasKeyIndex reports whether ScheduledByKey is complete. It is not in a table of an earlier version, until IndexKeys has
-// gone through its jobs.
+// HasKeyIndex reports whether the index ScheduledByKey is complete. In a table from an earlier version it is incomplete until
+// IndexKeys has gone through all jobs.
 func (t *Table) HasKeyIndex() bool {
 	if t.Spans(Scheduled.Index()) == t.Spans(ScheduledByKey) {
 		t.unindexedFrom = allIndexed

@@ -3,11 +3,11 @@ package jobtable
 // Limits bound the memory of a Topic. They change no result.
 type Limits struct {
 	HeadLength int // entries of an index that are read at a time
-	YoungKeys  int // keys that a checkpoint would write, at which one is due
-	DeltaBytes int // of all deltas, at which a checkpoint is due
+	YoungKeys  int // the number of keys to write at which a checkpoint is due
+	DeltaBytes int // the total size of the deltas at which a checkpoint is due
 }
 
-// DefaultLimits keep what is young at about 2 MiB, and a checkpoint at some milliseconds.
+// DefaultLimits keep the young state at about 2 MiB, and a checkpoint at a few milliseconds.
 var DefaultLimits = Limits{HeadLength: 128, YoungKeys: 16384, DeltaBytes: 512 << 10}
 
 // Topic is the tables of one queue in one topic, and the ids of their jobs. They are stored together.
@@ -18,7 +18,7 @@ type Topic struct {
 	tables []*Table // that are open
 	ids    ids
 
-	buffered buffer // of the keys beside the ids
+	buffered buffer // for the topic's keys other than the ids
 	lists    [topicLists]list
 
 	startsCheckedTo string // see RemoveStrayStarts
@@ -31,27 +31,27 @@ type Topic struct {
 	bufferedBytes int // in all buffers
 
 	delta          delta // the changes since the last commit
-	deltas         int64 // the number of those that the store may have
+	deltas         int64 // the number of deltas that the store may have
 	deltaBytes     int
 	mustCheckpoint bool
 
-	staged           []*Table // those of the running commit
+	staged           []*Table // the tables in the running commit
 	stagedCheckpoint bool
 }
 
 // AllPartitions is the partition number under which a topic has the keys that belong to no one table.
 const AllPartitions = -1
 
-// NewTopic opens a topic without reading it. prefix returns the start of the keys of a partition, or of AllPartitions.
-// Replay must follow.
+// NewTopic opens a topic without reading it. prefix returns the key prefix of a partition, or of AllPartitions. Call Replay
+// before using the topic.
 func NewTopic(store Store, prefix func(partition int32) []byte, limits Limits) *Topic {
 	t := &Topic{store: store, prefix: prefix, limits: limits, ids: ids{draft: draft{store: store, prefix: prefix(AllPartitions)}}}
 	t.buffered = buffer{draft: &t.ids.draft, bytes: &t.bufferedBytes}
 	return t
 }
 
-// Open opens the table of a partition without reading it. Its jobs are those of the last checkpoint, until Replay has
-// run. floor is at or below all of them. stored is from the same commit; nil: the table is empty.
+// Open opens the table of a partition without reading it. Until Replay has run, the table has the jobs of the last checkpoint.
+// floor must be at or below all jobs. stored is the summary from the same commit as floor, or nil for an empty table.
 func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 	table := &Table{
 		topic: t, partition: partition, draft: draft{store: t.store, prefix: t.prefix(partition)},
@@ -78,13 +78,13 @@ func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 	return table
 }
 
-// headLength shares the memory for heads among the tables.
+// headLength returns how many entries of an index are read at a time. It shrinks with many tables, to bound the memory of their heads.
 func (t *Topic) headLength() int {
 	const fullHeads = 32
 	return max(min(t.limits.HeadLength, t.limits.HeadLength*fullHeads/len(t.tables)), 1)
 }
 
-// Touch has the next commit include the table, though only its Summary may have changed.
+// Touch makes the next commit include the table, even if only its Summary has changed.
 func (t *Table) Touch() {
 	if !t.isChanged {
 		t.isChanged = true
@@ -92,7 +92,7 @@ func (t *Table) Touch() {
 	}
 }
 
-// touchYoung follows a change that is in the delta.
+// touchYoung includes the table in the next commit and in the next checkpoint. Call it for each change that goes into the delta.
 func (t *Table) touchYoung() {
 	t.Touch()
 	t.enlistYoung()
@@ -105,10 +105,10 @@ func (t *Table) enlistYoung() {
 	}
 }
 
-// YoungKeys returns about how many keys the next checkpoint will write. Memory follows that number.
+// YoungKeys returns about how many keys the next checkpoint will write. The topic's memory grows with this number.
 func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t.ids.dead) }
 
-// IsFull reports whether so much is young that a commit should follow at once.
+// IsFull reports whether the topic holds so many changes in memory that the caller should commit at once.
 func (t *Topic) IsFull() bool {
 	return t.needsCheckpoint() || t.bufferedBytes >= bufferFactor*t.limits.DeltaBytes
 }
@@ -120,14 +120,14 @@ func (t *Topic) needsCheckpoint() bool {
 	return t.YoungKeys() >= t.limits.YoungKeys || t.deltaBytes+len(t.delta.bytes) >= t.limits.DeltaBytes
 }
 
-// RequestCheckpoint makes the next commit a checkpoint, and reports whether that has anything to do.
+// RequestCheckpoint makes the next commit a checkpoint if there is anything to checkpoint, and reports whether there is.
 func (t *Topic) RequestCheckpoint() bool {
 	t.mustCheckpoint = t.mustCheckpoint || len(t.youngTables) > 0
 	return t.mustCheckpoint
 }
 
-// Stage adds all changes to a batch. It returns the tables whose Summary belongs into the same batch. Saved or Failed
-// must follow before the next Stage.
+// Stage adds all changes to a batch. It returns the tables whose Summary the caller must store in the same batch. Call Saved or
+// Failed before the next Stage.
 func (t *Topic) Stage(b Batch) []*Table {
 	for _, table := range t.changed {
 		table.sealChunk()
@@ -173,7 +173,7 @@ func (t *Topic) checkpoint(b Batch) {
 	t.mustCheckpoint = false
 }
 
-// checkpoint moves all that is young to the draft.
+// checkpoint moves the table's young jobs, entries and key queues to the draft.
 func (t *Table) checkpoint() {
 	for i, x := range t.indexes {
 		if x == nil {
@@ -206,7 +206,7 @@ func (t *Table) checkpoint() {
 	}
 }
 
-// Summary returns what Open needs after the commit that is being staged. It returns nil for an empty table. The caller
+// Summary returns the summary that Open will need once the staged commit has succeeded, or nil for an empty table. The caller
 // sets the exported fields other than Next.
 func (t *Table) Summary() *Summary {
 	if !t.isYoung && t.isEmpty() {
@@ -221,7 +221,7 @@ func (t *Table) Summary() *Summary {
 	return &s
 }
 
-// Saved follows a commit that has succeeded.
+// Saved frees the staged changes, which the store now has. Call it when the commit of the last Stage has succeeded.
 func (t *Topic) Saved() {
 	if t.stagedCheckpoint {
 		t.deltas = 0
@@ -237,7 +237,8 @@ func (t *Topic) Saved() {
 	t.staged = nil
 }
 
-// Failed follows a commit that has failed, and that the store may or may not have.
+// Failed makes the next commit a checkpoint that writes the staged changes again. Call it when the commit of the last Stage has
+// failed, whether or not the store has that commit.
 func (t *Topic) Failed() {
 	t.mustCheckpoint = true
 	for _, table := range t.staged {
@@ -269,11 +270,11 @@ func (t *Table) DropCaches() {
 type Summary struct {
 	Next int64 // see Table.Next
 
-	// The queue keeps these here.
+	// The next fields belong to the queue, which only stores them here.
 
-	// PerKey is the limit that the key queues follow; -1 while it changes.
+	// PerKey is the limit for which the key queues were built; -1 while the limit changes.
 	PerKey int64
-	// Steady is a clock in ms that follows the monotonic one while the engine runs. Wall was read together with it.
+	// Steady is a clock in ms that advances with the monotonic clock while the engine runs. Wall was read together with it.
 	Steady, Wall int64
 	// Event is at or above each Arrival.Event and Owner.Event of the table.
 	Event int64
@@ -286,7 +287,7 @@ type Summary struct {
 	// These describe the last checkpoint.
 	unreadable int64
 	keyQueues  int64
-	indexes    []indexSummary // those with entries, by number
+	indexes    []indexSummary // the indexes that have entries, by number
 }
 
 type indexSummary struct {

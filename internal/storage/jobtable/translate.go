@@ -6,11 +6,11 @@ import (
 	"math"
 )
 
-// Translation fills an empty Topic with the jobs of another, for copies of its logs. The queue must have read all records:
-// the marks of arrival and the freed ids, which only serve to judge unread ones, are left out.
+// Translation fills an empty Topic with the jobs of another Topic, and maps their offsets to copies of the logs. The queue must
+// have read all records, because the arrival marks and the freed ids, which only serve to judge unread records, are left out.
 type Translation struct {
-	// From and To have opened the table of each partition, in order. From has been replayed, and is of no use afterwards. Its
-	// store must not change meanwhile, and must allow reads during a scan.
+	// From and To must have opened the table of each partition, in order. From must have been replayed, and cannot be used
+	// afterwards. The store of From must not change meanwhile, and must allow reads during a scan.
 	From, To *Topic
 	// Offsets has the map of each partition.
 	Offsets []OffsetMap
@@ -57,7 +57,7 @@ func (noBatch) Delete([]byte)           {}
 func (noBatch) DeletePrefix([]byte)     {}
 func (noBatch) DeleteRange(_, _ []byte) {}
 
-// commit always writes a checkpoint, since no delta can describe keepSlotTaken.
+// commit stores the changes of To. It always writes a checkpoint, since a delta cannot describe what keepSlotTaken does.
 func (tr *Translation) commit() error {
 	tr.To.RequestCheckpoint()
 	return tr.Commit()
@@ -81,7 +81,7 @@ func (tr *Translation) forEachKey(d *draft, kind byte, add func(key, value []byt
 	return cmp.Or(scanErr, err)
 }
 
-// addOwner adds a remembered id. The ids of open and dead jobs follow from those.
+// addOwner copies the remembered id of an accepted job. The ids of open and dead jobs are added together with those jobs.
 func (tr *Translation) addOwner(key, value []byte) error {
 	owner, err := decodeOwner(value)
 	if err != nil || owner.List != AcceptedIDs || int(owner.Partition) >= len(tr.Offsets) {
@@ -118,7 +118,8 @@ func (t *tableTranslation) run() error {
 	return nil
 }
 
-// forEachEntry is forEachKey for an index. It fails if an entry is missing, since a missing job would count as finished.
+// forEachEntry calls add for each entry of an index, and commits whenever memory is full. It fails if an entry is missing, since
+// a missing job would count as finished.
 func (t *tableTranslation) forEachEntry(i Index, add func(e Entry, value []byte) error) error {
 	left := t.from.Spans(i)
 	err := t.from.scanStored(i, Start, end, math.MaxInt, func(e Entry, value []byte) error {
@@ -145,7 +146,7 @@ func (t *tableTranslation) addSpan(e Entry, value []byte) error {
 		switch {
 		case job.Offset < NoRecord:
 			err = t.to.Put(Job{}, job)
-		case job.Is(HasSlot): // it ends with its record, and the next job of its key gets the slot
+		case job.Is(HasSlot): // its record has no copy, so the job ends, and the next job of its key gets the slot
 			err = t.to.keepSlotTaken(job.Key)
 		}
 		if err != nil {
@@ -174,7 +175,7 @@ func (t *tableTranslation) addReport(e Entry, value []byte) error {
 	return nil
 }
 
-// addChunk adds a chunk of the history. It keeps its number, and with that its position.
+// addChunk copies a chunk of the history. The chunk keeps its number, and so its position in the history.
 func (t *tableTranslation) addChunk(e Entry, value []byte) error {
 	unread, err := decodeUnread(value)
 	if err != nil {
@@ -215,7 +216,8 @@ func (t *tableTranslation) addNote(key, value []byte) error {
 	return err
 }
 
-// isKept reports whether the notes of a job are of use in the copy. The record of a job that has an ending may be gone.
+// isKept reports whether the copy needs the notes of a job: the job's record has been copied, or the job has an ending, which can
+// outlive the record.
 func (t *tableTranslation) isKept(offset int64) (bool, error) {
 	if t.offsets.Of(offset) < NoRecord {
 		return true, nil
@@ -224,7 +226,7 @@ func (t *tableTranslation) isKept(offset int64) (bool, error) {
 	return hasEnding, err
 }
 
-// translatePlace changes the place that a job's note may have. checkNote has read it.
+// translatePlace translates the place in a job's note, if the note has one. checkNote must have accepted the note.
 func (t *tableTranslation) translatePlace(note *Note) {
 	switch note.Kind {
 	case ChildNote:
@@ -241,7 +243,8 @@ func (t *tableTranslation) translatePlace(note *Note) {
 	}
 }
 
-// addTableNote leaves out the successors, since the copy has no unread records. checkNote has read the note.
+// addTableNote copies a note that belongs to no job. It leaves out the successors, since the copy has no unread records.
+// checkNote must have accepted the note.
 func (t *tableTranslation) addTableNote(note Note) {
 	switch note.Kind {
 	case overdueNote:

@@ -5,7 +5,7 @@ import "math"
 // Verdict says what becomes of the undos of a job that is not simply cancelled or replaced, such as a child that outlives its parent.
 type Verdict struct {
 	Runs UndoScope
-	// Outcome is how the job has ended. It is NoOutcome while the job goes on, and the verdict then counts only if the job succeeds.
+	// Outcome is how the job has ended. It is NoOutcome while the job is open, and the verdict then applies only if the job succeeds.
 	Outcome Outcome
 	ID      string // of the job
 	Cause   string // why the undos that do not run are dropped
@@ -15,11 +15,11 @@ type Verdict struct {
 type UndoScope uint8
 
 const (
-	// NoUndos drops them all.
+	// NoUndos drops all undos.
 	NoUndos UndoScope = iota
-	// UndosWithToken runs those that can reach only the effects of their own job.
+	// UndosWithToken runs only the undos that can affect nothing but the effects of their own job.
 	UndosWithToken
-	// AllUndos drops none.
+	// AllUndos runs all undos.
 	AllUndos
 )
 
@@ -29,7 +29,7 @@ func (v *Verdict) Note() Note {
 	return Note{Kind: verdictNote, Value: appendText(appendText(value, v.ID), v.Cause)}
 }
 
-// Verdict returns that of the job at an offset.
+// Verdict returns the verdict on the undos of the job at an offset.
 func (t *Table) Verdict(offset int64) (v Verdict, found bool, err error) {
 	found, err = t.buffered.get(noteKey(offset, verdictNote, ""), func(value []byte) (err error) {
 		v, err = decodeVerdict(value)
@@ -49,7 +49,8 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	return v, nil
 }
 
-// SetHasLaterSuccess says whether another job of its id has succeeded since the job at an offset first died with undos or descendants.
+// SetHasLaterSuccess records, for the job at an offset, whether another job with the same id has succeeded since this job first
+// died with undos or descendants.
 func (t *Table) SetHasLaterSuccess(offset int64, hasLaterSuccess bool) {
 	var value []byte
 	if hasLaterSuccess {
@@ -58,7 +59,7 @@ func (t *Table) SetHasLaterSuccess(offset int64, hasLaterSuccess bool) {
 	t.SetNote(offset, Note{Kind: laterSuccessNote, Value: value})
 }
 
-// HasLaterSuccess returns what SetHasLaterSuccess has stored. Without isKnown, that has not been called.
+// HasLaterSuccess returns what SetHasLaterSuccess has stored. isKnown is false if it has stored nothing for the job.
 func (t *Table) HasLaterSuccess(offset int64) (hasLaterSuccess, isKnown bool, _ error) {
 	value, isKnown, err := t.Note(offset, laterSuccessNote, "")
 	return len(value) > 0, isKnown, err

@@ -2,13 +2,13 @@ package jobtable
 
 import "math"
 
-// Window is the time in which a key may start a number of jobs, for a queue that limits their rate.
+// Window is a period in which a key may start a limited number of jobs, in a queue that limits the rate for each key.
 type Window struct {
 	End    int64 // in ms of the wall clock; not negative
 	Starts int64 // so far
 }
 
-// Window returns that of a key, or the zero value.
+// Window returns the window of a key, or the zero value if it has none.
 func (t *Table) Window(key int64) (w Window, err error) {
 	if _, hasAny, err := t.firstListed(windowEndList); !hasAny {
 		return Window{}, err
@@ -20,7 +20,7 @@ func (t *Table) Window(key int64) (w Window, err error) {
 	return w, err
 }
 
-// SetWindow stores that of a key. Its end must not change until RemoveWindow.
+// SetWindow stores the window of a key. The window's End must not change until RemoveWindow.
 func (t *Table) SetWindow(key int64, w Window) {
 	t.setKey(noteKey(tableNotes, windowNote, numberName(key)), appendVarints(nil, w.End, w.Starts))
 	t.enlist(windowEndList, Timer{w.End, key}.name(), nil)

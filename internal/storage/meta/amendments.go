@@ -16,8 +16,8 @@ func amendmentPrefix(group string) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{spaceAmendment}, uint32(len(group))), group...)
 }
 
-// AmendGroup adds the new state of one member to the batch; nil says that it has gone. The stored group must be
-// Amendable. Group and Groups return it with its amendments.
+// AmendGroup adds the new state of one member to the batch; nil says that the member has left. The stored group must be
+// Amendable. Group and Groups return the group with its amendments applied.
 func (b *Batch) AmendGroup(group, memberID string, m *GroupMember) (err error) {
 	var v []byte
 	if m != nil {
@@ -32,8 +32,8 @@ func (b *Batch) AmendGroup(group, memberID string, m *GroupMember) (err error) {
 // DropAmendments adds the removal of a group's amendments to the batch.
 func (b *Batch) DropAmendments(group string) { b.deletePrefix(amendmentPrefix(group)) }
 
-// amended returns g with its amendments. If some may be lost, it has no members: older states could give a partition
-// two owners.
+// amended returns g with its amendments applied. If an amendment may be lost, the result has no members, since older member
+// states could give a partition two owners.
 func (s *Store) amended(name string, g Group) (Group, error) {
 	index := make(map[string]int, len(g.Members))
 	for i, m := range g.Members {

@@ -11,13 +11,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The cache of a queue on Kafka can be used before it has its history: the keys of finished jobs, and the copies of their records.
-// It then gets an extract of all other keys first, and the history later by a backfill. See package statelog.
+// The cache of a queue on Kafka can be used before it has its history, that is, the keys of finished jobs and the copies of their
+// records. The cache first gets an extract, which has all other keys. A backfill adds the history later. See package statelog.
 
-// NeededRecords returns the first offset from a given one on whose record the queue needs to run its jobs.
+// NeededRecords returns the first offset at or after from whose record the queue needs to run its jobs.
 type NeededRecords func(p PartitionID, from int64) int64
 
-// skipHistory returns nil for a key that belongs into an extract, and otherwise the next one that may.
+// skipHistory returns nil if a key belongs in an extract. Otherwise it returns the next key that may belong there.
 func skipHistory(key, value []byte, needed NeededRecords) (next []byte) {
 	if !isCopyKey(key) {
 		prefix, rest := cutTablePrefix(key)
@@ -27,7 +27,7 @@ func skipHistory(key, value []byte, needed NeededRecords) (next []byte) {
 		return nil
 	}
 	if len(value) < batch.HeaderSize {
-		return nil // its reader reports that
+		return nil // Copies reports the damage when it reads this key
 	}
 	p := PartitionID{TopicID(key[1:]), int32(binary.BigEndian.Uint32(key[partitionPrefix-4:]))}
 	if first := p.copyKey(needed(p, batch.Batch(value).BaseOffset())); bytes.Compare(first, key) > 0 {
@@ -38,7 +38,7 @@ func skipHistory(key, value []byte, needed NeededRecords) (next []byte) {
 
 func isCopyKey(key []byte) bool { return len(key) == partitionPrefix+8 && key[0] == spaceMirror }
 
-// cutTablePrefix returns nothing for a key that is not of a job table.
+// cutTablePrefix splits a key of a job table into the table's prefix and the rest. It returns nil for any other key.
 func cutTablePrefix(key []byte) (prefix, rest []byte) {
 	if len(key) <= partitionPrefix || key[0] != spaceJobs {
 		return nil, nil
@@ -56,7 +56,8 @@ func mayBeHistory(key []byte) bool {
 	return isCopyKey(key) || jobtable.EndOfHistory(rest) != ""
 }
 
-// backfill has the keys that have been set or deleted since the extract began. Their earlier changes are outdated.
+// backfill tracks the keys that have been set or deleted since the extract began. Older changes of these keys are outdated, and
+// Backfill skips them.
 type backfill struct {
 	keys   map[string]struct{}
 	ranges []span
@@ -80,7 +81,8 @@ func (f *backfill) lacks(key []byte) bool {
 	return !isCurrent && !slices.ContainsFunc(f.ranges, func(r span) bool { return r.contains(key) })
 }
 
-// BeginBackfill precedes the replay of an extract into an empty store with a Recorder. EndBackfill must follow.
+// BeginBackfill starts to track which keys of the history are changed, so that Backfill does not overwrite them with older
+// values. Call it on an empty store with a Recorder, before replaying an extract. Call EndBackfill when the backfill is over.
 func (s *Store) BeginBackfill() {
 	s.order.Lock()
 	defer s.order.Unlock()
@@ -94,8 +96,8 @@ func (s *Store) EndBackfill() {
 	s.backfill = nil
 }
 
-// Backfill is Replay for the changes before the extract, while the store is in use. It applies only those that the store lacks,
-// and the Recorder gets none. It passes over deletions of ranges, so there must be none before the extract.
+// Backfill applies changes from before the extract while the store is in use. It applies only the changes of the history that the
+// store lacks, and does not pass them to the Recorder. It ignores range deletions, so there must be none before the extract.
 func (s *Store) Backfill(changes []byte) error {
 	err := s.write(func(db database) error {
 		s.order.Lock()
@@ -120,13 +122,13 @@ func (s *Store) Backfill(changes []byte) error {
 	return s.awaitFlushes()
 }
 
-// DeletesRange reports whether one of the changes does, as far as they are valid.
+// DeletesRange reports whether one of the changes is a range deletion. It stops at the first invalid change.
 func DeletesRange(changes []byte) (found bool) {
 	_ = eachChange(changes, func(kind byte, _, _ []byte) { found = found || kind == changeDeleteRange })
 	return found
 }
 
-// eachChange is readChanges for changes that are in memory. It copies nothing.
+// eachChange calls fn with each change in a slice. Unlike readChanges, it copies nothing.
 func eachChange(changes []byte, fn func(kind byte, key, value []byte)) error {
 	for r := changes; len(r) > 0; {
 		kind := r[0]

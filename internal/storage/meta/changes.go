@@ -22,10 +22,10 @@ const (
 	changeDeleteRange = byte(pebble.InternalKeyKindRangeDelete) // first key, key after the last
 )
 
-// Recorder gets the changes of a store. Its methods are called with locks held, and must not wait.
+// Recorder receives the changes of a store. Its methods are called with locks held, and must not block.
 type Recorder interface {
-	// Record gets the changes of a batch just before they become visible, in the order in which they take effect. It must
-	// not keep the slice. Minor changes need not be copied until there are others.
+	// Record receives the changes of a batch just before they become visible, in the order in which they take effect. It must not
+	// keep the slice. Minor changes need not go to the remote copy until there are other changes.
 	Record(changes []byte, minor bool)
 	// Invalidate says that the store may differ from what has been recorded.
 	Invalidate()
@@ -52,7 +52,7 @@ func (s *Store) apply(db database, b *Batch, sync bool) error {
 	return b.b.SyncWait()
 }
 
-// applyNoWait makes a batch visible. With sync, the caller then calls its SyncWait.
+// applyNoWait makes a batch visible without waiting for the disk. With sync, the caller must then call the batch's SyncWait.
 func (s *Store) applyNoWait(db database, b *Batch, sync bool) error {
 	if recorder := s.o.Recorder; recorder != nil {
 		s.order.Lock()
@@ -75,14 +75,14 @@ func (s *Store) applyNoWait(db database, b *Batch, sync bool) error {
 // Changes returns what the Recorder will get. It is valid until the batch is changed or committed.
 func (b *Batch) Changes() []byte { return b.b.Repr()[batchrepr.HeaderLen:] }
 
-// invalidateRecording is called when the contents change in another way than by a batch.
+// invalidateRecording tells the Recorder that the store's contents have changed other than by a batch.
 func (s *Store) invalidateRecording() {
 	if s.o.Recorder != nil {
 		s.o.Recorder.Invalidate()
 	}
 }
 
-// RecordedSnapshot is Snapshot, and has all changes that the Recorder got before the call.
+// RecordedSnapshot returns a Snapshot that includes all changes which the Recorder got before the call.
 func (s *Store) RecordedSnapshot() (*Snapshot, error) {
 	s.order.Lock()
 	defer s.order.Unlock()
@@ -155,8 +155,8 @@ func (s *Store) Replay(r io.Reader) error {
 
 const maxUnflushedTables = 8
 
-// awaitFlushes keeps a replay from running ahead of the disk. The store never stalls a commit, so the changes of ten million
-// jobs would otherwise take gigabytes of memory.
+// awaitFlushes flushes the memtables if too many have piled up, which keeps a replay from running ahead of the disk. The store
+// never stalls a commit, so the changes of ten million jobs would otherwise take gigabytes of memory.
 func (s *Store) awaitFlushes() error {
 	return s.write(func(db database) error {
 		if db.Usage().memTables <= maxUnflushedTables {
@@ -166,7 +166,7 @@ func (s *Store) awaitFlushes() error {
 	})
 }
 
-// CheckChanges reads a stream of changes to its end. Its errors are those of Replay.
+// CheckChanges validates a stream of changes by reading it to its end. It returns the same errors as Replay.
 func CheckChanges(r io.Reader) error {
 	return readChanges(r, func(byte, []byte, []byte) error { return nil })
 }
@@ -213,7 +213,8 @@ func readChanges(r io.Reader, fn func(kind byte, key, value []byte) error) error
 	}
 }
 
-// readString replaces the contents of into. A length alone takes no memory: the bytes have to follow.
+// readString reads a length and that many bytes, which replace the contents of into. The buffer grows only as bytes arrive, so a
+// wrong length allocates nothing.
 func readString(in *bufio.Reader, into *bytes.Buffer) error {
 	into.Reset()
 	head, err := in.Peek(binary.MaxVarintLen32)

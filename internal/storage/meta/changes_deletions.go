@@ -38,7 +38,7 @@ func (d Deletion) Describe(partition string) string {
 	return fmt.Sprintf("the queue %q is deleted", d.Name)
 }
 
-// FindDeletions calls found with each deletion in a stream of changes. Its errors are those of Replay.
+// FindDeletions calls found with each deletion in a stream of changes. It returns the same errors as Replay.
 func FindDeletions(r io.Reader, found func(Deletion)) error {
 	return readChanges(r, func(kind byte, key, value []byte) error {
 		var topic Topic

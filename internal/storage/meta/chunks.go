@@ -12,8 +12,8 @@ import (
 //
 //	checksum u32 | length u16 | kind u8 | number of the log u32 | bytes of the log known to be synced u64 | payload
 //
-// Those have the kinds 9 to 12. The first log of a store lacks the synced bytes, and has the kinds 5 to 8. The manifest
-// lacks the number too, and has the kinds 1 to 4.
+// Chunks with this full header have the kinds 9 to 12. The first log of a store lacks the synced bytes, and has the kinds 5 to 8.
+// The manifest lacks the number too, and has the kinds 1 to 4.
 const (
 	walBlock = 32 << 10
 
@@ -60,7 +60,7 @@ func validChunks(data []byte, number uint32) iter.Seq[chunk] {
 	}
 }
 
-// parseChunk returns the chunk at pos, where data has room for the shortest header.
+// parseChunk returns the chunk at pos. From pos on, data must have room for the shortest header.
 func parseChunk(data []byte, pos int, number uint32) (c chunk, valid bool) {
 	le := binary.LittleEndian
 	b := data[pos:]
@@ -91,8 +91,8 @@ func parseChunk(data []byte, pos int, number uint32) (c chunk, valid bool) {
 
 func chunkChecksum(whole []byte) uint32 { return maskCRC(crc32.Checksum(whole[atKind:], castagnoli)) }
 
-// setSyncedBytes writes into the chunks in data how many bytes of their log are synced. Pebble's own count leaves out
-// each write that fills a block, so damage long before the end could pass for a torn write.
+// setSyncedBytes overwrites the count of synced bytes in each chunk in data. Pebble's own count leaves out each write that fills
+// a block, so damage long before the end of the log could be mistaken for a torn write.
 func setSyncedBytes(data []byte, number uint32, synced int64) {
 	for c := range validChunks(data, number) {
 		if c.header == chunkHeader {
@@ -103,9 +103,9 @@ func setSyncedBytes(data []byte, number uint32, synced int64) {
 	}
 }
 
-// parseWAL returns the valid chunks of a write-ahead log up to its torn end, and the position of its first damage or
-// -1. Invalid bytes before a valid chunk are damage, unless a power cut can explain them. cacheIntact says that there
-// has been none: a process that dies leaves all that it has written, in order.
+// parseWAL returns the valid chunks of a write-ahead log up to its torn end, and the position of its first damage, or -1. Invalid
+// bytes before a valid chunk are damage, unless a power cut can explain them. cacheIntact says that there has been no power cut:
+// a process that dies leaves all that it has written, in order.
 func parseWAL(data []byte, number uint32, cacheIntact bool) (chunks []chunk, damaged int) {
 	chunks = slices.Collect(validChunks(data, number))
 	var synced uint64
@@ -117,7 +117,7 @@ func parseWAL(data []byte, number uint32, cacheIntact bool) (chunks []chunk, dam
 	due := 0
 	for i, c := range chunks {
 		if c.pos != due {
-			// A log with short headers is never a reused file, so what a power cut takes of it reads as zeros.
+			// A log with short headers is never a reused file, so the parts that a power cut has lost read as zeros.
 			mayBeTorn := synced <= uint64(due) && (c.header == chunkHeader || lostSector(data, due, c.pos+c.header))
 			if mayBeTorn && !cacheIntact {
 				return chunks[:i], damaged

@@ -24,11 +24,12 @@ type damage struct {
 	File   string `json:"file"` // base name
 	Pos    int64  `json:"pos"`
 	Reason string `json:"reason"`
-	// Lost are the keys that may have been there. A key in it that the store has was written later, and is valid.
+	// Lost are the ranges of keys that the damaged place may have held. If the store has a key in such a range, the key was
+	// written later, and is valid.
 	Lost []span `json:"lost,omitempty"`
 }
 
-// damageList is the damage that has not been given up. A list is never changed once the store has it.
+// damageList is the damage that no repair has resolved yet. A list is never changed once the store holds it.
 type damageList []damage
 
 // find returns damage that may have held some of the keys, or nil.
@@ -97,8 +98,8 @@ func (s *Store) report(l damageList) {
 	}
 }
 
-// checkLost returns an error if some of the keys may be lost. before is the list from before they were read: damage
-// may have been found or given up during the read.
+// checkLost returns an error if some of the keys may be lost. It checks the current damage list, and before, the list from before
+// the keys were read, since damage may have been found or repaired during the read.
 func (s *Store) checkLost(before damageList, keys span) error {
 	for _, l := range []damageList{before, s.knownDamage()} {
 		if d := l.find(keys); d != nil {
@@ -116,7 +117,7 @@ func partitionKind(k []byte) byte {
 	return k[partitionPrefix]
 }
 
-// essential reports whether a lost key is an error to read. The others read as absent.
+// essential reports whether reading this key must fail if the key may be lost. Other lost keys read as absent.
 func essential(k []byte) bool {
 	switch k[0] {
 	case spaceEngine:
@@ -139,11 +140,11 @@ func (s *Store) TxnsLost() bool { return s.knownDamage().find(prefixSpan(spaceTx
 // GroupLost reports whether the state of a group may have been lost.
 func (s *Store) GroupLost(name string) bool { return s.knownDamage().covers(groupKey(name)) }
 
-// OffsetLost reports whether an offset of the group in p may have been lost. Offset tells if there is a newer one.
+// OffsetLost reports whether an offset of the group in p may have been lost. Call Offset to see whether a newer one has been committed.
 func (s *Store) OffsetLost(p PartitionID, group string) bool {
 	l := s.knownDamage()
 	return len(l) > 0 && l.covers(p.key(kindOffset, group))
 }
 
-// Damaged reports whether the store knows of damage that has not been given up.
+// Damaged reports whether the store knows of damage that no repair has resolved yet.
 func (s *Store) Damaged() bool { return len(s.knownDamage()) > 0 }

@@ -38,7 +38,7 @@ type database interface {
 	Ingest(ctx context.Context, tables []string) error
 	// IngestAndExcise replaces all keys by those of a table file.
 	IngestAndExcise(table string) error
-	// NewSnapshot fixes an instant. The caller closes the result.
+	// NewSnapshot returns a view of the database at this instant. The caller closes it.
 	NewSnapshot() reader
 	// Tables lists the table files, oldest first.
 	Tables() ([]tableInfo, error)
@@ -59,7 +59,7 @@ type iterator interface {
 	Close() error
 }
 
-// asIterator keeps a nil pointer from becoming an iterator that is not nil.
+// asIterator converts the results of pebble's NewIter. It returns a nil interface on an error, and not one that holds a nil pointer.
 func asIterator(it *pebble.Iterator, err error) (iterator, error) {
 	if err != nil {
 		return nil, err

@@ -18,9 +18,9 @@
 //   - A damaged table is replaced as soon as a read, a compaction or Verify meets it (isolate.go). One flipped bit in a
 //     block is corrected. Worse damage can leave a range of lost keys. The store lists both kinds of damage until a
 //     Repair.
-//   - A key that may be lost never reads as an older value. It can be written again. Until then it reads as an error if
-//     essential in damage.go lists it, and as absent otherwise.
-//   - Every write passes changes.go, which records it for the remote copy.
+//   - A key that may be lost never reads as an older value. It can be written again. Until then, reading it returns an error if
+//     the function essential (damage.go) lists the key, and otherwise the key reads as absent.
+//   - Every write goes through changes.go, which records it for the remote copy.
 //
 // docs/dev/format.md lists all keys and their values. Package jobtable encodes those of the job tables.
 //

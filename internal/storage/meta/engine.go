@@ -29,12 +29,12 @@ var (
 	keyDueEpoch    = []byte("\x00due-epoch")
 )
 
-// MarkOpen starts a run of the engine. It reports whether the last shutdown was clean (true for a new store), removes
-// the clean mark, and raises the incarnation after an unclean shutdown or to begin the DueEpoch. All of this is durable on
+// MarkOpen starts a run of the engine. It reports whether the last shutdown was clean (true for a new store), and removes the
+// clean mark. It raises the incarnation after an unclean shutdown, or if the store has no DueEpoch yet. All of this is durable on
 // return, so the next MarkOpen sees an unclean shutdown unless MarkClean has run.
 //
-// The mark is removed before anything else happens. If that waited for the first append, a crash could leave a changed
-// log next to a clean mark: no recovery, and no new leader epoch.
+// The mark is removed before anything else happens. If the removal waited for the first append, a crash could leave a changed log
+// next to a clean mark, and the next run would neither recover the log nor begin a new leader epoch.
 //
 // The clean mark belongs to the engine and decides the epoch. Dirty marks belong to partitions and decide which are
 // recovered. An engine that is killed before any append raises its epoch and recovers nothing.
@@ -94,9 +94,9 @@ func (s *Store) incarnation() (known bool, incarnation int32, err error) {
 // noDueEpoch lies above the leader epoch of every batch.
 const noDueEpoch = math.MaxInt32
 
-// DueEpoch returns the first leader epoch in whose records a due time in the wrong unit is invalid. Earlier records come
-// from a version that took each integer for milliseconds, and keep that meaning. If the key is absent or lost, so do all
-// records that are stored before the next MarkOpen.
+// DueEpoch returns the first leader epoch from which a record's due time is invalid if it has the wrong unit. Earlier records
+// come from a version that read every integer as milliseconds, and they keep that meaning. If the key is absent or lost, all
+// records that are stored before the next MarkOpen keep that meaning too.
 func (s *Store) DueEpoch() (int32, error) {
 	epoch := int32(noDueEpoch)
 	_, err := s.get(keyDueEpoch, func(v []byte) error {
@@ -140,10 +140,10 @@ func (s *Store) MarkClean(clean map[PartitionID]int64, all bool) error {
 // Clock is what retention knows of the wall clock.
 type Clock = clockguard.State
 
-// lostClock stands for a clock that damage has taken. It is so old that retention doubts the wall clock.
+// lostClock replaces a stored clock that damage has destroyed. It is so old that retention distrusts the wall clock.
 var lostClock = Clock{Wall: 1}
 
-// Clock returns what SetClock has recorded; zero if that is nothing.
+// Clock returns what SetClock has recorded, or the zero value if it has recorded nothing.
 func (s *Store) Clock() (c Clock, err error) {
 	_, err = s.get(keyClock, func(v []byte) error {
 		if len(v) != 24 {

@@ -17,11 +17,11 @@ type Group struct {
 	EmptySince int64         `json:"emptySince,omitempty"` // ms, 0 while it has members
 	Members    []GroupMember `json:"members,omitempty"`
 
-	Incremental bool `json:"incremental,omitempty"` // it follows KIP-848; Generation is the group epoch
+	Incremental bool `json:"incremental,omitempty"` // it uses the protocol of KIP-848; Generation is the group epoch
 	// Reserved is set if the group also has members that are not stored. They may have seen epochs up to this one.
 	Reserved  int32 `json:"reserved,omitempty"`
 	Unsettled bool  `json:"unsettled,omitempty"` // the members' assignments are not the assignor's target
-	// Amendable says that members may have changed since, in keys of their own; see Batch.AmendGroup.
+	// Amendable says that later changes of members may be stored in keys of their own; see Batch.AmendGroup.
 	Amendable bool `json:"amendable,omitempty"`
 }
 
@@ -36,7 +36,7 @@ type GroupMember struct {
 	SessionTimeout   int64  `json:"sessionMs"`
 	Metadata         []byte `json:"metadata,omitempty"` // of the protocol
 	Assignment       []byte `json:"assignment,omitempty"`
-	// Incarnation is the one in which this instance of the member joined.
+	// Incarnation is the engine's incarnation in which this instance of the member joined.
 	Incarnation int32 `json:"incarnation,omitempty"`
 
 	// In an incremental group:

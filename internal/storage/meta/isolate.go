@@ -22,11 +22,11 @@ const (
 	prefixDamaged = "damaged-"    // a damaged table, kept for inspection
 )
 
-// isolate takes damaged tables out of the database; the caller has called pinDB.
+// isolate removes damaged tables from the database. The caller must have called pinDB.
 //
-// Pebble cannot live with such a table: it retries a failed compaction of level 0 at once and forever, and without
-// compactions level 0 grows until writes stall. So all tables are replaced by one, in a single change of the manifest.
-// It holds every readable key and the damage list. Writes wait meanwhile; reads go on.
+// Pebble cannot work with a damaged table: it retries a failed compaction of level 0 at once and forever, and without compactions
+// level 0 grows until writes stall. So isolate replaces all tables by one new table, in a single change of the manifest. The new
+// table holds every readable key and the damage list. Writes wait meanwhile, and reads continue.
 func (s *Store) isolate(db database) error {
 	s.writes.Lock()
 	defer s.writes.Unlock()
@@ -44,7 +44,7 @@ func (s *Store) isolate(db database) error {
 	return nil
 }
 
-// readIsolating calls fn, and once more after isolating the damage that it has met.
+// readIsolating calls fn with the database. If fn meets a damaged table, it isolates the damage and calls fn once more.
 func (s *Store) readIsolating(fn func(db database) error) error {
 	return s.read(func(db database) error {
 		if err := fn(db); !errors.Is(err, errTable) {
@@ -85,7 +85,7 @@ func (s *Store) rewrite(db database) error {
 	c.values[string(keyDamage)] = all.encode()
 	g, name := s.guard.Load(), path.Join(s.o.Dir, fileSalvage)
 	for _, d := range c.found {
-		// Past the guard: the store works without the copy.
+		// Bypass the guard: the store works without the copy, so an error must not fail it.
 		_ = pebblevfs.LinkOrCopy(g.Unwrap(), path.Join(s.o.Dir, d.File), path.Join(s.o.Dir, prefixDamaged+d.File))
 	}
 	if err := errors.Join(writeTable(g, name, db.TableFormat(), c.values), s.Err()); err != nil {
@@ -171,7 +171,8 @@ func (t *table) deletes(k []byte, seq pebble.SeqNum) bool {
 	return slices.ContainsFunc(t.deletions, func(d rangeDeletion) bool { return d.seq > seq && d.contains(k) })
 }
 
-// vitalLoss returns damage that only a running engine can make up for, or nil.
+// vitalLoss returns damage that may have destroyed the incarnation, the next producer id or a topic, or nil. Only a running
+// engine can restore these keys.
 func (c *salvaged) vitalLoss() *damage {
 	for _, k := range [][]byte{keyIncarnation, keyProducerID} {
 		if _, ok := c.values[string(k)]; !ok && c.found.covers(k) {
@@ -181,7 +182,7 @@ func (c *salvaged) vitalLoss() *damage {
 	return c.found.find(prefixSpan(spaceTopic))
 }
 
-// eachTable reads the tables from the disk, past pebble's cache, oldest first. fn gets a table or the I/O error.
+// eachTable reads the tables from the disk, bypassing pebble's cache, oldest first. fn gets a table or the I/O error.
 func (s *Store) eachTable(db database, fn func(t table, err error) error) error {
 	tables, err := db.Tables()
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// The keys of a job table are true only together: an offset without a job is finished, and an index needs its job. So a
-// repair does not mend a table that has lost keys. It leaves a mark, at which the queue drops its state in that partition
-// and goes back to an offset below all its jobs. That repeats work and loses none.
+// The keys of a job table are only valid together: an offset without a job counts as finished, and an index entry needs its job.
+// So a repair does not try to fix a table that has lost keys, and only marks it. When the queue finds the mark, it drops its
+// state in that partition and restarts from an offset below all its jobs. This repeats work, but loses none.
 
 // JobsLost reports whether a repair has marked the queue's job table in p, and returns the offset to go back to. Clearing the
 // table removes the mark.
@@ -31,7 +31,7 @@ type queuePartition struct {
 	queue     string
 }
 
-// addQueuePartitions adds the pairs that have keys under root, which ends with spaceQueueState or spaceJobs.
+// addQueuePartitions adds to found each queue and partition that has keys under root. root ends with spaceQueueState or spaceJobs.
 func (s *Store) addQueuePartitions(root []byte, found map[queuePartition]bool) error {
 	nameAt := len(root) + partitionPrefix - 1
 	return s.eachPrefix(root, nameAt, func(it iterator, partition []byte) {
@@ -52,7 +52,7 @@ func (s *Store) addQueuePartitions(root []byte, found map[queuePartition]bool) e
 	})
 }
 
-// markLostJobs marks the job tables that may have lost keys, or whose floors, ids or deltas may have.
+// markLostJobs marks each job table that may have lost keys: its own keys, its floor, or the ids or deltas of its topic.
 func (r *Repair) markLostJobs() error {
 	withJobs := map[queuePartition]bool{}
 	all := map[queuePartition]bool{}
@@ -79,14 +79,14 @@ func (r *Repair) markLostJobs() error {
 			return err
 		}
 		if withJobs[qp] || floor.Jobs != nil || !isCurrent && isDamaged(jobs) {
-			// Unlike a proposal this need not be a lost key. An earlier mark stays, and is no higher.
+			// This bypasses propose, because the mark's key need not be lost. An earlier mark stays, and its offset is no higher.
 			r.values[string(append(jobs, kindLostJobs))] = putInt64(floor.Offset)
 		}
 	}
 	return nil
 }
 
-// lastFloor returns a floor or else its last readable value, which may be zero.
+// lastFloor returns the floor under key. If that is absent, it returns the last readable value, or zero, and isCurrent is false.
 func (r *Repair) lastFloor(key []byte) (floor QueueFloor, isCurrent bool, err error) {
 	decode := func(v []byte) error {
 		floor, _ = decodeQueueFloor(v)

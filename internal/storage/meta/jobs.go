@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// spaceJobs has the same prefixes as spaceQueueState: a partition and a queue's name. Package jobtable defines what
-// follows them, except for kindLostJobs.
+// spaceJobs has the same prefixes as spaceQueueState: a partition and a queue's name. Package jobtable defines the rest of each
+// key, except for kindLostJobs.
 const (
 	spaceJobs    = 0x0b
 	kindLostJobs = 'x'
@@ -56,7 +56,7 @@ func (s *Store) HasJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) 
 	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
 }
 
-// SetUndoJob adds the job that an undo of the job at an offset has become to the batch.
+// SetUndoJob adds a note to the batch which records that job was enqueued for u, an undo of the job at offset.
 func (b *Batch) SetUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo, job *jobtable.UndoJob) {
 	b.set(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), job.Encode())
 }
@@ -66,7 +66,7 @@ func (s *Store) HasUndoJob(p PartitionID, queue string, offset int64, u *jobtabl
 	return s.get(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), func([]byte) error { return nil })
 }
 
-// SpendStart adds the proof to the batch that a message of a queue in this topic has started its job.
+// SpendStart adds a spent start to the batch. It proves that a message of the queue in this topic has started its job.
 func (b *Batch) SpendStart(topic TopicID, queue string, s jobtable.MessageStart) {
 	s.IsSpent = true
 	b.set(append(PartitionID{topic, jobtable.AllPartitions}.jobsPrefix(queue), s.Key()...), s.Encode())
@@ -103,11 +103,11 @@ func (j jobStore) Get(key []byte, fn func(value []byte) error) (found bool, err 
 	return j.s.get(key, fn)
 }
 
-// Scan returns an error for keys that may be lost only in the part that it has read.
+// Scan implements jobtable.Store. Keys that may be lost cause an error only if they lie in the range that it has visited.
 func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
 	before := j.s.knownDamage()
 	read := span{from, to}
-	next := bytes.Clone(from) // a second attempt goes on from here
+	next := bytes.Clone(from) // a second attempt continues from here
 	err := j.s.readIsolating(func(db database) error {
 		it, err := db.Iterate(bytes.Clone(next), to)
 		if err != nil {

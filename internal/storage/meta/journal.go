@@ -18,22 +18,22 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// Pebble's write-ahead log is one more target of the engine's journal. So a commit shares its sync with the records that
-// it refers to, and with all others that wait. Pebble does not notice: it writes and syncs as ever.
+// Pebble's write-ahead log is one more target of the engine's journal. So a commit shares its sync with the records that it
+// refers to, and with all other waiting writes. Pebble does not notice: it writes and syncs as usual.
 
-// Condition stands for records that are staged in the journal, and that a batch must not outlive. It waits until they
-// are durable. It is called only if the journal cannot take the batch too.
+// Condition waits until some records that are staged in the journal are durable. A batch that refers to these records must not
+// become durable before them. The store calls a Condition only if the journal cannot take the batch too.
 type Condition func() error
 
-// After keeps the batch off the disk until the condition holds; nil does. The batch may be visible earlier. If the
-// condition fails, the store does, and the batch is lost. Records of a deleted topic need not be durable.
+// After keeps the batch off the disk until the condition holds. A nil condition always holds. The batch may be visible earlier.
+// If the condition fails, the store fails too, and the batch is lost. Records of a deleted topic need not be durable.
 func (b *Batch) After(c Condition) {
 	if c != nil {
 		b.conditions = append(b.conditions, c)
 	}
 }
 
-// SyncOwnFile is Sync without the journal, which is then free of the store's bytes.
+// SyncOwnFile is like Sync, but syncs the store's own log file. Afterwards the store no longer relies on the journal.
 func (s *Store) SyncOwnFile() error {
 	s.journalling.ownSyncs.Add(1)
 	defer s.journalling.ownSyncs.Add(-1)
@@ -82,7 +82,8 @@ func (j *journalling) forget(f *journalledLog) {
 	j.mu.logs = slices.DeleteFunc(j.mu.logs, func(other *journalledLog) bool { return other == f })
 }
 
-// wrap returns the file that pebble has opened for writing. If that is a write-ahead log, it uses the journal.
+// wrap wraps a write-ahead log that pebble has opened for writing, so that it syncs through the journal. It returns other files,
+// and all files of a store without a journal, unchanged.
 func (j *journalling) wrap(g *guardFS, name string, file pebblevfs.File) pebblevfs.File {
 	number, isLog := fileNumber(g.PathBase(name), ".log")
 	if j.journal == nil || !isLog {
@@ -96,7 +97,7 @@ func (j *journalling) wrap(g *guardFS, name string, file pebblevfs.File) pebblev
 	return f
 }
 
-// conditions are those of the batches that may not be on the disk yet.
+// conditions collects the conditions of the batches that may not be on the disk yet.
 type conditions struct {
 	mu   sync.Mutex
 	list []Condition
@@ -125,14 +126,14 @@ func (c *conditions) take() []Condition {
 // the sync: the kernel could write them at any time, before the records that they refer to. Pebble calls it from one
 // goroutine at a time.
 type journalledLog struct {
-	pebblevfs.File // behind the guard: a failure freezes that, and is not returned
+	pebblevfs.File // wrapped by the guard: a failure freezes the guard, and is not returned
 	g              *guardFS
 	journalling    *journalling
 	target         journal.Target
 	writer         *journal.Writer
 
 	buffered []byte // not yet written to the file
-	written  int64  // bytes before those
+	written  int64  // bytes written to the file
 	durable  int64  // bytes that the file or the journal has durably
 }
 
@@ -167,8 +168,8 @@ func (f *journalledLog) await(list []Condition) {
 	}
 }
 
-// failureOfCondition returns why the store has failed. All its callers get that, so it does not match the errors of one
-// partition. It still matches kafka.ErrClosed, which holds for all.
+// failureOfCondition turns the error of a condition into the cause of the store's failure. All callers of the store get that
+// cause, so it must not match the errors of a single partition. It still matches kafka.ErrClosed, which applies to all.
 func failureOfCondition(err error) error {
 	if errors.Is(err, kafka.ErrClosed) {
 		return fmt.Errorf("cannot sync the records of a commit: %w", kafka.ErrClosed)
@@ -194,8 +195,8 @@ func (f *journalledLog) Sync() error { return f.SyncData() }
 
 func (f *journalledLog) SyncTo(int64) (full bool, err error) { return true, f.SyncData() }
 
-// syncThroughJournal reports whether the journal has made the held bytes durable. All conditions then hold too, because
-// their records were staged earlier.
+// syncThroughJournal tries to make the buffered bytes durable through the journal, and reports whether it has. If so, all
+// conditions hold too, because their records were staged earlier.
 func (f *journalledLog) syncThroughJournal() bool {
 	end := f.written + int64(len(f.buffered))
 	group := f.writer.Stage(f.target, vfs.Patch{Pos: f.written, Data: f.buffered}, end)
@@ -217,7 +218,7 @@ func (f *journalledLog) syncOwnFile() error {
 	return err
 }
 
-// Close syncs the file if it relies on the journal. Pebble has synced it before, as far as it knows.
+// Close closes the log. If the log relies on the journal, Close first syncs the file, which pebble believes to be synced already.
 func (f *journalledLog) Close() error {
 	var err error
 	if len(f.buffered) > 0 || f.writer.NeedsJournal() {
@@ -230,8 +231,8 @@ func (f *journalledLog) Close() error {
 	return errors.Join(err, f.File.Close())
 }
 
-// writeBackLogs gives the logs of a failed database all that the journal has acknowledged. It leaves out the bytes of
-// failed sync groups, whose conditions may not hold. The database is closed.
+// writeBackLogs writes all bytes that the journal has acknowledged into the logs of a failed database. It leaves out the bytes of
+// failed sync groups, whose conditions may not hold. The database must be closed.
 func (s *Store) writeBackLogs() error {
 	for _, f := range s.journalling.unsynced() {
 		patches, err := f.writer.Staged(f.target)

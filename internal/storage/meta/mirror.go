@@ -34,14 +34,14 @@ type MirrorPosition struct {
 
 func mirroredTopicKey(name string) []byte { return append([]byte{spaceMirroredTopic}, name...) }
 
-// mirrorKey holds the position, and is the prefix of the keys of the copies.
+// mirrorKey returns the key of the partition's MirrorPosition. It is also the prefix of the keys of the copies.
 func (p PartitionID) mirrorKey() []byte {
 	k := p.queuePrefix(8)
 	k[0] = spaceMirror
 	return k
 }
 
-// copyKey has the last offset of a batch, so that one seek finds the batch of any offset.
+// copyKey returns the key of a copied batch. The key has the batch's last offset, so that one seek finds the batch of any offset.
 func (p PartitionID) copyKey(last int64) []byte {
 	return binary.BigEndian.AppendUint64(p.mirrorKey(), uint64(last))
 }
@@ -73,10 +73,11 @@ func (b *Batch) DeleteMirroredTopic(name string, id TopicID) {
 	}
 }
 
-// hiddenQueuesKey is shorter than the keys of the topic's partitions, and is removed with them.
+// hiddenQueuesKey returns the key of a topic's hidden queues. It is a prefix of the keys of the topic's partitions, and is
+// removed together with them.
 func hiddenQueuesKey(id TopicID) []byte { return append([]byte{spaceMirror}, id[:]...) }
 
-// HiddenQueue is what a keeper knows of another queue that it has found only by its group.
+// HiddenQueue is what the keeper, on Kafka, knows of another queue that it has found only by its group.
 type HiddenQueue struct {
 	WorksOnTopic bool `json:"worksOnTopic"`
 	// RanAt is the last time at which the queue is known to have had an instance, in ms. It is 0 unless WorksOnTopic.
@@ -102,7 +103,7 @@ func (b *Batch) SetHiddenQueues(id TopicID, queues map[string]HiddenQueue) {
 	b.set(hiddenQueuesKey(id), v)
 }
 
-// MirrorPosition returns kafka.ErrCorrupt if the partition has none.
+// MirrorPosition returns the position of a partition, or kafka.ErrCorrupt if it has none.
 func (s *Store) MirrorPosition(p PartitionID) (at MirrorPosition, err error) {
 	isValid := false
 	_, err = s.get(p.mirrorKey(), func(v []byte) error {
@@ -134,8 +135,8 @@ func (b *Batch) DeleteCopiesFrom(p PartitionID, offset int64) {
 	b.deleteRange(p.copyKey(offset), prefixEnd(p.mirrorKey()))
 }
 
-// Copies returns up to limit copies that end at or after an offset, and no further one after a MiB. They are checked, and belong
-// to the caller.
+// Copies returns up to limit copies that end at or after an offset, and stops once it has 1 MiB. The copies have been checked,
+// and belong to the caller.
 func (s *Store) Copies(p PartitionID, offset int64, limit int) (copies []batch.Batch, err error) {
 	size := 0
 	scanErr := jobStore{s}.Scan(p.copyKey(offset), prefixEnd(p.mirrorKey()), func(_, v []byte) bool {
@@ -151,10 +152,11 @@ func (s *Store) Copies(p PartitionID, offset int64, limit int) (copies []batch.B
 	return copies, cmp.Or(scanErr, err)
 }
 
-// queueKeys covers all that the cache of a queue has to keep. It has no groups, whose amendments lie in between.
+// queueKeys covers all keys that the cache of a queue has to keep. The range includes the amendments of groups, but a cache has
+// no groups.
 var queueKeys = span{[]byte{spaceQueue}, []byte{spaceMirror + 1}}
 
-// ChangesQueue reports whether the changes of a batch are a queue's, and not those that an engine makes for itself.
+// ChangesQueue reports whether a batch's changes belong to a queue, and not to the engine itself. It looks only at the first key.
 func ChangesQueue(changes []byte) bool {
 	_, n := binary.Uvarint(changes[1:])
 	return changes[1+n] >= spaceQueue && changes[1+n] <= spaceMirror
@@ -167,9 +169,10 @@ func (s *Store) ClearQueues() error {
 	return b.Commit(false)
 }
 
-// ExportQueues gives emit the changes that set about limit bytes of those keys. It begins at from, which is nil at first, and
-// returns where to go on, or nil at the end. No batch is recorded or applied between the reads and the return of emit.
-// Unless needed is nil, it leaves out the history, and the copies without a needed record.
+// ExportQueues exports the keys of queues and their copies in parts. Each call passes emit the changes that set about limit bytes
+// of keys and values. Pass nil as from at first, and then the returned next, which is nil at the end. No batch is recorded or
+// applied between the reads and the return of emit. If needed is not nil, the export leaves out the history, and the copies
+// without a needed record.
 func (s *Store) ExportQueues(from []byte, limit int, needed NeededRecords, emit func(changes []byte)) (next []byte, err error) {
 	if from == nil {
 		from = queueKeys.From
@@ -205,8 +208,8 @@ func (s *Store) ExportQueues(from []byte, limit int, needed NeededRecords, emit 
 	return next, err
 }
 
-// Room follows a large write to a cache, and waits for its disk. It returns the size of the store, and the bytes that are free
-// once the tables that it has replaced are gone.
+// Room returns the size of the store, and the bytes that will be free on the disk once the replaced tables are deleted. Call it
+// after a large write to a cache: it first waits for a flush if too many memtables have piled up.
 func (s *Store) Room() (used, free int64, err error) {
 	if err := s.awaitFlushes(); err != nil {
 		return 0, 0, err
@@ -223,7 +226,7 @@ func (s *Store) Room() (used, free int64, err error) {
 	return used, free + max(files-used, 0), err
 }
 
-// CompactQueues is Compact for all keys of queues and their copies.
+// CompactQueues compacts all keys of queues and their copies; see Compact.
 func (s *Store) CompactQueues() error {
 	_, err := s.Compact(jobtable.KeyRange{From: queueKeys.From, To: queueKeys.To})
 	return err

@@ -59,7 +59,7 @@ type Sequence struct {
 	Next     int64
 }
 
-// SetSequence adds a named producer's checkpoint in p to the batch. Next must not lead the durable end.
+// SetSequence adds a named producer's checkpoint in p to the batch. Next must not be ahead of the durable end.
 func (b *Batch) SetSequence(p PartitionID, name string, q Sequence) {
 	v := binary.BigEndian.AppendUint64(nil, uint64(q.Sequence))
 	b.set(p.key(kindName, name), binary.BigEndian.AppendUint64(v, uint64(q.Next)))

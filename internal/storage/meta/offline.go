@@ -38,8 +38,9 @@ func (s *Store) KeysLost() bool { return s.knownDamage().find(allKeys) != nil }
 // idMargin is more producer ids than an outdated store can have missed.
 const idMargin = 1 << 32
 
-// Distrust makes a store safe in which any value may be outdated, by the rules of Repair. epoch and producerID are the
-// highest known to be used. New ones begin well above them, since others may have left no trace.
+// Distrust makes a store safe to use even though any of its values may be outdated, by the rules of Repair. epoch and producerID
+// are the highest values known to be used. New values begin well above them, since higher ones may have been used without a
+// trace.
 func (s *Store) Distrust(epoch int32, producerID int64) error {
 	b := s.NewBatch()
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(epoch+epochMargin)))

@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// offsetIndex says in which partitions each group may have an offset. The keys are ordered by partition, so without it
-// one group's offsets would cost a scan of all. It lives in memory only, and is built on first use. It may list offsets
-// that are gone, but lacks none whose commit has returned.
+// offsetIndex lists the partitions in which each group may have an offset. The keys are ordered by partition, so without the
+// index, finding one group's offsets would scan all offsets. The index lives in memory only, and is built on first use. It may
+// list offsets that are gone, but it lists every offset whose commit has returned.
 type offsetIndex struct {
 	mu    sync.Mutex // no other lock is taken under it
 	table *offsetTable
@@ -21,7 +21,7 @@ type offsetTable struct {
 	byGroup  map[string]map[PartitionID]struct{}
 	entries  int
 	complete bool // the store has been scanned; before that it has only the commits since its creation
-	limit    int  // entries at which a complete table is dropped, which is what frees those of deleted offsets
+	limit    int  // entries at which a complete table is dropped; only that frees the entries of deleted offsets
 }
 
 // offsetKey names a committed offset.
@@ -46,7 +46,7 @@ func (t *offsetTable) add(keys []offsetKey) {
 	}
 }
 
-// written follows the commit of offsets, whether it has succeeded or not.
+// written adds the offsets of a batch to the index. Call it after the batch's commit, whether the commit has succeeded or not.
 func (x *offsetIndex) written(keys []offsetKey) {
 	if len(keys) == 0 {
 		return
@@ -62,14 +62,15 @@ func (x *offsetIndex) written(keys []offsetKey) {
 	}
 }
 
-// drop follows a change of the store that can bring offsets back: a repair, or a reopening that undoes deletions.
+// drop discards the index, so that its next use rebuilds it. Call it after a change that can bring deleted offsets back: a
+// repair, or a reopening of the database.
 func (x *offsetIndex) drop() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.table = nil
 }
 
-// current returns the table, which may be new. From now on it is told of all commits.
+// current returns the table, and creates an empty one if there is none. All later commits add their offsets to it.
 func (x *offsetIndex) current() (t *offsetTable, complete bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -85,7 +86,7 @@ func (s *Store) partitionsOf(group string) ([]PartitionID, error) {
 	table, complete := x.current()
 	var stored []offsetKey
 	if !complete {
-		// The scan runs without the lock, so that commits go on.
+		// The scan runs without the lock, so that it does not block commits.
 		err := s.Offsets(func(p PartitionID, group string, _ Offset) error {
 			stored = append(stored, offsetKey{p, group})
 			return nil
@@ -113,8 +114,8 @@ type PartitionOffset struct {
 	Offset
 }
 
-// OffsetsOf returns the committed offsets of one group. Like Offsets, it leaves out those that damage has taken. Only
-// the first call goes through the keys of all partitions.
+// OffsetsOf returns the committed offsets of one group. Like Offsets, it leaves out offsets that are lost to damage. Only the
+// first call goes through the keys of all partitions.
 func (s *Store) OffsetsOf(group string) ([]PartitionOffset, error) {
 	partitions, err := s.partitionsOf(group)
 	if err != nil {

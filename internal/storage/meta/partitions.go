@@ -195,14 +195,15 @@ func (s *Store) SetRecoveryPoint(p PartitionID, offset int64, sync bool) error {
 	return s.set(p.key(kindRecovery, ""), putInt64(offset), sync)
 }
 
-// RemovedEnds says where the records before a log start have ended. The offsets from there to the start had markers, or nothing.
+// RemovedEnds says where the removed records before a log start ended. The offsets from those ends up to the log start held only
+// transaction markers, or nothing.
 type RemovedEnds struct {
 	LogStart  int64
 	Records   int64 // the offset after the last record
 	Committed int64 // the offset after the last record that was not aborted
 }
 
-// SetLogStart records p's log start offset, durably. It keeps the ends only if they lie before that.
+// SetLogStart durably records p's log start offset. It stores the ends too, but only if Committed lies before the log start.
 func (s *Store) SetLogStart(p PartitionID, ends RemovedEnds) error {
 	b := s.NewBatch()
 	b.set(p.key(kindStart, ""), putInt64(ends.LogStart))
@@ -331,8 +332,8 @@ func decodeOffset(v []byte) (o Offset, err error) {
 	return o, nil
 }
 
-// SetCacheID records in which page cache p is about to be written (vfs.FS.CacheID). It is durable with the dirty mark
-// that follows.
+// SetCacheID records in which page cache p is about to be written (vfs.FS.CacheID). It does not sync: the id becomes durable with
+// the dirty mark, which the caller writes next.
 func (s *Store) SetCacheID(p PartitionID, id string) error {
 	return s.set(p.key(kindCacheID, ""), []byte(id), false)
 }

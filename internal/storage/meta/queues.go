@@ -40,11 +40,11 @@ type Queue struct {
 
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
-	// Clock is what the queue knows of the wall clock; nil: it has never distrusted that.
+	// Clock is what the queue knows of the wall clock; nil if it has never distrusted the wall clock.
 	Clock *Clock `json:"clock,omitempty"`
 
-	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
-	// a field above, the field holds.
+	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. If a setting corresponds to a
+	// field above, the field takes precedence.
 	GroupConfig map[string]string `json:"groupConfig,omitempty"`
 	// ExternalOnly says that a Kafka client has created the queue, and that no program has opened it since.
 	ExternalOnly bool `json:"guestsOnly,omitempty"`
@@ -83,7 +83,7 @@ type Setting struct {
 	NotOnCluster        string // completes "a cluster's queues ..."; "" if they have the setting
 }
 
-// field returns the setting's field in holder, and the factor from the field's number to that of Number.
+// field returns the setting's field in holder, and the factor that converts the field's value to the unit of Number.
 func (s Setting) field(holder any) (_ reflect.Value, unit int64) {
 	fields := reflect.ValueOf(holder).Elem()
 	if millis := fields.FieldByName(s.Name + "Millis"); millis.IsValid() {
@@ -145,7 +145,7 @@ func decodeQueue(v []byte) (q Queue, err error) {
 	return q, nil
 }
 
-// Queues returns all queues by name. One whose settings do not decode has zero settings; Verify reports it.
+// Queues returns all queues by name. A queue whose settings do not decode has zero settings, and Verify reports it.
 func (s *Store) Queues() (map[string]Queue, error) {
 	all := map[string]Queue{}
 	err := s.scan([]byte{spaceQueue}, func(name, v []byte) error {
@@ -155,7 +155,7 @@ func (s *Store) Queues() (map[string]Queue, error) {
 	return all, err
 }
 
-// CheckQueue returns kafka.ErrCorrupt if damage may have taken a queue of this name.
+// CheckQueue returns kafka.ErrCorrupt if a queue of this name may have been lost to damage.
 func (s *Store) CheckQueue(name string) error { return s.checkLost(nil, keySpan(queueKey(name))) }
 
 // SetQueue adds a queue's settings to the batch.
@@ -164,8 +164,8 @@ func (b *Batch) SetQueue(name string, q Queue) {
 	b.set(queueKey(name), v)
 }
 
-// DeleteQueue durably removes a queue and its state. It finds the state by its keys, since damage may have taken the
-// queue's list of topics.
+// DeleteQueue durably removes a queue and its state. It finds the state by scanning the keys, since the queue's list of topics
+// may have been lost to damage.
 func (s *Store) DeleteQueue(name string) error {
 	b := s.NewBatch()
 	for _, root := range [][]byte{nil, olderKey(nil)} { // a repair must not bring the keys back
@@ -225,7 +225,7 @@ type RecordState uint8
 const (
 	// Available records are delivered when they are due.
 	Available RecordState = iota
-	// InWork records have a lease. In a store that has just been opened, they had one at a crash.
+	// InWork records have a lease. In a store that has just been opened, they had a lease when the process crashed.
 	InWork
 	// Finished records are accepted, gone, or in the job table. Offsets that hold nothing to deliver are finished too.
 	Finished
@@ -245,8 +245,8 @@ type RecordStatus struct {
 	Reason   string
 }
 
-// QueueRun is the neighbouring offsets [From, To), which have the same status. Earlier versions wrote runs. A queue
-// moves them into its job table when it loads them.
+// QueueRun is a range [From, To) of offsets that have the same status. Only earlier versions wrote runs. A queue moves them into
+// its job table when it loads them.
 type QueueRun struct {
 	From, To int64
 	RecordStatus
@@ -256,12 +256,12 @@ type QueueRun struct {
 type QueueFloor struct {
 	Offset  int64 // everything below is finished
 	Cleaned int64 // the cleaner point when the queue began: gaps below it may be older than the queue
-	// Jobs is nil if the job table is empty. A version that does not know its form fails to decode the floor, and so does
-	// not take the table's jobs for finished.
+	// Jobs is the summary of the job table, or nil if the table is empty. A version that does not know summaries fails to decode
+	// the floor, and so does not mistake the table's jobs for finished.
 	Jobs *jobtable.Summary
 }
 
-// Next returns the offset from which the job table knows nothing of the records. The runs begin there.
+// Next returns the first offset whose record the job table knows nothing about. The runs begin there.
 func (f QueueFloor) Next() int64 {
 	if f.Jobs != nil {
 		return f.Jobs.Next
@@ -274,7 +274,7 @@ func (p PartitionID) queuePrefix(room int) []byte {
 	return binary.BigEndian.AppendUint32(append(k, p.Topic[:]...), uint32(p.Partition))
 }
 
-// floorKey is also the prefix of the keys of the runs.
+// floorKey returns the key of a queue's floor in p. It is also the prefix of the keys of the runs.
 func (p PartitionID) floorKey(queue string) []byte {
 	return append(append(p.queuePrefix(1+len(queue)+8), byte(len(queue))), queue...)
 }
@@ -385,12 +385,12 @@ func (s *Store) QueueState(p PartitionID, queue string) (floor *QueueFloor, runs
 	return floor, runs, err
 }
 
-// SetQueueFloor adds a queue's floor in p to the batch. It must not lead the durable end.
+// SetQueueFloor adds a queue's floor in p to the batch. The floor must not be ahead of the durable end.
 func (b *Batch) SetQueueFloor(p PartitionID, queue string, f QueueFloor) {
 	b.set(p.floorKey(queue), f.encode())
 }
 
-// SetQueueRun adds a run to the batch. It must not lead the durable end.
+// SetQueueRun adds a run to the batch. The run must not be ahead of the durable end.
 func (b *Batch) SetQueueRun(p PartitionID, queue string, r QueueRun) {
 	b.set(p.runKey(queue, r.From), r.encode())
 }
@@ -430,8 +430,8 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 	return reached, b.Commit(true)
 }
 
-// DropStrayQueueState removes the state of queues in topics that are not live. It is left by a version without queues
-// that deletes a topic, and by a write that races with a deletion. Not synced.
+// DropStrayQueueState removes the state of queues in topics that are not live. Such state remains when a version without queues
+// deletes a topic, or when a write races with a deletion. Not synced.
 func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
 	b := s.NewBatch()
 	for _, space := range []byte{spaceQueueState, spaceJobs} {

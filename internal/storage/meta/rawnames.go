@@ -48,8 +48,8 @@ func (g *Group) names() nameFields {
 // plainGroup is a Group without its JSON methods.
 type plainGroup Group
 
-// storedGroup is the JSON of a group. The members of an amendable one have a field of their own. A version that ignores
-// amendments then finds the group empty, and not with members whose partitions have moved since.
+// storedGroup is the JSON form of a group. An amendable group stores its members in BeforeAmendments. A version that ignores
+// amendments then sees an empty group, and not members whose partitions have moved since.
 type storedGroup struct {
 	plainGroup
 	BeforeAmendments []GroupMember `json:"beforeAmendments,omitempty"`

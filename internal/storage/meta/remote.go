@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// keyLineage is never recorded or backed up, since it describes this directory and no copy of it.
+// keyLineage holds the Lineage. It is never recorded or backed up, since it describes this directory and not a copy of it.
 var keyLineage = []byte("\x00remote")
 
 // Version names a state of a remote copy. The zero value is the state without any data.
@@ -24,11 +24,12 @@ type Lineage struct {
 	Chain string `json:"chain,omitempty"`
 	// Prepared is the last state that the directory has made durable in order to send it.
 	Prepared Version `json:"prepared"`
-	// Term is that of the run which has prepared it; 0 before its first capture.
+	// Term is the term of the run that has prepared that state; 0 before the run's first capture.
 	Term int64 `json:"term,omitempty"`
 	// Origin is the state that the copy had when that run began, or from which the directory was restored.
 	Origin Version `json:"origin"`
-	// Generation is set by the last capture of a run. While Generation returns it, the store has not changed since.
+	// Generation is set by the last capture of a run. As long as the function Generation returns this value, the store has not
+	// changed since that capture.
 	Generation string `json:"generation,omitempty"`
 	// Rewound says that the directory was restored to an earlier state than the newest.
 	Rewound bool `json:"rewound,omitempty"`
@@ -36,7 +37,7 @@ type Lineage struct {
 	Replaced bool `json:"replaced,omitempty"`
 	// Alone says that the run has seen no standby, and has not released the copy.
 	Alone bool `json:"alone,omitempty"`
-	// Place is that of the directory's lock during the run.
+	// Place is the place of the directory's lock during the run.
 	Place vfs.Place `json:"place,omitzero"`
 }
 
@@ -73,16 +74,17 @@ func (s *Store) SetLineage(l Lineage) error {
 type Download struct {
 	// Ends has the end offsets of the logs, which are durable.
 	Ends map[PartitionID]int64
-	// Outdated says that the writer may have gone on after Time.
+	// Outdated says that the writer may have continued to write after Time.
 	Outdated bool
 	Time     time.Time
 	// HasAllAcknowledged says that the writer has acknowledged no synced write before the copy had it.
 	HasAllAcknowledged bool
 }
 
-// FinishDownload makes the store fit for an engine, without a sync.
+// FinishDownload prepares a store that Replay has filled, so that an engine can open it. It does not sync.
 func (s *Store) FinishDownload(d Download) error {
-	// Ends lacks a log that had stored its cache id, but had no segment yet. The id would say that its directory is lost.
+	// Remove all cache ids, and not only those of the logs in Ends. Ends lacks a log that had stored its cache id but had no
+	// segment yet, and the id would make it look as if the log's directory were lost.
 	withCacheID, err := s.partitionsWithCacheID()
 	if err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Repair collects safe values for lost keys. Committing it ends their loss: a key without a value is absent from then
-// on. Only one Repair may be in use at a time.
+// Repair collects safe values for lost keys. Once it is committed, the keys no longer count as lost: a key that got no value is
+// absent from then on. Only one Repair may be in use at a time.
 type Repair struct {
 	s      *Store
 	damage *damageList
@@ -24,7 +24,7 @@ func (s *Store) NewRepair() *Repair {
 	return &Repair{s: s, damage: s.damage.Load(), values: map[string][]byte{}}
 }
 
-// propose offers a value. It is written only if the key is still lost at the commit.
+// propose offers a value for a key. The value is written only if the key is still lost at the commit.
 func (r *Repair) propose(k, v []byte) {
 	if r.damage.covers(k) {
 		r.values[string(k)] = bytes.Clone(v)
@@ -111,7 +111,7 @@ func (s *Store) ExemptTopic(id TopicID) error {
 	return r.commit(rest)
 }
 
-// PartitionLoss says what damage has taken of a partition's keys.
+// PartitionLoss says which of a partition's keys may be lost to damage.
 type PartitionLoss struct {
 	Offsets      bool     // committed offsets may be lost
 	OlderOffsets []string // groups whose offset falls back to the last readable one
@@ -121,7 +121,7 @@ type PartitionLoss struct {
 	Known                   Partition // the current values; for lost keys, lower bounds
 }
 
-// Partition proposes values for the lost keys of p, as far as the store alone can.
+// Partition proposes values for the lost keys of p, as far as the store can without the log, and reports what is lost.
 func (r *Repair) Partition(p PartitionID) (loss PartitionLoss, err error) {
 	r.propose(p.dirtyKey(), nil) // recovering a clean log changes nothing
 	prefix := p.key(0, "")[:partitionPrefix]
@@ -188,9 +188,9 @@ func (r *Repair) SetBounds(p PartitionID, logStart, recoveryPoint int64) {
 	r.values[string(p.dirtyKey())] = nil
 }
 
-// Names proposes values for named producers, and reports whether any may be lost. open are those that the engine has in
-// memory. An older value gets the highest epoch, so that the next instance takes a new producer id and no epoch is
-// used twice.
+// Names proposes values for named producers, and reports whether any may be lost. open has the producers that the engine holds in
+// memory. A producer that falls back to an older value gets the highest epoch, so that its next instance takes a new producer id
+// and no epoch is used twice.
 func (r *Repair) Names(open map[string]ProducerIdentity) (lost bool, err error) {
 	err = r.s.scan(olderKey([]byte{spaceName}), func(name, v []byte) error {
 		if len(v) == 10 {
@@ -209,12 +209,12 @@ func (r *Repair) Groups() bool {
 	return r.damage.find(prefixSpan(spaceGroup)) != nil || r.damage.find(prefixSpan(spaceAmendment)) != nil
 }
 
-// QueueSettings reports whether the settings of a queue may be lost, which say what topics it has.
+// QueueSettings reports whether the settings of a queue, which include its list of topics, may be lost.
 func (r *Repair) QueueSettings() bool { return r.damage.find(prefixSpan(spaceQueue)) != nil }
 
-// Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
-// older floors and finished runs, which stay true. The records of all other lost runs are available again. For a queue
-// with a job table, see markLostJobs.
+// Queues proposes values for the keys of queues, and reports whether any may be lost. It proposes older settings, and older
+// floors and finished runs, which are still true. The records of all other lost runs become available again. For a queue with a
+// job table, see markLostJobs.
 func (r *Repair) Queues() (lost bool, err error) {
 	for _, space := range []byte{spaceQueue, spaceQueueState} {
 		lost = lost || r.damage.find(prefixSpan(space)) != nil
@@ -236,12 +236,12 @@ func (r *Repair) Queues() (lost bool, err error) {
 	return true, r.markLostJobs()
 }
 
-// CommitExceptTxns durably gives up all lost keys but those of transactional ids.
+// CommitExceptTxns is like Commit, but the keys of transactional ids still count as lost afterwards.
 func (r *Repair) CommitExceptTxns() error {
 	txns := prefixSpan(spaceTxn)
 	return r.commit(r.damage.without(span{allKeys.From, txns.From}).without(span{txns.To, allKeys.To}))
 }
 
-// Commit durably gives up all lost keys and clears the damage list. Older states of transactional ids are dropped:
-// they could repeat an epoch or a decision.
+// Commit durably writes the proposed values, accepts the loss of all other lost keys, and clears the damage list. Older states of
+// transactional ids are dropped: they could repeat an epoch or a decision.
 func (r *Repair) Commit() error { return r.commit(nil) }

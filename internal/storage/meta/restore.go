@@ -9,13 +9,13 @@ import (
 // This file deals with stores and logs that have gone back in time, while Kafka clients remember what came later.
 
 var (
-	// keyOutdated marks a store that may lack writes which clients have seen: that of a backup, or a rebuilt one. The
-	// value is the time of the backup in ms, 0 if it is unknown.
+	// keyOutdated marks a store that may lack writes which clients have seen: a backup, or a rebuilt store. The value is the time
+	// of the backup in ms, or 0 if it is unknown.
 	keyOutdated = []byte("\x00outdated")
 	keyRestored = []byte("\x00restored")
 	// keyAcknowledged, beside keyOutdated, says that the store lacks nothing that was acknowledged as synced.
 	keyAcknowledged = []byte("\x00acknowledged")
-	// keyUnknownProducers is Restored.UnknownProducers, where that differs from Restored.FirstProducerID.
+	// keyUnknownProducers holds Restored.UnknownProducers, if the value differs from Restored.FirstProducerID.
 	keyUnknownProducers = []byte("\x00unknown-producers")
 )
 
@@ -38,7 +38,7 @@ func decodeLoss(v []byte) Loss {
 // SetLoss adds the latest loss of p's log to the batch.
 func (b *Batch) SetLoss(p PartitionID, l Loss) { b.set(p.key(kindLoss, ""), l.encode()) }
 
-// Loss returns what SetLoss has recorded; zero if that is nothing.
+// Loss returns what SetLoss has recorded, or the zero value if it has recorded nothing.
 func (s *Store) Loss(p PartitionID) (l Loss, err error) {
 	_, err = s.get(p.key(kindLoss, ""), func(v []byte) error {
 		if len(v) != lossBytes {
@@ -50,7 +50,7 @@ func (s *Store) Loss(p PartitionID) (l Loss, err error) {
 	return l, err
 }
 
-// Restored describes the last time that an engine has started on an outdated store. It is zero if none has.
+// Restored describes the last time that an engine has started on an outdated store. It is zero if that has never happened.
 type Restored struct {
 	Loss                  // of all logs
 	FirstProducerID int64 // lower ids were issued before
@@ -90,17 +90,17 @@ func (s *Store) markOutdated(since time.Time) error {
 	return s.set(keyOutdated, putInt64(since.UnixMilli()), false)
 }
 
-// How far CatchUp skips. The original has gone on after the backup, and so may have engines on earlier restores of the
-// same backup. Nothing here remembers those, so the distance grows with the age of the backup.
+// These constants say how far CatchUp skips. The original engine has continued after the backup, and engines on earlier restores
+// of the same backup may have too. The store knows nothing of them, so the distance grows with the age of the backup.
 const (
 	epochMargin  = 1000                 // and one more for each second
 	idsPerMilli  = idBlock              // on top of idMargin
 	maxBackupAge = 180 * 24 * time.Hour // a wrong clock must not use up the epochs
 )
 
-// CatchUp moves an outdated store past all that clients may remember of the time that it lacks, in one synced batch. It
-// does nothing to other stores, unless isBackup is set: the backups of earlier versions have no mark. now is the wall
-// clock in ms. Call it before MarkOpen.
+// CatchUp advances an outdated store, in one synced batch, past all that clients may remember from the time that the store lacks.
+// It does nothing to a store that is not marked as outdated, unless isBackup is set, since the backups of earlier versions have
+// no mark. now is the wall clock in ms. Call it before MarkOpen.
 //
 // Leader epochs, producer ids and generations continue far ahead. Members of other processes are removed, so they join
 // again and start from the committed offsets.
@@ -149,7 +149,8 @@ func (s *Store) CatchUp(isBackup bool, now int64) error {
 	return b.Commit(true)
 }
 
-// noteUnknownProducers lets the transactions of Kafka clients go on, if the store has all that they were told.
+// noteUnknownProducers adds the new value of Restored.UnknownProducers to b. If the store has all that was acknowledged, the
+// value stays as it was, so that the transactions of Kafka clients can continue.
 func (s *Store) noteUnknownProducers(b *Batch) error {
 	hasAll, err := s.get(keyAcknowledged, func([]byte) error { return nil })
 	if err != nil {

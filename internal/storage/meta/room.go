@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// TableBytes returns how many bytes a compaction needs once all changes are in tables, and the size of the tables that are only
-// being written or deleted.
+// TableBytes returns the disk space that a compaction needs once all changes are flushed to tables, and the size of the transient
+// tables, which are still being written or are about to be deleted.
 func (s *Store) TableBytes() (toCompact, transient int64, err error) {
 	err = s.read(func(db database) error {
 		usage := db.Usage()
@@ -46,8 +46,8 @@ func (s *Store) DiskUsage(keys jobtable.KeyRange) int64 {
 	return int64(bytes)
 }
 
-// Compact gives the space of the deleted keys in a range back to the disk, if that has room for a compaction. Pebble would wait
-// for further writes. Only one call may run at a time.
+// Compact frees the disk space of the deleted keys in a range, if the disk has room for a compaction. On its own, pebble would
+// compact only after further writes. Only one call may run at a time.
 func (s *Store) Compact(keys jobtable.KeyRange) (hadRoom bool, err error) {
 	toCompact, transient, err := s.TableBytes()
 	if err != nil {
@@ -61,13 +61,13 @@ func (s *Store) Compact(keys jobtable.KeyRange) (hadRoom bool, err error) {
 	return true, s.read(func(db database) error { return s.compact(db, keys, reopening) })
 }
 
-// grantInterval is how often compact looks whether the scheduler has held it up.
+// grantInterval is how often compact checks whether the scheduler is holding its compaction back.
 const grantInterval = 10 * time.Millisecond
 
 var errCompactionsPaused = fmt.Errorf("%w: it is not compacted while it has damage", kafka.ErrMetaFailed)
 
-// compact gives up only when the tables are about to be replaced or opened again. Otherwise pebble would remember the compaction
-// that has been cancelled, and panic at its next grant.
+// compact runs a manual compaction and waits for it. It cancels the compaction only when the tables are about to be replaced or
+// reopened. In any other case pebble would remember the cancelled compaction, and panic when the scheduler next grants one.
 func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan struct{}) error {
 	compactions := s.current.compactions
 	ctx, cancel := context.WithCancel(context.Background())
@@ -81,7 +81,8 @@ func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan st
 			return readError(err)
 		case <-reopening:
 		case <-time.After(grantInterval):
-			// One level may find its room still taken by the tables of the last, and nothing would ask for it again.
+			// The compaction of one level may be refused because the old tables of the previous level still take up the space,
+			// and nothing else would retry it.
 			usage := db.Usage()
 			compactions.IgnoresRoom.Store(usage.compactions == 0 && usage.obsoleteTables == 0)
 			compactions.GrantWaiting()
@@ -99,8 +100,8 @@ func (s *Store) compact(db database, keys jobtable.KeyRange, reopening <-chan st
 // MaxCompactionBytes is about the most that one compaction writes before it deletes its inputs.
 const MaxCompactionBytes = 96 << 20
 
-// hasRoomToCompact reports whether a compaction would fit on the disk. One that does not would fail the store, again after
-// each Open, when commits and the deletions that free space could still go on. The next flush asks again.
+// hasRoomToCompact reports whether a compaction would fit on the disk. A compaction that does not fit would fail the store, and
+// again after each Open, although commits and the deletions that free space could still work. The next flush checks again.
 func (s *Store) hasRoomToCompact() bool {
 	free, _, err := s.o.FS.Free(path.Dir(s.o.Dir))
 	if err != nil || free >= MaxCompactionBytes {

@@ -114,7 +114,7 @@ func (s *Store) Contents() (Contents, error) {
 	})
 }
 
-// NewerThan reports whether c has writes that old lacks. It goes by the values that only rise.
+// NewerThan reports whether c has writes that old lacks. It compares the values that can only rise.
 func (c Contents) NewerThan(old Contents) bool {
 	for key, v := range c {
 		k := []byte(key)
@@ -128,8 +128,8 @@ func (c Contents) NewerThan(old Contents) bool {
 	return false
 }
 
-// Load fills a new store, durably. A lost key gets its last readable value, and the damage list is dropped. Unless
-// nothing is lost, Distrust must follow.
+// Load durably fills a new store. A lost key gets its last readable value, and the damage list is dropped. If anything may be
+// lost, the caller must then call Distrust.
 func (s *Store) Load(c Contents) error {
 	b := s.NewBatch()
 	for key, v := range c {

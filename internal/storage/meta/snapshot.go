@@ -18,14 +18,15 @@ import (
 
 // Snapshot is the contents of a store at one instant, for a backup.
 //
-// The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the other local keys.
+// A copy of the snapshot leaves out the clean mark, so that an engine on the copy gets a new leader epoch. It also leaves out the
+// other local keys.
 type Snapshot struct {
 	source *Store
 	it     iterator // nil after Close
 }
 
-// Snapshot fixes an instant without waiting for the disk. Call Create or Close soon: a failed store is not reopened
-// before.
+// Snapshot captures the store's contents without waiting for the disk. Call Create or Close soon: a failed store cannot be
+// reopened while a snapshot is open.
 func (s *Store) Snapshot() (*Snapshot, error) {
 	if err := s.pinDB(); err != nil {
 		return nil, err
@@ -38,7 +39,7 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	return &Snapshot{source: s, it: it}, nil
 }
 
-// Close gives up the snapshot. It returns the error that has ended reading it. A second call does nothing.
+// Close releases the snapshot. It returns the error, if any, that has stopped the reading. A second call does nothing.
 func (snap *Snapshot) Close() error {
 	if snap.it == nil {
 		return nil
@@ -98,7 +99,7 @@ func isLocalKey(key []byte) bool {
 	return isCacheID || bytes.Equal(key, keyClean) || bytes.Equal(key, keyLineage)
 }
 
-// load gives the empty store s, which is in memory, the contents of the snapshot. They stay in spill.
+// load fills s, an empty store in memory, with the contents of the snapshot. The tables' bytes stay in spill.
 func (snap *Snapshot) load(s *Store, spill vfs.File) error {
 	return s.read(func(db database) error {
 		tables, err := snap.writeTables(spill, db.TableFormat())
@@ -133,21 +134,21 @@ func (snap *Snapshot) Create(memory vfs.FS, dir string, spill vfs.File) (*Store,
 	return s, nil
 }
 
-// markAsCopy prepares a store whose original may have gone on since the given time.
+// markAsCopy marks the store as an outdated copy, whose original may have continued to run after the given time.
 func (s *Store) markAsCopy(taken time.Time) error {
 	next, err := s.nextProducerID()
 	if err != nil {
 		return err
 	}
-	// The original goes on issuing ids, and external producers keep them across a restore.
+	// The original continues to issue producer ids, and external producers keep their ids across a restore.
 	if err := s.set(keyProducerID, putInt64(next+idMargin), false); err != nil {
 		return err
 	}
 	return s.markOutdated(taken)
 }
 
-// Generation returns a word that changes each time the store in dir is opened, by any version. It is the name of the
-// file in which pebble notes its options then.
+// Generation returns a string that changes each time any version opens the store in dir. It is the name of the file in which
+// pebble saves its options on opening.
 func Generation(fsys vfs.FS, dir string) (newest string, err error) {
 	names, err := fsys.Pebble().List(dir)
 	for _, n := range names {

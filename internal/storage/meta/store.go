@@ -51,8 +51,8 @@ type Options struct {
 // Store is the open key space. All methods are safe for concurrent use. After Close, reads and writes return
 // kafka.ErrClosed, unless the store has failed. Recover must not be called then.
 //
-// A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it
-// again.
+// A storage error stops the database, but not the Store: every call returns kafka.ErrMetaFailed until Recover has reopened the
+// database.
 type Store struct {
 	o       Options
 	ballast ballast
@@ -185,15 +185,16 @@ func (s *Store) open(mode openMode) (err error) {
 // blockCacheBytes bounds the cache of blocks together with the memtables.
 const blockCacheBytes = 16 << 20
 
-// newBlockCache returns an empty cache. Pebble formats its creator's stack trace, which for the
-// caller's deep stack would be a fifth of the time to open an engine in memory.
+// newBlockCache returns an empty cache, which it creates on a new goroutine. Pebble formats the creator's stack trace, and with
+// the caller's deep stack that would take a fifth of the time to open an engine in memory.
 func newBlockCache() *pebble.Cache {
 	created := make(chan *pebble.Cache, 1)
 	go func() { created <- pebble.NewCache(blockCacheBytes) }()
 	return <-created
 }
 
-// newListener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
+// newListener returns a listener that tells damage from a failing disk in pebble's background work. Only a failing disk stops the
+// store.
 func newListener(s *Store, g *guardFS, compactions *guard.Scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		// The default is Fatalf. The read or compaction gets the error too, and it is handled there.
@@ -253,7 +254,7 @@ func (s *Store) checkFormat() error {
 // maxMemTable is how much is written between two flushes. Memtables begin small, and grow to it. Smaller in tests.
 var maxMemTable uint64 = 4 << 20
 
-// memTableSize is smaller on a small disk, where write-ahead logs of that size would take the whole reserve.
+// memTableSize returns maxMemTable, or less on a small disk, where write-ahead logs of that size would take the whole reserve.
 func (s *Store) memTableSize() uint64 {
 	_, total, err := s.o.FS.Free(path.Dir(s.o.Dir))
 	if err != nil {
@@ -275,7 +276,7 @@ func (s *Store) freeBallast() {
 	}
 }
 
-// Err is why the store cannot be used, matching kafka.ErrMetaFailed, or nil.
+// Err returns why the store cannot be used, or nil. The error matches kafka.ErrMetaFailed.
 func (s *Store) Err() error {
 	if err := s.guard.Load().Err(); err != nil {
 		return fmt.Errorf("%w: %w", kafka.ErrMetaFailed, err)
@@ -283,12 +284,12 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// Fail ends the database as a storage error does. It takes no lock of the store.
+// Fail stops the database as a storage error does. It takes no lock of the store.
 func (s *Store) Fail(cause error) { s.guard.Load().Freeze(cause) }
 
-// Recover reopens a failed database, isolates damage that a compaction has found, and restores the ballast. failed is
-// what the caller got from Err. If it is nil, a newer failure is left to the next call, which NeedsRecovery requests.
-// After an error, call Recover again later.
+// Recover reopens a failed database, isolates damage that a compaction has found, and restores the ballast. failed is what the
+// caller got from Err. If failed is nil, Recover does not reopen: a failure that has happened since is left to the next call,
+// which NeedsRecovery requests. After an error, call Recover again later.
 //
 // All synced writes survive, and a prefix of the others. Only a read shows whether a failed commit took effect.
 func (s *Store) Recover(failed error) error {
@@ -357,8 +358,8 @@ func (s *Store) Close() error {
 	return err
 }
 
-// pinDB pins the database until unpinDB. It never waits for a reopen. So it is reentrant, and the caller may hold
-// locks that other users of the database need.
+// pinDB keeps the database from being closed or replaced until unpinDB. It never waits for a reopen, so it is reentrant, and the
+// caller may hold locks that other users of the database need.
 func (s *Store) pinDB() error {
 	for {
 		if err := s.Err(); err != nil { // set for the whole of a reopen
@@ -389,13 +390,13 @@ func (s *Store) read(fn func(db database) error) error {
 	defer s.unpinDB()
 	err := fn(s.current.db)
 	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().HasHidden() {
-		return s.Err() // what is missing was never written
+		return s.Err() // the guard has hidden failed writes, so missing data is not damage
 	}
 	return err
 }
 
-// write is read for changes. Once a change has reached the database, an error matches kafka.ErrOutcomeUnknown too: it
-// may have become durable.
+// write calls fn with the database to change it. Once a change has reached the database, an error also matches
+// kafka.ErrOutcomeUnknown, since the change may have become durable.
 func (s *Store) write(fn func(db database) error) error {
 	return s.read(func(db database) error {
 		s.writes.RLock()
@@ -479,7 +480,7 @@ func getFrom(db reader, k []byte, fn func(v []byte) error) (found bool, err erro
 // fn must not use the store. Lost keys are left out; see essentialScan for where they are an error.
 func (s *Store) scan(prefix []byte, fn func(suffix, v []byte) error) error {
 	before := s.knownDamage()
-	next := bytes.Clone(prefix) // a second attempt goes on from here
+	next := bytes.Clone(prefix) // a second attempt continues from here
 	err := s.readIsolating(func(db database) error {
 		it, err := db.Iterate(bytes.Clone(next), prefixEnd(prefix))
 		if err != nil {
@@ -519,7 +520,7 @@ type Batch struct {
 	s *Store
 	b writeBatch // not bound to a database: the store may be reopened before the commit
 
-	offsets    []offsetKey // those that it sets
+	offsets    []offsetKey // the committed offsets that it sets
 	conditions []Condition
 	recording  recording
 }
@@ -536,8 +537,8 @@ func (b *Batch) Commit(sync bool) error {
 	})
 }
 
-// CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before
-// every batch that begins later. wait is the second half, and must be called, by the same goroutine.
+// CommitNoWait is like Commit(true), but does not wait for the sync. When it returns no error, the batch is visible, and will be
+// durable before every batch that begins later. The same goroutine must then call wait, which waits for the sync.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	defer b.s.offsetIndex.written(b.offsets)
 	if err := b.s.pinDB(); err != nil {

@@ -15,7 +15,7 @@ const spaceSubscription = 0x0e
 type Subscription struct {
 	Topics   []string `json:"topics,omitempty"`   // sorted
 	Patterns []string `json:"patterns,omitempty"` // sorted; each matches whole names
-	// Old is the number of a topic's first partitions that the group does not read from their start.
+	// Old has, for each topic, how many of its first partitions the group does not read from their start.
 	Old map[TopicID]int `json:"old,omitempty"`
 	// Read has the topics that a member with manual commits has read from their start to their end, without a commit.
 	Read map[TopicID]Reading `json:"read,omitempty"`
@@ -23,7 +23,8 @@ type Subscription struct {
 	Resets map[TopicID]Reset `json:"resets,omitempty"`
 }
 
-// Reset has the times, in ms, of the last change of a group's offsets in a topic by an operator, and of the oldest commit before that.
+// Reset says when an operator last changed a group's offsets in a topic (Time), and when the oldest commit before that change was
+// made (Committed). Both are in ms.
 type Reset struct {
 	Time      int64 `json:"time"`
 	Committed int64 `json:"committed"`
@@ -37,7 +38,7 @@ func (s Subscription) Clone() Subscription {
 	return s
 }
 
-// Reading says when a group had read a topic, and how many partitions that had.
+// Reading says when a group had read a topic, and how many partitions the topic had then.
 type Reading struct {
 	Partitions int   `json:"partitions"`
 	Time       int64 `json:"time"` // ms

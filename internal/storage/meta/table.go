@@ -37,9 +37,8 @@ type rangeDeletion struct {
 	seq pebble.SeqNum
 }
 
-// readTable decodes a table file whose keys lie within bounds. It corrects one flipped bit per block and passes over
-// data blocks with worse damage. It does without a damaged index or footer if all data blocks are valid. Any other
-// damage loses the whole table.
+// readTable decodes a table file whose keys lie within bounds. It corrects one flipped bit per block, and skips data blocks with
+// worse damage. It tolerates a damaged index or footer if all data blocks are valid. Any other damage loses the whole table.
 func readTable(data []byte, bounds span) table {
 	f := &tableFile{data: data, corrected: map[int64]bool{}}
 	t, err := f.decode(bounds)

@@ -61,9 +61,9 @@ type Topic struct {
 	Additions  []Addition        `json:"additions,omitempty"` // oldest first
 	// BeganEmpty says that the topic was created, and not imported or rebuilt. So it has no record from before it got its id.
 	BeganEmpty bool `json:"beganEmpty,omitempty"`
-	// FitsSegments says that the default of segment.bytes follows retention.bytes.
+	// FitsSegments says that the default of segment.bytes is derived from retention.bytes.
 	FitsSegments bool `json:"fitsSegments,omitempty"`
-	// FitsAge says that without a segment.ms, the age of segments follows retention.ms and the compaction.
+	// FitsAge says that without a segment.ms, the age limit of segments is derived from retention.ms and the compaction.
 	FitsAge bool `json:"fitsAge,omitempty"`
 }
 
@@ -73,7 +73,7 @@ type Addition struct {
 	Time int64 `json:"time"` // ms
 }
 
-// topicKey compares names without case, so that a directory can be copied to any file system.
+// topicKey returns the key of a topic. It ignores the name's case, so that a directory can be copied to any file system.
 func topicKey(name string) []byte { return append([]byte{spaceTopic}, strings.ToLower(name)...) }
 
 // PutTopic writes a topic, durably.

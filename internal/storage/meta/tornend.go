@@ -14,9 +14,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Pebble takes most invalid bytes in its newest write-ahead log, and all in its manifest, for a torn end. It then drops
-// the rest in silence, and removes the evidence. So both files are checked before pebble opens them. A file that cannot
-// be read is left to pebble, which reports it.
+// Pebble treats most invalid bytes in its newest write-ahead log, and all in its manifest, as a torn end. It then silently drops
+// the rest of the file, and removes the evidence. So the store checks both files before pebble opens them. A file that cannot be
+// read is left to pebble, which reports it.
 
 // checkTornEnds returns a *kafka.CorruptError if pebble would take damage for a torn end.
 func (s *Store) checkTornEnds() error {
@@ -35,8 +35,8 @@ func unreadableWrite(file string, pos int) *kafka.CorruptError {
 	}
 }
 
-// checkManifest looks for a record behind invalid bytes. Pebble syncs each record before it writes the next, so no
-// crash leaves one there.
+// checkManifest reports damage if a valid record comes after invalid bytes. Pebble syncs each record before it writes the next,
+// so a crash cannot cause that.
 func (s *Store) checkManifest() *kafka.CorruptError {
 	name, err := atomicfs.ReadMarker(s.o.FS.Pebble(), s.o.Dir, "manifest")
 	if err != nil || name == "" {
@@ -98,7 +98,7 @@ func (s *Store) settleNewestLog() {
 	_ = f.Close()
 }
 
-// readNewestLog returns the last write-ahead log, or no data if that cannot be read.
+// readNewestLog returns the last write-ahead log. data is nil if the log cannot be read.
 func (s *Store) readNewestLog() (name string, number uint32, data []byte) {
 	names, _ := s.o.FS.Pebble().List(s.o.Dir)
 	if name, number = newestLog(names); name != "" {
@@ -107,8 +107,8 @@ func (s *Store) readNewestLog() (name string, number uint32, data []byte) {
 	return name, number, data
 }
 
-// cacheIntact reports whether the store's files are known to have all that its last engine wrote. That takes a key,
-// which is read without changing a file. The database is closed.
+// cacheIntact reports whether the store's files are known to have all that its last engine wrote. It needs the stored cache id,
+// so it opens the database read-only, which changes no file. The database must be closed.
 func (s *Store) cacheIntact() (intact bool) {
 	if s.o.CacheID == "" || s.open(openReadOnly) != nil {
 		return false
@@ -132,7 +132,7 @@ func newestLog(names []string) (name string, number uint32) {
 	return name, uint32(highest)
 }
 
-// fileNumber returns the number in the name of one of pebble's files, if that has this extension.
+// fileNumber returns the number in the name of one of pebble's files. ok is false unless the name has this extension.
 func fileNumber(name, extension string) (number int64, ok bool) {
 	stem, found := strings.CutSuffix(name, extension)
 	number, err := strconv.ParseInt(stem, 10, 64)

@@ -14,9 +14,10 @@ type TopicCopy struct {
 	Offsets []jobtable.OffsetMap // by partition
 }
 
-// TranslateQueue writes a queue to dst, which does not have it, for the copies of its topics. It takes the queue as it is
-// stored at one instant, and its memory does not grow with the number of jobs. The queue must have read all records, and have
-// a floor in each partition. Not synced. After an error, dst may have some of the jobs, but it does not have the queue.
+// TranslateQueue writes a queue to dst, with its offsets translated for the copies of its topics. dst must not have the queue
+// yet. It reads the queue from a snapshot, and its memory does not grow with the number of jobs. The queue must have read all
+// records, and have a floor in each partition. Not synced. After an error, dst may have some of the jobs, but it does not have
+// the queue.
 func (s *Store) TranslateQueue(ctx context.Context, dst *Store, name string, copies map[TopicID]TopicCopy) error {
 	return s.read(func(db database) error {
 		source := snapshotStore{store: s, damage: s.knownDamage(), snapshot: db.NewSnapshot()}
@@ -113,8 +114,8 @@ func (t *queueTranslation) openTopic(id TopicID, partitions int) (*jobtable.Topi
 	return topic, floors, err
 }
 
-// translatedFloor returns the floor of a table that is being staged. With the clocks of its original, a retry is due when
-// it would have been after a restart of the source.
+// translatedFloor returns the floor of a table that is being staged. It copies the clocks of the original, so that a retry is due
+// when it would have been after a restart of the source.
 func translatedFloor(table *jobtable.Table, original *jobtable.Summary) QueueFloor {
 	floor := QueueFloor{Jobs: table.Summary()}
 	floor.Offset, _ = table.Floor() // after an error it is only lower than it could be
@@ -126,7 +127,8 @@ func translatedFloor(table *jobtable.Table, original *jobtable.Summary) QueueFlo
 	return floor
 }
 
-// place leaves a place as it is if the queue does not have its partition any more. It then leads nowhere, as before.
+// place translates a place to the copy of its topic. If the queue no longer has that partition, the place stays unchanged, and
+// still points to no job.
 func (t *queueTranslation) place(at jobtable.Place) jobtable.Place {
 	if target := t.copies[at.Topic]; int(at.Partition) < len(target.Offsets) {
 		at.Topic = target.ID
@@ -135,10 +137,10 @@ func (t *queueTranslation) place(at jobtable.Place) jobtable.Place {
 	return at
 }
 
-// snapshotStore is jobStore at one instant.
+// snapshotStore implements jobtable.Store on a snapshot of the database.
 type snapshotStore struct {
 	store    *Store
-	damage   damageList // from before that instant
+	damage   damageList // as known before the snapshot was taken
 	snapshot reader
 }
 

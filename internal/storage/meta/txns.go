@@ -16,10 +16,10 @@ type Txn struct {
 	Started    int64         `json:"started,omitempty"` // ms, of the transaction
 	Updated    int64         `json:"updated"`           // ms
 	Last       *TxnEnd       `json:"last,omitempty"`    // the transaction that is being ended, or was ended last
-	Before     *TxnProducer  `json:"before,omitempty"`  // requested this state, and may have missed the response
+	Before     *TxnProducer  `json:"before,omitempty"`  // the producer that requested this state, and may have missed the response
 	Partitions []PartitionID `json:"partitions,omitempty"`
 	Offsets    []TxnOffset   `json:"offsets,omitempty"` // pending offsets of the open transaction
-	// Incarnation is that in which the open transaction began.
+	// Incarnation is the engine's incarnation in which the open transaction began.
 	Incarnation int32 `json:"incarnation,omitempty"`
 	// Synced says that the open transaction's records are acknowledged only once they are durable.
 	Synced bool `json:"synced,omitempty"`

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Verify reads every table from the disk, isolates new damage, and returns all damage that has not been given up.
+// Verify reads every table from the disk, isolates new damage, and returns all damage that no repair has resolved yet.
 func (s *Store) Verify(ctx context.Context) (found []*kafka.CorruptError, err error) {
 	err = s.read(func(db database) error {
 		damaged := false

@@ -6,9 +6,9 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// walFile is a new write-ahead log. A sync of a file that has grown must also write its inode, which doubles its cost.
-// So once the log has been synced often, it is extended by zeros, many blocks at once. Pebble takes them for the log's
-// end, as it does the old contents of a log that it reuses.
+// walFile is a new write-ahead log. A sync of a file that has grown must also write its inode, which doubles its cost. So once
+// the log has been synced often, walFile extends it with zeros, many blocks at once. Pebble treats the zeros as the end of the
+// log, as it treats the old contents of a reused log.
 type walFile struct {
 	pebblevfs.File
 	syncs     atomic.Int64
