@@ -24,7 +24,8 @@ func Broker(c stream.Client) *broker.Broker {
 // OutboxReports holds a client's stream.Metrics.Outboxes.
 type OutboxReports = client.Reports[stream.OutboxMetrics]
 
-// OutboxReportsOf returns those of a client, even of one that is wrapped. For a fake it returns some that nothing reads.
+// OutboxReportsOf returns the outbox reports of a client, even if the client is wrapped. For a fake client it returns new reports
+// that nothing reads.
 func OutboxReportsOf(c stream.Client) *OutboxReports {
 	type holder interface{ OutboxReports() *OutboxReports }
 	if found, ok := c.Admin().(holder); ok {
@@ -36,7 +37,8 @@ func OutboxReportsOf(c stream.Client) *OutboxReports {
 	return new(OutboxReports)
 }
 
-// ProcessorsOf returns the processors of a client, even of one that is wrapped. For a fake it returns some that nothing reads.
+// ProcessorsOf returns the processors of a client, even if the client is wrapped. For a fake client it returns a new set that
+// nothing reads.
 func ProcessorsOf(c stream.Client) *client.Processors {
 	type holder interface{ Processors() *client.Processors }
 	if found, ok := c.Admin().(holder); ok {
@@ -62,7 +64,7 @@ func ResolveOffset(
 	return s.Resolve(committed, start, end, atTime)
 }
 
-// Locate is for client.SpansOf.
+// Locate returns the topic, the partition and the offset of a record, in the form that client.SpansOf needs.
 func Locate(r *stream.Record) (topic string, partition int32, offset int64) {
 	return r.Topic, r.Partition, r.Offset
 }
@@ -88,7 +90,8 @@ func EngineOf(c stream.Client) *stream.Engine {
 	return nil
 }
 
-// ClusterOf returns nil unless the client comes from package cluster. It may be wrapped.
+// ClusterOf returns the Cluster behind a client, even if the client is wrapped. It returns nil unless the client comes from
+// package cluster.
 func ClusterOf(c stream.Client) Cluster {
 	cluster, _ := c.Admin().(Cluster)
 	return cluster
@@ -106,7 +109,7 @@ func AttemptOf(d *stream.Delivery) (Attempt, error) { return hidden.Of(d).Checke
 // BackendOfJobs returns the backend of a queue's jobs. Errors: kafka.ErrUnsupported.
 func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).CheckedBackend(j) }
 
-// SaveNote is Delivery.Save for the note of a workflow's call.
+// SaveNote saves the note of a workflow's call, as Delivery.Save saves a plain note.
 func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {
 	return hidden.Of(d).SaveNote(ctx, d, note, next)
 }

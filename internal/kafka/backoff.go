@@ -14,7 +14,7 @@ type Backoff struct {
 // StorageBackoff is the backoff of the engine's own retries after a failure of a log or of the metadata store.
 var StorageBackoff = Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}
 
-// Next returns the pause that follows the previous one. If previous is 0, that is the first pause.
+// Next returns the next pause after a pause of previous. If previous is 0, it returns the first pause.
 func (b Backoff) Next(previous time.Duration) time.Duration {
 	grown := previous * time.Duration(cmp.Or(b.Factor, 2))
 	return min(max(grown, b.First), b.Longest)

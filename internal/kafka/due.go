@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// The range of numbers that are taken for milliseconds since 1970: from March 1973 to November 2286. Today's time in any
-// other unit lies outside it.
+// The range of numbers that are accepted as milliseconds since 1970: from March 1973 to November 2286. Today's time in any other
+// unit lies outside it.
 const (
 	minLikelyMillis = 1e11
 	MaxLikelyMillis = 1e13
 )
 
-// The errors of ParseMillis that a caller can improve on.
+// The errors of ParseMillis to which a caller may add a more specific hint.
 var (
 	ErrNotANumber     = errors.New("want milliseconds since 1970")
 	ErrMillisTooSmall = errors.New("the number is too small for milliseconds since 1970, and may be in seconds")
 )
 
-// decimalNumber matches a number as languages print it that compute times in floating point.
+// decimalNumber matches a number as it is printed by languages that compute times in floating point.
 var decimalNumber = regexp.MustCompile(`^\d+(\.\d+)?([eE][-+]?\d+)?$`)
 
 // ParseMillis reads milliseconds since 1970, and drops a fraction. It refuses a number that is more likely a time in
@@ -71,8 +71,8 @@ func asDate(number int64) time.Time {
 
 // ParseDue reads the value of HeaderDue in a record with that timestamp.
 //
-// It refuses what ParseMillis refuses, with one exception. stream.NotBefore takes any time, and its first version wrote
-// each as a bare integer. So a bare integer is refused only if it is a likely due time in another unit, and is none in
+// It refuses what ParseMillis refuses, with one exception. stream.NotBefore accepts any time, and its first version wrote each
+// time as a bare integer. So a bare integer is refused only if it is a likely due time in another unit, and not a likely one in
 // milliseconds. An integer with a sign is never refused; see FormatDue.
 func ParseDue(text string, timestamp int64) (int64, error) {
 	ms, err := ParseMillis(text)
@@ -108,8 +108,8 @@ func isNear(ms, timestamp int64) bool {
 	return timestamp != NoTimestamp && -yearsBefore <= years && years <= yearsAfter
 }
 
-// isInAnotherUnit reports whether a number is a likely due time when it is read as seconds, microseconds, nanoseconds or a
-// date. A likely one lies in this century, and near the record's timestamp if that lies there too.
+// isInAnotherUnit reports whether a number is a likely due time when it is read as seconds, microseconds, nanoseconds or a date.
+// A likely due time lies in this century. If the record's timestamp lies in this century too, the due time must also be near it.
 func isInAnotherUnit(number, timestamp int64) bool {
 	first, last := 2000, 2099
 	if year := time.UnixMilli(timestamp).UTC().Year(); first <= year && year <= last {

@@ -27,7 +27,7 @@ const (
 // UnknownServerError is Kafka's code for failures that it has no name for.
 const UnknownServerError int16 = -1
 
-// The kinds. Those that users meet have their doc comments in package stream, which re-exports them.
+// The kinds of errors. Those that users meet are documented in package stream, which re-exports them.
 var (
 	ErrClosed               = &Error{UnknownServerError, fatal, "closed"}
 	ErrLocked               = &Error{UnknownServerError, retriable, "directory is locked by another engine"}
@@ -88,7 +88,7 @@ var (
 	ErrUnsupported          = &Error{35, 0, "not supported"}
 )
 
-// ErrAccessDenied is cluster.ErrAccessDenied. It is no kind, because only a cluster returns it.
+// ErrAccessDenied is exported as cluster.ErrAccessDenied. It is a plain error and not an Error, because only a cluster returns it.
 var ErrAccessDenied = errors.New("access denied")
 
 // has reports whether any kind in err's tree is of the class.
@@ -110,9 +110,9 @@ func has(err error, c class) bool {
 	}
 }
 
-// IsRetriable reports whether the same call may succeed later without any other change. An error whose outcome is
-// unknown is not retriable: the record may already be there. Nor is one that is fatal, or needs an abort, for another
-// reason.
+// IsRetriable reports whether the same call may succeed later without any other change. An error whose outcome is unknown is not
+// retriable: the record may already be there. An error that also wraps a fatal error, or one that needs an abort, is not
+// retriable either.
 func IsRetriable(err error) bool {
 	return has(err, retriable) && !has(err, fatal|needsAbort) && !errors.Is(err, ErrOutcomeUnknown)
 }
@@ -123,7 +123,7 @@ func IsFatal(err error) bool { return has(err, fatal) }
 // NeedsAbort reports whether the open transaction must be aborted after err.
 func NeedsAbort(err error) bool { return has(err, needsAbort) }
 
-// ContextError is why ctx has ended: its error and, if one was given, its cause.
+// ContextError returns why ctx has ended: its error and, if one was given, its cause.
 func ContextError(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); cause != nil && cause != err {
@@ -144,7 +144,7 @@ func Storage(err error) error {
 	return fmt.Errorf("%w: %w", ErrStorage, err)
 }
 
-// Certain undoes OutcomeUnknown, for callers to which the uncertain write no longer matters.
+// Certain removes the mark of OutcomeUnknown from err, for callers to which the uncertain write no longer matters.
 func Certain(err error) error {
 	var u *outcomeUnknown
 	if errors.As(err, &u) {

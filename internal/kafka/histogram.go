@@ -114,7 +114,7 @@ func (s *SharedHistogram) Observe(d time.Duration) {
 	s.nanos.Add(int64(d))
 }
 
-// Snapshot returns the durations so far. One that is being added may be missing from the sum.
+// Snapshot returns the durations so far. A duration that is being added may be missing from the sum.
 func (s *SharedHistogram) Snapshot() (h Histogram) {
 	for i := range s.counts {
 		h.counts[i] = s.counts[i].Load()

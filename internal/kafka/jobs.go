@@ -20,7 +20,7 @@ const (
 // SignalPrefix is stream.SignalPrefix.
 const SignalPrefix = "signal:"
 
-// HeaderOutbox holds the token by which stream/outbox knows a job.
+// HeaderOutbox holds the token by which stream/outbox identifies a job.
 const HeaderOutbox = "runnel.outbox"
 
 // ErrorHeaders begins the names of the headers that Kafka adds to a dead letter (KIP-1191).
@@ -49,7 +49,7 @@ func (r *rejection) Error() string {
 	return r.err.Error()
 }
 
-// Abort implements job.Abort. It is a rejection for a queue that knows nothing better.
+// Abort implements job.Abort. Its result is also a rejection, so a queue that does not support aborts rejects the job.
 func Abort(err error) error { return Reject(&abortion{err}) }
 
 // IsAbortion reports whether err is or wraps an error of Abort.
@@ -69,8 +69,8 @@ func (a *abortion) Error() string {
 	return a.err.Error()
 }
 
-// Extend returns the error with which a handler fails its attempt, and leaves the job another one whatever the queue's limit. It
-// has the text of err and matches it.
+// Extend returns an error with which a handler fails its attempt, and gives the job another attempt even if the queue's limit is
+// reached. The error has the text of err and matches err.
 func Extend(err error) error { return &extension{err} }
 
 // IsExtended reports whether err is or wraps an error of Extend.
@@ -92,10 +92,11 @@ type Delayed struct {
 	// IsSpared says that Err is a failure which uses none of the job's attempts, such as that of a step. Interceptors and metrics
 	// see a failure, and the queue gets a snooze with a reason.
 	IsSpared bool
-	// IsPutDown says that a snooze is only for the stop of its queue, which gets the job back as it was.
+	// IsPutDown says that the snooze happens only because the queue is stopping. The queue gets the job back unchanged.
 	IsPutDown bool
 
-	// A suspension is a snooze where a queue has nothing better. Until is zero if it has no end.
+	// IsSuspension says that the job suspends. A queue that does not support suspensions treats it as a snooze. Until is zero if
+	// the suspension has no end.
 	IsSuspension bool
 	Until        time.Time
 }

@@ -14,7 +14,8 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// String returns "topic-partition", the name of the partition's directory. Printable changes no valid topic name.
+// String returns "topic-partition", the name of the partition's directory. The topic passes through Printable, which leaves valid
+// topic names unchanged.
 func (tp TopicPartition) String() string {
 	return fmt.Sprintf("%s-%d", Printable(tp.Topic), tp.Partition)
 }
@@ -30,7 +31,8 @@ type Header struct {
 	Value []byte
 }
 
-// headerOverhead is the size of a Header without its bytes, on a 64-bit system. In a batch it takes as little as two.
+// headerOverhead is the size of a Header in memory without its key and value, on a 64-bit system. In a batch, the overhead can be
+// as little as two bytes.
 const headerOverhead = 40
 
 // HeadersSize returns the memory that decoded headers take, in bytes.
@@ -41,7 +43,7 @@ func HeadersSize(headers []Header) (size int) {
 	return size
 }
 
-// HeaderSize is HeadersSize for one header.
+// HeaderSize returns the memory that one decoded header takes, in bytes.
 func HeaderSize(h Header) int { return headerOverhead + len(h.Key) + len(h.Value) }
 
 // Offset sentinels, as in Kafka's ListOffsets.

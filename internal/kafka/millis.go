@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Millis is t.UnixMilli, but returns the least or greatest int64 where that overflows, 292 million years from 1970.
+// Millis returns t.UnixMilli, or the least or greatest int64 if that overflows, which happens 292 million years from 1970.
 func Millis(t time.Time) int64 {
 	switch s := t.Unix(); {
 	case s > math.MaxInt64/1000:
@@ -17,7 +17,7 @@ func Millis(t time.Time) int64 {
 	}
 }
 
-// MillisUp is Millis, but rounds up.
+// MillisUp is like Millis, but rounds up.
 func MillisUp(t time.Time) int64 {
 	if t.Nanosecond()%int(time.Millisecond) != 0 {
 		return SaturatingAdd(Millis(t), 1)

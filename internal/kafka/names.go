@@ -36,10 +36,10 @@ func IsControl(r rune) bool {
 // ClusterMetadata is the topic of Kafka's controllers.
 const ClusterMetadata = "__cluster_metadata"
 
-// StateTopicPrefix and the name of a processor of package state are the name of its state topic.
+// StateTopicPrefix, followed by the name of a processor of package state, is the name of the processor's state topic.
 const StateTopicPrefix = "_runnel_state."
 
-// The name of a processor and these suffixes are the names of its topics of dead letters and of late records.
+// These suffixes, appended to a processor's name, name its topics of dead letters and of late records.
 const (
 	DeadTopicSuffix = ".dead"
 	LateTopicSuffix = ".late"

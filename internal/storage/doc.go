@@ -1,5 +1,5 @@
-// Package storage has no code. The packages below it hold what a data directory contains besides the logs, and the file
-// systems under it. Each may import only those that stand above it in this list.
+// Package storage has no code. Its subpackages implement what a data directory contains besides the logs, and the file systems
+// under it. Each may import only the packages above it in this list.
 //
 //	vfs        file systems: disk, memory and simulation; no other package of the library touches files
 //	batch      Kafka's RecordBatch v2

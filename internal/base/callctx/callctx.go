@@ -1,7 +1,8 @@
-// Package callctx makes a context for each of many calls. It ends with its parent, or earlier when its own call is given up.
+// Package callctx makes a context for each of many calls. Each context ends with its parent, or earlier if its own call is cancelled.
 //
-// context.WithCancel does that too, but its parent keeps it in memory until it is cancelled. These contexts need never be
-// cancelled: a call may start work that outlasts it. The parent keeps only what still waits for one of them.
+// context.WithCancel does that too, but the parent keeps such a context in memory until it is cancelled. The contexts of this
+// package never have to be cancelled, so a call may start work that outlasts it. The parent keeps only what still waits for one
+// of them.
 package callctx
 
 import (
@@ -28,7 +29,7 @@ func NewSource(parent context.Context) *Source {
 	return s
 }
 
-// New returns a context, and the function that ends it alone. That function need not be called.
+// New returns a context, and a function that cancels only that context. The function need not be called.
 func (s *Source) New() (context.Context, context.CancelCauseFunc) {
 	own, cancel := context.WithCancelCause(context.WithoutCancel(s.parent))
 	c := &callContext{Context: s.parent, source: s, own: own, done: make(chan struct{})}
@@ -81,7 +82,8 @@ type callContext struct {
 	done            chan struct{}
 }
 
-// Err closes the channel if it finds the context ended, since closeAll runs a little after the parent's end.
+// Err implements context.Context. If the context has ended, it also closes the channel of Done, since closeAll runs a little
+// after the parent ends.
 func (c *callContext) Err() error {
 	err := cmp.Or(c.own.Err(), c.Context.Err())
 	if err != nil {
@@ -95,7 +97,8 @@ func (c *callContext) Done() <-chan struct{} {
 	return c.done
 }
 
-// Value leads context.Cause to the context that has ended.
+// Value implements context.Context. Once the call is cancelled, it asks the call's own context, so that context.Cause finds the
+// call's cause.
 func (c *callContext) Value(key any) any {
 	if c.own.Err() != nil {
 		return c.own.Value(key)
@@ -103,7 +106,8 @@ func (c *callContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// AfterFunc is how package context attaches derived contexts and functions. The parent keeps f until it runs or is stopped.
+// AfterFunc runs f once the context has ended. Package context uses it to attach derived contexts and functions. The parent keeps
+// f until it runs or is stopped.
 func (c *callContext) AfterFunc(f func()) (stop func() bool) {
 	either, cancel := context.WithCancel(c.Context)
 	stopOwn := context.AfterFunc(c.own, cancel)

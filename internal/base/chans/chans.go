@@ -39,7 +39,7 @@ func Await(ctx context.Context, done <-chan struct{}) error {
 	return nil
 }
 
-// Sleep waits until d has passed or ctx ends. It reports whether ctx goes on.
+// Sleep waits until d has passed or ctx ends. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool { return SleepUnless(ctx, d, nil) }
 
 // SleepUnless is a Sleep that also ends when wake is signalled or closed.
@@ -89,7 +89,8 @@ func (m Mutex) LockWithin(ctx context.Context) error {
 	}
 }
 
-// Change wakes all goroutines that wait for some state to change. The lock of that state guards it. The zero value is ready.
+// Change wakes all goroutines that wait for some state to change, like a sync.Cond with channels. Its methods must be called
+// under the lock of that state. The zero value is ready.
 type Change struct{ waiters chan struct{} }
 
 // Next returns a channel that the next Broadcast closes. Call it before releasing the lock, or a change can be missed.

@@ -16,7 +16,7 @@ const (
 	MaxDowntime = 7 * 24 * time.Hour
 	// trustAfter is how much uptime, summed over restarts, a clock must run steadily to be trusted again.
 	trustAfter = 24 * time.Hour
-	// maxAhead is the longest lead that is taken as measured. A longer one may have been cut off by the range of its type.
+	// maxAhead is the greatest lead that counts as measured. A greater one may have been capped by the range of time.Duration.
 	maxAhead = 290 * 365 * 24 * time.Hour
 )
 
@@ -44,7 +44,8 @@ type Detector struct {
 	asleep time.Duration // as far as it has been counted
 }
 
-// Resume continues from the state of the previous run, if any. It precedes Observe.
+// Resume initializes the detector from the state of the previous run, if there was one. A gap of more than MaxDowntime since that
+// run counts as a jump. Call it before Observe.
 func (d *Detector) Resume(last State, now Reading) {
 	*d = Detector{State: last, at: now.At, asleep: now.Asleep}
 	d.Wall = now.Wall
@@ -88,8 +89,8 @@ func (d *Detector) Observe(now Reading) time.Duration {
 	return d.Ahead
 }
 
-// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be that far ahead. If that is
-// unknown, it returns a time so early that nothing has expired.
+// TrustedNow returns the time in ms that has surely been reached, given that the clock shows now and may be ahead by up to ahead.
+// If ahead is too large to have been measured, it returns a time so early that nothing has expired.
 func TrustedNow(now int64, ahead time.Duration) int64 {
 	if ahead > maxAhead {
 		return math.MinInt64 / 4

@@ -17,18 +17,19 @@ import (
 )
 
 // Many is the number of callers from which the leader sleeps instead of yielding. A goroutine that only yields keeps its
-// processor from taking over the work of another, so the callers would all run on one. For a few callers, waking up
-// would take longer than they do.
+// processor from taking over the work of another processor, so the callers would all run on one. With fewer callers, waking up
+// from a sleep would take longer than the callers need to arrive.
 const Many = 8
 
 const (
 	// maxIdleYields is the number of yields without a new caller after which the leader gives up, or sleeps for a slow caller.
 	// Each yield wakes a thread, which on a busy machine costs more than the caller's own work.
 	maxIdleYields = 64
-	// maxSlowYields takes the place of that sleep if a sync takes no time, which leaves none for a sleep either.
+	// maxSlowYields limits the yields for a slow caller when syncs take no time. The leader cannot sleep then, since a sleep is
+	// limited by the time of a sync.
 	maxSlowYields = 16 << 10
 
-	// maxPenalty is the largest number of waits without sleep that follow a sleep in vain.
+	// maxPenalty is the largest number of waits that skip their sleep after a sleep has timed out in vain.
 	maxPenalty = 256
 )
 
@@ -38,17 +39,16 @@ type Callers struct {
 	Arrived  func() int    // how many have come so far
 	SyncTime time.Duration // of the last sync; a sleep, and the yields, each take at most twice as long
 
-	// Slow reports whether a caller is known to come that takes longer than the others. It may be nil. A caller
-	// that makes it false calls Wake.
+	// Slow reports whether a caller that takes longer than the others is known to be on its way. It may be nil. A caller that
+	// makes it false calls Wake.
 	Slow func() bool
 
-	// Pending reports whether the leader of Many callers should go on sleeping. A caller that makes it false calls Wake.
-	// It may be nil.
+	// Pending reports whether the leader of Many callers should keep sleeping. A caller that makes it false calls Wake. It may be nil.
 	Pending func() bool
-	// MinSleepLimit lets that sleep last longer than two syncs.
+	// MinSleepLimit is the time limit of the sleep for pending callers, if it is longer than two syncs.
 	MinSleepLimit time.Duration
-	// MayStayAway says that pending callers might not come. A sleep that ends by its timer can be a millisecond late, so
-	// after such a sleep the leader does without it for a number of waits. The sleep for a slow caller always has that rule.
+	// MayStayAway says that pending callers might not come. A sleep that ends by its timer can be a millisecond late, so after
+	// such a sleep the leader skips the sleep in a number of waits. The sleep for a slow caller always backs off in this way.
 	MayStayAway bool
 }
 
@@ -60,13 +60,13 @@ type Waiter struct {
 	forPending, forSlow backoff
 }
 
-// backoff makes a kind of sleep rare while it is in vain.
+// backoff makes one kind of sleep rarer for as long as it keeps timing out in vain.
 type backoff struct {
 	penalty   int // the value of sleepless after the next sleep in vain
-	sleepless int // how many of the next waits do without it
+	sleepless int // how many of the next waits skip the sleep
 }
 
-// allowsSleep counts a wait, and reports whether that may sleep.
+// allowsSleep counts a wait, and reports whether the wait may sleep.
 func (b *backoff) allowsSleep() bool {
 	if b.sleepless == 0 {
 		return true

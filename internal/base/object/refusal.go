@@ -6,11 +6,11 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// RefusalError says that a service refuses a setting of the URL or of the bucket. It matches ErrInvalidConfig. Unlike other errors of
-// that kind, it can end while a program runs, as when a KMS key is enabled again.
+// RefusalError says that a service refuses a setting of the URL or of the bucket. It matches ErrInvalidConfig. Unlike other
+// errors of that kind, it can go away while a program runs, for example when a KMS key is enabled again.
 type RefusalError struct {
 	Setting string
-	Words   string // the service's own
+	Words   string // the service's own message
 }
 
 func (e *RefusalError) Error() string {

@@ -23,7 +23,7 @@ func WithDoubts(ctx context.Context, d *Doubts) context.Context {
 	return context.WithValue(ctx, doubtsKey{}, d)
 }
 
-// Doubt adds an object to the Doubts of a context, if that has any.
+// Doubt adds an object to the Doubts of a context. It does nothing if the context has no Doubts.
 func Doubt(ctx context.Context, name string, check ArchiveCheck) {
 	d, ok := ctx.Value(doubtsKey{}).(*Doubts)
 	if !ok {

@@ -1,6 +1,6 @@
-// Package sabotage breaks Runnel's guarantees on purpose, one at a time, to show that the tests notice. It does so only
-// in binaries built with the tag sabotage, and there only what the environment variable RUNNEL_SABOTAGE names; in all
-// others On is the constant false, and what it guards is not compiled.
+// Package sabotage breaks Runnel's guarantees on purpose, one at a time, to show that the tests notice. It does so only in
+// binaries built with the tag sabotage, and breaks only the guarantee that the environment variable RUNNEL_SABOTAGE names. In all
+// other binaries On is the constant false, and the code that it guards is not compiled.
 //
 // TestSabotage in tests/crash lists and runs the test and seed that catch each switch.
 package sabotage
@@ -19,7 +19,7 @@ const (
 	KeepTail Switch = "tail-not-cleared"
 	// IgnoreCRC accepts every batch in recovery whose lengths fit.
 	IgnoreCRC Switch = "recovery-ignores-crc"
-	// TrustProducers takes the newest producer snapshot for the state at the log's end, whatever happened after it.
+	// TrustProducers uses the newest producer snapshot as the state at the log's end, whatever happened after the snapshot.
 	TrustProducers Switch = "producer-state-trusted"
 	// RetrySync tries a sync that has failed once more, and trusts the second result.
 	RetrySync Switch = "failed-sync-retried"
@@ -33,7 +33,7 @@ const (
 	AnyGeneration Switch = "generation-not-checked"
 	// CommitAhead commits offsets that the log does not hold durably.
 	CommitAhead Switch = "commit-ahead-of-durable"
-	// MarkerFirst ends a transaction in the logs before that is decided.
+	// MarkerFirst writes a transaction's markers to the logs before its end is decided.
 	MarkerFirst Switch = "marker-before-decision"
 	// DecisionNoSync decides how a transaction ends without waiting for the disk.
 	DecisionNoSync Switch = "decision-without-sync"
@@ -77,7 +77,7 @@ const (
 	MailNotPassedOn Switch = "mail-dropped-at-next-round"
 	// OrphanSpared leaves out of a tree what an ended child has left running.
 	OrphanSpared Switch = "orphan-outlives-its-tree"
-	// DeadUndoPassed goes on with the next undo after one has died.
+	// DeadUndoPassed continues with the next undo after an undo has died.
 	DeadUndoPassed Switch = "dead-undo-passed"
 	// UndoNotHandedOver drops the undos of a child that succeeds.
 	UndoNotHandedOver Switch = "undo-of-child-dropped"
@@ -133,7 +133,7 @@ const (
 	RemoteLateMetadata Switch = "remote-metadata-after-records"
 	// RemoteAhead sends what the directory does not hold durably.
 	RemoteAhead Switch = "remote-ahead-of-disk"
-	// RemoteNoFence lets a writer go on when another has taken the name of its increment.
+	// RemoteNoFence lets a writer continue when another writer has taken the name of its increment.
 	RemoteNoFence Switch = "remote-taken-name-ignored"
 	// RemoteVoidClaim accepts a claim whose name was free only because it had been collected.
 	RemoteVoidClaim Switch = "remote-claim-not-checked"
@@ -141,7 +141,7 @@ const (
 	RemoteCollectLive Switch = "remote-live-object-collected"
 	// RemoteCollectClaims collects claims like other increments.
 	RemoteCollectClaims Switch = "remote-claim-collected"
-	// RemoteAckEarly lets acknowledgements go before the store has their increment.
+	// RemoteAckEarly sends acknowledgements before the store has their increment.
 	RemoteAckEarly Switch = "remote-ack-before-store"
 	// RemoteOpenUnfinished lets a directory be opened before its download is complete.
 	RemoteOpenUnfinished Switch = "remote-restore-opens-unfinished"
@@ -187,7 +187,7 @@ const (
 	OutboxListLeftOut Switch = "outbox-list-left-out"
 	// OutboxListIgnored starts a session without marking the rows of the newest list.
 	OutboxListIgnored Switch = "outbox-list-ignored"
-	// OutboxMarksTrusted takes every marked row for produced, even after a restore of the engine.
+	// OutboxMarksTrusted treats every marked row as produced, even after a restore of the engine.
 	OutboxMarksTrusted Switch = "outbox-marks-trusted"
 	// OutboxCursor reads only the rows above the highest id that was sent.
 	OutboxCursor Switch = "outbox-has-a-cursor"

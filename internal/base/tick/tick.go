@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
-// Ticker is safe for concurrent use.
+// Ticker sends a tick on C at each interval. It is safe for concurrent use.
 type Ticker struct {
 	// C holds at most one tick. Further ones are dropped.
 	C chan struct{}
@@ -40,7 +40,7 @@ func (t *Ticker) tick() {
 	chans.Signal(t.C)
 }
 
-// Stop ends the ticks. It is called once.
+// Stop ends the ticks. Call it only once.
 func (t *Ticker) Stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,19 +12,19 @@ import (
 // ErrBlocked is the error of a Close that has given up on a callback.
 var ErrBlocked = fmt.Errorf("%w: a callback has not returned in time", kafka.ErrTimeout)
 
-// CloseAll closes clients side by side, so that the callback of one cannot use up the time of the others. It returns
-// their errors, and ErrBlocked if it leaves one behind in a callback after ctx has ended.
+// CloseAll closes clients concurrently, so that the callback of one client cannot use up the time of the others. It returns their
+// errors, and also ErrBlocked if it stops waiting for a client that is stuck in a callback after ctx has ended.
 //
-// A client for which inside is true is closed on the calling goroutine, because that is how it knows not to wait for the
-// running callback.
+// A client for which inside returns true is closed on the calling goroutine, because only there can it tell that it must not wait
+// for the running callback.
 func CloseAll[T any](
 	ctx context.Context, clients []T, inside func(T) bool, closeOne func(T, context.Context) error,
 ) error {
 	return closeEach(ctx, clients, inside, closeOne, false)
 }
 
-// CloseInTurn is CloseAll for clients whose callbacks may share state. It closes one after the other, and overlaps only
-// with one that has taken longer than Patience.
+// CloseInTurn is like CloseAll, for clients whose callbacks may share state. It closes them one after the other, but starts the
+// next if a client takes longer than Patience. If ctx has ended by then, it closes all remaining clients concurrently.
 func CloseInTurn[T any](
 	ctx context.Context, clients []T, inside func(T) bool, closeOne func(T, context.Context) error,
 ) error {
@@ -54,7 +54,7 @@ func closeEach[T any](
 			note(closeOne(c, ctx))
 		})
 		if inTurn && !AwaitFor(Patience, closed) && ctx.Err() != nil {
-			inTurn = false // there is no time for a wait like that for each of the rest
+			inTurn = false // there is no time to wait that long for each of the remaining clients
 		}
 	}
 	for _, c := range own {

@@ -12,10 +12,9 @@
 //
 // # Where callbacks run
 //
-//   - The callbacks of producers and commits run on a Queue of their client. Close leaves them behind after its context
-//     ends.
-//   - A listener, OnConsume and an assignor run on the polling goroutine. If one blocks, other calls give up at their
-//     limit, and Engine.Close leaves the consumer behind.
+//   - The callbacks of producers and commits run on a Queue of their client. Once its context has ended, Close stops waiting for them.
+//   - A listener, OnConsume and an assignor run on the polling goroutine. If one of them blocks, other calls give up at their
+//     time limit, and Engine.Close stops waiting for the consumer.
 //   - Events and the logger run on a Queue of the engine. Their caller may hold locks; see Queue.Notify.
 //
 // A call made inside a callback must not wait for that callback. Queue.IsCurrent identifies those calls.

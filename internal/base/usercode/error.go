@@ -7,8 +7,9 @@ import (
 	"runtime"
 )
 
-// SafeError returns an error of the application that the library can print and inspect. That is err itself, unless one of its
-// methods panics, as those of a nil *MyError do. The substitute says so in its text, and still matches err and wraps what err wraps.
+// SafeError returns a form of an application's error that the library can safely print and inspect. It returns err itself, unless
+// one of its methods panics, as those of a nil *MyError do. It then returns a substitute, whose text says so, and which still
+// matches err and wraps what err wraps.
 func SafeError(err error) error {
 	if err == nil {
 		return nil
@@ -40,7 +41,7 @@ func inspect(err error) {
 	}
 }
 
-// unrelated matches no error of the application, so a search for it visits all.
+// unrelated matches no error of the application, so a search for it visits every wrapped error.
 type unrelated struct{ error }
 
 var errUnrelated = errors.New("unrelated")
@@ -74,7 +75,8 @@ func isNilPointer(err error) bool {
 	return v.Kind() == reflect.Pointer && v.IsNil()
 }
 
-// describePanic prints only a value whose printing cannot panic again.
+// describePanic returns the text for an error whose method has panicked. It includes the panic's value only if printing the value
+// cannot panic again.
 func describePanic(err error, panicked any) string {
 	if isNilPointer(err) {
 		return fmt.Sprintf("the error is a nil %T, which is not a nil error", err)
@@ -102,7 +104,8 @@ func (s *substitute) Is(target error) (matches bool) {
 	return matches
 }
 
-// As matches only the type of the original, unless that is nil. A search for an interface could come to the method that panics.
+// As matches only the exact type of the original error, and not if that error is a nil pointer. Matching an interface could lead
+// the caller to the method that panics.
 func (s *substitute) As(target any) bool {
 	into := reflect.ValueOf(target).Elem()
 	if into.Type() != reflect.TypeOf(s.original) || isNilPointer(s.original) {

@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// CheckExported refuses a struct whose fields have all been lost from its JSON, data, because none is exported.
+// CheckExported returns an error if value is a struct that has lost all its contents in data, its JSON, because it has no
+// exported field.
 func CheckExported(value any, data []byte) error {
 	if _, decidesItself := value.(json.Marshaler); decidesItself || string(data) != "{}" {
 		return nil

@@ -18,7 +18,7 @@ func (m *Mark) Set() (restore func()) {
 	return func() { m.goroutine.Store(earlier) }
 }
 
-// TrySet marks the calling goroutine until Clear, unless one is marked already.
+// TrySet marks the calling goroutine until Clear, and returns true. It returns false if a goroutine is marked already.
 func (m *Mark) TrySet() bool { return m.goroutine.CompareAndSwap(0, goroutineID()) }
 
 // Clear removes the mark.

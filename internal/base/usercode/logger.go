@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Logger returns a logger that passes its records to handler through queue, by Queue.Notify. A handler that blocks, as
-// one on a full pipe does, then stops nothing. Its panics are dropped, since there is no place to report them.
+// Logger returns a logger that passes its records to handler through queue, with Queue.Notify. So a handler that blocks, for
+// example on a full pipe, does not stop the caller. The handler's panics are dropped, since there is no place to report them.
 func Logger(handler slog.Handler, queue *Queue) *slog.Logger {
 	return slog.New(queuedHandler{handler, queue, new(atomic.Int64)})
 }

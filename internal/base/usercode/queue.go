@@ -68,8 +68,8 @@ func (q *Queue) next() func() {
 // IsCurrent reports whether the caller runs inside one of the queue's functions.
 func (q *Queue) IsCurrent() bool { return q.runner.IsCurrent() }
 
-// Done returns a channel that is closed when the functions added so far have run. Inside one of them it is closed
-// already, because the wait would never end.
+// Done returns a channel that is closed when the functions added so far have run. If it is called from one of the queue's
+// functions, the channel is closed already, because the wait would never end.
 func (q *Queue) Done() <-chan struct{} {
 	done := make(chan struct{})
 	q.mu.Lock()
@@ -114,7 +114,8 @@ func (q *Queue) Settle() {
 // maxBacklog is how many calls of Notify may wait behind one that blocks.
 const maxBacklog = 100_000
 
-// Notify is Add and Settle, for callers that may hold locks. It drops fn and returns false if the backlog is full.
+// Notify queues fn, and then waits for it as Settle does, so it suits callers that may hold locks. It drops fn and returns false
+// if the backlog is full.
 func (q *Queue) Notify(fn func()) bool {
 	q.mu.Lock()
 	fits := len(q.mu.waiting) < maxBacklog

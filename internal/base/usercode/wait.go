@@ -18,8 +18,8 @@ func OrBackground(ctx context.Context) context.Context {
 	return ctx
 }
 
-// Await reports whether done is closed by Patience after the end of ctx. The extra time lets callbacks hear of what the
-// end of ctx has caused.
+// Await waits until done is closed, for at most Patience after ctx has ended, and reports whether done was closed. The extra time
+// lets callbacks hear of what the end of ctx has caused.
 func Await(ctx context.Context, done <-chan struct{}) bool {
 	select {
 	case <-done:

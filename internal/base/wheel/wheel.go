@@ -40,7 +40,7 @@ type Timer struct {
 // NewTimer returns a Timer that calls f when it fires.
 func NewTimer(f func()) *Timer { return &Timer{fn: f} }
 
-// Init makes t call f when it fires. It is for timers that are embedded, and comes before their first Schedule.
+// Init makes t call f when it fires. It is for embedded timers. Call it before the first Schedule.
 func (t *Timer) Init(f func()) { t.fn = f }
 
 // A list is a ring of timers. Timers have no reference to their list: unlinking needs the neighbours only.
@@ -171,7 +171,8 @@ func (w *Wheel) Schedule(t *Timer, d time.Duration) {
 		t.unlink()
 	}
 	t.when = when
-	// Keep up with the time, so that t goes as low as it can; unless a bucket has begun meanwhile, then the clock will.
+	// Advance the wheel to the current tick, so that t goes into the lowest possible level. If a bucket has begun meanwhile,
+	// leave that to the clock.
 	if n := int64(now / tick); n > w.mu.now && (len(w.mu.queue) == 0 || w.mu.queue[0].begin > n) {
 		w.advance(n)
 	}
@@ -290,13 +291,15 @@ func (w *Wheel) expireBuckets() (time.Duration, bool) {
 			return time.Duration(b.begin)*tick - now, true
 		}
 		w.cascade(b)
-		// Let the others in. Buckets that they fill begin later than b, so b stays on top until it is empty.
+		// Release the lock briefly for other goroutines. Buckets that they fill begin later than b, so b stays on top until it is
+		// empty.
 		w.mu.Unlock()
 		w.mu.Lock()
 	}
 }
 
-// cascade moves timers of b, the first bucket in the queue, which has begun, and drops b when none is left.
+// cascade moves a batch of b's timers to lower levels, or makes them ready, and drops b from the queue once it is empty. b is the
+// first bucket in the queue, and has begun.
 func (w *Wheel) cascade(b *bucket) {
 	if b.begin > w.mu.now {
 		w.advance(b.begin)

@@ -14,8 +14,7 @@ func (w *Wheel) startWorker() {
 	go w.worker()
 }
 
-// work calls the functions of timers that are ready until there is none; Close makes it end after the function that it
-// is in.
+// work calls the functions of ready timers until none is left. After Close it ends once the current function returns.
 func (w *Wheel) work() {
 	defer w.running.Done() // also when a function calls runtime.Goexit
 	f, ok := w.nextReady(true)

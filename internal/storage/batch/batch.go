@@ -43,7 +43,7 @@ const (
 	AttrTransactional int16 = 1 << 4
 	// AttrControl says that the records are markers, never shown to a consumer.
 	AttrControl int16 = 1 << 5
-	// AttrDeleteHorizon says that the base timestamp is the time from which tombstones may go.
+	// AttrDeleteHorizon says that the base timestamp is the time from which tombstones may be removed.
 	AttrDeleteHorizon int16 = 1 << 6
 )
 
@@ -85,7 +85,7 @@ func (b Batch) i16(at int) int16 { return int16(binary.BigEndian.Uint16(b[at:]))
 func (b Batch) i32(at int) int32 { return int32(binary.BigEndian.Uint32(b[at:])) }
 func (b Batch) i64(at int) int64 { return int64(binary.BigEndian.Uint64(b[at:])) }
 
-// Size returns the size of the batch in bytes as its length field tells it.
+// Size returns the size of the batch in bytes, according to its length field.
 func (b Batch) Size() int { return lengthEnd + int(b.i32(posLength)) }
 
 // BaseOffset returns the offset that deltas are relative to. It stays when compaction removes the first record.
@@ -100,10 +100,10 @@ func (b Batch) CRC() uint32 { return binary.BigEndian.Uint32(b[posCRC:]) }
 // Attributes returns the attribute bits.
 func (b Batch) Attributes() int16 { return b.i16(posAttributes) }
 
-// LastOffsetDelta returns the delta of the last offset that the batch takes, whether or not a record has it.
+// LastOffsetDelta returns the delta of the last offset that the batch covers, whether or not a record has that offset.
 func (b Batch) LastOffsetDelta() int32 { return b.i32(posLastOffsetDelta) }
 
-// LastOffset returns the last offset that the batch takes.
+// LastOffset returns the last offset that the batch covers.
 func (b Batch) LastOffset() int64 { return b.BaseOffset() + int64(b.LastOffsetDelta()) }
 
 // BaseTimestamp returns the time in ms that timestamp deltas are relative to.
@@ -121,8 +121,8 @@ func (b Batch) ProducerEpoch() int16 { return b.i16(posProducerEpoch) }
 // BaseSequence returns the sequence number of the first record, -1 if there is none.
 func (b Batch) BaseSequence() int32 { return b.i32(posBaseSequence) }
 
-// LastSequence returns the sequence number of the last offset that the batch takes; 0 follows 2^31-1. It is -1 if the
-// batch has no sequence numbers.
+// LastSequence returns the sequence number of the last offset that the batch covers. Sequence numbers wrap from 2^31-1 to 0. It
+// returns -1 if the batch has no sequence numbers.
 func (b Batch) LastSequence() int32 {
 	base := b.BaseSequence()
 	if base < 0 {
@@ -134,7 +134,7 @@ func (b Batch) LastSequence() int32 {
 // Count returns the number of records.
 func (b Batch) Count() int32 { return b.i32(posCount) }
 
-// Empty reports whether the batch has no records. It takes its offsets nevertheless.
+// Empty reports whether the batch has no records. An empty batch still covers its offsets.
 func (b Batch) Empty() bool { return b.Count() == 0 }
 
 // Codec returns how the records are compressed.
@@ -149,7 +149,7 @@ func (b Batch) Transactional() bool { return b.Attributes()&AttrTransactional !=
 // Control reports whether the batch holds markers and no records of a user.
 func (b Batch) Control() bool { return b.Attributes()&AttrControl != 0 }
 
-// DeleteHorizon returns the time in ms from which the batch's tombstones may go, and whether it has one.
+// DeleteHorizon returns the time in ms from which the batch's tombstones may be removed, and whether the batch has such a time.
 func (b Batch) DeleteHorizon() (ms int64, ok bool) {
 	return b.BaseTimestamp(), b.Attributes()&AttrDeleteHorizon != 0
 }
@@ -169,15 +169,15 @@ func (b Batch) setTimestamps(base, greatest int64) {
 	binary.BigEndian.PutUint64(b[posMaxTimestamp:], uint64(greatest))
 }
 
-// SetAppendTime gives every record the time ms, at which the batch is appended, whatever its own was.
+// SetAppendTime switches the batch to log append time, so that every record has the timestamp ms in place of its own.
 func (b Batch) SetAppendTime(ms int64) {
 	b.setAttributes(b.Attributes() | AttrLogAppendTime)
 	binary.BigEndian.PutUint64(b[posMaxTimestamp:], uint64(ms))
 	b.finish()
 }
 
-// SetOffset stores base offset and leader epoch. The checksum covers neither, so a broker need not compute it again. In
-// turn, a valid checksum does not prove them: readers must check that each batch follows the previous one.
+// SetOffset stores the base offset and the leader epoch. The checksum covers neither, so a broker need not compute it again. In
+// turn, a valid checksum does not prove them: readers must check that each batch begins where the previous one ends.
 func (b Batch) SetOffset(base int64, epoch int32) {
 	binary.BigEndian.PutUint64(b[posBaseOffset:], uint64(base))
 	binary.BigEndian.PutUint32(b[posLeaderEpoch:], uint32(epoch))

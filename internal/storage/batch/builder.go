@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Stamp holds the header fields that do not follow from the records.
+// Stamp holds the header fields that cannot be derived from the records.
 type Stamp struct {
 	ProducerID    int64 // -1 if there is none
 	ProducerEpoch int16 // -1 if there is none
@@ -29,7 +29,7 @@ func NoProducer() Stamp {
 type Builder struct {
 	buf           []byte // header's space, then the records so far
 	count         int32
-	baseTimestamp int64 // that of the first record
+	baseTimestamp int64 // the timestamp of the first record
 	maxTimestamp  int64
 }
 
@@ -48,7 +48,7 @@ func (b *Builder) Count() int { return int(b.count) }
 // Len returns the size in bytes of the batch so far, header included.
 func (b *Builder) Len() int { return len(b.buf) }
 
-// Buffer takes the memory of the batch back, for another Reset; nil if its capacity is above most.
+// Buffer returns the batch's memory for reuse by another Reset, or nil if its capacity is above most.
 func (b *Builder) Buffer(most int) []byte {
 	if cap(b.buf) > most {
 		return nil
@@ -91,15 +91,16 @@ func (b *Builder) Append(ts int64, key, value []byte, headers []kafka.Header) {
 	b.buf = p
 }
 
-// AppendShort is the fast path of Append, for a record without headers that has the timestamp of the first. The first
-// must come through Append. It reports false, and adds nothing, if the record is large or Len might exceed limit.
+// AppendShort is the fast path of Append, for a record that has no headers and the same timestamp as the first record. The first
+// record must be added with Append. AppendShort returns false, and adds nothing, if the record is large or Len might exceed
+// limit.
 func (b *Builder) AppendShort(key, value []byte, limit int) bool {
 	const widest = 2 + 1 + 1 + 2 + 1 + 2 + 1 // all fields but the bytes of key and value
 	i, n := len(b.buf), len(key)+len(value)+widest
 	if len(key) >= 1<<6 || n >= 1<<13 || b.count >= 1<<13 || i+n > min(limit, cap(b.buf)) {
 		return false
 	}
-	// All that precedes the key is put together in one word, from its end.
+	// All fields before the key are put together in one word, last field first.
 	w, k := prependShort(fieldLength(key), 1, uint64(b.count)<<1)
 	w, k = w<<16, k+2 // attributes and timestamp delta
 	valueLength, v := prependShort(0, 0, fieldLength(value))

@@ -29,8 +29,8 @@ func Peek(p []byte) (size int, err error) {
 	return lengthEnd + int(n), nil
 }
 
-// Check returns nil if b is exactly one batch whose checksum matches and whose offsets make sense. It parses no record,
-// so its cost is that of the checksum: it serves every read and recovery. Empty, compressed and control batches pass.
+// Check returns nil if b is exactly one batch whose checksum matches and whose offsets make sense. It parses no record, so it
+// costs only the checksum, and every read and recovery can afford it. Empty, compressed and control batches pass.
 func Check(b []byte) error {
 	size, err := Peek(b)
 	if err != nil {
@@ -60,10 +60,14 @@ func Check(b []byte) error {
 	return nil
 }
 
-// Validate returns an error unless b is a batch that a client may append: it passes Check, it uses no bit that is the
-// broker's to set, it has at least one record, its producer fields agree, and each record parses, has the offset of its
-// position and a timestamp that the header knows. Every byte is read. buf and limit are Decompress's, and so is the batch
-// that is returned: its records can be read.
+// Validate returns an error unless b is a batch that a client may append. It reads every byte, and checks that:
+//
+//   - the batch passes Check, and has at least one record;
+//   - it uses no attribute that only the broker may set, and its producer fields agree;
+//   - each record parses, and has the offset of its position;
+//   - the header's max timestamp is the greatest timestamp of the records.
+//
+// It returns the decompressed batch, whose records can be read. See Decompress for buf, limit and the result.
 //
 // As in Kafka, a base sequence without a producer id means nothing and may be anything: clients do send 0 there.
 func Validate(b []byte, buf *[]byte, limit int) (plain Batch, err error) {
@@ -83,7 +87,8 @@ type Summary struct {
 	Keyless                    bool // some record has a null key
 }
 
-// Admit is Validate, but corrects the max timestamp in b, as Kafka does: some clients leave it unset.
+// Admit validates b as Validate does, but corrects a wrong max timestamp in b instead of refusing it. Kafka does the same, since
+// some clients leave the field unset.
 func (d *Decompressor) Admit(b Batch, buf *[]byte, limit int) (plain Batch, sum Summary, err error) {
 	plain, sum, err = d.validate(b, buf, limit)
 	if err == nil && b.MaxTimestamp() != sum.MaxTimestamp {
@@ -150,7 +155,7 @@ func validateRecords(h Batch) (Summary, error) {
 			if r.Offset-first != int64(index) {
 				return sum, fmt.Errorf("%w: offset delta %d in place %d", ErrRecord, r.Offset-first, index)
 			}
-			// Iter's sum wraps, so the difference is the delta as it was stored: it tells an overflow by its sign.
+			// Iter's sum wraps around, so the difference is the stored delta. Its sign reveals an overflow.
 			if delta := r.Timestamp - base; (delta < 0) != (r.Timestamp < base) {
 				return sum, fmt.Errorf("%w: base timestamp %d and delta %d overflow", ErrTimestamp, base, delta)
 			}

@@ -22,17 +22,19 @@ type Compressor struct {
 	sink    sink // what the encoders of gzip and lz4 write to
 }
 
-// NewCompressor returns a compressor whose level is in Kafka's terms: 1 to 9 for gzip, 1 to 17 for lz4, -131072 to 22
-// for zstd, and none for snappy. 0 is the codec's default. A level outside of the range is the nearest in it, and one
-// that the encoder does not have is the nearest that it has. The encoder's memory is about 1 MiB for gzip, 0.2 MiB for
-// lz4, 1 to 3 MiB for zstd, 36 MiB for zstd from level 10 on.
+// NewCompressor returns a compressor. level is in Kafka's terms: 1 to 9 for gzip, 1 to 17 for lz4, -131072 to 22 for zstd, and
+// none for snappy. 0 is the codec's default. A level outside the range is clamped to it, and a level that the encoder lacks is
+// replaced by the nearest that it has. The encoder's memory is about 1 MiB for gzip, 0.2 MiB for lz4, 1 to 3 MiB for zstd, and 36
+// MiB for zstd from level 10 on.
 func NewCompressor(c Codec, level int) *Compressor { return &Compressor{codec: c, level: level} }
 
-// Compress returns b, a sealed batch whose codec is none, with its records compressed: codec, length and checksum are
-// those of the result, all else is kept. It is written into the memory of dst, contents ignored, which is grown as
-// needed and must not overlap b. A batch without records is only copied, as one is with the codec none. Compressed
-// records may take more space than plain ones. The error matches ErrCodec if b is compressed or the codec unknown,
-// ErrTooLarge if the result has no room in a batch.
+// Compress returns a copy of b with its records compressed. b must be a sealed batch whose codec is none. The copy has a new
+// codec, length and checksum, and keeps all other fields. It overwrites the memory of dst, which is grown as needed and must not
+// overlap b.
+//
+// If the batch has no records, or the compressor's codec is none, the batch is only copied. Compressed records may take more
+// space than plain ones. The error matches ErrCodec if b is compressed or the codec is unknown, and ErrTooLarge if the result
+// does not fit in a batch.
 func (c *Compressor) Compress(dst []byte, b Batch) (Batch, error) {
 	if have := b.Codec(); have != None {
 		return nil, fmt.Errorf("%w: the records are compressed with %s already", ErrCodec, have)
@@ -68,8 +70,10 @@ func (c *Compressor) Compress(dst []byte, b Batch) (Batch, error) {
 	return packed, nil
 }
 
-// appendGzip makes up for an encoder that stores a block as it is if it finds no repeats there. Kafka's zlib still gives the
-// frequent bytes short codes, which takes text such as hex or base64 to between a half and three quarters of its size.
+// appendGzip appends src, compressed with gzip, to dst. If the result is large, it tries Huffman codes alone and keeps the
+// smaller result. The reason is that the encoder stores a block uncompressed if it finds no repeats there. Kafka's zlib still
+// gives the frequent bytes short codes, which shrinks text such as hex or base64 to between a half and three quarters of its
+// size.
 func (c *Compressor) appendGzip(dst, src []byte) (_ []byte, err error) {
 	if c.gzip == nil {
 		level := gzip.DefaultCompression
@@ -123,7 +127,7 @@ func (c *Compressor) appendLZ4(dst, src []byte) (_ []byte, err error) {
 	return c.sink.fill(dst, c.lz4, src)
 }
 
-// lz4Level maps Kafka's levels. Its default, 9, is the fast encoder there too.
+// lz4Level maps Kafka's levels to the encoder's. Kafka's default, 9, selects the fast encoder in Kafka too.
 func lz4Level(level int) lz4.CompressionLevel {
 	if level == 0 || level == 9 {
 		return lz4.Fast
@@ -169,7 +173,7 @@ func (s *sink) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// fill appends to dst what w, which writes to s, makes of src.
+// fill compresses src with w, which must write to s, and appends the output to dst.
 func (s *sink) fill(dst []byte, w io.WriteCloser, src []byte) ([]byte, error) {
 	s.p = dst
 	defer func() { s.p = nil }()

@@ -28,8 +28,8 @@ const (
 	controlCommit = 1
 )
 
-// Seal returns the batch of the marker: one control record of that producer and time in ms, without a sequence, for the
-// log to give it an offset. It is in the memory of dst, contents ignored, which is grown if it is too small.
+// Seal returns the marker as a batch: one control record with this producer and this timestamp in ms, and without a sequence
+// number. The log assigns its offset. The batch overwrites the memory of dst, which is grown if it is too small.
 func (m Marker) Seal(dst []byte, producerID int64, producerEpoch int16, timestamp int64) Batch {
 	var (
 		b     Builder
@@ -50,8 +50,8 @@ func (m Marker) Seal(dst []byte, producerID int64, producerEpoch int16, timestam
 	})
 }
 
-// Marker reads the marker of a control batch. The error matches ErrHeader if b is not a control batch of one record,
-// and ErrRecord if that is not the end of a transaction.
+// Marker reads the marker of a control batch. The error matches ErrHeader if b is not a control batch of one record, and
+// ErrRecord if the record does not end a transaction.
 func (b Batch) Marker() (Marker, error) {
 	if !b.Control() || b.Count() != 1 {
 		return Marker{}, fmt.Errorf("%w: attributes %#04x and %d records are not a marker's",
@@ -60,7 +60,7 @@ func (b Batch) Marker() (Marker, error) {
 	var r Record
 	it := b.Iter()
 	it.Next(&r)
-	it.Next(&r) // finds what follows the record
+	it.Next(&r) // sets Err if there are bytes after the record
 	if err := it.Err(); err != nil {
 		return Marker{}, err
 	}

@@ -19,7 +19,7 @@ func (b Batch) SetProducer(id int64, epoch int16, sequence int32) {
 	binary.BigEndian.PutUint32(b[posCRC:], records^b.headerTerm())
 }
 
-// UpdateCRC makes the result of Decompress pass Check.
+// UpdateCRC recomputes the checksum, so that a result of Decompress passes Check.
 func (b Batch) UpdateCRC() { b.finish() }
 
 // headerTerm returns the header's part of the checksum: crc(h + r) = crc(h) * x^(8 * len(r)) + crc(r).

@@ -34,8 +34,8 @@ func PossibleSizes(h []byte) (sizes [33]int64) {
 // MarkerSize is the size in bytes of a marker's batch.
 const MarkerSize = 78
 
-// RestoreMarker returns the marker at offset that p was before one of its bytes was damaged, if it was one. It changes
-// p. CRC-32C tells all such errors apart at this size.
+// RestoreMarker repairs p, in place, if it is a marker with one damaged byte, and returns the marker with this offset. At this
+// size, CRC-32C tells all such errors apart.
 func RestoreMarker(p []byte, offset int64) (Batch, bool) {
 	if len(p) != MarkerSize {
 		return nil, false
@@ -69,8 +69,8 @@ func IsLegacy(p []byte) bool {
 	return n > 0 && n == int64(len(p)) && crc32.ChecksumIEEE(p[posMagic:]) == binary.BigEndian.Uint32(p[lengthEnd:])
 }
 
-// RestoreHeader returns the batch at offset that p was, if only fields outside its checksum are damaged. It changes p.
-// The leader epoch is 0.
+// RestoreHeader repairs p, in place, if only fields outside its checksum are damaged. It returns the batch with this base offset
+// and a leader epoch of 0.
 func RestoreHeader(p []byte, offset int64) (Batch, bool) {
 	if len(p) < HeaderSize {
 		return nil, false

@@ -13,7 +13,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// maxRecords is the greatest limit of Decompress: what a batch can hold, less what lets sums of sizes fit an int32.
+// maxRecords is the greatest limit of Decompress: what a batch can hold, less a margin that keeps sums of sizes within an int32.
 const maxRecords = math.MaxInt32 - 1<<20
 
 // Decompressor decompresses the records of batches. It keeps its decoders from batch to batch, has no goroutine and
@@ -30,15 +30,14 @@ type Decompressor struct {
 	zstd ZstdDecoder
 }
 
-// Decompress returns b with its records as they are without compression. A batch whose codec is none is returned as it
-// is, and buf and limit mean nothing. Any other is decompressed into *buf, which is grown as needed and keeps the
-// memory for the next call; *buf must not overlap b. What is returned aliases it: header and records, codec none, the
-// length field right and the checksum that of the compressed batch, so that it can be read but does not pass Check.
+// Decompress returns b with its records decompressed. A batch whose codec is none is returned as it is, and buf and limit are
+// ignored. Any other batch is decompressed into *buf, which is grown as needed, keeps its memory for the next call, and must not
+// overlap b. The result aliases *buf. It has the codec none and a correct length field, but the checksum of the compressed batch,
+// so it can be read but does not pass Check.
 //
-// limit is the greatest size in bytes that the decompressed records may have. More is an error that matches
-// ErrTooLarge, found before much more than limit has been allocated or produced, whatever the batch says of its size;
-// beside it a decoder uses memory of its own, up to about 8 MiB. Bytes that do not decompress are an error that matches
-// ErrCodec.
+// limit is the greatest size in bytes that the decompressed records may have. Larger records cause an error that matches
+// ErrTooLarge, before much more than limit has been allocated or produced, whatever size the batch claims. In addition, a decoder
+// uses up to about 8 MiB of its own. Bytes that do not decompress cause an error that matches ErrCodec.
 func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error) {
 	codec := b.Codec()
 	if codec == None {
@@ -120,8 +119,9 @@ func (d *Decompressor) gunzip(dst, src []byte, limit int) ([]byte, error) {
 // lz4Magic begins a frame. The library knows an older kind of frame too, which Kafka does not.
 const lz4Magic = "\x04\x22\x4d\x18"
 
-// unlz4 takes a new decoder for each batch. One that is used again would remember what it has decompressed, and a frame
-// of dependent blocks could copy from that. Its buffers, which are the most of it, are used again.
+// unlz4 appends the decompressed LZ4 frame in src to dst. It takes a new decoder for each batch: a reused decoder would remember
+// what it has decompressed, and a frame of dependent blocks could copy from that. The decoder's buffers, which are most of its
+// memory, are reused.
 func unlz4(dst, src []byte, limit int) ([]byte, error) {
 	if !bytes.HasPrefix(src, []byte(lz4Magic)) {
 		return dst, errors.New("not a frame")
@@ -138,8 +138,8 @@ type ZstdDecoder interface {
 	io.Reader
 }
 
-// newZstdDecoder returns a decoder that goes no further than the capacity of what it appends to. The window lies in
-// there too, so it may be as large as it likes; the decoder's limit on memory would limit the window.
+// newZstdDecoder returns a decoder whose output is limited to the capacity of the slice that it appends to. The window lies in
+// that slice too, so it needs no limit of its own. The decoder's memory limit is not used, because it would limit the window.
 func newZstdDecoder() *zstd.Decoder {
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true),
 		zstd.WithDecoderMaxWindow(1<<31))
@@ -152,12 +152,12 @@ func newZstdDecoder() *zstd.Decoder {
 // zstdBlock is the greatest size of a block, decompressed.
 const zstdBlock = 128 << 10
 
-// unzstd begins with the room that is there and what the frame says of its size, and if that is too little, again with
-// more.
+// unzstd appends the decompressed src to dst. It first tries with the free capacity of dst, or with the size that the frame
+// states if that is larger. If the room is too small, it tries again with more.
 //
-// The decoder does not always tell a lack of room from damage: it may be a lack of room if a whole block would not have
-// had enough, and the next attempt has that. There is room for one block beyond the limit: where that is not enough,
-// what has been produced is beyond the limit already.
+// The decoder does not always tell a lack of room from damage. So an error counts as a possible lack of room if less than a whole
+// block was free, and the next attempt has at least one more block. The last attempt has one block more than the limit: if that
+// is not enough, the output is beyond the limit already.
 func (d *Decompressor) unzstd(dst, src []byte, limit int) ([]byte, error) {
 	if d.zstd == nil {
 		d.zstd = newZstdDecoder()
@@ -190,7 +190,7 @@ func (d *Decompressor) unzstd(dst, src []byte, limit int) ([]byte, error) {
 	}
 }
 
-// readAll appends what r yields to dst, at most limit bytes and one.
+// readAll appends what r yields to dst. It stops with errOverLimit at the first byte beyond limit.
 func readAll(dst []byte, r io.Reader, limit int) ([]byte, error) {
 	end := len(dst) + limit + 1
 	for {

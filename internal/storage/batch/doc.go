@@ -3,19 +3,19 @@
 //
 // # Invariants
 //
-//   - What a Builder seals passes Check and Validate once its Stamp is one that Validate takes, and an Iter over it
-//     yields what was appended, in order.
+//   - A batch that a Builder seals passes Check and Validate, provided that Validate accepts its Stamp. An Iter over it yields
+//     the appended records, in order.
 //   - Reading never panics, never reads outside the batch and never allocates per record, whatever the bytes are.
 //     Malformed bytes end in an error that matches one of the sentinels.
 //   - The records that an Iter yields have strictly increasing offsets between BaseOffset and LastOffset.
 //   - Base offset and leader epoch lie outside the checksum: SetOffset changes them in place and the batch stays valid.
-//   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
+//   - Decompressing never returns or allocates much more than the caller's limit, whatever the bytes are or claim.
 //   - A filtered batch covers the same offsets as before, and its remaining records keep their offsets and timestamps.
 //     Filler makes an empty batch that covers the offsets of removed batches. Both kinds pass Check.
-//   - A Series holds the records that Spans would find. A partial read has only bytes that are as they were when their
+//   - A Series holds the same records that Spans would find. A partial read returns only bytes that have not changed since their
 //     batch passed Check.
-//   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
-//     records alias the batch). What Decompress returns aliases its buffer, what Filter.Apply returns the filter.
+//   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the records alias
+//     the batch). The result of Decompress aliases its buffer, and the result of Filter.Apply aliases the filter's memory.
 //
 // # Format
 //
@@ -51,22 +51,22 @@
 //	|        |      | varlong   | varint | varint  |     | varint    |       |         |                          |
 //	+--------+------+-----------+--------+---------+-----+-----------+-------+---------+--------------------------+
 //
-// A record's offset is the base offset plus its delta, its timestamp the base timestamp plus its delta, or the max
-// timestamp for every record if the batch has log append time. With the delete horizon set, the base timestamp is the
-// horizon and the deltas are relative to it, so that the same sum holds.
+// A record's offset is the base offset plus its offset delta. Its timestamp is the base timestamp plus its timestamp delta,
+// unless the batch has log append time, which gives every record the max timestamp. With the delete horizon set, the base
+// timestamp is the horizon and the deltas are relative to it, so that the same sum holds.
 //
 // # Compression
 //
-// The codec is that of the records; the header is never compressed. gzip (RFC 1952) and zstd (RFC 8878) are written
-// without options, lz4 as one LZ4 frame of independent blocks, snappy in the frame that is drawn in snappy.go. Other
-// block sizes, checksums, several frames and snappy without a frame are read too.
+// The codec applies to the records; the header is never compressed. gzip (RFC 1952) and zstd (RFC 8878) are written without
+// options, lz4 as one LZ4 frame of independent blocks, and snappy in the frame that snappy.go shows. Reading also accepts other
+// block sizes, checksums, several frames, and snappy without a frame.
 //
 // # What is not guaranteed
 //
-// A valid checksum finds accidents, not forgery. Check parses no record; Iter does, as it goes. The record's own
-// attributes byte, a base sequence without a producer id, and the length of a varint (an overlong one is read) are
-// ignored, as Kafka ignores them. The checksum is that of the bytes as they are stored: what Decompress gives does not
-// pass Check. No codec requires a checksum of its own, so damage that a codec misses is found by Iter, or not at all.
+// A valid checksum protects against accidents, not against forgery. Check parses no record; Iter parses each record as it reaches
+// it. As in Kafka, three things are ignored: the record's own attributes byte, a base sequence without a producer id, and the
+// length of a varint (an overlong one is accepted). The checksum covers the bytes as they are stored, so the result of Decompress
+// does not pass Check. No codec requires a checksum of its own, so damage that a codec misses is found by Iter, or not at all.
 //
 // Compressed batches have the same format as those of Kafka's Java client, but not the same bytes, because encoders and
 // their levels differ.

@@ -2,7 +2,7 @@ package batch
 
 import "errors"
 
-// What can be wrong with bytes. Every error of this package matches exactly one of these and adds the facts.
+// The ways in which bytes can be invalid. Every error of this package matches exactly one of these, and adds the details.
 var (
 	// ErrShort: there are fewer bytes than a batch, or than Peek, needs.
 	ErrShort = errors.New("batch is too short")

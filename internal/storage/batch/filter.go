@@ -19,21 +19,21 @@ type Filter struct {
 	packers [Zstd + 1]*Compressor
 }
 
-// Apply returns b, which has passed Check, may have any codec and is not in the filter's memory, with only the records
-// for which keep is true, and their number. keep is called once for each record, in order; the record is valid during
-// the call and must not be changed.
+// Apply returns b with only the records for which keep returns true, and the number of those records. b must have passed Check,
+// may have any codec, and must not be in the filter's memory. keep is called once for each record, in order. The record is valid
+// during the call and must not be changed.
 //
-// What stays is as it was: the offsets that the batch takes, those of its records (so that there are gaps), their
-// timestamps, keys, values and headers, leader epoch, producer, sequence, attributes and codec. The max timestamp is
-// the greatest one of a record that stays; with log append time it is unchanged.
+// The batch still covers the same offsets, and keeps its leader epoch, producer, sequence, attributes and codec. The remaining
+// records keep their offsets (so there are gaps), timestamps, keys, values and headers. The max timestamp becomes the greatest
+// timestamp of the remaining records; with log append time it is unchanged.
 //
-// A horizon of 0 or more is set as the batch's delete horizon, unless it has one: that one stays. A batch of which no
-// record stays has no delete horizon, the codec none, base timestamp -1, and the max timestamp of b: Kafka keeps such a
-// batch for the last sequence of a producer.
+// A horizon of 0 or more becomes the batch's delete horizon, unless the batch has one already. If no record remains, the result
+// has no delete horizon, the codec none, base timestamp -1, and the max timestamp of b. Kafka keeps such a batch to remember the
+// last sequence of a producer.
 //
-// If nothing has to change, out is b; otherwise it is in the filter's memory, and valid until the next Apply. It may be
-// longer than b: deltas to a horizon are long, and another encoder may have made b. The error matches ErrCodec,
-// ErrRecord or ErrTooLarge.
+// If nothing has to change, out is b. Otherwise out is in the filter's memory, and valid until the next Apply. It may be longer
+// than b: deltas to a horizon are long, and b may come from another encoder. The error matches ErrCodec, ErrRecord or
+// ErrTooLarge.
 func (f *Filter) Apply(b Batch, keep func(r *Record) bool, horizon int64) (out Batch, kept int, err error) {
 	if b.Empty() {
 		return b, 0, nil
@@ -136,11 +136,11 @@ func appendRebased(dst, record []byte, delta int64) []byte {
 	return append(dst, record[rest:]...)
 }
 
-// Filler returns a batch without records, producer and timestamp that takes the offsets [from, to): at least one and at
-// most 2^31. It reuses the memory of dst, which is grown if it is too small.
+// Filler returns a batch without records, producer and timestamp that covers the offsets [from, to): at least one and at most
+// 2^31. It reuses the memory of dst, which is grown if it is too small.
 //
-// A filler replaces batches that compaction has removed, so every batch follows the previous one. If gaps were allowed,
-// as in Kafka, a damaged base offset could not be told from a gap.
+// A filler replaces batches that compaction has removed, so that every batch begins where the previous one ends. If gaps were
+// allowed, as in Kafka, a damaged base offset could not be told from a gap.
 func Filler(dst []byte, from, to int64, epoch int32) Batch {
 	stamp := NoProducer()
 	stamp.BaseOffset, stamp.LeaderEpoch = from, epoch

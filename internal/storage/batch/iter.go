@@ -75,8 +75,8 @@ func skipHeaders(p []byte, i, n int) int {
 	return i
 }
 
-// field reads a length and that many bytes; the length -1 gives nil. Its capacity ends with it, so that an append to
-// it cannot write into the batch.
+// field reads a length and that many bytes. It returns nil for the length -1. The result has no spare capacity, so that an append
+// to it cannot write into the batch.
 func field(p []byte, i int) (f []byte, next int) {
 	n, i := varint(p, i)
 	if i < 0 {
@@ -101,13 +101,13 @@ type Iter struct {
 	maxDelta  int   // the greatest offset delta that is allowed
 	base      int64 // offset
 	timestamp int64 // base timestamp, or the append time
-	mask      int64 // what counts of a timestamp delta: all of it, or nothing with log append time
+	mask      int64 // ANDed with each timestamp delta: all ones, or 0 with log append time
 	err       error
 	touched   byte // keeps the compiler from dropping the loads of SkipCold
 }
 
-// Iter returns an iterator that stands before the first record. b is one batch that passed Check; other bytes give an
-// error sooner or later, and no harm. Compressed records are an error: Decompress makes them readable.
+// Iter returns an iterator positioned before the first record. b should be one batch that has passed Check. Other bytes lead to
+// an error sooner or later, but do no harm. Compressed records are an error: call Decompress first.
 func (b Batch) Iter() Iter {
 	if len(b) < HeaderSize {
 		return Iter{err: fmt.Errorf("%w: %d bytes of %d", ErrShort, len(b), HeaderSize)}
@@ -222,8 +222,8 @@ func (it *Iter) Skip() bool {
 	return true
 }
 
-// SkipCold skips n records of a batch that is not in the processor's cache. Each length leads to the next, so the cache
-// misses would come one after the other. Touching the lines first makes them overlap.
+// SkipCold skips n records of a batch that is not in the processor's cache. Each record's position depends on the previous
+// length, so the cache misses would come one after the other. Touching the cache lines first makes the misses overlap.
 func (it *Iter) SkipCold(n int) {
 	const line, farApart = 64, 1 << 10
 	if each := (len(it.b) - it.pos) / max(it.left, 1); each < farApart && n < it.left {
@@ -246,8 +246,8 @@ func (it *Iter) Done() bool { return it.left <= 0 && !it.checkEnd() }
 // Err returns what stopped the iterator, nil at the end of the batch or before it.
 func (it *Iter) Err() error { return it.err }
 
-// frame returns the batch up to the end of the record at pos, and where the record's body starts: -1 if its length is
-// bad.
+// frame returns the batch up to the end of the record at pos, and the position of the record's body. The position is -1 if the
+// record's length is invalid.
 func (it *Iter) frame() (p []byte, i int) {
 	n, i := varint(it.b, it.pos)
 	if i < 0 || uint(n) > uint(len(it.b)-i) {
@@ -256,7 +256,7 @@ func (it *Iter) frame() (p []byte, i int) {
 	return it.b[: i+n : i+n], i
 }
 
-// checkEnd checks that nothing follows the last record.
+// checkEnd sets the iterator's error if there are bytes after the last record. It always returns false.
 func (it *Iter) checkEnd() bool {
 	if it.err == nil && it.pos != len(it.b) {
 		it.err = fmt.Errorf("%w: %d bytes after the last one", ErrRecord, len(it.b)-it.pos)

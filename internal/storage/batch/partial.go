@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// PartCache allows partial reads, which copy and check a few records of a batch instead of all of it. For a batch that
-// has passed Check, it remembers the part checksums: the running checksum at some boundaries between records. The bytes
-// between two boundaries are right if they lead from one checksum to the other, which proves as much of them as Check does.
-// Without partial reads, reading one record at random (the benchmark's row P10) takes more than twice as long.
+// PartCache allows partial reads, which copy and check a few records of a batch instead of all of it. For a batch that has passed
+// Check, it remembers the part checksums: the running checksum at some boundaries between records. The bytes between two
+// boundaries are valid if continuing the first checksum over them yields the second. For those bytes, this proves as much as
+// Check does. Without partial reads, reading one record at random (the benchmark's row P10) takes more than twice as long.
 //
 // Part checksums are found by the batch's checksum, and say nothing of where the batch is stored. So they cannot go
 // stale: other bytes fail the comparison. The zero value is ready, and safe for concurrent use.
@@ -33,8 +33,7 @@ const (
 	minPartedBatch = 4 << 10
 )
 
-// partChecksums holds boundaries in ascending order. The first is the end of the header. The end of the batch fills all
-// elements that are left.
+// partChecksums holds boundaries in ascending order. The first is the end of the header. Unused elements repeat the end of the batch.
 type partChecksums [partsPerBatch + 1]boundary
 
 // boundary is a position between two records.
@@ -45,7 +44,7 @@ type boundary struct {
 	crc       uint32 // of the batch up to pos
 }
 
-// WorthPartialRead reports whether ReadPartial would spare a reader of that many records most of the batch.
+// WorthPartialRead reports whether ReadPartial would let a reader of that many records skip most of the batch.
 func (b Batch) WorthPartialRead(records int) bool {
 	return len(b) >= minPartedBatch && b.Codec() == None && records <= int(b.Count())/2
 }

@@ -2,10 +2,10 @@ package batch
 
 import "encoding/binary"
 
-// Series locates consecutive records that differ only in key and value: they have one timestamp, offsets without gaps
-// and no headers, and are short. Most records of a bulk producer are such. Their bytes from the attributes to the offset
-// delta can be foreseen, so one comparison replaces the parsing of those fields.
-// Without it, a consumer of borrowed records (the benchmark's row P8) loses more than a tenth of its speed.
+// Series locates consecutive records that differ only in key and value: they are short, and have the same timestamp, offsets
+// without gaps, and no headers. Most records of a bulk producer are like that. Their bytes from the attributes to the offset
+// delta are predictable, so one comparison replaces the parsing of those fields. Without Series, a consumer of borrowed records
+// (the benchmark's row P8) loses more than a tenth of its speed.
 type Series struct {
 	Offset    int64 // of the first record
 	Timestamp int64 // ms since 1970
@@ -16,8 +16,8 @@ type Series struct {
 // takes only so many of those requests at once.
 const maxSeries = 16
 
-// Fields locates the key and the value of one record. Like a Span's, its methods take the bytes of the batch from
-// position from on.
+// Fields locates the key and the value of one record. As with Span, its methods take p, which holds the bytes of the batch from
+// the position from on.
 type Fields struct {
 	keyAt, keyEnd     int32 // keyEnd is 0 for null
 	valueAt, valueEnd int32
@@ -47,9 +47,9 @@ func (f *Fields) Value(p []byte, from int) []byte {
 // seriesHead is the greatest number of bytes that is read before a record's key: a length and a word.
 const seriesHead = 2 + 8
 
-// Series passes over the series that begins at the next record, and returns its fields, which alias s. It stops after
-// most records, and when they take room bytes or more. A record that is different in any way, or malformed, is left to
-// Spans, so the series may be empty.
+// Series reads the series that begins at the next record, and returns the fields of its records, which alias s. It stops after
+// most records, or once the records take room bytes or more. It also stops at a record that differs in any way or is malformed,
+// and leaves that record to Spans, so the series may be empty.
 func (it *Iter) Series(s *Series, most, room int) []Fields {
 	stop := it.pos + min(room, len(it.b)-seriesHead+1-it.pos)
 	if it.left <= 0 || it.pos >= stop {
@@ -86,7 +86,7 @@ type prefix struct {
 	width int    // in bytes
 }
 
-// follow locates the records of b that begin from pos on and before stop, as long as they continue the prefix.
+// follow locates the records of b that begin in [pos, stop), for as long as each has the predicted prefix.
 func (x *prefix) follow(dst []Fields, b []byte, pos, stop int) []Fields {
 	b = b[:len(b):len(b)] // frees a register
 	foreseen := x.word

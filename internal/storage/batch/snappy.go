@@ -10,8 +10,8 @@ import (
 	"github.com/klauspost/compress/snappy"
 )
 
-// Kafka's snappy is that of a Java library, xerial's: blocks of snappy, each after its length, after a header that
-// says so. Other clients send one block and no header.
+// Kafka frames snappy as the Java library xerial does: a header, and then blocks of snappy, each with its length before it. Other
+// clients send one block and no header.
 //
 //	+----------------------------+---------+------------+  +---------------+--------------+
 //	| 0x82 S N A P P Y 0x00      | version | compatible |  | length        | snappy block | ...
@@ -70,7 +70,8 @@ func (d *Decompressor) unsnappy(dst, src []byte, limit int) ([]byte, error) {
 	return dst, nil
 }
 
-// unsnappyBlock trusts a block's stated length only up to the best possible ratio, 64 bytes for 3.
+// unsnappyBlock appends one decoded block to dst. It trusts the block's stated length only up to the best possible ratio, 64
+// bytes for 3.
 func (d *Decompressor) unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
 	n, err := snappy.DecodedLen(src)
 	if err != nil {

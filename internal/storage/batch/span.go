@@ -2,8 +2,8 @@ package batch
 
 import "encoding/binary"
 
-// Span locates one record in its batch. It has no pointers, so that many are found in a tight loop, and it also fits a
-// copy of the record's bytes: its methods take p, the bytes of the batch from position from on.
+// Span locates one record in its batch. It has no pointers, so that a tight loop can find many spans. It also works on a copy of
+// the record's bytes: its methods take p, which holds the bytes of the batch from the position from on.
 type Span struct {
 	Offset     int64
 	Timestamp  int64 // ms since 1970
@@ -59,8 +59,8 @@ func (s *Span) Decode(r *Record, p []byte, from int) {
 	}
 }
 
-// Spans locates the next records and returns their number. It stops when dst is full, when they take room bytes or
-// more, and when the iterator is Done.
+// Spans locates the next records, stores them in dst, and returns their number. It stops when dst is full, when the records take
+// room bytes or more, or when the iterator is Done.
 func (it *Iter) Spans(dst []Span, room int) (n int) {
 	stop := it.pos + min(room, len(it.b)-it.pos+1)
 	for {

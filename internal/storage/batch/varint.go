@@ -48,7 +48,7 @@ func prependShort(w uint64, size int, u uint64) (uint64, int) {
 	return w<<16 | u>>7<<8 | u&0x7f | 0x80, size + 2
 }
 
-// null is the length of null, -1, before its zigzag is undone.
+// null is the zigzag encoding of -1, the length of a null field.
 const null = 1
 
 // Bits of what takeShort returns.

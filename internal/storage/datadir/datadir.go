@@ -51,7 +51,7 @@ func (d Dir) Join(name string) string { return path.Join(d.Path, name) }
 // InStaging returns the path of an entry of the staging directory, or of that directory for "".
 func (d Dir) InStaging(name string) string { return path.Join(d.Path, Staging, name) }
 
-// Part is Join for an entry that may still be staged.
+// Part returns the path of an entry: in the staging directory if Staged lists it, and otherwise in the directory itself.
 func (d Dir) Part(name string) string {
 	if slices.Contains(d.Staged, name) {
 		return d.InStaging(name)
@@ -59,8 +59,8 @@ func (d Dir) Part(name string) string {
 	return d.Join(name)
 }
 
-// StagedParts returns what the switch to a new backup has not moved yet, RUNNEL last. It is empty if no switch is under
-// way.
+// StagedParts returns the entries that an unfinished switch to a new backup has not moved into place yet, with RUNNEL last. It
+// returns none if no switch is under way.
 func (d Dir) StagedParts() ([]string, error) {
 	text, err := ReadText(d.FS, d.Join(FileRunnel))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +77,7 @@ func (d Dir) StagedParts() ([]string, error) {
 	return slices.DeleteFunc([]string{Topics, Meta, FileBackup, FileRunnel}, moved), err
 }
 
-// WithStagedParts lets a reader see an interrupted switch as finished.
+// WithStagedParts returns d with Staged set, so that a reader that uses Part sees an interrupted switch as finished.
 func (d Dir) WithStagedParts() Dir {
 	d.Staged, _ = d.StagedParts() // after an error, reading RUNNEL fails or shows an unknown format
 	return d
@@ -108,8 +108,8 @@ func (d Dir) create() error {
 // lockInterval is the time between two attempts to take a lock that is held.
 const lockInterval = 20 * time.Millisecond
 
-// Lock creates the directory and locks it. It waits up to timeout for another engine to close. Only a wait uses the
-// logger.
+// Lock creates the directory and locks it. It waits up to timeout for another engine to close. It uses the logger only if it has
+// to wait.
 func (d Dir) Lock(timeout time.Duration, logger *slog.Logger) (io.Closer, error) {
 	return d.LockContext(context.Background(), timeout, logger)
 }

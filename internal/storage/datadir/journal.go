@@ -16,8 +16,8 @@ const journalFormatLine = "runnel 2\n"
 
 var journalLines = regexp.MustCompile(`^runnel 2\njournal ([0-9a-f]{16})\n`)
 
-// SplitJournal returns the id of the journal that a text of RUNNEL names, and the text in format 1. It returns 0 and
-// the same text if that names none.
+// SplitJournal splits the text of RUNNEL into the id of the journal that it names, and the text in format 1. If the text names no
+// journal, it returns 0 and the text unchanged.
 func SplitJournal(text string) (id uint64, plain string) {
 	found := journalLines.FindStringSubmatch(text)
 	if found == nil {

@@ -71,7 +71,7 @@ func (d Dir) EnsureRunnel() (made bool, err error) {
 	return false, d.ReplaceRunnel(NewRunnel(false))
 }
 
-// CheckRunnel is EnsureRunnel, and writes nothing. known is false if RUNNEL has yet to be written.
+// CheckRunnel reads and checks RUNNEL as EnsureRunnel does, but writes nothing. known is false if RUNNEL has yet to be written.
 func (d Dir) CheckRunnel() (made, known bool, err error) {
 	text, err := ReadText(d.FS, d.Part(FileRunnel))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -119,8 +119,9 @@ func UnknownFormat(line string) error {
 		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
 }
 
-// An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier versions have ids
-// that are all random, and keep sharedClusterID, since Kafka's clients and tools take a new id for another cluster.
+// An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier versions have engine ids
+// that are all random. They keep sharedClusterID as their cluster id, since Kafka's clients and tools would treat a new id as
+// another cluster.
 const (
 	clusterTag      = "Runn"
 	sharedClusterID = "UnVubmVsLWVtYmVkZGVkAA"
@@ -155,10 +156,10 @@ func EngineID(runnel string) string {
 	return ""
 }
 
-// ClusterID returns 16 bytes in base64, as Kafka's cluster ids are.
+// ClusterID returns the directory's cluster id. Like Kafka's, it is 16 bytes in base64.
 func (d Dir) ClusterID() (string, error) {
 	text, err := ReadText(d.FS, d.Part(FileRunnel))
-	id, _ := hex.DecodeString(EngineID(text)) // that is hexadecimal
+	id, _ := hex.DecodeString(EngineID(text)) // EngineID returns only hexadecimal digits
 	if bytes.HasPrefix(id, []byte(clusterTag)) {
 		return base64.RawURLEncoding.EncodeToString(id), nil
 	}
@@ -190,7 +191,7 @@ func (d Dir) ReplaceRunnel(text string) error {
 	return d.FS.SyncDir(d.Path)
 }
 
-// IsClusterID reports whether a cluster id is that of a Runnel of any release.
+// IsClusterID reports whether a cluster id belongs to a Runnel engine of any release.
 func IsClusterID(id string) bool {
 	raw, err := base64.RawURLEncoding.DecodeString(id)
 	return err == nil && bytes.HasPrefix(raw, []byte(clusterTag))

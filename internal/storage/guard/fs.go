@@ -49,13 +49,13 @@ func (g *FS) Freeze(err error) {
 	}
 }
 
-// Hide is Freeze for a failure of which pebble is not told.
+// Hide freezes the guard for a failure that pebble is not told of, and records that for HasHidden.
 func (g *FS) Hide(err error) {
 	g.errorHidden.Store(true)
 	g.Freeze(err)
 }
 
-// HasHidden reports whether pebble was told that a failed operation succeeded. What it then reports as damage may be none.
+// HasHidden reports whether pebble was told that a failed operation succeeded. If so, what pebble reports as damage may not be real.
 func (g *FS) HasHidden() bool { return g.errorHidden.Load() }
 
 // Mutate runs an operation that changes the disk, and returns the result that pebble may see.
@@ -71,7 +71,7 @@ func (g *FS) Mutate(op func() error) error {
 	return g.filterError(err)
 }
 
-// sync is Mutate for an operation that must not be retried.
+// sync runs an operation as Mutate does, but never retries it.
 func (g *FS) sync(op func() error) error {
 	if g.Err() != nil {
 		return nil
@@ -149,7 +149,7 @@ func (g *FS) MkdirAll(dir string, perm os.FileMode) error {
 	return g.Mutate(func() error { return g.FS.MkdirAll(dir, perm) })
 }
 
-// Lock returns kafka.ErrLocked only for a lock that is already held.
+// Lock takes pebble's lock file. Its error matches kafka.ErrLocked only if the lock is already held.
 func (g *FS) Lock(name string) (io.Closer, error) {
 	c, err := g.FS.Lock(name)
 	if err = vfs.PebbleLockError(name, err); errors.As(err, new(*vfs.LockedError)) {
@@ -158,8 +158,8 @@ func (g *FS) Lock(name string) (io.Closer, error) {
 	return c, err
 }
 
-// GetDiskUsage reports every failure as unsupported. Pebble only paces its work by the result, but it would report any
-// other error as a failure of that work.
+// GetDiskUsage returns the disk's usage, and reports every failure as pebblevfs.ErrUnsupported. Pebble only paces its background
+// work by the result, but it would report any other error as a failure of that work.
 func (g *FS) GetDiskUsage(dir string) (pebblevfs.DiskUsage, error) {
 	u, err := g.FS.GetDiskUsage(dir)
 	if err != nil {
@@ -235,8 +235,8 @@ type emptyInfo struct{ pebblevfs.FileInfo }
 
 func (emptyInfo) Size() int64 { return 0 }
 
-// Logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on
-// one of pebble's goroutines.
+// Logger keeps pebble from ending the process: its Fatalf freezes the guard, where pebble's default calls os.Exit. A Fatalf that
+// panicked would end the process too, since it may run on one of pebble's goroutines.
 type Logger struct{ FS *FS }
 
 func (Logger) Infof(string, ...any)                {}

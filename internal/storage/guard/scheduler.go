@@ -25,13 +25,14 @@ func NewScheduler(hasRoom func() bool) *Scheduler {
 	return &Scheduler{HasRoom: hasRoom, CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
 }
 
-// Register is called by pebble's Open.
+// Register connects the scheduler to the database. Pebble's Open calls it.
 func (s *Scheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.db = db
 	s.CompactionScheduler.Register(goroutines, pausable{db, s})
 }
 
-// pausable is the database as pebble's scheduler sees it, which asks for more work whenever a compaction ends.
+// pausable wraps the database for pebble's own scheduler, which asks for more work whenever a compaction ends. It refuses that
+// work while no compaction may start.
 type pausable struct {
 	pebble.DBForCompaction
 	scheduler *Scheduler
@@ -51,8 +52,8 @@ func (s *Scheduler) IsRunning() bool { return s.running.Load() }
 // Pause keeps new compactions from starting.
 func (s *Scheduler) Pause() { s.running.Store(false) }
 
-// Resume grants what was refused while the store was paused or being opened. Without that, a store that is opened and
-// closed again and again is never compacted, until it takes no more writes.
+// Resume lets compactions start, and grants a compaction that was refused while the store was paused or being opened. Without
+// that grant, a store that is opened and closed again and again would never be compacted, and would finally stop taking writes.
 func (s *Scheduler) Resume() {
 	s.running.Store(true)
 	s.GrantWaiting()
@@ -68,7 +69,7 @@ func (s *Scheduler) GrantWaiting() {
 	}
 }
 
-// TrySchedule is asked before each compaction.
+// TrySchedule grants a compaction, unless the scheduler is paused or the disk has no room. Pebble calls it before each compaction.
 func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	if !s.mayCompact() {
 		return false, nil

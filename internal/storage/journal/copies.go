@@ -6,13 +6,13 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// copies is what the journal has of one target. In Contents, both lists are sorted by position in the target.
+// copies describes the bytes that the journal holds for one target. In Contents, both lists are sorted by position in the target.
 type copies struct {
 	runs    []run
 	extents []extent // all of them, or only the last one of each file
 }
 
-// run is a range of a target, with the checksum of its bytes. It tells whether the file has them.
+// run is a range of a target, with the checksum of its bytes. The checksum shows whether the target's file has these bytes.
 type run struct {
 	pos, end int64
 	checksum uint32

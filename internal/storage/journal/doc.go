@@ -1,6 +1,6 @@
-// Package journal lets one sync stand for the syncs of many files. It is a redo journal: the unsynced ends of segments
-// and of the store's write-ahead log are copied into one file, and only that is synced. Readers never see it. After a
-// crash, the copies are written back before anything else reads those files.
+// Package journal lets one sync replace the syncs of many files. It is a redo journal: the unsynced ends of segments and of the
+// store's write-ahead log are copied into one file, and only that file is synced. Readers never see the journal. After a crash,
+// the copies are written back before anything else reads the original files.
 //
 // # Terms
 //
@@ -12,20 +12,21 @@
 //
 //   - A staged byte never changes in its target, unless the whole file is removed or replaced. So writing it back is
 //     right at any time, in any order and any number of times, if the file is still the same.
-//   - A sync group succeeds only after it is synced, and only if all earlier ones have succeeded. So whatever was
-//     staged earlier is durable too, and metadata is never durable before the records that it refers to.
+//   - A sync group succeeds only after it is synced, and only if all earlier sync groups have succeeded. So whatever was staged
+//     earlier is durable too, and metadata is never durable before the records that it refers to.
 //   - A sync group counts whole or not at all. Only the last one can be torn, so an invalid group before a valid one is
 //     damage.
 //   - No byte is overwritten or removed while a writer relies on it.
-//   - The journal is never needed for progress. If it is full or has failed, it refuses, and writers sync their own
+//   - The journal is never needed for progress. If it is full or has failed, it refuses new bytes, and writers sync their own
 //     files. A failed sync of the journal is not retried, and says nothing about the targets.
-//   - RUNNEL names the journal from before its first sync group until nothing needs it. Versions that do not know the
-//     journal refuse the directory for that time. A journal that RUNNEL does not name is ignored.
+//   - The file RUNNEL names the journal from before its first sync group until no writer relies on it. Versions that do not know
+//     the journal refuse the directory for that time. A journal that RUNNEL does not name is ignored.
 //
-// # The way of a sync
+// # The steps of a sync
 //
-//  1. A caller syncs its own file if more than MaxEnd of it is unsynced, or if its producer writes in bulk (inBulk in
-//     package stream). It also does so if no other file needs a sync, unless a crowd waits for this one (sharing.go).
+//  1. A caller syncs its own file if more than MaxEnd of it is unsynced, or if its producer writes in bulk (inBulk in package
+//     stream). It also does so if no other file needs a sync, unless a crowd, that is, many callers with small records, waits for
+//     this file (sharing.go).
 //  2. Otherwise it copies the unsynced end from the segment, checks the copy, and stages it (log/journal.go).
 //  3. A metadata batch joins the sync group of the records that it refers to, or a later one, and reaches pebble's own
 //     file only after that sync. If the journal refuses the batch, the store first waits until those records are durable
@@ -36,8 +37,7 @@
 //     died, the segments lack nothing. They are then only compared, and the old journal stays until they are synced.
 //     Read-only engines and tools see the journal's bytes through a view of the file system.
 //
-// The journal is not kept in the store, because pebble would write each byte a third time, and producers would depend on
-// it.
+// The journal is not kept in the store, because pebble would write each byte a third time, and producers would depend on pebble.
 //
 // # Space
 //

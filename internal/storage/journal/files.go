@@ -29,7 +29,7 @@ func createFiles(dir datadir.Dir, minFree int64) (_ *files, err error) {
 			f.close()
 		}
 	}()
-	if err := RemoveFiles(dir); err != nil { // void ones, which a crash has left
+	if err := RemoveFiles(dir); err != nil { // a crash may have left files that RUNNEL does not name
 		return nil, err
 	}
 

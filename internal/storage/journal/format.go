@@ -19,8 +19,8 @@ type Target struct {
 
 // header begins a sync group; see docs/dev/format.md.
 type header struct {
-	// id is the journal's. It is random, so the bytes of a record that an earlier generation has left in the file never
-	// pass for a sync group.
+	// id identifies the journal. It is random, so the bytes of a record that an earlier generation has left in the file are never
+	// mistaken for a sync group.
 	id         uint64
 	generation uint32
 	oldest     uint32 // the first generation that is still needed
@@ -115,7 +115,7 @@ func parseEntries(dst []entry, group []byte) (entries []entry, valid bool) {
 	return dst, true
 }
 
-// staysInside reports whether the target leads nowhere outside the data directory.
+// staysInside reports whether the entry's target names a path inside the data directory.
 func (e *entry) staysInside() bool {
 	if len(e.partition) == 0 {
 		return len(e.topicID) == 0

@@ -25,9 +25,9 @@ const (
 
 	// maxSyncGroup bounds the bytes of a sync group, and so the memory.
 	maxSyncGroup = 4 << 20
-	// minGeneration is how many bytes a file gets before the other one has its turn.
+	// minGeneration is how many bytes a file gets before the journal switches to the other file.
 	minGeneration = 256 << 10
-	// retryAfter is how long a failed journal is left alone.
+	// retryAfter is how long the journal stays unused after a failure.
 	retryAfter = 10 * time.Second
 )
 
@@ -52,7 +52,8 @@ type Journal struct {
 	Syncs, SyncNanos atomic.Int64
 	SyncTimes        kafka.SharedHistogram
 
-	// turn is a channel because it is held across a wait. Its holder owns the four fields after it.
+	// turn is the lock that a leader holds to write a sync group. It is a channel because it is held across a wait. Its holder
+	// owns the four fields after it.
 	turn     chan struct{}
 	disk     *files // nil: not created
 	named    bool   // RUNNEL may name a journal
@@ -75,7 +76,7 @@ type Journal struct {
 
 		resets    int       // calls of reset
 		refusal   error     // why nothing is staged until the files are removed
-		retryAt   time.Time // nor before this time, if it is set
+		retryAt   time.Time // nothing is staged before this time either, if it is set
 		suspended bool
 		closed    bool
 	}
@@ -87,15 +88,15 @@ type generation struct {
 	end      int64  // after the last staged byte
 	durable  int64  // after the last sync group that has succeeded
 	refs     int    // writers that need its bytes
-	obsolete bool   // a durable sync group says that it is not needed, so a torn overwrite will not pass for damage
+	obsolete bool   // a durable sync group says that the file is not needed, so a torn overwrite will not look like damage
 	asked    bool   // Options.Filling has been called
 }
 
 // errLeftOver refuses sync groups while the journal of an earlier process is there.
 var errLeftOver = errors.New("the journal of the last run is still needed")
 
-// New returns the journal of a locked directory. leftOver says that RUNNEL names the journal of an earlier run. The
-// caller writes that back, or holds it with Inherit, and then calls Tidy.
+// New returns the journal of a locked directory. leftOver says that RUNNEL names the journal of an earlier run. The caller must
+// write the old journal back, or keep it with Inherit, and then call Tidy.
 func New(o Options, leftOver bool) *Journal {
 	j := &Journal{o: o, fileBytes: o.FileBytes, turn: make(chan struct{}, 1), named: leftOver}
 	j.waiter = gather.NewWaiter()
@@ -122,8 +123,8 @@ func (j *Journal) reset() {
 	j.mu.resets++
 }
 
-// Announce adds n to the number of commits of the store that are being prepared. The next sync group waits a little for one,
-// which would otherwise miss it and wait for two syncs.
+// Announce adds n to the number of commits that the store is preparing. The next sync group waits a little for such a commit,
+// which would otherwise just miss the group and wait for two syncs.
 func (j *Journal) Announce(n int32) {
 	if announced := j.announced.Add(n); announced == 0 {
 		j.waiter.Wake()
@@ -137,7 +138,7 @@ func (j *Journal) Protect(p vfs.Privacy) {
 	j.mu.privacy = j.mu.privacy.And(p)
 }
 
-// Suspend makes the journal refuse all bytes, or ends that.
+// Suspend makes the journal refuse all bytes if on is true, and accept them again otherwise.
 func (j *Journal) Suspend(on bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -191,7 +192,7 @@ func (j *Journal) hasRefs() bool {
 	return j.mu.generations[0].refs+j.mu.generations[1].refs > 0
 }
 
-// Tidy removes a journal that has failed or is left over, once no writer holds it. A new one can then begin.
+// Tidy removes a journal that has failed or is left over, once no writer relies on it. A new journal can then begin.
 func (j *Journal) Tidy() {
 	j.mu.Lock()
 	due := j.mu.refusal != nil && !j.hasRefs()
@@ -204,8 +205,8 @@ func (j *Journal) Tidy() {
 // errRenewing refuses sync groups until Renew has removed the files.
 var errRenewing = errors.New("the journal is being renewed")
 
-// Renew removes the files, and so all copies of earlier records. A new journal begins when it is next needed.
-// syncTargets must sync the file of each writer that holds the journal. After an error, Tidy removes the files later.
+// Renew removes the journal's files, and so all copies of earlier records. A new journal begins when it is next needed.
+// syncTargets must sync the file of each writer that relies on the journal. After an error, Tidy removes the files later.
 func (j *Journal) Renew(syncTargets func() error) error {
 	j.mu.Lock()
 	if j.mu.refusal == nil {
@@ -241,7 +242,7 @@ func (j *Journal) removeIfFree() {
 		j.mu.open.end(j.mu.refusal)
 		j.mu.open = nil
 	}
-	renewing := j.mu.refusal == errRenewing // then void files go too, which a crash may have left
+	renewing := j.mu.refusal == errRenewing // then also remove files that a crash has left and RUNNEL does not name
 	j.mu.Unlock()
 	if !free {
 		return
@@ -285,7 +286,7 @@ func (j *Journal) Close() {
 	j.closeFiles()
 }
 
-// Abandon is Close for an engine that could not be opened: the files stay as they are.
+// Abandon closes the journal and leaves its files as they are. It is for an engine that could not be opened.
 func (j *Journal) Abandon() {
 	j.Inherit()
 	j.Close()

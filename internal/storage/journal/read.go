@@ -27,7 +27,8 @@ type Contents struct {
 	index  *index
 }
 
-// index has all extents. Those take memory, so the journal is read again for them, once a segment has to be written.
+// index has all extents of all targets. They take much memory, so they are collected only when a segment has to be written, by
+// reading the journal again.
 type index struct {
 	sync.Mutex
 	id     uint64
@@ -40,8 +41,9 @@ type lastSyncGroup struct {
 	pos int64
 }
 
-// Settle is Read for a locked directory, whose journal then reads the same after any crash. A killed process may have
-// left a sync group that is only in the page cache. If that were written back in part, metadata could lead the log.
+// Settle syncs and reads the journal of a locked directory, so that the journal reads the same after any further crash. A killed
+// process may have left a sync group that is only in the page cache. If that group were written back in part, metadata could be
+// ahead of the log.
 func Settle(dir datadir.Dir, id uint64) (Contents, error) {
 	if err := withFiles(dir, func(_ int, file vfs.File) error { return file.Sync() }); err != nil {
 		return Contents{}, err
@@ -51,8 +53,8 @@ func Settle(dir datadir.Dir, id uint64) (Contents, error) {
 		return Contents{}, err
 	}
 
-	// After a failed sync, cached pages pass for written ones. No sync group follows such a sync, so only the last one of a
-	// file has to be read from the disk.
+	// After a failed sync, cached pages can look as if they were written. The journal writes no sync group after a failed sync,
+	// so only the last group of each file has to be read from the disk.
 	err = withFiles(dir, func(i int, file vfs.File) error { return file.DropCache(contents.last[i].pos) })
 	if err != nil {
 		return Contents{}, err
@@ -99,8 +101,8 @@ func (c Contents) lastSyncGroupsAreThere() bool {
 	return true
 }
 
-// Read checks the journal with this id, and changes nothing. An id of 0 stands for the one that the files begin with.
-// Errors are those of the file system.
+// Read reads and checks the journal with this id, and changes nothing. With an id of 0, it uses the id that the files begin with.
+// It returns only errors of the file system, and lists damage in Contents.Damage.
 func Read(dir datadir.Dir, id uint64) (Contents, error) {
 	c, err := read(dir, id, false)
 	c.index = &index{id: id}
@@ -127,7 +129,8 @@ func (c Contents) extentsOf(t Target) ([]extent, error) {
 	return c.index.copies[t].extents, nil
 }
 
-// read is Read. Without allExtents it keeps only the last ones of a segment. Those of the store are always needed.
+// read implements Read. Without allExtents it keeps only the last extents of a segment. It always keeps all extents of the
+// store's logs, since they are always needed.
 func read(dir datadir.Dir, id uint64, allExtents bool) (Contents, error) {
 	var scans [2]fileScan
 	var oldest uint32
@@ -237,7 +240,7 @@ func (c Contents) stream(list []extent) iter.Seq2[vfs.Patch, error] {
 	}
 }
 
-// patchList collects copies of one target's patches, and joins those that follow each other.
+// patchList collects copies of one target's patches, and joins adjacent ones.
 type patchList []vfs.Patch
 
 func (l *patchList) add(p vfs.Patch) {

@@ -70,7 +70,7 @@ func (r *fileReader) groupAt(pos int64) (h header, group []byte, err error) {
 	return h, group, nil
 }
 
-// find returns the next position from pos on at which the journal's id stands, or -1.
+// find returns the next position at or after pos at which the journal's id occurs, or -1.
 func (r *fileReader) find(pos int64, id uint64) (int64, error) {
 	var mark [8]byte
 	binary.BigEndian.PutUint64(mark[:], id)
@@ -131,13 +131,13 @@ type fileScan struct {
 	foreign bool // the file begins with something else than this journal's id
 
 	copies  map[Target]*copies // in the valid sync groups
-	gaps    [][2]int64         // the bytes before one of those that are no sync group
-	last    header             // of the last one; zero without one
+	gaps    [][2]int64         // the invalid bytes before valid sync groups
+	last    header             // of the last valid sync group; zero without one
 	lastPos int64
 	end     int64 // after it
 }
 
-// run finds the valid sync groups of the file. It returns the id that they have: see Read.
+// run finds the valid sync groups of the file, and returns their journal id. See Read for an id of 0.
 func (s *fileScan) run(r *fileReader, id uint64) (uint64, error) {
 	first, group, err := r.groupAt(0)
 	if err != nil {

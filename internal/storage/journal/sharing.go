@@ -1,22 +1,22 @@
 package journal
 
-// sharing decides between the journal and a file's own sync. The journal pays where several files are waited for at
-// once, or one file by a crowd. Other programs never use it, and write nothing twice.
+// sharing decides whether a caller uses the journal or syncs its own file. The journal pays off when callers wait for several
+// files at once, or when a crowd waits for one file. Other programs never use it, and so write nothing twice.
 type sharing struct {
 	// alone is the writer whose own sync callers are waiting for, and callers is their number.
 	alone   *Writer
 	callers int
-	// patience is how many more sync groups of one and the same writer go through the journal. Without it, the first caller
-	// to come back after a sync group would find no other, and sync its own file.
+	// patience is how many more sync groups go through the journal even though they all have the same single writer. Without it,
+	// the first caller to return after a sync group would find no other caller, and sync its own file.
 	patience int
 	last     *Writer // of the last sync group
 }
 
 const fullPatience = 16
 
-// A crowd is many callers with small records. A file that is synced often takes a system call for each append, and a
-// crowd's appends would take as long as their sync. With the journal they are stores into the file's mapping, and the
-// sync group is one system call.
+// A crowd is many callers with small records. A file that is synced often takes a system call for each append, and a crowd's
+// appends would take as long as their sync. With the journal, the appends are memory writes into the file's mapping, and the sync
+// group is one system call.
 const (
 	crowdCallers = 16  // at least
 	crowdBytes   = 512 // for each caller, at most
@@ -50,8 +50,8 @@ func (w *Writer) NoteOwnSync(callers int32, bytes int64) {
 	}
 }
 
-// BeginOwnSync reports whether a caller with a small unsynced end should sync the writer's own file. If so, it calls
-// EndOwnSync afterwards. Otherwise it should stage that end.
+// BeginOwnSync reports whether a caller with a small unsynced end should sync the writer's own file. If so, the caller must call
+// EndOwnSync after the sync. Otherwise it should stage that end.
 func (w *Writer) BeginOwnSync() bool {
 	w.j.mu.Lock()
 	defer w.j.mu.Unlock()
@@ -67,7 +67,8 @@ func (w *Writer) BeginOwnSync() bool {
 	return true
 }
 
-// EndOwnSync follows a BeginOwnSync that has returned true.
+// EndOwnSync records that a caller no longer waits for a sync of the writer's own file. Call it once for each BeginOwnSync that
+// has returned true.
 func (w *Writer) EndOwnSync() {
 	w.j.mu.Lock()
 	defer w.j.mu.Unlock()

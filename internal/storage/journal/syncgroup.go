@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// SyncGroup is one write and sync of the journal. Its first waiter leads it.
+// SyncGroup is one write and sync of the journal. The first caller of Wait becomes its leader, which writes and syncs for all.
 type SyncGroup struct {
 	j        *Journal
 	file     int
@@ -58,8 +58,8 @@ func (g *SyncGroup) Failed() bool {
 	}
 }
 
-// Wait returns nil once the sync group is durable. After any other error than that of ctx, the writer must sync its own
-// file. A sync cannot be interrupted, so with a ctx that can end it runs on another goroutine.
+// Wait returns nil once the sync group is durable. After any error other than the error of ctx, the writer must sync its own
+// file. A sync cannot be interrupted, so if ctx can end, the sync runs on another goroutine.
 func (g *SyncGroup) Wait(ctx context.Context) error {
 	g.Join()
 	g.waiting.Add(1)
@@ -148,13 +148,13 @@ func (g *SyncGroup) lead() {
 
 // recentSyncs remembers what the next leader has to expect.
 type recentSyncs struct {
-	// callers are those of the last four syncs, newest first. Callers of different kinds take turns in the journal, and
-	// with a shorter memory two that belong together would be forgotten after one sync apart.
+	// callers has the numbers of callers of the last four syncs, newest first. Callers of different kinds take turns in the
+	// journal. With a shorter memory, two callers that belong together would be forgotten once they had been in separate syncs.
 	callers [4]int32
 	took    time.Duration // the last one
 }
 
-// add notes how long a sync has taken, and how many callers waited when it ended, for it or for the next one.
+// add records how long a sync has taken, and how many callers were waiting when it ended, for this sync or for the next.
 func (s *recentSyncs) add(callers int32, took time.Duration) {
 	copy(s.callers[1:], s.callers[:])
 	s.callers[0] = callers
@@ -169,8 +169,8 @@ func (g *SyncGroup) awaitCallers() {
 		Arrived: func() int { return int(g.callers.Load()) },
 		Slow:    g.commitIsComing, Pending: g.othersAreComing,
 	}
-	// After one commit the next is likely to be near. On a quick disk, giving up just before it would have it wait for
-	// two syncs.
+	// After one commit, the next is likely to come soon. On a fast disk, a leader that stopped waiting just before the commit
+	// would make it wait for two syncs.
 	if j.previous != nil && j.previous.hasStore.Load() {
 		c.MinSleepLimit = commitWait
 	}
@@ -180,9 +180,9 @@ func (g *SyncGroup) awaitCallers() {
 // commitWait is about the time in which a hundred workers of a queue come back and get their next jobs.
 const commitWait = time.Millisecond
 
-// othersAreComing reports whether a commit is coming, or the previous sync group has woken callers that have not run yet.
-// Unlike their next call, their return is certain, so the leader's sleep rarely ends by its timer, which can be a
-// millisecond late. turn is held, and there has been a sync group.
+// othersAreComing reports whether a commit is coming, or the previous sync group has woken callers that have not run yet. Those
+// callers may not call again, but they are certain to return from Wait. So the leader's sleep rarely ends by its timer, which can
+// be a millisecond late. turn is held, and there has been a sync group.
 func (g *SyncGroup) othersAreComing() bool {
 	return g.commitIsComing() || g.j.previous.waiting.Load() > 0
 }

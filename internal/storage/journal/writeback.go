@@ -43,7 +43,7 @@ func (c Contents) WriteBack(t Target, name string) error {
 	})
 }
 
-// mend lets write change a file from this position on, and syncs it.
+// mend opens a file, drops its cached pages from a position on, calls write, and syncs the file.
 func mend(fsys vfs.FS, name string, from int64, write func(vfs.File) error) (err error) {
 	file, err := fsys.Open(name, 0)
 	if err != nil {
@@ -51,7 +51,7 @@ func mend(fsys vfs.FS, name string, from int64, write func(vfs.File) error) (err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 
-	// After a failed sync, cached pages may pass for written ones.
+	// After a failed sync, cached pages can look as if they were written.
 	if err := file.DropCache(from); err != nil {
 		return err
 	}

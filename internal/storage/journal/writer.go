@@ -23,7 +23,7 @@ func (j *Journal) NewWriter(onDurable func(mark int64)) *Writer {
 	return &Writer{j: j, onDurable: onDurable}
 }
 
-// Inherit returns a writer that holds the journal of the last run until it is freed.
+// Inherit returns a writer that keeps the journal of the last run from being removed until the writer is freed.
 func (j *Journal) Inherit() *Writer {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -32,8 +32,8 @@ func (j *Journal) Inherit() *Writer {
 	return w
 }
 
-// Stage copies a patch of the target into the open sync group, and returns that sync group. All bytes before the patch
-// must be synced or staged, and mark is the progress after it. Stage returns nil if the journal refuses.
+// Stage copies a patch of the target into the open sync group, and returns that sync group. All bytes before the patch must be
+// synced or staged. mark is the writer's progress after the patch. Stage returns nil if the journal refuses the patch.
 func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *SyncGroup {
 	j := w.j
 	j.mu.Lock()
@@ -82,7 +82,7 @@ func (w *Writer) Synced(mark int64) {
 	}
 }
 
-// Free gives up all that the writer has staged or will stage: its target is synced for good, or deleted.
+// Free releases all that the writer has staged or will stage. Call it when the target is synced for good, or deleted.
 func (w *Writer) Free() { w.Synced(1<<63 - 1) }
 
 // NeedsJournal reports whether the journal has bytes of the writer that its own file may lack.
@@ -92,8 +92,9 @@ func (w *Writer) NeedsJournal() bool {
 	return w.needs != [2]int64{}
 }
 
-// Staged returns all bytes of the target that the writer holds, and perhaps earlier ones, for a file whose own copy
-// cannot be trusted. They include those of unfinished and failed sync groups. The writer must not stage meanwhile.
+// Staged returns all bytes of the target for which the writer relies on the journal, and perhaps earlier bytes. It is for a file
+// whose own contents cannot be trusted. The result includes the bytes of unfinished and failed sync groups. The writer must not
+// stage meanwhile.
 func (w *Writer) Staged(t Target) ([]vfs.Patch, error) {
 	j := w.j
 	var found patchList

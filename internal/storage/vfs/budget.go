@@ -15,9 +15,9 @@ type share struct {
 	all  *atomic.Int64 // held by all engines, this one included
 }
 
-// limit returns how much the engine may hold now, given how much it might if it were alone. That is three quarters of
-// what the others leave of a pool of 4/3 × alone. So some is always left for a later engine, and engines that all want
-// more approach equal parts.
+// limit returns how much the engine may hold now. alone is how much it could hold without other engines. The limit is three
+// quarters of what the other engines leave of a pool of 4/3 × alone. So some is always left for a later engine, and engines that
+// all want more approach equal parts.
 func (s *share) limit(alone int64) int64 { return alone - max(s.all.Load()-s.used.Load(), 0)*3/4 }
 
 func (s *share) add(n int64) {
@@ -40,7 +40,7 @@ const (
 	otherFiles = 12
 	// minFiles is how many segment files an engine may keep open, however many the others have.
 	minFiles = 4
-	// modestFiles is how many segment files an engine keeps open without regard to those of the host program.
+	// modestFiles is how many segment files an engine keeps open without regard to the host program's files.
 	modestFiles = 1024
 	// checkEvery is how many files are opened between two checks of the host program.
 	checkEvery = 64
@@ -71,8 +71,8 @@ func FixedFileShare(n int) *FileShare {
 	return &FileShare{files: share{all: new(atomic.Int64)}, alone: int64(n)}
 }
 
-// maxFiles returns how many segment files a single engine may keep open, given the limit of the process (0: none).
-// All engines together keep a third of a small limit, and leave a quarter and 1024 more of a large one.
+// maxFiles returns how many segment files a single engine may keep open, given the limit of the process (0: none). If that limit
+// is small, all engines together use a third of it. If it is large, they leave a quarter of it plus 1024 files.
 func maxFiles(limit int) int {
 	if limit <= 0 {
 		limit = maxOpenCap
@@ -88,8 +88,8 @@ func (s *FileShare) Add(n int) {
 	}
 }
 
-// CheckHost lowers Limit below what the engine holds if the process has three quarters of its files open, and restores
-// it otherwise.
+// CheckHost makes the engine give up files to the host program. If the process has three quarters of its files open, it lowers
+// Limit below what the engine holds. Otherwise it restores Limit.
 func (s *FileShare) CheckHost() {
 	held := s.files.used.Load() - otherFiles
 	if s.disk != nil && held >= modestFiles && manyFilesOpen() {
@@ -105,8 +105,8 @@ func (s *FileShare) Limit() int {
 	return int(max(n, min(s.alone, minFiles)))
 }
 
-// Large reports whether the engine holds so many files that others could miss them. It must then call CheckHost and
-// Limit from time to time, even while it is idle: the others have no way to tell it.
+// Large reports whether the engine holds so many files that the rest of the process could run short. The engine must then call
+// CheckHost and Limit from time to time, even while it is idle, since nothing else can notify it.
 func (s *FileShare) Large() bool {
 	return s.disk != nil && s.files.used.Load()-otherFiles > max(s.alone/8, minFiles)
 }

@@ -15,11 +15,12 @@ import (
 const failedSyncAttr = "user.runnel.failed-sync"
 
 func noteFailedSync(file string) {
-	// A file system that refuses this has as a rule shut down, and gets a new id when it is mounted again.
+	// A file system that refuses this has usually shut down, and gets a new id when it is mounted again.
 	_ = unix.Setxattr(filepath.Dir(file), failedSyncAttr, []byte(rand.Text()[:12]), 0)
 }
 
-// CacheID includes the directory's inode: a copy of a directory that was being written may have holes.
+// CacheID implements FS.CacheID. The id includes the directory's inode, since a copy of a directory that was being written may
+// have holes.
 func (d *disk) CacheID(dir string) string {
 	boot := bootID()
 	if boot == "" {
@@ -39,8 +40,8 @@ func (d *disk) CacheID(dir string) string {
 		boot, mount, st.Ino, st.Btime.Sec, st.Btime.Nsec, failed[:max(n, 0)])
 }
 
-// mountID identifies a mount among all since the boot, "" if nothing does. The plain mount id does not: the next mount
-// gets the number of the last one.
+// mountID returns an id that tells a mount from all others since the boot, or "" if there is none. The plain mount id is not
+// enough: the next mount reuses the number of the last one.
 func mountID(st *unix.Statx_t) string {
 	if st.Mask&(unix.STATX_MNT_ID|unix.STATX_MNT_ID_UNIQUE) == 0 {
 		return "" // before Linux 5.8

@@ -4,5 +4,5 @@ package vfs
 
 func noteFailedSync(string) {}
 
-// CacheID is unknown: only Linux tells one mount from the next.
+// CacheID returns "", for unknown: only Linux can tell one mount from the next.
 func (d *disk) CacheID(string) string { return "" }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DataEnd is for the function of that name. Pages that are only in the cache count as data.
+// DataEnd implements the function DataEnd with SEEK_DATA and SEEK_HOLE. Pages that are only in the cache count as data.
 func (f *diskFile) DataEnd(off int64) int64 {
 	for {
 		data, err := f.osf.Seek(off, unix.SEEK_DATA)

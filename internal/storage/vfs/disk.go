@@ -125,7 +125,7 @@ func (d *disk) List(dir string) ([]Info, error) {
 	return infos, nil
 }
 
-// infoOf gives a directory no size and no time, because those vary between file systems.
+// infoOf converts st to an Info. A directory gets no size and no time, because those vary between file systems.
 func infoOf(st fs.FileInfo) Info {
 	if st.IsDir() {
 		return Info{Name: st.Name(), Dir: true}
@@ -138,7 +138,7 @@ const maxOpenCap = 1 << 20
 
 func (d *disk) MaxOpen() int { return maxOpen() }
 
-// Free asks pebble, which knows the call of every platform that it runs on.
+// Free implements FS.Free with pebble's GetDiskUsage, which has the system call for every platform that pebble runs on.
 func (d *disk) Free(dir string) (free, total int64, err error) {
 	u, err := pebblevfs.Default.GetDiskUsage(filepath.FromSlash(dir))
 	if errors.Is(err, fs.ErrNotExist) {

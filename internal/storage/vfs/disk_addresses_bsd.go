@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// addressBudget is how many bytes one engine may map. Under RLIMIT_AS that is none, because it is not known here how
-// much the host program has left.
+// addressBudget returns how many bytes one engine may map. Under RLIMIT_AS it returns 0, because on these systems it is not known
+// how much of the limit the host program has left.
 func addressBudget() int64 {
 	var r unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_AS, &r) == nil && r.Cur < math.MaxInt64 {

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 )
 
-// A page that is stored to for the first time faults, which costs as much as encoding the records in it. One helper
-// goroutine per disk takes those faults ahead of the writers.
+// The first store to a page causes a page fault, which costs as much as encoding the records in that page. One helper goroutine
+// per disk populates pages ahead of the writers, so that it takes the faults and they do not.
 //
-// It must not take too many: a populated page is dirty, and the next sync writes it, used or not. So the window ahead
+// The helper must not populate too many: a populated page is dirty, and the next sync writes it, used or not. So the window ahead
 // of a writer is an eighth of what it writes between two syncs.
 const (
 	minWindow = 256 << 10
@@ -23,9 +23,9 @@ const (
 
 // aheadState is what a file's writer and the helper tell each other.
 type aheadState struct {
-	pos    atomic.Int64 // where to begin: what is before it is left to the writer
-	target atomic.Int64 // how far it wants to have pages
-	done   atomic.Int64 // how far it has them
+	pos    atomic.Int64 // where the helper begins; earlier pages are left to the writer
+	target atomic.Int64 // up to where the writer wants pages populated
+	done   atomic.Int64 // up to where pages are populated
 	queued atomic.Bool
 	off    atomic.Bool // populating this file failed
 }
@@ -33,8 +33,8 @@ type aheadState struct {
 // window returns how far ahead of the writer pages are populated.
 func (w *writePace) window() int64 { return min(max(w.bytes/8, w.before/8, minWindow), maxWindow) }
 
-// repopulate is called by the writer after a sync, which has made all pages read-only again. For a bulk writer the
-// pages ahead are made writable at once; for a slow one that would only enlarge the next sync.
+// repopulate makes the helper populate the pages ahead again, after a sync has made all pages read-only. It does so only for a
+// bulk writer: for a slow writer it would only enlarge the next sync. The writer calls it at its first write after a sync.
 func (f *diskFile) repopulate(end int64) {
 	if f.pace.window() > minWindow {
 		f.next = 0
@@ -49,7 +49,7 @@ func (f *diskFile) requestAhead(end int64) {
 	done := a.done.Load()
 	window := f.pace.window()
 	if done < end {
-		from += min(window/4, aheadStep) // the writer has overtaken it: in its way the helper would only be one more fault
+		from += min(window/4, aheadStep) // the writer has overtaken the helper, so keep the helper out of its way
 	}
 	target := min(end+window, f.high)
 	f.next = end + max(window/4, minWindow/2)
@@ -61,7 +61,7 @@ func (f *diskFile) requestAhead(end int64) {
 	f.fs.ahead.kick(f)
 }
 
-// minUnpopulate is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
+// minUnpopulate is the least number of written bytes that are worth removing from the writer's mapping before a sync.
 const minUnpopulate = 256 << 10
 
 // unpopulateWritten takes the pages that the writer has left behind out of its mapping, in one step, before they are
@@ -80,7 +80,7 @@ func (f *diskFile) unpopulateWritten() {
 	f.mu.kept = to
 }
 
-// clamp is called under f.mu by a Truncate to size.
+// clamp lowers all positions to size, for a Truncate. f.mu is held.
 func (a *aheadState) clamp(size int64) {
 	a.target.Store(min(a.target.Load(), size))
 	a.done.Store(min(a.done.Load(), size))

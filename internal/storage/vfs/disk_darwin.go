@@ -8,7 +8,7 @@ import (
 
 func mayMap(*os.File) (read, write bool) { return is64, false }
 
-// allocate asks for one piece, then for any, and sets the size: F_PREALLOCATE does not.
+// allocate preallocates space, contiguous if possible, and then sets the file's size, which F_PREALLOCATE does not do.
 func allocate(f *os.File, from, to int64) error {
 	st, err := f.Stat()
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // partitions that are opened are written to rarely or never.
 const mapAfter = 256 << 10
 
-// diskFile is an open file. Fields above the line belong to the writer: WriteAt, Reserve and Truncate come from one
-// goroutine at a time, so they need no lock.
+// diskFile is an open file. The fields above the dashed line belong to the writer: WriteAt, Reserve and Truncate are called by
+// one goroutine at a time, so these fields need no lock.
 type diskFile struct {
 	low, high int64 // what may be stored through the writer's mapping: mapped, and its blocks allocated
 	fs        *disk
@@ -102,7 +102,7 @@ func (f *diskFile) store(p []byte, off int64) (n int, err error) {
 	return copy(dst, p), nil
 }
 
-// pwrite goes to the same page cache as a store does, so that the two may be mixed.
+// pwrite writes with a system call. It goes to the same page cache as a store into the mapping, so the two may be mixed.
 func (f *diskFile) pwrite(p []byte, off int64) (int, error) {
 	n, err := f.osf.WriteAt(p, off)
 	if end := off + int64(n); n > 0 && end > f.size.Load() {
@@ -117,8 +117,8 @@ func (f *diskFile) pwrite(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// mapLate gives a re-opened file that is being written to a mapping for its writer, for the bytes from off on. The file
-// may have holes there (copied by a tool that makes them), and a store must never need a block.
+// mapLate creates the writer's mapping for a reopened file, for the bytes from off on. It first allocates those bytes: the file
+// may have holes there if a tool has copied it sparsely, and a store must never need a new block.
 func (f *diskFile) mapLate(off int64) {
 	if size := f.size.Load(); off < size {
 		if allocate(f.osf, off, size) != nil {
@@ -205,7 +205,8 @@ func (f *diskFile) Truncate(size int64) error {
 	return nil
 }
 
-// setHigh follows a change of the mapping or of the reserved space.
+// setHigh recomputes high, the end of the range that stores may use. Call it after each change of the writer's mapping or of the
+// reserved space.
 func (f *diskFile) setHigh() {
 	f.high = 0
 	if w := f.writer.Load(); w != nil {

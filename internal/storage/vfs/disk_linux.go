@@ -10,8 +10,8 @@ import (
 const canPopulate = is64
 
 // mayMap reports whether f's file system is safe to map. A writer needs an allocated block to stay allocated when it is
-// overwritten, which copy-on-write file systems do not promise. Unknown, network and FUSE file systems use pread and
-// pwrite. An overlay does not say what it lies on: see retryStore.
+// overwritten, which copy-on-write file systems do not promise. Unknown, network and FUSE file systems use pread and pwrite. An
+// overlay does not reveal the file system under it: see retryStore.
 func mayMap(f *os.File) (read, write bool) {
 	if !is64 {
 		return false, false
@@ -44,8 +44,9 @@ func datasync(f *os.File) error {
 	return ignoringEINTR(func() error { return unix.Fdatasync(int(f.Fd())) })
 }
 
-// dropCache also takes the pages out of the mappings, because the kernel keeps what is mapped. On a shared mapping of
-// a file that loses nothing: the next touch brings the page back, from the disk if it is gone from the cache.
+// dropCache drops the file's clean pages from off on from the page cache. It first removes the pages from the mappings, because
+// the kernel keeps mapped pages. With a shared mapping of a file this loses nothing: the next access brings the page back, from
+// the disk if it has left the cache.
 func dropCache(f *os.File, off int64, maps ...*mapping) error {
 	for _, m := range maps {
 		for ; m != nil; m = m.outgrown {
@@ -64,14 +65,15 @@ func dropCache(f *os.File, off int64, maps ...*mapping) error {
 	return nil
 }
 
-// populate makes the pages of b present and writable. A page that cannot be had is an error here and no signal.
+// populate makes the pages of b present and writable. If a page is not available, it returns an error, where a store would get a
+// signal.
 func populate(b []byte) error { return unix.Madvise(b, unix.MADV_POPULATE_WRITE) }
 
 // unpopulate takes the pages of b out of the mapping; what was stored in them stays in the page cache. Failing costs
 // only time.
 func unpopulate(b []byte) { _ = dropPages(b) }
 
-// isNoPopulate recognises a kernel before 5.14.
+// isNoPopulate reports whether an error of populate comes from a kernel before 5.14, which lacks the call.
 func isNoPopulate(err error) bool { return err == syscall.EINVAL }
 
 func ignoringEINTR(call func() error) error {

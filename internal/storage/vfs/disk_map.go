@@ -32,7 +32,7 @@ func (m *mapping) offset(addr uintptr) (int64, bool) {
 // minMapSize is the size of a growing file's first mapping.
 const minMapSize = 1 << 20
 
-// mapSize returns how many bytes to map of a file that has size. It grows fourfold, so that few mappings are outgrown.
+// mapSize returns how many bytes to map for a file of this size. The result grows fourfold, so that few mappings are outgrown.
 func (f *diskFile) mapSize(size int64) int64 {
 	n := int64(minMapSize)
 	for n < size && n < Unlimited {
@@ -44,7 +44,7 @@ func (f *diskFile) mapSize(size int64) int64 {
 	return n
 }
 
-// mapFile maps size bytes of f, which may end before, or returns nil: nothing depends on a mapping.
+// mapFile maps the first size bytes of f, which may be shorter than that. It returns nil if it cannot: mappings are optional.
 func (d *disk) mapFile(f *diskFile, size int64, prot int) *mapping {
 	if size <= 0 || size > maxMapSize || !d.maps.tryAdd(1, d.maxMaps) {
 		return nil
@@ -153,7 +153,7 @@ func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 
 func (m *mapping) covers(end int64) bool { return m != nil && end <= int64(len(m.data)) }
 
-// mapReader returns the read-only mapping, after it has tried to make one that reaches end. It may return nil.
+// mapReader returns the read-only mapping, and first tries to replace it if it does not reach end. The result may be nil or too short.
 func (f *diskFile) mapReader(end int64) *mapping {
 	if f.noReadMap.Load() {
 		return nil

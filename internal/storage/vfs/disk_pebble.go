@@ -4,7 +4,7 @@ import pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 func (d *disk) Pebble() pebblevfs.FS { return pebbleDisk{pebblevfs.Default} }
 
-// pebbleDisk is the disk as pebble sees it. Its syncs follow SkipSyncs, and a failed one changes the cache id.
+// pebbleDisk is the disk as pebble sees it. Its syncs respect SkipSyncs, and a failed sync changes the cache id.
 type pebbleDisk struct{ pebblevfs.FS }
 
 func (p pebbleDisk) Unwrap() pebblevfs.FS { return p.FS }

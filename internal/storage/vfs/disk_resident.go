@@ -7,12 +7,14 @@ import (
 	"time"
 )
 
-// A page that a reader has touched stays in its mapping, and counts as memory of the process, until it is dropped from there. It then
-// stays in the page cache, and the next touch maps it again. So dropping is always safe, also under a window that is in use, and costs
-// only a fault if it comes too early. Pages are dropped by chunks, for two reasons:
+// A page that a reader has touched stays in its mapping, and counts as memory of the process, until it is dropped from there. It
+// then stays in the page cache, and the next touch maps it again. So dropping is always safe, even under a window that is in use,
+// and costs only a fault if it comes too early. Pages are dropped in chunks, in two cases:
 //
-//   - A reader that goes in order has released them. They wait in a queue first, so that the readers close behind it need no fault.
-//   - No window has been taken of them for a whole sweepInterval. That covers all other readers, and spares a busy random one.
+//   - A reader that reads in order has released the chunk. The chunk waits in a queue first, so that readers close behind the
+//     first one take no fault.
+//   - No window of the chunk has been taken for a whole sweepInterval. This covers all other readers, and lets a busy random
+//     reader keep its pages.
 const (
 	chunkShift = 18 // a chunk has 256 KiB
 	// droppedAtOnce is how many released chunks are dropped together. At most twice as many wait.
@@ -83,8 +85,8 @@ func (p *residentPages) useChunk(r *residency, chunk int) {
 	p.scheduleSweep()
 }
 
-// scheduleSweep sets a timer if one is needed; mu is held. Nothing stops it: it may belong to a testing/synctest bubble, outside of which
-// that would be fatal, and a sweep leaves closed files alone.
+// scheduleSweep sets the sweep's timer if one is needed. mu is held. The timer is never stopped: it may belong to a
+// testing/synctest bubble, and stopping it from outside would be fatal. A late sweep does no harm, since it skips closed files.
 func (p *residentPages) scheduleSweep() {
 	if !p.mu.isSweepDue && len(p.mu.mappings) > 0 {
 		p.mu.isSweepDue = true
@@ -92,7 +94,7 @@ func (p *residentPages) scheduleSweep() {
 	}
 }
 
-// Release queues the chunks that end among the bytes, and the file's last one if they reach its end.
+// Release queues the chunks that end within [off, end) to be dropped. If end reaches the end of the file, it queues the last chunk too.
 func (f *diskFile) Release(off, end int64) {
 	if end >= f.size.Load() {
 		end += 1<<chunkShift - 1
@@ -107,7 +109,8 @@ func (f *diskFile) Release(off, end int64) {
 	}
 }
 
-// release queues a chunk. A short goroutine drops those that it displaces, so that the reader does not wait for the kernel.
+// release queues a chunk. A short-lived goroutine drops the chunks that this pushes out of the queue, so that the reader does not
+// wait for the kernel.
 func (p *residentPages) release(r *residency, chunk int) {
 	if oldest := p.enqueue(r, chunk); len(oldest) > 0 {
 		go p.drop(oldest)
@@ -159,7 +162,8 @@ func (p *residentPages) sweep() {
 	p.drop(idle)
 }
 
-// age makes the used chunks the aging ones. It reports whether an aging one was not used, and whether any was used.
+// age marks the used chunks as aging, and clears the set of used chunks. It reports whether a chunk that was aging has not been
+// used since, and whether any chunk was used.
 func (r *residency) age() (hasIdle, hasUsed bool) {
 	for i := range r.used {
 		used := r.used[i].Swap(0)
@@ -170,7 +174,8 @@ func (r *residency) age() (hasIdle, hasUsed bool) {
 	return hasIdle, hasUsed
 }
 
-// appendUnused appends all the ranges between the aging chunks, since a fault also maps pages around a window.
+// appendUnused appends all ranges between the aging chunks. That includes chunks without any window, since a fault also maps the
+// pages around a window.
 func (r *residency) appendUnused(ranges []chunkRange) []chunkRange {
 	chunks := (len(r.data)-1)>>chunkShift + 1
 	from := 0

@@ -16,9 +16,9 @@ const (
 	// From this many bytes or writes between two syncs, the system calls cost more than the folios.
 	bulkBytes  = 4 << 20
 	bulkWrites = 2048
-	// A writer that adds this many bytes while a sync runs does not wait for it, and is in bulk too.
+	// A writer that adds this many bytes while a sync runs does not wait for syncs, and counts as a bulk writer too.
 	bulkOverlap = 128 << 10
-	// So is one that makes some writes between rare syncs: it may be spreading its records over many files.
+	// A writer that makes several writes between rare syncs also counts as one: it may be spreading its records over many files.
 	rareSync   = 250 * time.Millisecond
 	rareWrites = 8
 
@@ -35,10 +35,10 @@ type writePace struct {
 	syncs         uint32    // diskFile.syncs at the last write
 	since         time.Time // when the writer saw that number first
 	bytes, writes int64     // since the last sync
-	overlap       int64     // bytes of those, written while a sync ran
+	overlap       int64     // the part of bytes that was written while a sync ran
 	before        int64     // bytes between the last two syncs
 	small         int       // syncs in a row of at most smallSync bytes
-	synced        bool      // syncs come before the writes amount to bulk
+	synced        bool      // the file is synced often, and is not written in bulk
 	blank         int64     // from here on the file has never been written
 }
 
@@ -75,7 +75,7 @@ func (w *writePace) restart(syncs uint32) {
 	w.overlap = 0
 }
 
-// writeSynced is WriteAt for a file that is synced often.
+// writeSynced writes to a file that is synced often. It uses pwrite, and fills the blocks ahead of small writes with zeros.
 func (f *diskFile) writeSynced(p []byte, off int64) (int, error) {
 	w := &f.pace
 	if w.writes == 1 && f.high > 0 {

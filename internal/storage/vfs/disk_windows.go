@@ -15,13 +15,13 @@ const (
 	shareAll   = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 )
 
-// mayMap: a mapped file on Windows can be neither truncated nor renamed nor removed, so nothing is mapped.
+// mayMap returns false: a mapped file on Windows can be neither truncated nor renamed nor removed, so nothing is mapped.
 func mayMap(*os.File) (read, write bool) { return false, false }
 
-// fileID: to know it, Windows has to open the file, which generation does.
+// fileID returns 0. Windows has to open a file to identify it, so generation does that.
 func fileID(fs.FileInfo) uint64 { return 0 }
 
-// openFile differs from os.OpenFile in that an open file may be renamed and removed, as everywhere else.
+// openFile opens a file as os.OpenFile does, but lets it be renamed and removed while it is open, as on other systems.
 func openFile(name string, flag int) (*os.File, error) {
 	path, err := windows.UTF16PtrFromString(name)
 	if err != nil {
@@ -44,7 +44,7 @@ func openFile(name string, flag int) (*os.File, error) {
 	return os.NewFile(uintptr(h), name), nil
 }
 
-// allocate: NTFS gives a file that is not sparse its clusters when the size is set.
+// allocate only sets the size: NTFS then allocates the clusters of a file that is not sparse.
 func allocate(f *os.File, _, to int64) error {
 	st, err := f.Stat()
 	if err != nil || to <= st.Size() {
@@ -53,7 +53,7 @@ func allocate(f *os.File, _, to int64) error {
 	return f.Truncate(to)
 }
 
-// maxOpen: Windows has no limit short of memory, and this many are more than enough.
+// maxOpen returns a fixed limit that is more than enough. Windows has no limit other than memory.
 func maxOpen() int { return 1 << 14 }
 
 func manyFilesOpen() bool { return false }
@@ -67,13 +67,13 @@ func isTooManyOpen(err error) bool {
 	return errors.Is(err, windows.ERROR_TOO_MANY_OPEN_FILES) || errors.Is(err, syscall.EMFILE)
 }
 
-// syncDir: NTFS journals its names, and a directory cannot be flushed.
+// syncDir only checks that the directory exists. NTFS journals its names, and a directory cannot be flushed.
 func syncDir(name string) error {
 	_, err := os.Stat(name)
 	return err
 }
 
-// entryInfo asks the file itself: NTFS lets the size and time in a directory lag behind.
+// entryInfo gets the information from the file itself, since NTFS lets the size and time in a directory entry lag behind.
 func entryInfo(dir string, e fs.DirEntry) (fs.FileInfo, error) {
 	info, err := os.Lstat(filepath.Join(dir, e.Name()))
 	if errors.Is(err, fs.ErrPermission) {

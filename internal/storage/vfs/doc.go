@@ -7,8 +7,8 @@
 //
 // # Invariants
 //
-//   - A byte is written through a mapping only where Reserve has allocated its block, so a
-//     full disk is an error of Reserve or of WriteAt and never a signal. What cannot be reserved is written by pwrite.
+//   - A byte is written through a mapping only where Reserve has allocated its block. So a full disk causes an error from Reserve
+//     or WriteAt, and never a signal. Space that cannot be reserved is written with pwrite.
 //   - A failed Reserve leaves the file as it was: fallocate keeps partial allocations, so the old size is restored.
 //   - Only the writer's own mapping is writable. Every slice that Window returns comes from a read-only mapping, from a
 //     chunk on the heap, or from the caller's buffer.
@@ -19,8 +19,8 @@
 //   - Pages that readers have released, or not used for a while, leave their mappings: see disk_resident.go.
 //   - All disks of a process together take at most a third of vm.max_map_count, and a third of the addresses that the
 //     host program leaves of RLIMIT_AS. The Go runtime dies at either limit.
-//   - A lock file is never removed, and a lock counts only if its file is still the one the name leads to. Asking
-//     whether it is held writes nothing and never makes a Lock fail.
+//   - A lock file is never removed, and a lock counts only if the name still refers to the locked file. Asking whether a lock is
+//     held writes nothing and never makes a Lock fail.
 //
 // # After a crash
 //
@@ -50,7 +50,7 @@
 //     anything, and reads may show bytes that the disk does not have. DropCache shows the truth where it can: pages
 //     that any process has mapped stay in memory, and look clean.
 //   - Where the file system cannot reserve (no fallocate), Reserve only sets the size; ENOSPC then comes from WriteAt.
-//   - Using a file, or a window of it, after Close is a bug of the caller. Built with -tags invariants, a late touch of
-//     mapped memory faults with a stack instead of reading whatever was mapped there next, as long as the range is
-//     among the last 256 that were unmapped.
+//   - Using a file, or a window of it, after Close is a bug of the caller. In a build with -tags invariants, such a late access
+//     to mapped memory faults with a stack trace, instead of reading whatever was mapped there next. This works for the last 256
+//     ranges that were unmapped.
 package vfs

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// noSpaceError creates a file system's own "full" error match ErrNoSpace.
+// noSpaceError wraps a file system's own "full" error so that it matches ErrNoSpace.
 type noSpaceError struct{ err error }
 
 func (e *noSpaceError) Error() string   { return e.err.Error() }
@@ -73,7 +73,7 @@ func pathError(op, name string, err error) error {
 	return &fs.PathError{Op: op, Path: name, Err: err}
 }
 
-// readWindow is Window by copying: n bytes of r at off in *buf, which is replaced if it is too small.
+// readWindow implements Window by copying. It reads the n bytes of r at off into *buf, which it replaces if it is too small.
 func readWindow(r io.ReaderAt, name string, off int64, n int, buf *[]byte) ([]byte, error) {
 	if cap(*buf) < n {
 		*buf = make([]byte, n)

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// generation tells apart the files that have had one inode number: ext4 and XFS reuse a number at once. It is 0 if
-// unknown. A file handle holds the inode's generation. The time of birth is the second choice, because it is only as
-// fine as the kernel's tick.
+// generation returns a number that tells apart the files that have had the same inode number, or 0 if it is unknown. ext4 and XFS
+// reuse an inode number at once. It prefers the file handle, which holds the inode's generation. The time of birth is the second
+// choice, because it is only as precise as the kernel's tick.
 func generation(name string) uint64 {
-	if runtime.GOOS != "android" { // which ends a process for this call
+	if runtime.GOOS != "android" { // Android kills a process that makes this call
 		const handleFID = 0x200 // AT_HANDLE_FID, which an overlay needs
 		for _, flags := range []int{0, handleFID} {
 			if h, _, err := unix.NameToHandleAt(unix.AT_FDCWD, name, flags|unix.AT_SYMLINK_FOLLOW); err == nil {

@@ -84,7 +84,7 @@ func Within(fsys FS, name, dir string) bool {
 	}
 }
 
-// IsVolatile reports whether fsys is plain memory, which no crash is meant to leave behind.
+// IsVolatile reports whether fsys is plain memory, whose files are not meant to survive a crash.
 func IsVolatile(fsys FS) bool {
 	_, ok := tree(fsys).(*memory)
 	return ok

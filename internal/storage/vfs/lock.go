@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// lockTries and lockPause bound how long Lock retries when the obstacle is not another Lock. Five seconds outlast a call
-// of Locked whose process is throttled. Only a program that keeps a shared lock costs that much.
+// lockTries and lockPause bound how long Lock retries when it is blocked by something other than another Lock. Five seconds are
+// longer than a call of Locked takes even in a throttled process. Lock waits that long only if some program keeps a shared lock.
 const (
 	lockTries = 5000
 	lockPause = time.Millisecond
@@ -37,9 +37,9 @@ func (d *disk) Lock(name string) (io.Closer, error) {
 	return nil, &LockedError{Name: name}
 }
 
-// lockFile returns false and no error if the caller should reopen the file and retry. There are two causes. The file
-// was removed between opening and locking, so a lock on it would exclude no other opener. Or the lock was refused
-// though it has no holder, because a call of Locked was in the way.
+// lockFile takes the exclusive lock on f. It returns false and no error if the caller should reopen the file and retry, which has
+// two causes. Either the file was removed between opening and locking, so a lock on it would exclude no other opener. Or the lock
+// was refused though it has no holder, because a call of Locked was in the way.
 func lockFile(f *os.File, name string) (bool, error) {
 	ok, err := flock(f, true)
 	if err != nil {
@@ -75,7 +75,7 @@ func (l diskLock) Close() error {
 	return errors.Join(err, l.f.Close())
 }
 
-// Locked asks for a shared lock, which is refused while the exclusive one is held.
+// Locked implements FS.Locked by trying to take a shared lock, which is refused while the exclusive lock is held.
 func (d *disk) Locked(name string) (held bool, pid int, err error) {
 	f, err := openFile(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {

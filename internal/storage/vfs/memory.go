@@ -196,7 +196,7 @@ func (m *memory) link(oldname, newname string) error {
 	return m.add("link", newname, n)
 }
 
-// mayReplace has the rules of a rename: a file may replace a file, nothing may replace a directory or move into itself.
+// mayReplace checks the rules of a rename: a file may replace a file, but nothing may replace a directory or move into itself.
 func mayReplace(oldname, newname string, dir, there, thereDir bool) error {
 	from, to := split(oldname), split(newname)
 	switch {

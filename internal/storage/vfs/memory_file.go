@@ -30,10 +30,10 @@ func chunkOf(off int64) (i int, start, size int64) {
 	return i, start, start
 }
 
-// memData is the content of a file. The one writer publishes a longer table, or one with other chunks, by a store to
-// table, and a new chunk by a store to its slot. A chunk in the table is never taken for other bytes of the file:
-// Truncate puts a copy in its place, so the windows that readers hold keep what they show. The bytes themselves are
-// not synchronised here; readers stay below an end that the engine publishes atomically after the write.
+// memData is the content of a file. Its single writer publishes a new table by an atomic store to table, and a new chunk by an
+// atomic store to its slot. A chunk is never reused for other bytes of the file: Truncate puts a copy in its place, so the
+// windows that readers hold keep their contents. The bytes themselves are not synchronised here. Readers stay below an end that
+// the engine publishes atomically after the write.
 type memData struct {
 	linked   bool              // it has had a second name; guarded by memory.mu
 	borrowed *io.SectionReader // has the bytes in place of table; see Borrow
@@ -44,7 +44,7 @@ type memData struct {
 	table   atomic.Pointer[[]atomic.Pointer[[]byte]]
 }
 
-// memFiles counts the files that there have been in memory.
+// memFiles counts the files that have ever been created in memory, to give each an id.
 var memFiles atomic.Uint64
 
 func newMemData() *memData {
@@ -207,7 +207,7 @@ func (f *memFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 	return readWindow(f, f.name, off, n, buf)
 }
 
-// Fault: memory on the heap does not fault.
+// Fault returns false: memory on the heap does not fault.
 func (f *memFile) Fault(uintptr) (int64, bool) { return 0, false }
 
 func (f *memFile) Reserve(size int64) error {

@@ -15,7 +15,7 @@ func (o *openFiles) SetMaxOpen(n int) { o.limit.Store(int64(n)) }
 // MaxOpen is what SetMaxOpen has set.
 func (o *openFiles) MaxOpen() int { return int(o.limit.Load()) }
 
-// mayOpen is called under the file system's lock, before a file is opened or created.
+// mayOpen returns EMFILE if no further file may be opened. Call it under the file system's lock, before opening or creating a file.
 func (o *openFiles) mayOpen(op, name string) error {
 	if n := o.limit.Load(); n > 0 && o.open.Load() >= n {
 		return pathError(op, name, syscall.EMFILE)

@@ -21,7 +21,7 @@ type PatchedFile struct {
 	Patches []Patch
 }
 
-// size returns the size of the patched file, given that of the real one.
+// size returns the size of the patched file, given the size of the real file.
 func (f PatchedFile) size(real int64) int64 {
 	for _, p := range f.Patches {
 		real = max(real, p.End())
@@ -38,7 +38,7 @@ type patchingFS struct {
 	files map[string]PatchedFile
 }
 
-// patchesOf returns how the file that has this name now is changed.
+// patchesOf returns the patches for the file that has this name now. A file that has replaced the patched one gets none.
 func (v patchingFS) patchesOf(name string) PatchedFile {
 	f, ok := v.files[path.Clean(name)]
 	if !ok {

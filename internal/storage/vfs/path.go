@@ -39,8 +39,8 @@ func windowsName(systemPath string) string {
 	return `\\` + strings.Replace(rest, "/", `\`, 1)
 }
 
-// split gives the elements of a name for the file systems that keep their own tree. There is one root, and every name,
-// with a leading slash or without, is looked up from it.
+// split returns the elements of a name, for the file systems that keep their own tree. There is one root, and every name is
+// looked up from it, with or without a leading slash.
 func split(name string) []string {
 	if name = cleanName(name); name == "" {
 		return nil

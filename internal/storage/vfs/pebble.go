@@ -20,7 +20,7 @@ type linkFS interface {
 	FS
 	// link gives a file a second name. Pebble's checkpoints do that.
 	link(oldname, newname string) error
-	// shared is for Shared.
+	// shared reports whether a file may have another name; see Shared.
 	shared(name string) (bool, error)
 }
 
@@ -171,10 +171,10 @@ func (f *pebbleFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Preallocate would keep the size, and space is counted by size here.
+// Preallocate does nothing. It must not change the file's size, and these file systems count space by size.
 func (f *pebbleFile) Preallocate(int64, int64) error { return nil }
 
-// Stat has no time.
+// Stat returns the file's name and size, without a time.
 func (f *pebbleFile) Stat() (pebblevfs.FileInfo, error) {
 	return pebbleInfo{Info{Name: path.Base(f.Name()), Size: f.Size()}}, nil
 }
@@ -186,7 +186,7 @@ func (f *pebbleFile) Sync() error {
 	return f.File.Sync()
 }
 
-// SyncTo may write and promises nothing. Sim.SetWriteBack does that.
+// SyncTo does nothing, since it need not make anything durable. Sim.SetWriteBack simulates early writes.
 func (f *pebbleFile) SyncTo(int64) (bool, error)  { return false, nil }
 func (f *pebbleFile) SyncData() error             { return f.Sync() }
 func (f *pebbleFile) Prefetch(int64, int64) error { return nil }

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Place tells a file from its snapshots, which keep their inode numbers, and often the host's name and id too. A field is a digest,
-// or "" if the system cannot tell.
+// Place identifies a file on one machine. It tells the file from its snapshots, which keep the inode number, and often the host's
+// name and id too. Each field is a digest, or "" if the system cannot tell.
 type Place struct {
 	Boot    string `json:"boot,omitempty"`    // of the file and the running kernel, which containers share
 	Machine string `json:"machine,omitempty"` // of the file and the hardware, which outlasts a reboot

@@ -20,8 +20,8 @@ func bootID() string {
 	return string(bytes.TrimSpace(id))
 }
 
-// machineID has only what a copy of the machine's disks does not bring along: the firmware's id, which only root can read, and the
-// addresses of the network cards, which most containers cannot see.
+// machineID identifies the hardware, using only what a copy of the machine's disks would not carry over: the firmware's id, which
+// only root can read, and the addresses of the network cards, which most containers cannot see.
 func machineID() string {
 	names := []string{"/sys/class/dmi/id/product_uuid"}
 	devices, _ := filepath.Glob("/sys/class/net/*/device") // virtual interfaces have none

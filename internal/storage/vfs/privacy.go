@@ -23,7 +23,7 @@ const (
 // OwnerOnly keeps out all but the owner.
 var OwnerOnly = Privacy{denied: groupBits | otherBits}
 
-// And keeps out the users that p or q keeps out.
+// And returns a Privacy that keeps out the users that p or q keeps out.
 func (p Privacy) And(q Privacy) Privacy {
 	switch {
 	case p.denied == 0:
@@ -36,7 +36,7 @@ func (p Privacy) And(q Privacy) Privacy {
 
 func hasPermissions(fsys FS) bool { return runtime.GOOS != "windows" && tree(fsys) == nil }
 
-// PrivacyOf keeps out the users that cannot read one of the named files or directories. It skips missing ones.
+// PrivacyOf returns a Privacy that keeps out each user that cannot read one of the named files or directories. It skips missing names.
 func PrivacyOf(fsys FS, names ...string) (p Privacy) {
 	if !hasPermissions(fsys) {
 		return p
@@ -89,7 +89,7 @@ func Restrict(fsys FS, name string, p Privacy) error {
 	return os.Chmod(name, info.Mode()&^p.denied)
 }
 
-// RestrictTree is Restrict for name and all under it.
+// RestrictTree applies Restrict to name and everything under it.
 func RestrictTree(fsys FS, name string, p Privacy) error {
 	if p.denied == 0 {
 		return nil

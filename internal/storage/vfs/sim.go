@@ -11,17 +11,17 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Sim is a simulated disk, under the log and under pebble alike. It knows of every file and directory what is live
-// (what the running process sees) and what is durable (what the last sync made safe), and between the two which sectors
-// and which directory operations are pending. Cut draws from a seed which of those survive a loss of power; Crash keeps
-// them all, as the end of a process does. Inject makes operations fail.
+// Sim is a simulated disk, for both the log and pebble. For every file and directory it knows what is live (what the running
+// process sees), what is durable (what the last sync made safe), and which sectors and directory operations are pending in
+// between. Cut uses a seed to choose which pending changes survive a power cut. Crash keeps them all, as the end of a process
+// does. Both return an image: a new Sim with the resulting state. Inject makes operations fail.
 //
 // Given the same seed and the same order of operations, everything repeats but Info.ModTime. Images are cheap: pages,
 // page tables and directories are shared between a disk and its images until one of them writes.
 type Sim struct {
 	openFiles
-	// ops is held by a mutating operation from beginning to end, the calls of rule and hook included, so that the
-	// hook sees the state after its own operation. It comes before mu.
+	// ops is held for the whole of a mutating operation, including the calls of rule and hook, so that the hook sees the state
+	// after its own operation. It is taken before mu.
 	ops  sync.Mutex
 	rule atomic.Pointer[func(Op) error]
 	hook func(Op)
@@ -99,7 +99,7 @@ type Torn struct {
 func (t Torn) Error() string { return "torn after " + strconv.Itoa(t.N) + " bytes: " + t.Err.Error() }
 func (t Torn) Unwrap() error { return t.Err }
 
-// NewSim returns an empty disk. The seed decides about write-back, and nothing else: a Cut brings its own.
+// NewSim returns an empty disk. The seed only controls write-back: each Cut has its own seed.
 func NewSim(seed uint64) *Sim { return newSim(newSimState(), seed) }
 
 func newSim(st *simState, seed uint64) *Sim {
@@ -110,18 +110,21 @@ func newSim(st *simState, seed uint64) *Sim {
 	return s
 }
 
-// OnOp has f called after every operation that changed something or tried to, also one that failed by injection, while
-// no other can begin: f may read the disk and take images with Cut and Crash, and must not change it.
+// OnOp sets a function that is called after every operation that has changed something or tried to, including operations that
+// failed by injection. No other such operation can begin meanwhile. f may read the disk and take images with Cut and Crash, but
+// must not change the disk.
 func (s *Sim) OnOp(f func(Op)) {
 	s.ops.Lock()
 	defer s.ops.Unlock()
 	s.hook = f
 }
 
-// Inject has rule called before every operation, reads included; an error makes the operation fail with it. Most
-// failures leave everything as it was, with two exceptions: Torn, and OpSync, which loses what it should have
-// written: the pages stay visible and count as clean, so the next Sync succeeds without making them durable, and
-// DropCache or a cut shows what the disk really has. A nil rule ends it. Calls for reads may be concurrent.
+// Inject sets a rule that is called before every operation, including reads. If the rule returns an error, the operation fails
+// with it. A nil rule ends the injection. Calls for reads may be concurrent.
+//
+// A failure changes nothing, with two exceptions. A Torn write stores its first bytes. A failed OpSync loses what it should have
+// written: the pages stay visible and count as clean, so the next Sync succeeds without making them durable, and DropCache or a
+// cut shows what the disk really has.
 func (s *Sim) Inject(rule func(Op) error) {
 	if rule == nil {
 		s.rule.Store(nil)
@@ -140,16 +143,16 @@ func Failing(kind OpKind, part string, err error) func(Op) error {
 	}
 }
 
-// Halt makes every later change fail with err and without any effect, so that Cut and Crash show this moment from now
-// on. Reads go on. It may be called by Inject's rule, whose operation then fails, and by OnOp's function.
+// Halt makes every later change fail with err and without any effect, so that Cut and Crash show this moment from now on. Reads
+// still work. Halt may be called by Inject's rule, whose operation then fails, and by OnOp's function.
 func (s *Sim) Halt(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.halted = err
 }
 
-// SetFree limits the disk to bytes more than what it holds now; growing a file beyond fails with ErrNoSpace. A negative
-// number lifts the limit. Sizes are counted, as if nothing were sparse.
+// SetFree leaves the disk this many bytes of free space. Growing a file beyond that fails with ErrNoSpace. A negative number
+// lifts the limit. Space is counted by file sizes, as if no file were sparse.
 func (s *Sim) SetFree(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,8 +204,8 @@ func (s *Sim) Ops() int {
 	return s.mu.n
 }
 
-// mutate runs one mutating operation. describe is called under s.mu, do too, unless an error was injected: then fail
-// is called with it, if there is one.
+// mutate runs one mutating operation. It calls describe and then do, both under s.mu. If the rule injects an error, it skips do,
+// and passes the error to fail, unless fail is nil.
 func (s *Sim) mutate(describe func() Op, do func() error, fail func(error) error) error {
 	s.ops.Lock()
 	defer s.ops.Unlock()
@@ -281,7 +284,7 @@ func (s *Sim) Free(string) (free, total int64, err error) {
 // Close does nothing: a Sim has no helpers, and is still there to be cut.
 func (s *Sim) Close() error { return nil }
 
-// writeSome is write-back: of one node that has something pending, drawn by r.
+// writeSome simulates write-back. With probability p it makes some pending changes of one file or directory durable, chosen by r.
 func (st *simState) writeSome(r *rand.Rand, p float64) {
 	if r.Float64() >= p {
 		return

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// simState is what an image has of its own: the tree, and what of it is pending.
+// simState is the state that each image has for itself: the tree, and its pending changes.
 type simState struct {
 	root   *simNode
 	nextID uint64
@@ -233,7 +233,7 @@ func (st *simState) commit(marks []bool) {
 		}
 	}
 	st.queue = kept
-	// What is pending in a directory that is gone for good would stay so for ever.
+	// Commit the pending operations of directories that are durably removed. Otherwise they would stay pending forever.
 	for removed {
 		removed = false
 		st.queue = slices.DeleteFunc(st.queue, func(op *simDirOp) bool {

@@ -20,7 +20,7 @@ type simHandle struct {
 
 func (h *simHandle) Name() string { return h.name }
 
-// check is called with fs.mu held.
+// check returns an error if the handle is closed, or is read-only and write is set. fs.mu is held.
 func (h *simHandle) check(op string, write bool) error {
 	if h.closed {
 		return pathError(op, h.name, fs.ErrClosed)
@@ -31,7 +31,7 @@ func (h *simHandle) check(op string, write bool) error {
 	return nil
 }
 
-// mutate is Sim.mutate for an operation on this file.
+// mutate runs a mutating operation on this file through Sim.mutate, and checks the handle and the offset first.
 func (h *simHandle) mutate(kind OpKind, off int64, p []byte, do func() error, fail func(error) error) error {
 	checked := func() error {
 		err := h.check(kind.String(), true)
@@ -95,7 +95,7 @@ func (h *simHandle) WriteAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// Window always copies: the pages of a Sim change in place.
+// Window implements File.Window. It always copies, since the pages of a Sim change in place.
 func (h *simHandle) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 	if err := h.fs.injectRead(OpWindow, h, off, n); err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ type windowReader struct{ h *simHandle }
 
 func (r windowReader) ReadAt(p []byte, off int64) (int, error) { return r.h.readAt(p, off) }
 
-// Fault: nothing is mapped.
+// Fault returns false: nothing is mapped.
 func (h *simHandle) Fault(uintptr) (int64, bool) { return 0, false }
 
 func (h *simHandle) Size() int64 {

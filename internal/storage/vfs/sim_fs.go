@@ -89,8 +89,8 @@ func (s *Sim) link(oldname, newname string) error {
 	}, func() error { return s.mu.link(oldname, newname) }, nil)
 }
 
-// SyncDir makes the pending operations of a directory durable, and with a rename from or to another directory the
-// earlier ones of that. If it is made to fail, they stay pending.
+// SyncDir makes the pending operations of a directory durable. If one of them is a rename from or to another directory, the
+// earlier operations of that directory become durable too. After an injected failure, all stay pending.
 func (s *Sim) SyncDir(dir string) error {
 	return s.mutate(nameOp(OpSyncDir, dir), func() error {
 		n, err := s.mu.findDir("syncdir", dir)
@@ -153,7 +153,7 @@ func (s *Sim) Stat(name string) (Info, error) {
 	return n.info(base), nil
 }
 
-// CacheID stays the same over Crash. It changes with Cut, and with a failed Sync of a file in dir.
+// CacheID implements FS.CacheID. The id stays the same over Crash. It changes with Cut, and with a failed Sync of a file in dir.
 func (s *Sim) CacheID(dir string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,9 +8,9 @@ type Cut struct {
 	Keep float64 // the share of sectors and operations that survive, 0 to 1; below 0 it is drawn from Seed
 }
 
-// Cut returns the disk as it is after a loss of power now and a restart: every file has its durable bytes and any
-// subset of its unsynced sectors, its old or its new size; every directory has had a prefix of its unsynced operations.
-// Nothing is pending there, nothing locked, and the original is as it was.
+// Cut returns the disk as it would be after a power cut now and a restart. Every file has its durable bytes, any subset of its
+// unsynced sectors, and its old or its new size. Every directory has a prefix of its unsynced operations. In the result nothing
+// is pending or locked. The original is unchanged.
 func (s *Sim) Cut(c Cut) *Sim {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,8 +38,8 @@ type image struct {
 	nodes    map[*simNode]*simNode            // those that are done: a file may have several names
 }
 
-// cutDirs draws how many of its pending operations each directory has had. An operation happens if it is within that
-// number in all its directories; one that does not happen ends the prefix in all of them.
+// cutDirs chooses at random how many of its pending operations survive in each directory. An operation survives if it is within
+// that number in all its directories. An operation that does not survive ends the prefix in all of them.
 func (im *image) cutDirs() {
 	count := make(map[*simNode]int)
 	for _, op := range im.from.queue {
@@ -155,8 +155,8 @@ func (im *image) cutFile(n, c *simNode) {
 	c.durableSize = c.size
 }
 
-// Crash returns the disk as it is after the end of the process now: everything live is there, what was not synced is
-// not synced yet, no file is open and nothing locked. The original is as it was.
+// Crash returns the disk as it would be if the process ended now. Everything live is there, unsynced changes are still pending,
+// and no file is open or locked. The original is unchanged.
 func (s *Sim) Crash() *Sim {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -191,7 +191,7 @@ func (s *Sim) Crash() *Sim {
 	return c
 }
 
-// Snapshot is Crash for a copy of the disk that another machine has mounted.
+// Snapshot returns an image as Crash does, but as a copy of the disk that another machine has mounted.
 func (s *Sim) Snapshot() *Sim {
 	c := s.Crash()
 	c.mu.machine++

@@ -12,8 +12,8 @@ const (
 	simSectors    = simPageSize / simSectorSize
 )
 
-// simPage is 4 KiB of a file. Only the node in whose live table it is may write to it, and only while owner is that
-// node's present token; once it is durable, or part of an image, it is immutable.
+// simPage is 4 KiB of a file. Only the node whose live table has the page may write to it, and only while owner is the current
+// token of that node's disk. Once the page is durable, or part of an image, it is immutable.
 type simPage struct {
 	owner *simOwner
 	data  [simPageSize]byte
@@ -44,7 +44,7 @@ type simNode struct {
 	immovable int       // opens that forbid renaming and removing
 	doomed    []simEdit // removals that wait for the last close
 
-	// A directory. durable is nil if nothing is pending: then it is what live is.
+	// These fields are for a directory. durable is nil if nothing is pending, and live is then durable.
 	live, durable map[string]*simNode
 	queued        int  // pending edits
 	failedSyncs   int  // of the files in it
@@ -59,8 +59,8 @@ type simNode struct {
 	recent                recentPages
 }
 
-// recentPages are the last two copies that writablePage has made of one page, the older first. No image has them, so
-// one that is neither live nor durable can be used again.
+// recentPages are the last two copies that writablePage has made of one page, the older first. No image has them, so a copy that
+// is neither live nor durable can be reused.
 type recentPages struct {
 	index int32
 	pages [2]*simPage
@@ -176,8 +176,7 @@ func readPages(t []*simPage, p []byte, off int64) {
 	}
 }
 
-// shrink drops the live bytes from size on. Where the disk has something else than zeros there, or may have, the
-// sectors stay dirty.
+// shrink drops the live bytes from size on. Sectors there stay dirty if the disk has, or may have, anything but zeros in them.
 func (n *simNode) shrink(size int64, o *simOwner) {
 	first := int32(size / simPageSize)
 	if in := size % simPageSize; in > 0 {

@@ -23,8 +23,7 @@ func (s *Sim) hasWindowsRules() bool {
 	return s.mu.windows
 }
 
-// forbidMoves makes an open file one that can be neither renamed nor removed under Windows' rules. Pebble opens its
-// files so.
+// forbidMoves prevents an open file from being renamed or removed under Windows' rules. Pebble opens its files that way.
 func (h *simHandle) forbidMoves() {
 	h.fs.mu.Lock()
 	defer h.fs.mu.Unlock()
@@ -38,7 +37,7 @@ func (st *simState) isDoomed(dir *simNode, name string) bool {
 	return n != nil && slices.Contains(n.doomed, simEdit{dir: dir, name: name})
 }
 
-// removeAtClose is remove for an open file under Windows' rules.
+// removeAtClose marks the name of an open file for removal at its last close, as Windows does.
 func (st *simState) removeAtClose(op, name string, n *simNode) error {
 	if n.immovable > 0 {
 		return pathError(op, name, errInUse)
@@ -48,7 +47,8 @@ func (st *simState) removeAtClose(op, name string, n *simNode) error {
 	return nil
 }
 
-// closed follows the closing of a handle. The last one takes the doomed names with it.
+// closed updates a file's node when one of its handles has been closed. Closing the last handle removes the names that
+// removeAtClose has marked.
 func (st *simState) closed(h *simHandle) {
 	n := h.node
 	n.opens--
@@ -76,8 +76,8 @@ func mayRenameOnWindows(n, replaced *simNode) bool {
 	return n.immovable == 0
 }
 
-// holdsOpenFiles reports whether a file under a directory is open. It spares files with several names, because only a
-// file that was opened through the directory counts, and the Sim does not know which name was used.
+// holdsOpenFiles reports whether a file under a directory is open. It ignores files with several names, because only a file that
+// was opened through the directory counts, and the Sim does not know which name was used.
 func (n *simNode) holdsOpenFiles() bool {
 	for _, child := range n.live {
 		if child.opens > 0 && child.links == 1 || child.holdsOpenFiles() {

@@ -14,5 +14,5 @@ func UsageOf(fsys FS) Usage {
 	return Usage{}
 }
 
-// Usage is for UsageOf.
+// Usage returns the disk's number of mappings and its limit; see UsageOf.
 func (d *disk) Usage() Usage { return Usage{Maps: int(d.maps.used.Load()), MaxMaps: int(d.maxMaps)} }

@@ -26,7 +26,7 @@ type FS interface {
 	Mkdir(name string) error
 	// Remove unlinks a file or an empty directory. Open files stay readable until they are closed.
 	Remove(name string) error
-	// Rename moves a file or a directory, replacing a file of the new name; one step after a crash.
+	// Rename moves a file or a directory, and replaces a file that has the new name. It is atomic across a crash.
 	Rename(oldname, newname string) error
 	// SetModTime sets the Info.ModTime of a file; the zero time leaves it as it is.
 	SetModTime(name string, t time.Time) error
@@ -65,10 +65,10 @@ type FS interface {
 type File interface {
 	// ReadAt reads len(p) bytes at off, with io.EOF if the file ends before.
 	io.ReaderAt
-	// WriteAt writes p at off. On a disk this is a store into the writer's mapping or a pwrite; either is
-	// in the page cache (safe from a crash of the process) when WriteAt returns. Only space that Reserve or an
-	// earlier write has given the file may be written if an error is to leave nothing behind. A process that is
-	// killed during the call leaves the first 64 bytes whole, or nothing after them.
+	// WriteAt writes p at off. On a disk this is a store into the writer's mapping or a pwrite. Either way the bytes are in the
+	// page cache, and safe from a crash of the process, when WriteAt returns. A failed write is sure to leave nothing behind only
+	// in space that Reserve or an earlier write has given the file. If the process is killed during the call, either the first 64
+	// bytes are complete, or nothing after them has been written.
 	io.WriterAt
 
 	// Name is the name the file was opened by; a later Rename does not change it.
@@ -95,8 +95,8 @@ type File interface {
 	Reserve(size int64) error
 	// Truncate sets the size. Bytes cut off are gone: growing again shows zeros.
 	Truncate(size int64) error
-	// Sync makes the file's bytes and size durable (fdatasync, F_FULLFSYNC). After it has failed once the
-	// file is finished: neither a second Sync nor the page cache says what the disk holds.
+	// Sync makes the file's bytes and size durable (fdatasync, F_FULLFSYNC). Once it has failed, the file cannot be trusted:
+	// neither a second Sync nor the page cache says what the disk holds.
 	Sync() error
 	// DropCache forgets clean cached pages from off on, so that the next reads there come from the disk. It may forget
 	// some before off too. It cannot forget pages that another process maps, and works only on Linux.
@@ -164,8 +164,8 @@ var ErrFault = errors.New("mapped memory fault")
 //		... touch bytes that c.file.Window returned ...
 func Arm() (old bool) { return debug.SetPanicOnFault(true) }
 
-// Catch is deferred beside Arm. A fault inside f's mappings becomes a *FaultError in *err; every other panic goes on. f
-// is nil where no file is touched.
+// Catch turns a fault inside f's mappings into a *FaultError in *err, and lets every other panic continue. Defer it with the
+// result of Arm. f may be nil if no file is touched.
 func Catch(old bool, f File, err *error) {
 	debug.SetPanicOnFault(old)
 	r := recover()

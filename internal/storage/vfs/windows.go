@@ -66,8 +66,8 @@ func RemoveTree(fsys FS, dir string) error {
 	return fsys.Pebble().RemoveAll(dir)
 }
 
-// removeOpenFiles removes the files under dir by way of aside. None is removed in its place: if it is open, no later
-// attempt could remove its directory until it is closed.
+// removeOpenFiles moves the files under dir into the directory aside, and removes them there. It removes no file in place: if the
+// file were open, its directory could not be removed until the file is closed.
 func removeOpenFiles(fsys FS, dir, aside string) error {
 	if info, err := fsys.Stat(dir); err != nil || !info.Dir {
 		return err
