@@ -64,7 +64,7 @@ func TestCompressedComesBack(t *testing.T) {
 	})
 }
 
-// Levels follow Kafka: 0 is its default, levels out of range are clamped, and a higher one compresses better.
+// Levels are Kafka's: 0 is its default, levels out of range are clamped, and a higher one compresses better.
 func TestLevels(t *testing.T) {
 	b := randomBatch(rand.New(rand.NewPCG(3, 3)))
 	for _, c := range []struct {

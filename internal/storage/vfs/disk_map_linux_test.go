@@ -159,7 +159,7 @@ func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
 	}
 }
 
-// Mappings follow the size of the file, not its limit. A window of an outgrown mapping stays valid, and its faults are
+// A mapping is sized by the file, not by its limit. A window of an outgrown mapping stays valid, and its faults are
 // still caught. Close returns all of them to the budgets (B1, F12).
 func TestDiskMappingsGrowWithTheFile(t *testing.T) {
 	d := testDisk(t)
