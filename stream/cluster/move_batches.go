@@ -47,7 +47,7 @@ func (c *leasedConn) Write(p []byte) (int, error) {
 
 // newLeasedConn returns connections that write only while check succeeds.
 func (c *clusterClient) newLeasedConn(check func() error) (*conn, error) {
-	leased := clusterClient{options: c.options, seeds: c.seeds}
+	leased := newClient(c.seeds, c.options)
 	leased.options.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		nc, err := c.options.Dial(ctx, network, address)
 		if err != nil {
