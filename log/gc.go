@@ -193,15 +193,15 @@ func (p *pass) runGC() error {
 		err := p.rewriteGroup(g.segments)
 		if err == nil {
 			p.noteRewritten(g)
-		} else if err := p.passOver(err); err != nil {
+		} else if err := p.ignoreSegmentError(err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// passOver returns nil if err concerns only some segments, which are damaged or were removed meanwhile, so that the GC run continues.
-func (p *pass) passOver(err error) error {
+// ignoreSegmentError returns nil if err concerns only some segments, which are damaged or were removed meanwhile, so that the GC run continues.
+func (p *pass) ignoreSegmentError(err error) error {
 	if errors.Is(err, errMoved) {
 		p.done.More = true
 		return p.l.usable()

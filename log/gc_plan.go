@@ -91,7 +91,7 @@ func (p *pass) groupOf(s *segment) (g gcGroup, ok bool, err error) {
 	if s.garbage.outdated(needed) || exact && needed != s.garbage.needed {
 		c, err := p.estimateGarbage(s, needed)
 		if err != nil {
-			return g, false, p.passOver(err)
+			return g, false, p.ignoreSegmentError(err)
 		}
 		s.garbage = c
 	}

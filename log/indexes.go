@@ -84,7 +84,7 @@ func (l *Log) rebuildIndexes(s *segment, f vfs.File, reason error) (*indexes, er
 	if sealed {
 		t.sealTimeIndex()
 	}
-	if s.mu.disowned {
+	if s.mu.writesStopped {
 		return x, nil // the missing or mismatched files no longer belong to this segment
 	}
 	if !l.closing.Load() && !l.o.ReadOnly {

@@ -121,13 +121,13 @@ func (l *Log) findSyncGroup(upto int64) (group *journal.SyncGroup, worthCopying 
 	if upto <= staged.end {
 		return staged.group, false
 	}
-	_, _, worthCopying = l.smallEnd(l.segments.Load().active)
+	_, _, worthCopying = l.unstagedRange(l.segments.Load().active)
 	return nil, worthCopying
 }
 
-// smallEnd returns the range of bytes of s that are neither synced nor staged. ok is false if the range is unknown, or too large for
+// unstagedRange returns the range of bytes of s that are neither synced nor staged. ok is false if the range is unknown, or too large for
 // the journal. staging.mu is held.
-func (l *Log) smallEnd(s *segment) (from, to int64, ok bool) {
+func (l *Log) unstagedRange(s *segment) (from, to int64, ok bool) {
 	if s == nil {
 		return 0, 0, false
 	}
@@ -160,7 +160,7 @@ func (l *Log) stage(upto int64) *journal.SyncGroup {
 
 	end := l.end.Load() // before the segment: see segment.sealedSize
 	s := l.segments.Load().active
-	from, to, small := l.smallEnd(s)
+	from, to, small := l.unstagedRange(s)
 	if !small || upto > end || l.Err() != nil || l.closing.Load() || !s.acquire() {
 		return nil
 	}

@@ -48,9 +48,9 @@ type segment struct {
 	retired atomic.Bool
 
 	mu struct {
-		sync.Mutex      // opening and loading
-		disowned   bool // its files are removed or replaced
-		dropped    bool // only readers hold references
+		sync.Mutex         // opening and loading
+		writesStopped bool // its files are removed or replaced
+		dropped       bool // only readers hold references
 	}
 	file atomic.Pointer[vfs.File]
 
@@ -144,7 +144,7 @@ func (s *segment) end(end int64) int64 {
 func (s *segment) stopWrites() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.disowned = true
+	s.mu.writesStopped = true
 }
 
 // retire drops the log's reference to a segment that has been taken out of the segment list. A cursor keeps it until its
@@ -165,7 +165,7 @@ func (s *segment) retire() {
 func (s *segment) drop() {
 	s.mu.Lock() // not while closeIdle works
 	defer s.mu.Unlock()
-	s.mu.disowned = true
+	s.mu.writesStopped = true
 	s.mu.dropped = true
 	s.unref()
 }
@@ -226,7 +226,7 @@ func (s *segment) openFile() (f vfs.File, err error) {
 	if f := s.file.Load(); f != nil {
 		return *f, nil
 	}
-	if s.mu.disowned {
+	if s.mu.writesStopped {
 		if err := s.l.Err(); err != nil {
 			return nil, err // a swap has failed half way
 		}

@@ -213,7 +213,7 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 func (l *Log) saveAborted(s *segment, x *index.Aborted) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.disowned || l.closing.Load() || l.o.ReadOnly {
+	if s.mu.writesStopped || l.closing.Load() || l.o.ReadOnly {
 		return nil
 	}
 

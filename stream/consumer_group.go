@@ -135,14 +135,14 @@ func (c *consumer) storeSubscription(context.Context) error {
 		return c.handleGroupError(err)
 	}
 	if c.mu.closed {
-		c.leaveRun()
+		c.leaveSubscribers()
 	}
 	return nil
 }
 
-// leaveRun tells the broker that the consumer is no longer a running subscriber of its group. The stored subscription remains.
+// leaveSubscribers tells the broker that the consumer is no longer a running subscriber of its group. The stored subscription remains.
 // c.mu is held.
-func (c *consumer) leaveRun() {
+func (c *consumer) leaveSubscribers() {
 	m := &c.mu.member
 	m.subscriber.Leave()
 	m.subscriber = nil
@@ -368,7 +368,7 @@ func (c *consumer) resetMembership() {
 	m.rewound = false
 	m.unreadEnds = nil
 	m.givenUp = nil
-	c.leaveRun()
+	c.leaveSubscribers()
 	c.stopPollTimer()
 }
 

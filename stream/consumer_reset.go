@@ -124,12 +124,12 @@ func (c *consumer) startAtAssignedEnd(pc *partitionConsumer) error {
 		offset = min(offset, handle.ValidUpTo(pc.assignedEnd.handle))
 	}
 	start, _, _ := handle.Bounds()
-	missesNothing, err := c.missesNothing(pc, offset, start)
+	skipsNoRecords, err := c.skipsNoRecords(pc, offset, start)
 	if err != nil {
 		return err
 	}
 	pc.moveTo(max(offset, start), -1)
-	if !missesNothing {
+	if !skipsNoRecords {
 		c.reportSkip(pc, offset, start)
 	}
 	return nil
@@ -253,12 +253,12 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 	if err != nil {
 		return err
 	}
-	missesNothing, err := c.missesNothing(pc, from, start)
+	skipsNoRecords, err := c.skipsNoRecords(pc, from, start)
 	if err != nil {
 		return err
 	}
 	wantsOldest := c.c.Reset == ResetEarliest || c.c.Reset == ResetNearest
-	if missesNothing || from < start && wantsOldest {
+	if skipsNoRecords || from < start && wantsOldest {
 		pc.moveTo(start, -1)
 	} else if err := c.resetPosition(pc, cause); err != nil {
 		return err
@@ -266,14 +266,14 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 	if c.c.Reset.startsAtEnd() {
 		c.noteReset(pc)
 	}
-	if !missesNothing {
+	if !skipsNoRecords {
 		c.reportSkip(pc, from, start)
 	}
 	return nil
 }
 
-// missesNothing reports whether from lies before the log start, and the consumer would have got no record in between.
-func (c *consumer) missesNothing(pc *partitionConsumer, from, logStart int64) (bool, error) {
+// skipsNoRecords reports whether from lies before the log start, and the consumer would have got no record in between.
+func (c *consumer) skipsNoRecords(pc *partitionConsumer, from, logStart int64) (bool, error) {
 	if from >= logStart {
 		return false, nil
 	}

@@ -99,7 +99,7 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 		return err
 	}
 	records := d.copyNext(next)
-	d.passOnToken("", records)
+	d.deriveOutboxTokens("", records)
 	return d.attempt().Finish(ctx, result, records)
 }
 
@@ -135,7 +135,7 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) er
 		if _, isSet, err := d.Saved(name); err != nil {
 			return err
 		} else if !isSet {
-			d.passOnToken(name, records)
+			d.deriveOutboxTokens(name, records)
 		}
 	}
 	return d.attempt().Save(ctx, note, records)

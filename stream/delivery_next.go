@@ -43,10 +43,10 @@ func (d *Delivery) copyNext(next []Record) []Record {
 	return copies
 }
 
-// passOnToken gives each record an outbox token that is derived from the job's outbox token, if the job has one. If the job runs
+// deriveOutboxTokens gives each record an outbox token that is derived from the job's outbox token, if the job has one. If the job runs
 // again after a restore, its records get the same tokens, so outbox.Once recognises them. call must name a call that the job
 // makes only once.
-func (d *Delivery) passOnToken(call string, next []Record) {
+func (d *Delivery) deriveOutboxTokens(call string, next []Record) {
 	token, ok := d.header(kafka.HeaderOutbox)
 	if !ok {
 		return

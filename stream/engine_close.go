@@ -58,7 +58,7 @@ func (e *Engine) Close() error {
 			return e.errIfKilled()
 		}
 		<-e.ended
-		return cmp.Or(e.errIfKilled(), e.errIfUnreleased())
+		return cmp.Or(e.errIfKilled(), e.errIfNotHandedOver())
 	}
 	close(e.closing)
 	defer close(e.ended)

@@ -78,7 +78,7 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 		pp = p.usePartition(topic, n)
 	}
 	if len(r.Headers) > 0 {
-		p.keepPaceWithQueues(ctx, pp, r)
+		p.throttleForQueues(ctx, pp, r)
 	}
 	if tx := p.txn.Load(); tx != nil {
 		return pp, tx.addPartition(ctx, pp.p)
@@ -222,10 +222,10 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 	}
 }
 
-// keepPaceWithQueues throttles the producer: it waits if the record has an id or a due time, and an open queue of its topic is
+// throttleForQueues throttles the producer: it waits if the record has an id or a due time, and an open queue of its topic is
 // behind with such records. A transaction waits after its commit instead, since no queue reads its records earlier. A producer
 // does not wait if its MaxBlock is shorter than the longest such wait.
-func (p *producer) keepPaceWithQueues(ctx context.Context, pp *partitionProducer, r *Record) {
+func (p *producer) throttleForQueues(ctx context.Context, pp *partitionProducer, r *Record) {
 	if !slices.ContainsFunc(r.Headers, func(h Header) bool { return h.Key == HeaderJobID || h.Key == HeaderDue }) {
 		return
 	}

@@ -309,13 +309,13 @@ func (tx *transaction) Commit(ctx context.Context) error {
 	if err := tx.commit(ctx); err != nil {
 		return err
 	}
-	tx.keepPaceWithQueues(ctx)
+	tx.throttleForQueues(ctx)
 	return nil
 }
 
-// keepPaceWithQueues waits while an open queue is behind with the topics to which the transaction has sent records with an id or
-// a due time. Call it after the commit; see producer.keepPaceWithQueues.
-func (tx *transaction) keepPaceWithQueues(ctx context.Context) {
+// throttleForQueues waits while an open queue is behind with the topics to which the transaction has sent records with an id or
+// a due time. Call it after the commit; see producer.throttleForQueues.
+func (tx *transaction) throttleForQueues(ctx context.Context) {
 	tx.mu.Lock()
 	jobs := tx.mu.jobs
 	tx.mu.jobs = nil

@@ -164,7 +164,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 		t.resolve(calls, err)
 	default:
 		t.resolve(calls, nil)
-		tx.keepPaceWithQueues(t.ctx)
+		tx.throttleForQueues(t.ctx)
 	}
 }
 

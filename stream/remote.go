@@ -209,8 +209,8 @@ func (e *Engine) isReplaced() bool {
 	return writer != nil && writer.IsReplaced()
 }
 
-// errIfUnreleased returns an error if the engine has closed itself for an instance that may lack its last changes.
-func (e *Engine) errIfUnreleased() error {
+// errIfNotHandedOver returns an error if the engine has closed itself for an instance that may lack its last changes.
+func (e *Engine) errIfNotHandedOver() error {
 	if e.isTakenOver.Load() && !e.b.Remote.Writer().HasReleased() {
 		return fmt.Errorf("%w, and may lack the last changes of this one", replica.ErrFenced)
 	}

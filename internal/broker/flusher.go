@@ -17,7 +17,7 @@ import (
 // engines of the process need, because that may take a sync.
 //
 // Partitions that use the journal are durable already, and there may be hundreds of them. Syncing their own files is postponed until
-// the journal needs the space, or for journalRest at most.
+// the journal needs the space, or for maxSyncDelay at most.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
@@ -40,8 +40,8 @@ type flusher struct {
 	}
 }
 
-// journalRest is how long the sync of a partition is postponed at most. It bounds what Open has to write back.
-const journalRest = 10 * time.Second
+// maxSyncDelay is how long the sync of a partition is postponed at most. It bounds what Open has to write back.
+const maxSyncDelay = 10 * time.Second
 
 // trimInterval is how often an engine with many open files checks whether its share of the process's files has shrunk.
 const trimInterval = time.Second
@@ -158,7 +158,7 @@ func (f *flusher) postponeJournalled(queue []*Partition) (others []*Partition) {
 		p.unsynced.Store(0)
 		ends[handle] = end
 		if len(f.postponed.partitions) == 0 {
-			f.b.wheel.Schedule(&f.postponed.timer, journalRest)
+			f.b.wheel.Schedule(&f.postponed.timer, maxSyncDelay)
 		}
 		f.postponed.partitions[p] = struct{}{}
 	}

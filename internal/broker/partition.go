@@ -130,10 +130,10 @@ func (p *Partition) ensureOpen() (*LogHandle, error) {
 // producerExpiryInterval is the time between two checks for idle producers.
 const producerExpiryInterval = time.Hour
 
-// maxSparedProducers is the number of producers up to which a newly opened log skips the first check for idle producers. That check can
-// only use record timestamps, and an external producer may be about to retry a batch of old records. Above the limit the check runs
+// maxProducersToSkipExpiry is the number of producers up to which a newly opened log skips the first check for idle producers. That check
+// can only use record timestamps, and an external producer may be about to retry a batch of old records. Above the limit the check runs
 // anyway, because an engine may never run long enough to reach the second check.
-const maxSparedProducers = 1000
+const maxProducersToSkipExpiry = 1000
 
 // expireProducers drops the log's state of long-idle producers, at most once per producerExpiryInterval.
 func (p *Partition) expireProducers(f *LogHandle) {
@@ -278,7 +278,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		}
 	}
 	f.l = l
-	if len(l.Producers()) <= maxSparedProducers {
+	if len(l.Producers()) <= maxProducersToSkipExpiry {
 		f.lastExpiry.Store(b.clock.millis())
 	}
 	f.epochStarts = append(p.mu.epochStarts, epochStart{o.Epoch, l.EndOffset()})

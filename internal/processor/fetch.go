@@ -303,7 +303,7 @@ func (f *fetcher) poll(ctx context.Context, wait time.Duration) (int, error) {
 	})
 	f.wasFull = false
 	if err != nil {
-		return 0, f.outlive(ctx, err)
+		return 0, f.handlePollError(ctx, err)
 	}
 	if len(polled) == 0 {
 		return 0, nil
@@ -355,8 +355,8 @@ func (f *fetcher) add(polled []stream.Record) error {
 	return nil
 }
 
-// outlive handles the error of a poll. It returns nil if the term can continue.
-func (f *fetcher) outlive(ctx context.Context, err error) error {
+// handlePollError handles the error of a poll. It returns nil if the term can continue.
+func (f *fetcher) handlePollError(ctx context.Context, err error) error {
 	failed, isOfPartition := errors.AsType[*stream.PartitionError](err)
 	switch {
 	case isOfPartition && errors.Is(err, stream.ErrOffsetOutOfRange):

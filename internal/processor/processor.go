@@ -171,15 +171,15 @@ func (r *run) run(outer context.Context) (err error) {
 		background.Go(func() { stop(r.retry(ctx, &r.mu.lookupsFailure, r.lookups.follow)) })
 	}
 
-	stop(r.retry(ctx, &r.mu.failure, r.stand))
+	stop(r.retry(ctx, &r.mu.failure, r.runElection))
 	if outer.Err() != nil {
 		return outer.Err()
 	}
 	return context.Cause(ctx)
 }
 
-// stand takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
-func (r *run) stand(outer context.Context) error {
+// runElection takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
+func (r *run) runElection(outer context.Context) error {
 	if err := r.prepareTopics(outer); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func (p *partition) apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, 
 		return job, err
 	}
 	change.Store(p.Partition, job.Offset)
-	p.follow(&old, &job, &e)
+	p.afterChange(&old, &job, &e)
 	return job.AsStored(), nil
 }
 
@@ -60,8 +60,8 @@ func (p *partition) decide(old *jobtable.Job, part jobtable.Job, e *rules.Event)
 	return job, nil
 }
 
-// follow does what has to follow a change in the table. old has the status that the job had.
-func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
+// afterChange does what has to follow a change in the table. old has the status that the job had.
+func (p *partition) afterChange(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
 	q.ledger.Spend(ledger.JobCost)
 	p.MarkUnsaved()
@@ -74,22 +74,22 @@ func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	}
 	p.trackCandidate(job)
 	keys.TrackOverdue(p.Partition, old, job)
-	q.unwinder.Follow(p.Partition, old, job, e)
-	mail.Follow(p.Partition, q.starter, old, job, e)
-	p.followEnd(old, job, e)
+	q.unwinder.AfterChange(p.Partition, old, job, e)
+	mail.AfterChange(p.Partition, q.starter, old, job, e)
+	p.afterEnd(old, job, e)
 
 	switch job.State {
 	case jobtable.Fresh, jobtable.Ready:
 		p.activate()
 		p.endRefusal()
 		if rules.IsAside(job) {
-			q.kinds.Follow(p.Partition, job)
+			q.kinds.AfterChange(p.Partition, job)
 		}
 	case jobtable.Unclassified:
 		p.activate()
 		p.needsClassifying()
 	case jobtable.InWork:
-		q.leases.Follow(p.Partition, job)
+		q.leases.AfterChange(p.Partition, job)
 	case jobtable.CopyPending:
 		q.copier.CopyFrom(p.Partition)
 	case jobtable.Scheduled, jobtable.Retrying, jobtable.Dead:
@@ -113,9 +113,9 @@ func (p *partition) trackCandidate(job *jobtable.Job) {
 	}
 }
 
-// followEnd tells the history, the callers of Wait and the job's parent if a change has ended the job. It reads nothing, so that an
+// afterEnd tells the history, the callers of Wait and the job's parent if a change has ended the job. It reads nothing, so that an
 // acknowledgement needs no read.
-func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
+func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
 	outcome := rules.OutcomeOf(old, job, e)
 	if outcome == jobtable.NoOutcome {

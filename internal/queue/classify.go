@@ -295,7 +295,7 @@ func (c *classifier) storeAfter(job jobtable.Job, e *rules.Event) error {
 	if !rules.IsUnread(&job) {
 		p.queue.ids.DropSuccessors(p.Partition, job.Offset, job.End())
 	}
-	p.follow(&jobtable.Job{}, &job, e)
+	p.afterChange(&jobtable.Job{}, &job, e)
 	return nil
 }
 

@@ -211,15 +211,15 @@ func (c *Coordinator) loadQueues() error {
 // add registers a queue in memory. It replaces a stopped one of that name.
 func (c *Coordinator) add(name string, settings meta.Queue) *Queue {
 	q := newQueue(c, name, settings)
-	c.follow(q, settings.Topics)
+	c.subscribe(q, settings.Topics)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.queues[name] = q
 	return q
 }
 
-// follow subscribes q to the notifications about the topics.
-func (c *Coordinator) follow(q *Queue, topics []string) {
+// subscribe subscribes q to the notifications about the topics.
+func (c *Coordinator) subscribe(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, topic := range topics {
@@ -227,8 +227,8 @@ func (c *Coordinator) follow(q *Queue, topics []string) {
 	}
 }
 
-// unfollow unsubscribes q from the notifications about the topics.
-func (c *Coordinator) unfollow(q *Queue, topics []string) {
+// unsubscribe unsubscribes q from the notifications about the topics.
+func (c *Coordinator) unsubscribe(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, topic := range topics {
@@ -246,7 +246,7 @@ func (c *Coordinator) othersOf(topic string, q *Queue) []*Queue {
 
 // remove forgets a queue that has stopped.
 func (c *Coordinator) remove(q *Queue) {
-	c.unfollow(q, q.ledger.Settings.Topics)
+	c.unsubscribe(q, q.ledger.Settings.Topics)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.queues, q.ledger.Name)

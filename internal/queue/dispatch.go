@@ -72,7 +72,7 @@ func (q *Queue) prepare() (hasAttempts bool) {
 		hasAttempts = q.assign()
 	}
 	if !q.isUndecided {
-		q.members.EndLastLooks()
+		q.members.EndExpiredRequests()
 	}
 
 	q.throttle.Grant(q.ledger.Limits.Credit, len(q.classifying) == 0 || !q.ledger.IsOpen)

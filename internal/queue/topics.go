@@ -37,7 +37,7 @@ func (q *Queue) addTopics(names []string) {
 	q.ledger.Settings.Topics = ledger.SortedSet(known, names)
 	q.ledger.AreSettingsUnsaved = true
 
-	q.coordinator.follow(q, names) // before the topics are looked up, so that no change falls in between
+	q.coordinator.subscribe(q, names) // before the topics are looked up, so that no change falls in between
 	q.wake()
 	q.resolveTopics(known)
 	for _, name := range names {
@@ -175,7 +175,7 @@ func (q *Queue) dropTopics(names []string) error {
 		q.ledger.AreSettingsUnsaved = true
 	}
 	q.ledger.Settings.Topics = slices.DeleteFunc(slices.Clone(q.ledger.Settings.Topics), isNamed)
-	q.coordinator.unfollow(q, names)
+	q.coordinator.unsubscribe(q, names)
 	return nil
 }
 

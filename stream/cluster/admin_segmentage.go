@@ -30,9 +30,9 @@ func affectsAge(changed map[string]string) bool {
 // hasFittedAge reports whether the client has set the segment.ms among a topic's own settings.
 func hasFittedAge(own map[string]string) bool { return broker.IsFittedSegmentMillis(own["segment.ms"]) }
 
-// lacksAge reports whether a topic with these settings needs a lower segment.ms, and the program has left that choice to the
+// needsLowerSegmentAge reports whether a topic with these settings needs a lower segment.ms, and the program has left that choice to the
 // client.
-func (a admin) lacksAge(topic string, all, own map[string]string) bool {
+func (a admin) needsLowerSegmentAge(topic string, all, own map[string]string) bool {
 	if own["segment.ms"] != "" || a.client.options.leftToCluster["segment.ms"] || kafka.IsRunnelTopic(topic) {
 		return false
 	}
@@ -48,11 +48,11 @@ func (a admin) isOfQueue(ctx context.Context, topic string) bool {
 
 // fitNewAge sets a fitting segment.ms on a topic that has just been given these settings, if the topic needs one.
 func (a admin) fitNewAge(ctx context.Context, topic string, settings map[string]string) {
-	if a.isOfQueue(ctx, topic) || !a.lacksAge(topic, settings, settings) {
+	if a.isOfQueue(ctx, topic) || !a.needsLowerSegmentAge(topic, settings, settings) {
 		return
 	}
 	all, own, err := a.conn.settings(ctx, topicResource(topic))
-	if err == nil && a.lacksAge(topic, all, own) {
+	if err == nil && a.needsLowerSegmentAge(topic, all, own) {
 		c := segmentSettings(all)
 		err = a.setAge(ctx, topic, c.FittedSegmentMillis())
 	}
@@ -91,7 +91,7 @@ func (a admin) checkAge(ctx context.Context, topic string, all, own map[string]s
 		a.updateSegmentAge(ctx, topic, all, own)
 		return
 	}
-	if a.isOfQueue(ctx, topic) || !a.lacksAge(topic, all, own) {
+	if a.isOfQueue(ctx, topic) || !a.needsLowerSegmentAge(topic, all, own) {
 		return
 	}
 	if _, wasAdvised := a.client.ageAdvised.LoadOrStore(topic, true); !wasAdvised {
@@ -100,9 +100,9 @@ func (a admin) checkAge(ctx context.Context, topic string, all, own map[string]s
 	}
 }
 
-// unfitQueueTopics removes the fitted segment.ms from the topics of a queue. Retention also deletes unfinished jobs, and would
+// clearFittedSegmentAge removes the fitted segment.ms from the topics of a queue. Retention also deletes unfinished jobs, and would
 // reach them sooner with short segments.
-func (a admin) unfitQueueTopics(ctx context.Context, c stream.QueueConfig) {
+func (a admin) clearFittedSegmentAge(ctx context.Context, c stream.QueueConfig) {
 	if a.client.keeperLink.Load() != nil { // a Runnel knows its queues
 		return
 	}

@@ -30,7 +30,7 @@ func (b balancer) JoinGroupMetadata(topics []string, owned map[string][]int32, g
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m.joining = true
-	m.isPayingJoin = m.needsRejoin
+	m.isRejoining = m.needsRejoin
 	m.counts = nil
 
 	// The cluster lacks KIP-848. franz-go would continue with its own assignor, which is not the configured one.

@@ -352,9 +352,9 @@ func (c *consumer) commitPastMarkers() {
 	}
 }
 
-// retriesReset reports whether one of these partitions has a reset position that is not committed yet. If so, it makes the next
+// hasUncommittedReset reports whether one of these partitions has a reset position that is not committed yet. If so, it makes the next
 // poll try the commit again.
-func (c *consumer) retriesReset(partitions stream.Offsets) bool {
+func (c *consumer) hasUncommittedReset(partitions stream.Offsets) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for tp := range partitions {

@@ -54,7 +54,7 @@ type member struct {
 	lastAssignment []stream.TopicPartition // of the last rebalance
 	counts         map[string]int32        // on the leader: the partition counts behind the assignment
 	needsRejoin    bool                    // it has had to give up partitions, which the next rebalance hands on
-	isPayingJoin   bool                    // the rebalance that needsRejoin calls for is running
+	isRejoining    bool                    // the rebalance that needsRejoin calls for is running
 	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
 	// ResetLatest must not skip what has arrived meanwhile.
 	revoked map[stream.TopicPartition]*partitionConsumer
@@ -195,8 +195,8 @@ func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][
 	m.accepted = true
 	m.lastHeard = time.Now()
 	m.settled = m.classic
-	m.needsRejoin = m.needsRejoin && !m.isPayingJoin
-	m.isPayingJoin = false
+	m.needsRejoin = m.needsRejoin && !m.isRejoining
+	m.isRejoining = false
 	m.assignment = append(m.assignment, without(flatten(added), m.assignment)...)
 	m.changed = true
 	for _, tp := range without(partitionsOf(m.revoked), m.assignment) {
@@ -224,7 +224,7 @@ func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string]
 	m.assignment = without(m.assignment, tps)
 	m.changed = true
 	if m.classic && !c.eager && len(tps) > 0 {
-		m.needsRejoin, m.isPayingJoin = true, false
+		m.needsRejoin, m.isRejoining = true, false
 	}
 	m.endJoin()
 

@@ -106,7 +106,7 @@ func (d *processDriver) Input() client.Spans {
 }
 
 func (d *processDriver) Begin(ctx context.Context) error {
-	if d.consumer.retriesReset(d.from) {
+	if d.consumer.hasUncommittedReset(d.from) {
 		return client.ErrStartNotCommitted
 	}
 	tx, err := d.producer.Begin(ctx)

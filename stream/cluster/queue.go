@@ -110,7 +110,7 @@ func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (s
 	}
 	q, err := open(ctx, cfg)
 	if err == nil {
-		c.admin().unfitQueueTopics(ctx, cfg)
+		c.admin().clearFittedSegmentAge(ctx, cfg)
 	}
 	return q, err
 }

@@ -43,7 +43,7 @@ func begin(ctx context.Context, verb, name string) (*call, error) {
 	}
 	c := a.newCall(ctx, verb, name)
 	if err := c.admit(ctx); err != nil {
-		c.holdBack(err)
+		c.awaitRunningSteps(err)
 		return nil, err
 	}
 	return c, nil
@@ -81,7 +81,7 @@ func (c *call) admit(ctx context.Context) error {
 
 	// A step that a failed sibling has cancelled does not run, and does not show that the handler has moved past a failure.
 	if c.isNew() && (c.verb != callnote.Step || ctx.Err() == nil) {
-		return c.goPastFailures(ctx)
+		return c.markFailuresPassed(ctx)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (c *call) end(err *error) {
 		*err = c.watcher.leave(c, *err)
 	}
 	if *err != nil {
-		c.holdBack(*err)
+		c.awaitRunningSteps(*err)
 	}
 }
 
@@ -225,7 +225,7 @@ func (c *call) saveNote(ctx context.Context, note client.Note, saved *[]byte, ne
 	c.mu.isLive = true
 	c.mu.Unlock()
 	err = c.whenThereIsRoom(func() error { return internals.SaveNote(ctx, c.delivery, note, next) })
-	if err != nil && !sparesStep(ctx, err) {
+	if err != nil && !ignoresLostLease(ctx, err) {
 		return err
 	}
 

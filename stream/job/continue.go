@@ -36,7 +36,7 @@ func (j *Job[A]) Continue(ctx context.Context, args A) error {
 	ctx = context.WithoutCancel(usercode.OrBackground(ctx))
 
 	if err := j.beginRound(ctx, a, args); err != nil {
-		_ = a.goPastFailures(ctx) // the attempt has failed in any case
+		_ = a.markFailuresPassed(ctx) // the attempt has failed in any case
 		return a.fail(fmt.Errorf("continue: %w", err))
 	}
 	return nil

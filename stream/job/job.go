@@ -58,7 +58,7 @@ func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) 
 		err = a.whenThereIsRoom(func() error { return j.Delivery.Finish(ctx, value, next...) })
 	}
 	if err != nil {
-		_ = a.goPastFailures(ctx) // the attempt has failed in any case
+		_ = a.markFailuresPassed(ctx) // the attempt has failed in any case
 		return a.fail(fmt.Errorf("finish: %w", err))
 	}
 	return nil

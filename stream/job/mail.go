@@ -127,7 +127,7 @@ func takeMessage[T any](ctx context.Context, c *call, before callnote.Wait, box 
 			return note, c.save(ctx, note)
 		}
 		if message.Value == nil {
-			return note, c.saveIfNews(ctx, note)
+			return note, c.saveIfChanged(ctx, note)
 		}
 
 		if _, err := decodeOrNone[T](message.Value); err != nil {

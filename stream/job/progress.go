@@ -31,7 +31,7 @@ func Progress[T any](ctx context.Context, value T) error {
 	if err == nil && !a.isReplaying() {
 		err = a.delivery.Save(ctx, callnote.Progress, data)
 	}
-	if err != nil && !sparesStep(ctx, err) {
+	if err != nil && !ignoresLostLease(ctx, err) {
 		return rejectIfFinal(fmt.Errorf("progress: %w", err))
 	}
 	return nil

@@ -62,7 +62,7 @@ func (c *call) callStep(ctx context.Context, fn func(context.Context) error) err
 // outermost returns the step that the call is inside, or else the call itself.
 func (c *call) outermost() *call { return cmp.Or(c.outerStep, c) }
 
-// leaveStep stops counting the step as running. If it was the last one, the calls in holdBack return.
+// leaveStep stops counting the step as running. If it was the last one, the calls in awaitRunningSteps return.
 func (c *call) leaveStep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,9 +111,9 @@ func (a *attempt) isLettingStepsEnd() bool {
 	return a.mu.running > 0 && a.mu.pause.isSet && a.mu.failure == nil
 }
 
-// holdBack delays the error of a call until the running steps have ended, if the attempt is about to wait. Inside a step that would
-// deadlock, so there holdBack returns at once, and marks the step as having to wait.
-func (c *call) holdBack(err error) {
+// awaitRunningSteps delays the error of a call until the running steps have ended, if the attempt is about to wait. Inside a step that would
+// deadlock, so there awaitRunningSteps returns at once, and marks the step as having to wait.
+func (c *call) awaitRunningSteps(err error) {
 	c.mu.Lock()
 	if !c.isLettingStepsEnd() {
 		c.mu.Unlock()
@@ -143,14 +143,14 @@ func (c *call) holdBack(err error) {
 	}
 }
 
-// longHold is the time after which holdBack may be in a deadlock with a step.
+// longHold is the time after which awaitRunningSteps may be in a deadlock with a step.
 const longHold = time.Minute
 
 // decisionForEnd is decision for Finish and Continue. Like any call, they return the error of a wait only when the steps have ended.
 func (a *attempt) decisionForEnd(ctx context.Context, verb string) error {
 	err := a.decision()
 	if err != nil {
-		a.newCall(usercode.OrBackground(ctx), verb, "").holdBack(err)
+		a.newCall(usercode.OrBackground(ctx), verb, "").awaitRunningSteps(err)
 	}
 	return err
 }

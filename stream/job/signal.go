@@ -51,7 +51,7 @@ func (c *call) takeSignal(ctx context.Context, note *callnote.Wait, timeout time
 	if err != nil {
 		return nil, c.fail(err)
 	}
-	return signal.Value, c.saveIfNews(ctx, *note)
+	return signal.Value, c.saveIfChanged(ctx, *note)
 }
 
 // look returns the signal or the message for a call that waits, if one has come in time. Otherwise it brings the note up to date.
@@ -81,8 +81,8 @@ func (c *call) look(
 	return client.Arrival{}, nil
 }
 
-// saveIfNews saves the note of a wait that has just begun or ended.
-func (c *call) saveIfNews(ctx context.Context, note callnote.Wait) error {
+// saveIfChanged saves the note of a wait that has just begun or ended.
+func (c *call) saveIfChanged(ctx context.Context, note callnote.Wait) error {
 	if c.saved != nil && note.Outcome == "" {
 		return nil
 	}

@@ -324,9 +324,9 @@ func (t *try) failure() error {
 	return failure
 }
 
-// goPastFailures durably marks the steps that have failed so far as passed, so that they stay failed after RunNow. The handler has acted
+// markFailuresPassed durably marks the steps that have failed so far as passed, so that they stay failed after RunNow. The handler has acted
 // on those failures once it makes a new call.
-func (a *attempt) goPastFailures(ctx context.Context) error {
+func (a *attempt) markFailuresPassed(ctx context.Context) error {
 	a.mu.Lock()
 	unpassed := a.mu.unpassed
 	a.mu.unpassed = nil

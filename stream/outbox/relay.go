@@ -19,8 +19,8 @@ import (
 
 const (
 	closeTimeout = 5 * time.Second
-	// listPatience is how long a read of the lists may go without a record, before it counts as a failure.
-	listPatience = 30 * time.Second
+	// listTimeout is how long a read of the lists may go without a record, before it counts as a failure.
+	listTimeout = 30 * time.Second
 )
 
 // fatal are the errors that end Run, because a new session would not cure them or would fence another relay.
@@ -169,7 +169,7 @@ func (r *relay) serve(ctx context.Context) (err error) {
 	s := &session{relay: r, id: randomID()}
 	err = s.run(ctx)
 	if r.status.HasLease && errors.Is(err, stream.ErrFenced) {
-		return s.outlastRival(ctx, err)
+		return s.handleFencing(ctx, err)
 	}
 	return err
 }
@@ -235,8 +235,8 @@ func (r *relay) loadLists(ctx context.Context) error {
 
 // outlastWait keeps the claim and the figures fresh while the relay waits for lists, until that has taken too long.
 func (r *relay) outlastWait(ctx context.Context, waited time.Duration) error {
-	if waited >= listPatience {
-		return fmt.Errorf("no record for %v: a transaction is open there, or the engine does not answer", listPatience)
+	if waited >= listTimeout {
+		return fmt.Errorf("no record for %v: a transaction is open there, or the engine does not answer", listTimeout)
 	}
 	if waited >= beatInterval {
 		if err := r.countRows(ctx); err != nil {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// rivalPatience is how long a row waits for a relay without the lease, before the leader takes over again. That relay probably has
+// rivalTimeout is how long a row waits for a relay without the lease, before the leader takes over again. That relay probably has
 // the same Config.Poll. The upper limit is for a program that relies on Notify, whose rows would wait for hours after a deploy.
-func (s *session) rivalPatience() time.Duration {
+func (s *session) rivalTimeout() time.Duration {
 	return max(5*time.Second, 2*min(s.config.Poll, time.Minute))
 }
 
@@ -22,10 +22,10 @@ const (
 	otherDatabase
 )
 
-// outlastRival decides what to do after a session was fenced. It returns errRestart when this relay may continue. It returns fenced if
+// handleFencing decides what to do after a session was fenced. It returns errRestart when this relay may continue. It returns fenced if
 // the rival has sent the rows of another database, since the two relays would fence each other for ever. If such a rival has sent nothing
 // yet, this relay continues, and the rival finds this relay's list.
-func (s *session) outlastRival(ctx context.Context, fenced error) error {
+func (s *session) handleFencing(ctx context.Context, fenced error) error {
 	rival, err := s.identifyRival(ctx)
 	if err == nil && (rival == unknownRival || rival == leaselessTwin) {
 		// A twin would end with ErrFenced if it were fenced in turn. So it gets the rows for as long as it sends them.
@@ -69,10 +69,10 @@ func (s *session) identifyRival(ctx context.Context) (rival, error) {
 	return unknownRival, nil
 }
 
-// awaitStalledRow keeps the lease, and returns when the same row has been the first pending one for rivalPatience.
+// awaitStalledRow keeps the lease, and returns when the same row has been the first pending one for rivalTimeout.
 func (s *session) awaitStalledRow(ctx context.Context) error {
 	var first row
-	for since := time.Now(); first.token == "" || time.Since(since) < s.rivalPatience(); {
+	for since := time.Now(); first.token == "" || time.Since(since) < s.rivalTimeout(); {
 		s.idle(ctx, s.nextBeat(), nil)
 		if err := s.beat(ctx); err != nil {
 			return err

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// driverPatience is how long a driver gets to end a statement whose context has ended.
-const driverPatience = time.Second
+// driverTimeout is how long a driver gets to end a statement whose context has ended.
+const driverTimeout = time.Second
 
 // errSilent is the error of a statement that has exceeded Config.StatementTimeout.
 var errSilent = errors.New("the database has not answered")
@@ -57,7 +57,7 @@ func (t tables) expand(query string) string {
 }
 
 // within gives a call of the database a deadline. Some drivers keep reading a silent connection after their context has ended, so within
-// abandons such a call after driverPatience. call must therefore change no variable of its caller.
+// abandons such a call after driverTimeout. call must therefore change no variable of its caller.
 func within[T any](ctx context.Context, timeout time.Duration, call func(context.Context) (T, error)) (T, error) {
 	type outcome struct {
 		value T
@@ -77,7 +77,7 @@ func within[T any](ctx context.Context, timeout time.Duration, call func(context
 	case <-limited.Done():
 		select {
 		case o = <-done:
-		case <-time.After(driverPatience):
+		case <-time.After(driverTimeout):
 			o.err = limited.Err()
 		}
 	}

@@ -211,7 +211,7 @@ type flippedBit struct {
 }
 
 func (f *flippedBit) flip(in *instance) error {
-	if f.damaged != nil && !f.mended(in.disk) {
+	if f.damaged != nil && !f.isRepaired(in.disk) {
 		return nil // the disk has kept it
 	}
 	p, err := internals.Broker(in.eng).Catalog.Partition(f.tp)
@@ -234,8 +234,8 @@ func (f *flippedBit) flip(in *instance) error {
 	return in.disk.FlipBit(name, end-1)
 }
 
-// mended reports whether the batch is whole again. Recovery repairs a batch that the engine's journal still has.
-func (f *flippedBit) mended(disk *vfs.Sim) bool {
+// isRepaired reports whether the batch is whole again. Recovery repairs a batch that the engine's journal still has.
+func (f *flippedBit) isRepaired(disk *vfs.Sim) bool {
 	_, _, b := f.find(disk)
 	if b == nil {
 		return false

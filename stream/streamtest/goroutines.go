@@ -12,13 +12,13 @@ import (
 
 // These limits are in real time.
 const (
-	// maxRestWait bounds awaitRest, for goroutines that never block.
-	maxRestWait = time.Second
+	// maxBlockedWait bounds awaitBlocked, for goroutines that never block.
+	maxBlockedWait = time.Second
 	// longSystemCall is the time after which a goroutine in one system call counts as blocked, such as one that waits for a process.
 	longSystemCall = 50 * time.Millisecond
 )
 
-// Outside of a bubble, awaitRest needs this many samples in a row, a millisecond apart, without a busy goroutine. It needs more if a
+// Outside of a bubble, awaitBlocked needs this many samples in a row, a millisecond apart, without a busy goroutine. It needs more if a
 // goroutine waits for a socket, since a loaded machine may be late to deliver what has been sent.
 const (
 	realTimeRestSamples = 3
@@ -42,9 +42,9 @@ var (
 	}, "|"))
 )
 
-// awaitRest returns when the other goroutines of the caller's test are blocked, or after maxRestWait. No virtual time passes. Unlike
+// awaitBlocked returns when the other goroutines of the caller's test are blocked, or after maxBlockedWait. No virtual time passes. Unlike
 // synctest.Wait, it works in real time, also counts a goroutine that waits for a mutex as blocked, and may have several callers at once.
-func awaitRest() {
+func awaitBlocked() {
 	needed := realTimeRestSamples
 	if inVirtualTime() {
 		needed = 1
@@ -61,7 +61,7 @@ func awaitRest() {
 		}
 		return clock.elapsed-callsBegan[g.stack] < longSystemCall
 	}
-	for atRest := 0; clock.elapsed < maxRestWait; clock.tick() {
+	for atRest := 0; clock.elapsed < maxBlockedWait; clock.tick() {
 		atRest++
 		for _, g := range othersOfTest() {
 			if isBusy(g) {
@@ -97,7 +97,7 @@ func (c *realClock) tick() {
 // isOnlyGoroutine reports whether the program in the caller's bubble has no other goroutine. A goroutine of the engine that waits for a
 // mutex counts, since it may be in a callback of the program.
 func isOnlyGoroutine() bool {
-	awaitRest() // the stack of a goroutine that has not started does not tell whose it is
+	awaitBlocked() // the stack of a goroutine that has not started does not tell whose it is
 	return !slices.ContainsFunc(othersOfTest(), func(g goroutine) bool {
 		return !notOfProgram.MatchString(g.stack) || stateMutex.MatchString(g.stack)
 	})

@@ -17,7 +17,7 @@ func (w groupWatch) awaitProcessor() {
 	ctx, cancel := limitedContext()
 	defer cancel()
 	if _, err := w.c.Admin().Topics(ctx, kafka.StateTopicPrefix+w.group); err == nil {
-		awaitRest()
+		awaitBlocked()
 	}
 }
 

@@ -63,7 +63,7 @@ func awaitServices(t testing.TB, c stream.Client, topic string) {
 	if len(found) == 0 {
 		return
 	}
-	awaitRest()
+	awaitBlocked()
 	explainLateGroups(t, history.Unwrap(c), topic)
 
 	services.Lock()

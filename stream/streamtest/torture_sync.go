@@ -75,7 +75,7 @@ func (w *syncWatch) beforeSync(_ context.Context, tp stream.TopicPartition) erro
 	w.mu.Unlock()
 
 	if isSlow {
-		awaitRest()
+		awaitBlocked()
 		w.crash(tp)
 		close(w.failed)
 	}

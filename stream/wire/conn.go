@@ -151,15 +151,15 @@ func (c *conn) serveRequest() error {
 	}
 	c.freeFrame()
 	if err == nil && c.pause > 0 {
-		c.sitOut(min(c.pause, c.o.IdleTimeout))
+		c.waitOutThrottle(min(c.pause, c.o.IdleTimeout))
 		c.pause = 0
 	}
 	return cmp.Or(err, c.ctx.Err())
 }
 
-// sitOut pauses a throttled connection for d. It returns early if the client hangs up without having sent anything more. If the
+// waitOutThrottle pauses a throttled connection for d. It returns early if the client hangs up without having sent anything more. If the
 // client has sent more, the whole pause applies, since that may be a Produce that needs no answer.
-func (c *conn) sitOut(d time.Duration) {
+func (c *conn) waitOutThrottle(d time.Duration) {
 	end := time.Now().Add(d)
 	c.readWithin(d)
 	if _, err := c.in.Peek(1); err == nil {

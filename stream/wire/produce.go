@@ -180,7 +180,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		p.NoteJobs()
 	}
 	if b.jobs > 0 && !batch.Batch(b.records).Transactional() {
-		call.waitedForQueues += c.keepPaceWithQueues(p.Topic().Name(), b.jobs, call.waitedForQueues)
+		call.waitedForQueues += c.throttleForQueues(p.Topic().Name(), b.jobs, call.waitedForQueues)
 	}
 	f, err := p.Log()
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 // maxQueueWait is how long one request may wait for queues. It is far below the timeouts of clients.
 const maxQueueWait = time.Second
 
-// keepPaceWithQueues slows down a producer of records that have an id or a due time: it waits while an open queue of the topic is
+// throttleForQueues slows down a producer of records that have an id or a due time: it waits while an open queue of the topic is
 // behind with such records. waited is how long the request has already waited for queues. The result is how long this call has
 // waited.
-func (c *conn) keepPaceWithQueues(topic string, jobs int64, waited time.Duration) time.Duration {
+func (c *conn) throttleForQueues(topic string, jobs int64, waited time.Duration) time.Duration {
 	left := maxQueueWait - waited
 	if left <= 0 {
 		return 0
@@ -36,7 +36,7 @@ func (c *conn) keepPaceAfterTxn(id string, isCommitted bool) {
 	}
 	var waited time.Duration
 	for topic, jobs := range jobsByTopic {
-		waited += c.keepPaceWithQueues(topic, jobs, waited)
+		waited += c.throttleForQueues(topic, jobs, waited)
 	}
 }
 

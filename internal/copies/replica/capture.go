@@ -105,7 +105,7 @@ func (c *capture) send(closeLogs func() error) (err error) {
 		return err
 	}
 
-	p := w.newPacker(w.ctx, c.mayGoOn)
+	p := w.newPacker(w.ctx, c.checkAbort)
 	p.report = func(err error) error {
 		w.health.set(uploadFault, err)
 		return nil

@@ -148,7 +148,7 @@ func (p *packer) acquireSlot() error {
 		case <-p.ctx.Done():
 			return context.Cause(p.ctx)
 		case <-time.After(checkInterval):
-			if err := p.mayGoOn(); err != nil {
+			if err := p.checkAbort(); err != nil {
 				p.cancel(err)
 			}
 		}
@@ -156,7 +156,7 @@ func (p *packer) acquireSlot() error {
 }
 
 func (p *packer) upload(id objectID, object []byte) error {
-	if err := p.mayGoOn(); err != nil {
+	if err := p.checkAbort(); err != nil {
 		return err
 	}
 	policy := longRetries
@@ -165,7 +165,7 @@ func (p *packer) upload(id objectID, object []byte) error {
 		if err := p.tell(err); err != nil {
 			return err
 		}
-		return p.mayGoOn()
+		return p.checkAbort()
 	}
 	isStored, err := p.w.client.compete(p.ctx, policy, id.name(), object)
 	if err != nil {
@@ -184,7 +184,7 @@ func (p *packer) tell(result error) error {
 	return p.report(result)
 }
 
-func (p *packer) mayGoOn() error {
+func (p *packer) checkAbort() error {
 	if p.check == nil {
 		return nil
 	}

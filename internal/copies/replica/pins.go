@@ -264,9 +264,9 @@ func RemovePins(dir datadir.Dir) { _ = vfs.RemoveTree(dir.FS, dir.Join(datadir.R
 
 var errPinsTakeSpace = errors.New("the disk is nearly full, and files that wait for the remote store take space")
 
-// mayGoOn returns an error, which ends the upload, if the upload keeps the engine from repairing its metadata store, or from
+// checkAbort returns an error, which ends the upload, if the upload keeps the engine from repairing its metadata store, or from
 // freeing space that it needs.
-func (c *capture) mayGoOn() error {
+func (c *capture) checkAbort() error {
 	if err := c.w.src.Store().Err(); err != nil {
 		return err
 	}

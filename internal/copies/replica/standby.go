@@ -89,7 +89,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		case mayDoWithout || s.mayPass(err) && s.o.OutlastsOutages:
 			s.reportOutage(err)
 			chans.Sleep(ctx, s.pollInterval())
-		case !s.awaitMending(ctx, err):
+		case !s.awaitRepair(ctx, err):
 			return nil, err
 		}
 	}
@@ -110,7 +110,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		case s.follower.damage != nil && errors.Is(err, kafka.ErrCorrupt): // a broken chain has got a further increment
 			s.hasHeard = true
 			s.isLoaded = false
-		case s.awaitMending(ctx, err):
+		case s.awaitRepair(ctx, err):
 			s.isLoaded = false
 		case !s.mayPass(err) || s.hasTimedOut() && time.Since(answeredAt) >= s.o.Lease:
 			return nil, err
@@ -143,9 +143,9 @@ func (s *standby) hasWaitedForTheStore() bool {
 	return isAlone || s.hasTimedOut() || time.Since(s.began) >= outageLeases*s.o.Lease
 }
 
-// awaitMending tells the writer of damage in the copy, and waits for a new base that repairs it. It reports whether such a base
+// awaitRepair tells the writer of damage in the copy, and waits for a new base that repairs it. It reports whether such a base
 // has come. It waits only while the writer keeps appending increments.
-func (s *standby) awaitMending(ctx context.Context, damage error) bool {
+func (s *standby) awaitRepair(ctx context.Context, damage error) bool {
 	f := s.follower
 	if !errors.Is(damage, kafka.ErrCorrupt) || f.head.Number == 0 || f.head.Incomplete {
 		return false

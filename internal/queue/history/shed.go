@@ -104,7 +104,7 @@ func (all *All) dropOldest(ctx context.Context, chunks int64) error {
 		}
 		chunks -= all.dropFrom(h, p, chunks)
 		changed[p] = h
-		if err := cmp.Or(h.queue.UnlockAndBound(ctx, p.Topic), kafka.ContextError(ctx)); err != nil {
+		if err := cmp.Or(h.queue.UnlockAndFlushIfFull(ctx, p.Topic), kafka.ContextError(ctx)); err != nil {
 			return err
 		}
 	}

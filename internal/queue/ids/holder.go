@@ -48,9 +48,9 @@ func (r *Registry) HasSuccessor(id string) bool {
 	return r.lines.Has(id)
 }
 
-// GoesOn reports whether another job has, or is about to get, the id of a job that has just ended. With orDead, a dead job counts too. It
-// opens no log, so it may be called in the middle of any change.
-func (r *Registry) GoesOn(id string, orDead bool) (bool, error) {
+// HasNextHolder reports whether another job has, or is about to get, the id of a job that has just ended. With orDead, a dead job counts
+// too. It opens no log, so it may be called in the middle of any change.
+func (r *Registry) HasNextHolder(id string, orDead bool) (bool, error) {
 	if r.lines.Has(id) {
 		return true, nil
 	}

@@ -80,8 +80,8 @@ func (r *Registry) SetAside(p *ledger.Partition, span jobtable.Job, rec *records
 	return err
 }
 
-// Follow makes sure that searches and sweeps find a job that is in a line. Call it after each change that leaves a job in a line.
-func (r *Registry) Follow(p *ledger.Partition, job *jobtable.Job) {
+// AfterChange makes sure that searches and sweeps find a job that is in a line. Call it after each change that leaves a job in a line.
+func (r *Registry) AfterChange(p *ledger.Partition, job *jobtable.Job) {
 	lines := r.of(p)
 	if from, ok := lines.from[job.ReadyBatch]; ok {
 		lines.from[job.ReadyBatch] = min(from, job.Offset)

@@ -116,9 +116,9 @@ func (s *Set) HasOneThatEnds() bool {
 // HasOverdue reports whether the job that had an id has been replaced, and may still succeed.
 func (s *Set) HasOverdue(id string) bool { return s.overdue[id] != nil }
 
-// Follow updates the lease's copy of its job, and announces the job's end if the change has cancelled it. Call it after each change that
-// leaves a job in work.
-func (s *Set) Follow(p *ledger.Partition, job *jobtable.Job) {
+// AfterChange updates the lease's copy of its job, and announces the job's end if the change has cancelled it. Call it after each change
+// that leaves a job in work.
+func (s *Set) AfterChange(p *ledger.Partition, job *jobtable.Job) {
 	if l := s.byKey[p.Key(job.Offset)]; l != nil {
 		l.job = *job
 		l.trackOverdue()

@@ -189,9 +189,9 @@ func (q *Queue) UnlockAndSave() {
 	q.Unlock()
 }
 
-// UnlockAndBound calls UnlockAndSave, and then waits for a commit if the topic has too many changes in memory. This keeps a call that
+// UnlockAndFlushIfFull calls UnlockAndSave, and then waits for a commit if the topic has too many changes in memory. This keeps a call that
 // changes many jobs from outrunning the store.
-func (q *Queue) UnlockAndBound(ctx context.Context, t *Topic) error {
+func (q *Queue) UnlockAndFlushIfFull(ctx context.Context, t *Topic) error {
 	isFull := t.Jobs != nil && t.Jobs.IsFull() && !q.IsReadOnly
 	q.UnlockAndSave()
 	if !isFull {

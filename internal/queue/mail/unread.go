@@ -58,9 +58,9 @@ func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
 	return events, err
 }
 
-// Follow updates the mail of an id after a change of its job. A job that opens inherits the mail, and the mail is dropped when the id's
-// last job ends. The change cannot fail any more, so after an error the messages stay for the next job of the id. Follow opens no log.
-func Follow(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
+// AfterChange updates the mail of an id after a change of its job. A job that opens inherits the mail, and the mail is dropped when the
+// id's last job ends. The change cannot fail any more, so after an error the messages stay for the next job of the id. Follow opens no log.
+func AfterChange(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	id := cmp.Or(old.ID, job.ID)
 	if id == "" {
 		return
@@ -109,7 +109,7 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	if isDue, err := starter.IsDue(old.ID); isDue || err != nil {
 		return
 	}
-	goesOn, err := starter.ids.GoesOn(old.ID, old.State.IsDead())
+	goesOn, err := starter.ids.HasNextHolder(old.ID, old.State.IsDead())
 	if sabotage.On(sabotage.MailNotPassedOn) {
 		goesOn = goesOn && e.Kind != rules.Accepted
 	}

@@ -30,7 +30,7 @@ type Request struct {
 	// For a call of Take.
 	order      *Order
 	bytes      int  // of the records
-	isLastLook bool // see askForLastLook
+	isExpiring bool // see askForLastLook
 	timedOut   bool
 }
 
@@ -92,7 +92,7 @@ func (r *Request) askForLastLook() {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
 	if !r.ended {
-		r.isLastLook = true
+		r.isExpiring = true
 		q.Wake()
 	}
 }

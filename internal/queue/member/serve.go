@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A round serves the requests in these steps: BeginRound, Serve, EndLastLooks, the commit, Settle, HandOut, and without the lock
+// A round serves the requests in these steps: BeginRound, Serve, EndExpiredRequests, the commit, Settle, HandOut, and without the lock
 // Served.Deliver.
 
 // BeginRound notes that a round has begun, so that a request that arrives from now on asks for another round.
@@ -104,15 +104,15 @@ func (r *Request) fill(choose Chooser) (isDrained bool) {
 	return true
 }
 
-// EndLastLooks ends the requests whose wait is over, and for which Serve has found no job.
-func (s *Set) EndLastLooks() {
+// EndExpiredRequests ends the requests whose wait is over, and for which Serve has found no job.
+func (s *Set) EndExpiredRequests() {
 	s.requests = slices.DeleteFunc(s.requests, func(r *Request) bool {
-		if r.isLastLook {
+		if r.isExpiring {
 			s.core.NoteFreeWorker()
 			r.timedOut = true
 			r.cancel()
 		}
-		return r.isLastLook
+		return r.isExpiring
 	})
 }
 

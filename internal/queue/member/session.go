@@ -110,7 +110,7 @@ func (s *Session) Take(ctx context.Context, o Order) ([]*lease.Lease, error) {
 	s.member.workOn(o.Partitions)
 	r := s.member.newRequest(ctx, o.MaxJobs)
 	r.order = &o
-	r.isLastLook = o.Wait <= 0
+	r.isExpiring = o.Wait <= 0
 	if !r.submit() {
 		return nil, kafka.ErrClosed
 	}

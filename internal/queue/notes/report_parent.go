@@ -223,7 +223,7 @@ func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent
 	if err != nil {
 		return err
 	}
-	hasToken, err := followsToken(p.Table, d.report.Entry.Offset, &undo)
+	hasToken, err := tookTokenBefore(p.Table, d.report.Entry.Offset, &undo)
 	if err != nil {
 		return err
 	}

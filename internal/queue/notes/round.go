@@ -72,7 +72,7 @@ type roundEnd struct {
 
 	notes      []string // of the handler
 	calls      []jobtable.Event
-	tokenUndos []string // the note names of the undos for which followsToken is true
+	tokenUndos []string // the note names of the undos for which tookTokenBefore is true
 	signals    []jobtable.SignalFacts
 	children   []string
 	// heirs are the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
@@ -94,7 +94,7 @@ func (r *roundEnd) read() (err error) {
 	return err
 }
 
-// readUndos finds the undos of this round for which followsToken is true. It has to ask now, while the round's calls are still stored.
+// readUndos finds the undos of this round for which tookTokenBefore is true. It has to ask now, while the round's calls are still stored.
 func (r *roundEnd) readUndos() error {
 	first := slices.IndexFunc(r.calls, func(e jobtable.Event) bool { return e.Kind == callnote.Undo })
 	t := r.partition.Table
@@ -103,7 +103,7 @@ func (r *roundEnd) readUndos() error {
 		if !ok || undo.Order < r.calls[first].Order {
 			return err
 		}
-		hasToken, err := followsToken(t, r.job.Offset, &undo)
+		hasToken, err := tookTokenBefore(t, r.job.Offset, &undo)
 		if err != nil {
 			return err
 		}

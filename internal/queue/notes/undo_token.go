@@ -17,12 +17,12 @@ func HasToken(t *jobtable.Table, offset int64, id string, undo *jobtable.Undo) (
 	if showsToken(undo, id) {
 		return true, nil
 	}
-	return followsToken(t, offset, undo)
+	return tookTokenBefore(t, offset, undo)
 }
 
-// followsToken reports whether the handler took a token just before it noted an undo. The undo's record may then contain the token in any
-// form.
-func followsToken(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error) {
+// tookTokenBefore reports whether the handler took a token just before it noted an undo. The undo's record may then contain the token in
+// any form.
+func tookTokenBefore(t *jobtable.Table, offset int64, undo *jobtable.Undo) (bool, error) {
 	name := callnote.Name(callnote.Undo, undo.Name)
 	call, _, err := t.CallEvent(offset, name)
 	if err != nil {

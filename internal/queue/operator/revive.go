@@ -188,7 +188,7 @@ func (o *Operator) changeIfStillDead(ctx context.Context, job *query.Job, fn cha
 	if ok {
 		changed, err = fn(job.Home, span, span.Cut(job.Status.Offset, job.Status.End()))
 	}
-	return changed, cmp.Or(err, o.queue.UnlockAndBound(ctx, job.Home.Topic))
+	return changed, cmp.Or(err, o.queue.UnlockAndFlushIfFull(ctx, job.Home.Topic))
 }
 
 // runNow makes jobs due at once, and revives them if they are dead. It is a changeFunc.

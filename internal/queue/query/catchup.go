@@ -102,7 +102,7 @@ func (c *CatchUp) advance(ctx context.Context) {
 	err := q.LockWithin(ctx)
 	if err == nil {
 		c.Step()
-		err = q.UnlockAndBound(ctx, c.partition.Topic)
+		err = q.UnlockAndFlushIfFull(ctx, c.partition.Topic)
 	}
 	if err != nil {
 		c.isDone = true

@@ -123,7 +123,7 @@ func (r *Reader) scanByOffset(
 			if locked != nil {
 				locked(jobs)
 			}
-			storeErr := r.queue.UnlockAndBound(ctx, p.Topic)
+			storeErr := r.queue.UnlockAndFlushIfFull(ctx, p.Topic)
 			failure = cmp.Or(err, storeErr)
 			s.isOver = s.isOver || failure != nil
 			if len(jobs) > 0 && !yield(jobs, nil) {

@@ -48,7 +48,7 @@ func (r *Reader) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 			return u, err
 		}
 		more = !p.IsDeleted && r.round.Maintain(p, TasksOfGet)
-		if err := q.UnlockAndBound(ctx, p.Topic); err != nil {
+		if err := q.UnlockAndFlushIfFull(ctx, p.Topic); err != nil {
 			return u, err
 		}
 	}

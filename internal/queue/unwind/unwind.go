@@ -7,7 +7,7 @@
 //  4. Its report is passed on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
 // A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos
-// need one; see also hidesItsEnd. Deadlines are here too, since they cancel a tree (deadline.go).
+// need one; see also needsEarlyVerdict. Deadlines are here too, since they cancel a tree (deadline.go).
 //
 // The package owns the endings, verdicts, deadlines and undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
 // lock, unless it says otherwise.
@@ -72,9 +72,9 @@ func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition)
 	*u = Unwinder{Parts: parts, queue: q, of: of, enqueuing: map[ledger.Key]*Pin{}, calls: map[int64]*Tally{}}
 }
 
-// Follow gives a job an ending if a change has cancelled, replaced or removed it, and it needs one. Call it after each change of a job.
-// The change cannot fail any more, so if a read fails, the job gets an ending to be safe.
-func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
+// AfterChange gives a job an ending if a change has cancelled, replaced or removed it, and it needs one. Call it after each change of a
+// job. The change cannot fail any more, so if a read fails, the job gets an ending to be safe.
+func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
 	if e.Kind == rules.Classified && e.IsDuplicate && job.Is(jobtable.IsChild) {
 		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id; "+
 			"the children of a cancelled or replaced parent go on, unless CancelTree has cancelled it", "queue", u.queue.Name, "id", job.ID)
@@ -84,7 +84,7 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	}
 	if v, ok := verdictAfter(old, job, e); ok {
 		_, hasEnding, _ := p.Table.Ending(job.Offset)
-		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); !hasEnding && (isNeeded || hidesItsEnd(p, job)) {
+		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); !hasEnding && (isNeeded || needsEarlyVerdict(p, job)) {
 			u.enforce(p, job.Offset, v, jobtable.End{})
 		}
 		return
@@ -103,7 +103,7 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 	}
 	if order, isNeeded := neededOrder(p, job.Offset, order); isNeeded {
 		u.order(p, job, order, "")
-	} else if hidesItsEnd(p, job) && !job.MayStillSucceed() {
+	} else if needsEarlyVerdict(p, job) && !job.MayStillSucceed() {
 		v := runAll
 		v.Outcome = cmp.Or(rules.OutcomeOf(old, job, e), rules.EndInWork(job).Outcome)
 		v.ID = job.ID
@@ -117,9 +117,9 @@ func (u *Unwinder) Follow(p *ledger.Partition, old, job *jobtable.Job, e *rules.
 // in case a descendant notes the queue's first undo.
 const maxEarlyVerdicts = 1000
 
-// hidesItsEnd reports whether a job has to give its descendants a verdict even in a queue without undos. That is so for a child: its
+// needsEarlyVerdict reports whether a job has to give its descendants a verdict even in a queue without undos. That is so for a child: its
 // descendants pass to its parent, so they cannot later look up in the history how the child ended.
-func hidesItsEnd(p *ledger.Partition, job *jobtable.Job) bool {
+func needsEarlyVerdict(p *ledger.Partition, job *jobtable.Job) bool {
 	if !job.Is(jobtable.IsChild) {
 		return false
 	}

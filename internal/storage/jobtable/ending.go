@@ -38,15 +38,15 @@ const (
 func (t *Table) SetEnding(e *Ending) {
 	v := appendVarints(nil, oneIf(e.IsTree), oneIf(e.SkipsUndo), e.Call, int64(e.Stage))
 	v = appendText(appendText(appendText(v, e.ID), e.Reason), e.Child)
-	t.enlist(endingList, numberName(e.Offset), e.End.appendTo(v))
-	t.topic.enlist(endingIDList, endingIDName(e.ID, Location{t.partition, e.Offset}), nil)
+	t.addToList(endingList, numberName(e.Offset), e.End.appendTo(v))
+	t.topic.addToList(endingIDList, endingIDName(e.ID, Location{t.partition, e.Offset}), nil)
 }
 
 func endingIDName(id string, at Location) string { return deadIDKey(id, at)[1:] }
 
 // RemoveEnding undoes SetEnding.
 func (t *Table) RemoveEnding(e *Ending) {
-	t.unlist(endingList, numberName(e.Offset))
+	t.removeFromList(endingList, numberName(e.Offset))
 	t.topic.RemoveEndingID(e.ID, Location{t.partition, e.Offset})
 }
 
@@ -113,7 +113,9 @@ func (t *Topic) EndingsOfID(id string) (locations []Location, err error) {
 }
 
 // RemoveEndingID removes a result of EndingsOfID.
-func (t *Topic) RemoveEndingID(id string, at Location) { t.unlist(endingIDList, endingIDName(id, at)) }
+func (t *Topic) RemoveEndingID(id string, at Location) {
+	t.removeFromList(endingIDList, endingIDName(id, at))
+}
 
 // Undo is a record that a queue enqueues if a job is cancelled or replaced.
 type Undo struct {
@@ -146,7 +148,7 @@ func (t *Table) SetUndo(offset int64, u *Undo) {
 		v = appendBytes(appendText(v, h.Key), h.Value)
 	}
 	t.setKey(noteKey(offset, UndoNote, u.NoteName()), v)
-	t.topic.enlist(undoMarkList, "", nil)
+	t.topic.addToList(undoMarkList, "", nil)
 }
 
 // HasHadUndos reports whether SetUndo has ever been called for one of the topic's tables.

@@ -145,7 +145,7 @@ func (t *Table) KeepTimeline(stored Timer, events []Event) (size int) {
 		v = events[i].appendTo(v)
 	}
 	t.setKey(timelineKey(stored.Of), v)
-	t.enlist(timelineAgeList, stored.name(), nil)
+	t.addToList(timelineAgeList, stored.name(), nil)
 	return len(v)
 }
 
@@ -202,5 +202,5 @@ func (t *Table) OldestTimeline() (_ Timer, ok bool, _ error) { return t.firstTim
 // ForgetTimeline removes a result of OldestTimeline.
 func (t *Table) ForgetTimeline(stored Timer) {
 	t.deleteKey(timelineKey(stored.Of))
-	t.unlist(timelineAgeList, stored.name())
+	t.removeFromList(timelineAgeList, stored.name())
 }

@@ -69,8 +69,8 @@ func (ids *ids) free(id string) {
 	}
 }
 
-// follow updates the owners and the dead ids for a job that changes from old to job.
-func (ids *ids) follow(partition int32, old, job *Job) {
+// update updates the owners and the dead ids for a job that changes from old to job.
+func (ids *ids) update(partition int32, old, job *Job) {
 	id := cmp.Or(job.ID, old.ID)
 	if id == "" {
 		return

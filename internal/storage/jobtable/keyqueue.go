@@ -77,8 +77,8 @@ func (queues *keyQueues) mayHaveHeld(key int64, job *Job) bool {
 	return !isLoaded || q.Held > 0 || job.State == Held
 }
 
-// followKeyQueue updates the counts of a key queue when the span old is replaced by job.
-func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
+// updateKeyQueue updates the counts of a key queue when the span old is replaced by job.
+func (t *Table) updateKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	var slots, held int64
 	if job.Is(HasSlot) {
 		slots++
@@ -103,13 +103,13 @@ func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	}
 	q.Slots += slots
 	q.Held += held
-	q.followHeld(old, job)
+	q.updateHeld(old, job)
 	t.setKeyQueue(key, q)
 }
 
-// followHeld updates firstHeld when the span old is replaced by job, or drops the cache if the change lies inside it. Usually a
+// updateHeld updates firstHeld when the span old is replaced by job, or drops the cache if the change lies inside it. Usually a
 // span leaves at the front, and a new span comes after the cached ones.
-func (q *loadedKeyQueue) followHeld(old, job *Job) {
+func (q *loadedKeyQueue) updateHeld(old, job *Job) {
 	if old.State == Held && job.State == Finished {
 		q.heldReads = 0 // the jobs after a cancelled one are likely to be cancelled too, so reading ahead would not pay
 	}

@@ -75,13 +75,13 @@ func (t *Table) firstListed(kind NoteKind) (name string, ok bool, err error) {
 	return t.lists[kind-firstTableList].peek(&t.buffered, func() string { return noteKey(tableNotes, kind, "") })
 }
 
-// enlist adds a note to one of the table's lists. It keeps value, so the caller must not change it.
-func (t *Table) enlist(kind NoteKind, name string, value []byte) {
+// addToList adds a note to one of the table's lists. It keeps value, so the caller must not change it.
+func (t *Table) addToList(kind NoteKind, name string, value []byte) {
 	t.setKey(noteKey(tableNotes, kind, name), value)
 	t.lists[kind-firstTableList].noteAdded(name)
 }
 
-func (t *Table) unlist(kind NoteKind, name string) {
+func (t *Table) removeFromList(kind NoteKind, name string) {
 	t.deleteKey(noteKey(tableNotes, kind, name))
 	t.lists[kind-firstTableList].noteRemoved(name)
 }
@@ -111,10 +111,10 @@ func (t *Table) firstTimer(kind NoteKind) (_ Timer, ok bool, _ error) {
 }
 
 // AddDeadline lists a job's deadline. d.Of is the job's offset.
-func (t *Table) AddDeadline(d Timer) { t.enlist(deadlineList, d.name(), nil) }
+func (t *Table) AddDeadline(d Timer) { t.addToList(deadlineList, d.name(), nil) }
 
 // RemoveDeadline undoes AddDeadline.
-func (t *Table) RemoveDeadline(d Timer) { t.unlist(deadlineList, d.name()) }
+func (t *Table) RemoveDeadline(d Timer) { t.removeFromList(deadlineList, d.name()) }
 
 // FirstDeadline returns the earliest deadline. Its job may have ended.
 func (t *Table) FirstDeadline() (_ Timer, ok bool, _ error) { return t.firstTimer(deadlineList) }
@@ -147,13 +147,13 @@ func (t *Topic) hasListed(i int) (bool, error) {
 	return ok, err
 }
 
-// enlist adds a key to one of the topic's lists. It keeps value, so the caller must not change it.
-func (t *Topic) enlist(i int, name string, value []byte) {
+// addToList adds a key to one of the topic's lists. It keeps value, so the caller must not change it.
+func (t *Topic) addToList(i int, name string, value []byte) {
 	t.buffered.set(topicListKinds[i]+name, value)
 	t.lists[i].noteAdded(name)
 }
 
-func (t *Topic) unlist(i int, name string) {
+func (t *Topic) removeFromList(i int, name string) {
 	t.buffered.delete(topicListKinds[i] + name)
 	t.lists[i].noteRemoved(name)
 }

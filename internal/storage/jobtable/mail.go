@@ -59,13 +59,13 @@ func (t *Topic) SetMailbox(id string, m Mailbox) {
 	if m.DeadUpTo != 0 || m.StartsFrom != 0 {
 		v = appendVarints(v, m.DeadUpTo, m.StartsFrom)
 	}
-	t.enlist(mailboxList, id, v)
+	t.addToList(mailboxList, id, v)
 }
 
 // CloseMailbox detaches a mailbox from its id. Its contents stay until RemoveClosedMail removes them.
 func (t *Topic) CloseMailbox(id string, m Mailbox) {
 	t.SetMailbox(id, Mailbox{})
-	t.enlist(closedMailboxList, numberName(m.Number), nil)
+	t.addToList(closedMailboxList, numberName(m.Number), nil)
 }
 
 // RemoveClosedMail removes up to limit keys of closed mailboxes, and returns their number. Each message leaves a DroppedMessage.
@@ -87,11 +87,11 @@ func (t *Topic) RemoveClosedMail(limit int) (removed int, _ error) {
 	for _, key := range keys {
 		t.buffered.delete(key)
 		if key[0] == kindMessage {
-			t.enlist(droppedMessageList, key[len(key)-8:]+name, nil)
+			t.addToList(droppedMessageList, key[len(key)-8:]+name, nil)
 		}
 	}
 	if len(keys) < limit {
-		t.unlist(closedMailboxList, name)
+		t.removeFromList(closedMailboxList, name)
 	}
 	return len(keys) + 1, nil
 }

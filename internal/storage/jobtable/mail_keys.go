@@ -45,13 +45,13 @@ func decodeSent(v []byte) (Sent, error) {
 // SetSendKey remembers a send key. The topic must not have the key with another time.
 func (t *Topic) SetSendKey(k SendKey, sent Sent) {
 	t.buffered.set(k.key(), appendVarints(nil, sent.Time, sent.Mailbox, sent.Message, oneIf(sent.HasHadStart)))
-	t.enlist(sendKeyAgeList, numberName(sent.Time)+string(k[:]), nil)
+	t.addToList(sendKeyAgeList, numberName(sent.Time)+string(k[:]), nil)
 }
 
 // RemoveSendKey undoes SetSendKey.
 func (t *Topic) RemoveSendKey(k SendKey, time int64) {
 	t.buffered.delete(k.key())
-	t.unlist(sendKeyAgeList, numberName(time)+string(k[:]))
+	t.removeFromList(sendKeyAgeList, numberName(time)+string(k[:]))
 }
 
 // OldestSendKey returns the send key with the earliest time.
@@ -102,4 +102,6 @@ func (t *Topic) OldestDroppedMessage() (_ DroppedMessage, ok bool, _ error) {
 }
 
 // ForgetDroppedMessage removes the entry of a dropped message.
-func (t *Topic) ForgetDroppedMessage(d DroppedMessage) { t.unlist(droppedMessageList, d.name()) }
+func (t *Topic) ForgetDroppedMessage(d DroppedMessage) {
+	t.removeFromList(droppedMessageList, d.name())
+}

@@ -75,10 +75,10 @@ func decodeStart(key string, v []byte) (MessageStart, error) {
 }
 
 // AddStart stores a start. The caller counts its Size.
-func (t *Topic) AddStart(s *MessageStart) { t.enlist(startList, s.name(), s.Encode()) }
+func (t *Topic) AddStart(s *MessageStart) { t.addToList(startList, s.name(), s.Encode()) }
 
 // RemoveStart undoes AddStart.
-func (t *Topic) RemoveStart(s *MessageStart) { t.unlist(startList, s.name()) }
+func (t *Topic) RemoveStart(s *MessageStart) { t.removeFromList(startList, s.name()) }
 
 // StartOf returns the start of a message, or nil if it has none.
 func (t *Topic) StartOf(m *Mailbox, message int64) (s *MessageStart, err error) {
@@ -159,11 +159,11 @@ type DueStart struct {
 
 // SetDueStart stores the due start of an id.
 func (t *Topic) SetDueStart(id string, d DueStart) {
-	t.enlist(dueStartList, id, appendVarints(nil, d.Time, d.From))
+	t.addToList(dueStartList, id, appendVarints(nil, d.Time, d.From))
 }
 
 // RemoveDueStart undoes SetDueStart.
-func (t *Topic) RemoveDueStart(id string) { t.unlist(dueStartList, id) }
+func (t *Topic) RemoveDueStart(id string) { t.removeFromList(dueStartList, id) }
 
 // DueStart returns the due start of an id.
 func (t *Topic) DueStart(id string) (d DueStart, found bool, err error) {

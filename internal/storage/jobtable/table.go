@@ -225,8 +225,8 @@ func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
 	if job.State != Finished {
 		t.floor = min(t.floor, job.Offset)
 	}
-	t.followKeyQueue(old, job, keepsSlotTaken)
-	t.topic.ids.follow(t.partition, old, job)
+	t.updateKeyQueue(old, job, keepsSlotTaken)
+	t.topic.ids.update(t.partition, old, job)
 }
 
 func (t *Table) keepYoung(old, job *Job) {

@@ -259,7 +259,7 @@ func (t *tableTranslation) addTableNote(note Note) {
 	case deadlineList, timelineAgeList:
 		timer, _ := decodeTimer(note.Name)
 		timer.Of = t.offsets.Of(timer.Of)
-		t.to.enlist(note.Kind, timer.name(), nil)
+		t.to.addToList(note.Kind, timer.name(), nil)
 	case timelineNote:
 		t.addTimeline(note)
 	case windowEndList, windowNote:

@@ -23,7 +23,7 @@ func (t *Table) Window(key int64) (w Window, err error) {
 // SetWindow stores the window of a key. The window's End must not change until RemoveWindow.
 func (t *Table) SetWindow(key int64, w Window) {
 	t.setKey(noteKey(tableNotes, windowNote, numberName(key)), appendVarints(nil, w.End, w.Starts))
-	t.enlist(windowEndList, Timer{w.End, key}.name(), nil)
+	t.addToList(windowEndList, Timer{w.End, key}.name(), nil)
 }
 
 // FirstWindow returns the end and the key of the window that ends first.
@@ -32,7 +32,7 @@ func (t *Table) FirstWindow() (_ Timer, ok bool, _ error) { return t.firstTimer(
 // RemoveWindow removes a result of FirstWindow.
 func (t *Table) RemoveWindow(end Timer) {
 	t.deleteKey(noteKey(tableNotes, windowNote, numberName(end.Of)))
-	t.unlist(windowEndList, end.name())
+	t.removeFromList(windowEndList, end.name())
 }
 
 func decodeWindow(v []byte) (Window, error) {

@@ -22,8 +22,8 @@ const (
 	crowdBytes   = 512 // for each caller, at most
 )
 
-// isCrowd reports whether that many callers, with that many bytes in all, are a crowd.
-func isCrowd(callers int32, bytes int64) bool {
+// hasManySmallWriters reports whether that many callers, with that many bytes in all, are a crowd.
+func hasManySmallWriters(callers int32, bytes int64) bool {
 	return callers >= crowdCallers && bytes <= int64(callers)*crowdBytes
 }
 
@@ -31,7 +31,7 @@ func isCrowd(callers int32, bytes int64) bool {
 func (s *sharing) onSyncGroup(g *SyncGroup) {
 	writers := g.writers
 	// Half a crowd keeps the journal in use, so that a load near the limits does not change back and forth.
-	crowded := isCrowd(2*g.callers.Load(), int64(len(g.data)))
+	crowded := hasManySmallWriters(2*g.callers.Load(), int64(len(g.data)))
 	if crowded || len(writers) > 1 || writers[0].w != s.last {
 		s.patience = fullPatience
 	} else {
@@ -43,7 +43,7 @@ func (s *sharing) onSyncGroup(g *SyncGroup) {
 // NoteOwnSync says that a sync of the writer's own file has served that many callers, with that many bytes in all. After a
 // crowd, the next callers use the journal.
 func (w *Writer) NoteOwnSync(callers int32, bytes int64) {
-	if isCrowd(callers, bytes) {
+	if hasManySmallWriters(callers, bytes) {
 		w.j.mu.Lock()
 		defer w.j.mu.Unlock()
 		w.j.mu.sharing.patience = fullPatience

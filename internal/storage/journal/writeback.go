@@ -13,7 +13,7 @@ func WriteBack(fsys vfs.FS, name string, patches []vfs.Patch) error {
 	if len(patches) == 0 {
 		return nil
 	}
-	return mend(fsys, name, patches[0].Pos, func(file vfs.File) error {
+	return rewriteAndSync(fsys, name, patches[0].Pos, func(file vfs.File) error {
 		for _, p := range patches {
 			if _, err := file.WriteAt(p.Data, p.Pos); err != nil {
 				return err
@@ -30,7 +30,7 @@ func (c Contents) WriteBack(t Target, name string) error {
 	if err != nil {
 		return err
 	}
-	return mend(c.dir.FS, name, c.copies[t].runs[0].pos, func(file vfs.File) error {
+	return rewriteAndSync(c.dir.FS, name, c.copies[t].runs[0].pos, func(file vfs.File) error {
 		for p, err := range c.stream(extents) {
 			if err == nil {
 				_, err = file.WriteAt(p.Data, p.Pos)
@@ -43,8 +43,8 @@ func (c Contents) WriteBack(t Target, name string) error {
 	})
 }
 
-// mend opens a file, drops its cached pages from a position on, calls write, and syncs the file.
-func mend(fsys vfs.FS, name string, from int64, write func(vfs.File) error) (err error) {
+// rewriteAndSync opens a file, drops its cached pages from a position on, calls write, and syncs the file.
+func rewriteAndSync(fsys vfs.FS, name string, from int64, write func(vfs.File) error) (err error) {
 	file, err := fsys.Open(name, 0)
 	if err != nil {
 		return err

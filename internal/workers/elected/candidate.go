@@ -83,7 +83,7 @@ func (c *candidate) run() {
 	if t := c.term; t != nil {
 		defer context.AfterFunc(c.lasting, func() { t.end(errResigned) })()
 		t.withdraw()
-		t.mendBeforeLeaving()
+		t.rewriteIfCut()
 	}
 	ctx, cancel := leaveContext()
 	defer cancel()

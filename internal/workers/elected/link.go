@@ -241,12 +241,12 @@ func (l *link) standInIfNeeded(ctx context.Context) {
 		return
 	}
 	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits
-		l.update(l.stand)
+		l.update(l.ensureCandidate)
 	}
 }
 
-// stand makes sure that there is a candidate. It needs mu.
-func (l *link) stand() {
+// ensureCandidate makes sure that there is a candidate. It needs mu.
+func (l *link) ensureCandidate() {
 	if l.mu.candidate == nil && l.ctx.Err() == nil {
 		l.mu.candidate = newCandidate(l)
 		l.running.Go(l.mu.candidate.run)

@@ -133,7 +133,7 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 		l.mu.open++
 		l.mu.topics = ledger.SortedSet(slices.Concat(l.mu.topics, config.Topics))
 		l.mu.isWorker = l.mu.isWorker || !opening.DefersSettings
-		l.stand()
+		l.ensureCandidate()
 	})
 	leave = func(ctx context.Context) {
 		l.update(func() {

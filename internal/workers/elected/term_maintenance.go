@@ -80,9 +80,9 @@ func (t *term) collect() error {
 	return nil
 }
 
-// mendBeforeLeaving rewrites the state topic if it has been cut. The cache of a keeper that leaves would otherwise be discarded
+// rewriteIfCut rewrites the state topic if it has been cut. The cache of a keeper that leaves would otherwise be discarded
 // while it holds the only complete state.
-func (t *term) mendBeforeLeaving() {
+func (t *term) rewriteIfCut() {
 	if t.isServing() && t.enter() {
 		defer t.users.Done()
 		if t.writer.IsCut() { // otherwise it need not wait for a rewrite that is running

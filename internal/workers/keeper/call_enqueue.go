@@ -21,7 +21,7 @@ type intake struct {
 
 // OpenIntake implements backend.Backend.
 func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (backend.Intake, error) {
-	return intake{c, queue}, c.checkLately(ctx, queue, topic, &checkTopicCall{topic: topic})
+	return intake{c, queue}, c.checkCached(ctx, queue, topic, &checkTopicCall{topic: topic})
 }
 
 // checkAge is how long a client relies on the keeper's confirmation that a record may be produced. The client then asks again,
@@ -31,8 +31,8 @@ const (
 	recheckTime = 250 * time.Millisecond
 )
 
-// checkLately sends the call check and returns its error, unless a check of the same subject has succeeded within checkAge.
-func (c *Client) checkLately(ctx context.Context, queue, subject string, check call) error {
+// checkCached sends the call check and returns its error, unless a check of the same subject has succeeded within checkAge.
+func (c *Client) checkCached(ctx context.Context, queue, subject string, check call) error {
 	key := [2]string{queue, subject}
 	at, wasChecked := c.checked.Load(key)
 	if wasChecked && time.Since(at.(time.Time)) < checkAge {
@@ -54,7 +54,7 @@ func (c *Client) checkLately(ctx context.Context, queue, subject string, check c
 
 func (in intake) CheckDeadlines(ctx context.Context) error {
 	const noTopic = "the deadlines"
-	if err := in.client.checkLately(ctx, in.queue, noTopic, &checkDeadlinesCall{}); err != nil {
+	if err := in.client.checkCached(ctx, in.queue, noTopic, &checkDeadlinesCall{}); err != nil {
 		return fmt.Errorf("cannot give a job a deadline: %w", err)
 	}
 	return nil

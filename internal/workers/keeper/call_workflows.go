@@ -19,14 +19,14 @@ import (
 
 // SendMessage implements backend.Backend. A letter without a key is not sent again after a lost reply.
 func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Letter) error {
-	goesOn := c.isBrief
+	shouldRetry := c.isBrief
 	if letter.Key == "" {
-		goesOn = c.unlessSent
+		shouldRetry = c.unlessSent
 	}
 	if letter.Start == nil {
-		return c.write(ctx, queue, &sendCall{letter: letter}, goesOn)
+		return c.write(ctx, queue, &sendCall{letter: letter}, shouldRetry)
 	}
-	err := c.write(ctx, queue, &sendOrStartCall{sendCall{letter: letter}}, goesOn)
+	err := c.write(ctx, queue, &sendOrStartCall{sendCall{letter: letter}}, shouldRetry)
 	if errors.Is(err, kafka.ErrUnsupported) {
 		return fmt.Errorf("a message cannot start a job, since %v: %w", client.ErrOlderKeeper, err)
 	}

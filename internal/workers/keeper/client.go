@@ -20,7 +20,7 @@ type Client struct {
 	logger    *slog.Logger
 	timeout   time.Duration
 
-	checked      sync.Map // from a queue and a subject to the time.Time of checkLately
+	checked      sync.Map // from a queue and a subject to the time.Time of checkCached
 	onePartition sync.Map // from a queue to the bool of its last announceCall
 }
 
@@ -59,8 +59,8 @@ type stall struct {
 	mayHaveRun bool
 }
 
-// patience is a retry policy: it reports whether to send a stalled call again.
-type patience func(stall) bool
+// A retryPolicy reports whether to send a stalled call again.
+type retryPolicy func(stall) bool
 
 func forEver(stall) bool { return true }
 
@@ -68,9 +68,9 @@ func (c *Client) isBrief(s stall) bool { return time.Since(s.since) < c.timeout 
 
 func (c *Client) unlessSent(s stall) bool { return !s.mayHaveRun && c.isBrief(s) }
 
-// repeat sends a call until the keeper has served it, or goesOn returns false. mayHaveRun says that one of the sends may have had
+// repeat sends a call until the keeper has served it, or shouldRetry returns false. mayHaveRun says that one of the sends may have had
 // an effect that the results do not show. The error matches kafka.ErrOutcomeUnknown only if the keeper's own error does.
-func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn patience) (mayHaveRun bool, err error) {
+func (c *Client) repeat(ctx context.Context, queue string, request call, shouldRetry retryPolicy) (mayHaveRun bool, err error) {
 	var s stall
 	for failures := 1; ; failures++ {
 		err := c.try(ctx, queue, request)
@@ -81,7 +81,7 @@ func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn 
 		if failures == 1 {
 			s.since = time.Now()
 		}
-		if !goesOn(s) {
+		if !shouldRetry(s) {
 			return s.mayHaveRun, fmt.Errorf("%w: %v", kafka.ErrTimeout, kafka.Certain(err))
 		}
 		chans.Sleep(ctx, retryBackoff.After(failures))
@@ -97,10 +97,10 @@ func (c *Client) read(ctx context.Context, queue string, request call) error {
 	return err
 }
 
-// write sends a call that changes something, and retries it as goesOn allows. If the call fails but may have run, the error
+// write sends a call that changes something, and retries it as shouldRetry allows. If the call fails but may have run, the error
 // matches kafka.ErrOutcomeUnknown.
-func (c *Client) write(ctx context.Context, queue string, request call, goesOn patience) error {
-	return withDoubt(c.repeat(ctx, queue, request, goesOn))
+func (c *Client) write(ctx context.Context, queue string, request call, shouldRetry retryPolicy) error {
+	return withDoubt(c.repeat(ctx, queue, request, shouldRetry))
 }
 
 func withDoubt(mayHaveRun bool, err error) error {

@@ -71,11 +71,11 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
 		}
 	case *ackCall:
-		in.precedeEnds(ctx, r.reports...)
+		in.noteArrivalsBeforeAcks(ctx, r.reports...)
 	case *detailedAckCall:
-		in.precedeEnds(ctx, r.reports...)
+		in.noteArrivalsBeforeAcks(ctx, r.reports...)
 	case *finishCall:
-		in.precedeEnds(ctx, lease.Report{ID: r.lease})
+		in.noteArrivalsBeforeAcks(ctx, lease.Report{ID: r.lease})
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
 	case *describeCall, *describeWithKindsCall, *explainCall, *paceCall:
@@ -96,9 +96,9 @@ func (in *incoming) catchUpFor(ctx context.Context, change backend.Change) error
 	return in.feed.CatchUp(ctx)
 }
 
-// precedeEnds tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has an
+// noteArrivalsBeforeAcks tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has an
 // id, and so free the id. Call it before applying the acknowledgements.
-func (in *incoming) precedeEnds(ctx context.Context, reports ...lease.Report) {
+func (in *incoming) noteArrivalsBeforeAcks(ctx context.Context, reports ...lease.Report) {
 	q, err := in.queue()
 	if err != nil {
 		return // the call gets the same error

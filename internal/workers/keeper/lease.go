@@ -179,7 +179,7 @@ func (l *heldJob) interceptAccept() {
 }
 
 // send is Client.repeat for a method of the delivery.
-func (l *heldJob) send(ctx context.Context, request call, goesOn patience) (mayHaveRun bool, err error) {
+func (l *heldJob) send(ctx context.Context, request call, shouldRetry retryPolicy) (mayHaveRun bool, err error) {
 	w := l.worker
 	switch {
 	case w.ctx.Err() != nil:
@@ -187,7 +187,7 @@ func (l *heldJob) send(ctx context.Context, request call, goesOn patience) (mayH
 	case l.isOver():
 		return false, l.lost()
 	}
-	return w.client.repeat(ctx, w.config.Group, request, goesOn)
+	return w.client.repeat(ctx, w.config.Group, request, shouldRetry)
 }
 
 func (l *heldJob) Finish(ctx context.Context, result []byte, next []stream.Record) error {

@@ -143,7 +143,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	}
 	for i, l := range leases {
 		if err == nil {
-			l.followAck(request.reports[i].Status)
+			l.reportAccept(request.reports[i].Status)
 		}
 		l.isResent = l.isResent || errors.Is(err, kafka.ErrOutcomeUnknown)
 	}
@@ -166,9 +166,9 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	return nil
 }
 
-// followAck reports the keeper's answer to an accept. It queues the interceptors' OnCommit if the accept was applied, and logs a
+// reportAccept reports the keeper's answer to an accept. It queues the interceptors' OnCommit if the accept was applied, and logs a
 // warning if not. It ignores other acknowledgements, and cancelled jobs.
-func (l *heldJob) followAck(status lease.Status) {
+func (l *heldJob) reportAccept(status lease.Status) {
 	w := l.worker
 	isApplied := status == lease.Held || status == lease.Finished && l.isResent && l.isInTime()
 	switch {

@@ -11,9 +11,9 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// passingCodes are the error codes of temporary faults, although a service may send them with the status 400. The SDK has further ones,
+// transientCodes are the error codes of temporary faults, although a service may send them with the status 400. The SDK has further ones,
 // for throttling and timeouts.
-var passingCodes = []string{
+var transientCodes = []string{
 	// The upload was damaged or cut short on its way.
 	"BadDigest", "InvalidDigest", "CrcMismatch", "XAmzContentSHA256Mismatch", "XAmzContentChecksumMismatch", "IncompleteBody",
 	"ConnectionClosedByRequester",
@@ -23,22 +23,22 @@ var passingCodes = []string{
 	"XMinioAdminBucketQuotaExceeded", "QuotaExceeded", "TokenRefreshRequired",
 }
 
-// isPassing reports whether a fault ends by itself. Amazon puts "KMS." before the codes of that service.
-func isPassing(sent smithy.APIError) bool {
+// isTransient reports whether a fault ends by itself. Amazon puts "KMS." before the codes of that service.
+func isTransient(sent smithy.APIError) bool {
 	code := strings.TrimPrefix(sent.ErrorCode(), "KMS.")
 	if code == "KMSInvalidStateException" { // also the code for a key store outside Amazon that does not answer
 		return aboutKeyStore.MatchString(sent.ErrorMessage())
 	}
 	_, isThrottling := retry.DefaultThrottleErrorCodes[code]
 	_, isTimeout := retry.DefaultRetryableErrorCodes[code]
-	return isThrottling || isTimeout || slices.Contains(passingCodes, code)
+	return isThrottling || isTimeout || slices.Contains(transientCodes, code)
 }
 
 // isRefusal reports whether the service has said that it takes no such request. A status alone does not say so, since a proxy may
 // send any while the service is down.
 func isRefusal(err error) bool {
 	sent, ok := errors.AsType[smithy.APIError](err)
-	if !ok || isPassing(sent) {
+	if !ok || isTransient(sent) {
 		return false
 	}
 	status := statusOf(err)
