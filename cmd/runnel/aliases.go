@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// This file handles what users of Kafka's tools, kcat and rpk type. A word that can mean only one thing is an alias,
-// and any other gets a hint.
+// This file handles what users of Kafka's tools, kcat and rpk type. A word that can mean only one thing is an alias, and any other
+// word gets a hint.
 
 func init() { register(versionCommand) }
 
@@ -30,7 +30,7 @@ func versionCommand(a *app) *cobra.Command {
 	}
 }
 
-// commandHints answer first words that are no command.
+// commandHints has the hint for each first argument that is not a command.
 var commandHints = map[string]string{
 	"topic":           "use 'runnel topics', 'runnel consume' or 'runnel produce'",
 	"group":           "use 'runnel groups'",
@@ -66,7 +66,7 @@ func acceptSynonyms(c *cobra.Command) {
 	}
 }
 
-// meantFlags are the flags that an unknown one may stand for. The first that the command has is suggested.
+// meantFlags lists, for an unknown flag, the flags that the user may have meant. The first of them that the command has is suggested.
 var meantFlags = map[string][]string{
 	"t": {"topic"}, "p": {"partition", "partitions"}, "o": {"offset"}, "n": {"max-messages", "max-jobs"},
 	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},

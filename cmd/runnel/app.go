@@ -88,7 +88,7 @@ func (a *app) now() time.Time {
 	return time.Now()
 }
 
-// logger prints its lines as notes.
+// logger returns a logger that prints its lines as notes.
 func (a *app) logger() *slog.Logger { return slog.New(slog.NewTextHandler(noteWriter{a.out}, nil)) }
 
 func (a *app) targetOptions() ops.Options {
@@ -116,7 +116,7 @@ func run[Request, Result any](a *app, dir string, op ops.Op[Request, Result], re
 	return a.withTarget(dir, op.Access, func(t *ops.Target) error { return op.Run(a.ctx, t, req, each) })
 }
 
-// list is run, and says so if there are no results. what names them, in the plural.
+// list is like run, but prints a note if there are no results. what names the results, in the plural.
 func list[Request, Result any](
 	a *app, dir string, op ops.Op[Request, Result], req Request, what string, each func(Result) error,
 ) error {

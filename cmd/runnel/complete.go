@@ -12,10 +12,10 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// completionTimeout keeps a stuck program from freezing the shell.
+// completionTimeout limits a completion, so that a stuck program does not freeze the shell.
 const completionTimeout = 2 * time.Second
 
-// shellSafe matches the names that are offered. A completion script may expand what it is given.
+// shellSafe matches the names that completion offers. Others are left out, since a completion script may expand special characters.
 var shellSafe = regexp.MustCompile(`^[\pL\pN._:/@+,=-]+$`)
 
 func completeDir(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {

@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// This file finds the delimiter and the header in the first rows of a CSV file. Where they allow two readings, it asks
-// for a flag.
+// This file finds the delimiter and the header in the first rows of a CSV file. If the rows are ambiguous, it asks the user for a flag.
 
 // sampleRows is the number of rows with text that are read before the first record is stored.
 const sampleRows = 20
@@ -40,8 +39,8 @@ func guessDelimiter(sample []*csvRow, keyColumn string) (byte, error) {
 	return best, nil
 }
 
-// rivalOfComma returns another delimiter that splits most of the sample evenly, from a row on that may be a header, or 0.
-// Commas may win only because titles, names and numbers have them too.
+// rivalOfComma returns another delimiter that splits most of the sample evenly, starting at a row that may be a header. It returns 0
+// if there is none. Commas may have won only because titles, names and numbers contain them too.
 func rivalOfComma(sample []*csvRow, keyColumn string) byte {
 	for _, d := range []byte(csvDelimiters) {
 		series := longestSeries(sample, d)
@@ -99,8 +98,7 @@ func (r tableRow) hasNumber() bool { return slices.ContainsFunc(r.cells, isNumbe
 // isApartFrom reports whether empty rows lie between r and the next row with text.
 func (r tableRow) isApartFrom(next tableRow) bool { return next.line > r.last+1 }
 
-// splitSample splits the rows with text, and trims their cells. One that cannot be split counts as a single cell: it
-// may be a title.
+// splitSample splits the rows with text, and trims their cells. A row that cannot be split counts as a single cell: it may be a title.
 func (t *csvTable) splitSample() (rows []tableRow) {
 	for _, row := range t.sample {
 		cells, err := t.rows.cells(row, csvDialect{t.dialect.delimiter, t.dialect.delimiter != '\t'})
@@ -125,8 +123,8 @@ func trimmed(cells []string) []string {
 	return names
 }
 
-// usualWidth returns the number of cells that most rows use. Of two that are as common it takes the smaller, unless that
-// is 1, so that a row with too many cells does not make a title of the header.
+// usualWidth returns the number of cells that most rows use. In a tie it takes the smaller number, unless that is 1. Otherwise a row
+// with too many cells could make the header look like a title.
 func usualWidth(rows []tableRow) int {
 	count := map[int]int{}
 	for _, row := range rows {
@@ -153,7 +151,7 @@ func isNamed(name string) func(cell string) bool {
 	return func(cell string) bool { return name != "" && strings.EqualFold(strings.TrimSpace(cell), name) }
 }
 
-// guessHeader returns the line of the header among rows, which is not empty.
+// guessHeader returns the line of the header among rows. rows must not be empty.
 func guessHeader(rows []tableRow, keyColumn string) (line int, err error) {
 	usual := usualWidth(rows)
 	at := 0
@@ -161,8 +159,8 @@ func guessHeader(rows []tableRow, keyColumn string) (line int, err error) {
 		at++
 	}
 
-	// The column's exact name marks the header in any row. Its name in another case only confirms the first row below
-	// the titles, and then a later row with numbers is data.
+	// The key column's exact name marks the header in any row. The name in another case only confirms the first row below the titles,
+	// and then a later row with numbers is data.
 	isConfirmed := slices.ContainsFunc(rows[at].cells, isNamed(keyColumn))
 	for i, row := range rows {
 		isData := isConfirmed && i > at && row.hasNumber()
@@ -193,12 +191,13 @@ func guessHeader(rows []tableRow, keyColumn string) (line int, err error) {
 	return header.line, fmt.Errorf("%w; say where it is with --header-line, or give --columns", err)
 }
 
-// isTitle reports whether a row above the table is too short to be its header. An empty row below it tells so too.
+// isTitle reports whether a row above the table is a title, and not the header. That is so if the row is too short, or if an empty row
+// separates it from a row with more cells.
 func isTitle(row, next tableRow, usualWidth int) bool {
 	return 2*len(row.cells) <= usualWidth || row.isApartFrom(next) && row.filled() < next.filled()
 }
 
-// checkNotTitle fails if the first of rows may as well be a title as the header, since the second may be the header too.
+// checkNotTitle fails if the first of rows could be a title, with the header in the second row.
 func checkNotTitle(rows []tableRow) error {
 	if len(rows) < 2 || rows[1].hasNumber() {
 		return nil

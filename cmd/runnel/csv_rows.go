@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// csvDelimiters are those that are recognized without a flag or a sep= line.
+	// csvDelimiters are the delimiters that are recognized without a flag or a sep= line.
 	csvDelimiters = ",;\t|"
 	// maxColumns is four times what a spreadsheet has. It bounds the memory of a row of empty cells.
 	maxColumns = 1 << 16

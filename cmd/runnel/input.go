@@ -108,8 +108,8 @@ func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[
 	}
 }
 
-// lineRecords reads a record from each line. An empty line is a record only where lines are plain values, and then not
-// at the end of the input, unless it is raw.
+// lineRecords reads a record from each line. An empty line is a record only if lines are plain values. Even then, empty lines at the
+// end of the input are dropped, unless the format is raw.
 type lineRecords struct {
 	format *inputFormat
 	lines  *lineReader
@@ -117,7 +117,7 @@ type lineRecords struct {
 
 	number int          // of the last line read
 	empty  int          // empty lines before it that are not returned yet
-	held   *inputRecord // its record, which follows those
+	held   *inputRecord // its record, which is returned after them
 }
 
 // next returns the next record, or an error, which is io.EOF at the end.
@@ -260,7 +260,7 @@ func (l *lineReader) detectEncoding() error {
 	return nil
 }
 
-// readMore appends a part of the current line. It may do so also when it returns io.EOF.
+// readMore appends the next part of the current line to line. It may append bytes even when it returns io.EOF.
 func (l *lineReader) readMore(line []byte) (_ []byte, err error) {
 	if l.ended {
 		return line, io.EOF // a terminal can be read on after its end
@@ -276,7 +276,8 @@ func (l *lineReader) readMore(line []byte) (_ []byte, err error) {
 	return line, err
 }
 
-// reserve makes room for n more bytes. It doubles, where append would copy a long line again for each quarter.
+// reserve makes room for n more bytes. It doubles the capacity, since append grows a large slice by only a quarter, and would copy a
+// long line many times.
 func reserve(b []byte, n int) []byte {
 	if len(b)+n <= cap(b) {
 		return b

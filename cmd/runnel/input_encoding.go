@@ -5,8 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// utf8Watcher passes on the input of --encoding, and notes the first line that is UTF-8 beyond ASCII. Text in a
-// single-byte encoding is hardly ever that.
+// utf8Watcher passes on the input that --encoding converts, and sends a note at the first line that is valid UTF-8 and not just ASCII.
+// Text in a single-byte encoding hardly ever looks like that.
 type utf8Watcher struct {
 	r     io.Reader
 	notes *inputNotes

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// This file notices input that is stored as it stands, but was probably meant otherwise.
+// This file warns of input that is stored literally, but that the user probably meant in another way.
 
 // inputNotes prints each kind of note once, since all lines of a file tend to be alike.
 type inputNotes struct {
@@ -30,7 +30,7 @@ func (n *inputNotes) once(format string, args ...any) {
 // consumedJSON matches a line that consume --json has printed.
 var consumedJSON = regexp.MustCompile(`^\{"topic":"[^"]*","partition":\d+,"offset":`)
 
-// fileKind names a packed file by its first bytes. It returns "" for all others.
+// fileKind recognizes an archive, a workbook or a compressed file by its first bytes, and names it. It returns "" for any other file.
 func fileKind(start []byte) string {
 	switch {
 	case bytes.HasPrefix(start, []byte("PK\x03\x04")):
@@ -102,7 +102,8 @@ func checkKey(key, value []byte, separator string) error {
 	return nil
 }
 
-// noteTimestamp notes a timestamp that no record can have by right. Only ISO 8601 and consume's output get this far.
+// noteTimestamp warns of a timestamp that is implausibly far in the future. Only ISO 8601 times and consume's output can have such a
+// timestamp, since other numbers are refused earlier.
 func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
 	if r.Timestamp >= notation.MaxLikelyMillis {
 		n.once("line %d: the timestamp is in the year %d", number, time.UnixMilli(r.Timestamp).UTC().Year())

@@ -78,7 +78,7 @@ func maxJobsFlag(c *cobra.Command, req *ops.JobRequest) {
 	numberFlag(c, &req.Limit, "max-jobs", 1, "list at most this `number` of jobs")
 }
 
-// jobLayout chooses the columns of a list of jobs. Scripts count on those of the narrow one.
+// jobLayout chooses the columns of a list of jobs. Scripts rely on the columns of the narrow layout.
 type jobLayout struct{ isWide bool }
 
 func (l jobLayout) columns() []string {
@@ -100,7 +100,7 @@ func (l jobLayout) cells(j *ops.Job) []any {
 	return append(cells, j.LastError)
 }
 
-// idCell is fieldCell for an id or a name, of which an empty one is none.
+// idCell formats an id or a name like fieldCell, except that an empty text gives an empty cell.
 func idCell(id ops.Text) string {
 	if id == "" {
 		return ""
@@ -286,7 +286,8 @@ func fieldFlag(c *cobra.Command, text *ops.Text, name, usage string) {
 	})
 }
 
-// parseFieldFlag reads a key or an id in the form of a line. It refuses those that would select all jobs.
+// parseFieldFlag parses a key or an id that is written as in a line of consume. It refuses an empty or null value, which would select
+// all jobs.
 func parseFieldFlag(s string) ([]byte, error) {
 	switch s {
 	case "":

@@ -42,7 +42,8 @@ The jobs with exactly that id come first, and at once. For the others it reads a
 	return c
 }
 
-// noteRows names the jobs that are still in an outbox of the running program. They have no place and no state, so they are no results.
+// noteRows sends a note for each matching job that is still in an outbox of the running program. Such a job has no place and no state,
+// so it cannot be a row of the results.
 func noteRows(ctx context.Context, a *app, t *ops.Target, req ops.FindRequest) {
 	err := ops.FindRows.Run(ctx, t, req, func(r ops.FoundRow) error {
 		id := idCell(ops.Text(r.Record.Header(stream.HeaderJobID)))
@@ -73,7 +74,7 @@ func (t *foundTable) print(j ops.FoundJob) error {
 		j.Topic, r.Partition, r.Offset, j.LastError)
 }
 
-// timeCell is formatMillis for a time that may be missing.
+// timeCell formats a time in ms since 1970 for a table. A missing time gives an empty cell.
 func timeCell(ms int64) string {
 	if ms <= 0 {
 		return ""

@@ -12,7 +12,8 @@ import (
 
 // This file has the commands that repair one job. Each says what it does, and fails if it would change nothing.
 
-// jobRepairCommand returns one with the flags that all have. outcome says what it has done.
+// jobRepairCommand returns a command that repairs one job, with the flags that all such commands have. outcome is the text that
+// reports success.
 func jobRepairCommand(a *app, req *ops.RepairRequest, name, outcome, help, example string) *cobra.Command {
 	var dryRun bool
 	c := dirCommand(name, help, example, func(dir string) error {
@@ -32,7 +33,7 @@ func jobRepairCommand(a *app, req *ops.RepairRequest, name, outcome, help, examp
 	return c
 }
 
-// explainRefusal leaves only the reason of a change that is not possible.
+// explainRefusal reduces the error of a refused change to its reason. It returns other errors unchanged.
 func explainRefusal(err error) error {
 	if reason := ops.Reason(err); reason != "" {
 		return errors.New(reason)

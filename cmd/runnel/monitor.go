@@ -65,7 +65,7 @@ func (a *app) monitor(f monitorFlags) error {
 	return nil
 }
 
-// notingMonitor says why figures are missing, whenever that changes. The metrics have no place for the reason.
+// notingMonitor wraps a Monitor, and prints why figures are missing whenever that reason changes. The metrics have no place for the reason.
 type notingMonitor struct {
 	*cluster.Monitor
 	out *output

@@ -104,7 +104,7 @@ func (o *output) Write(b []byte) (int, error) {
 	return o.write(b)
 }
 
-// write is Write with mu held.
+// write buffers b for standard output, and schedules a flush. The caller holds mu.
 func (o *output) write(b []byte) (int, error) {
 	if o.terminal {
 		o.progress.clear()
@@ -119,7 +119,7 @@ func (o *output) write(b []byte) (int, error) {
 	return o.stdout.Write(b)
 }
 
-// flush needs mu.
+// flush writes the buffer to standard output, and calls onError if that fails. The caller holds mu.
 func (o *output) flush() error {
 	if o.flusher != nil {
 		o.flusher.Stop()

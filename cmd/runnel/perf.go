@@ -93,7 +93,8 @@ runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
 		"read_uncommitted": stream.ReadUncommitted, "read_committed": stream.ReadCommitted,
 	}, "the `level`: read_uncommitted (default) or read_committed")
 	c.Flags().IntVar(&req.FetchSize, "fetch-size", 0, "`bytes` that a poll returns at most (default 50 MiB)")
-	// Kafka's tool ignores --threads too, and the output here is always as the other two ask for it.
+	// These flags of Kafka's tool are accepted and ignored. Kafka's tool ignores --threads too, and the output here always has the
+	// form that the other two flags ask for.
 	c.Flags().IntVar(&threads, "threads", 1, "")
 	c.Flags().Bool("show-detailed-stats", false, "")
 	c.Flags().Bool("hide-header", false, "")

@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// This file takes the command lines of kafka-producer-perf-test and kafka-consumer-perf-test.
+// This file lets perf accept the command lines of kafka-producer-perf-test and kafka-consumer-perf-test.
 
 const (
 	loginHint      = "for a login, use --tls, --tls-ca, --sasl, --sasl-user and --sasl-password-file"
@@ -25,7 +25,7 @@ const (
 	keysHint       = "the records have no keys, and are spread over the topic's partitions; see --partitions"
 )
 
-// perfFlagHints answer the flags of Kafka's tools that perf does not have.
+// perfFlagHints has the hint for each flag of Kafka's tools that perf does not have.
 var perfFlagHints = map[string]string{
 	"producer.config": configFileHint, "consumer.config": configFileHint, "command-config": configFileHint,
 	"key-distribution": keysHint, "record-key-range": keysHint,
@@ -40,7 +40,8 @@ var perfFlagHints = map[string]string{
 	"warmup-records":     "use --reporting-interval, and pass over the first results",
 }
 
-// propertyWord matches a setting of a Kafka client. All their names but two have a dot, so a directory such as run=3 is none.
+// propertyWord matches a setting of a Kafka client. All such names except acks and retries have a dot, so a directory such as run=3
+// does not match.
 var propertyWord = regexp.MustCompile(`^(acks|retries|[a-z]+(\.[a-z0-9]+)+)=`)
 
 // repeatPropertyFlags rewrites "--producer-props a=1 b=2" of a perf command to "--producer-props a=1 --property b=2".

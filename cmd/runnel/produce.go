@@ -72,7 +72,7 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	return a.acceptServers(c)
 }
 
-// checkFormat settles the input's format, and refuses flags of another one.
+// checkFormat determines the input's format, and refuses flags that belong to another format.
 func (p *consoleProducer) checkFormat(c *cobra.Command) error {
 	f := &p.format
 	linesOnly := f.key || f.id || f.raw
@@ -140,7 +140,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 		"%s produced to %s", english.Plural(p.produced, "record", ""), p.req.Topic))
 }
 
-// canSeek tells a file from a pipe. A file never waits for a writer, however slowly a busy machine reads it.
+// canSeek reports whether the input is a file, and not a pipe. A file never waits for a writer, however slowly a busy machine reads it.
 func canSeek(input io.Reader) bool {
 	seeker, ok := input.(io.Seeker)
 	if !ok {
@@ -162,10 +162,10 @@ func (p *consoleProducer) syncsRemotely(t *ops.Target) (syncs bool) {
 	return syncs
 }
 
-// confirmTimeout is how long send waits too: a producer's default DeliveryTimeout.
+// confirmTimeout limits the wait of confirm. It is a producer's default DeliveryTimeout, which is how long send waits.
 const confirmTimeout = 2 * time.Minute
 
-// confirm waits for the upload of the records that were sent without that. As in send, Ctrl-C does not cancel it.
+// confirm waits until the remote copy has the records that were sent unsynced. As in send, Ctrl-C does not cancel it.
 func (p *consoleProducer) confirm(t *ops.Target) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.a.ctx), confirmTimeout)
 	defer cancel()
@@ -203,7 +203,7 @@ func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 	return input
 }
 
-// collect gathers the records of one request, and reports whether the input goes on.
+// collect gathers the records of one request, and reports whether there may be more input.
 func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err error) {
 	p.req.Records, p.lines = p.req.Records[:0], p.lines[:0]
 	p.isInputAhead = true

@@ -21,7 +21,7 @@ type jobFields struct {
 	due      time.Time
 }
 
-// setID takes an id, of which an empty one is none. It refuses one that would make the job dead.
+// setID sets the job's id, where an empty id means none. It refuses an id that is too long, which would make the job dead.
 func (f *jobFields) setID(id []byte) error {
 	if len(id) > stream.MaxJobID {
 		return fmt.Errorf("the id has %d bytes, and the limit is %d", len(id), stream.MaxJobID)
@@ -48,7 +48,7 @@ func (f *jobFields) setMember(name string, v []byte) error {
 	return err
 }
 
-// applyTo gives r the headers for the fields that are set, in place of those that it has.
+// applyTo gives r a header for each field that is set, and replaces any header of that name.
 func (f *jobFields) applyTo(r *ops.Record) {
 	if len(f.id) > 0 {
 		r.SetHeader(stream.JobID(string(f.id)))
@@ -74,10 +74,10 @@ func isJob(r ops.Record) bool {
 	return r.Header(stream.HeaderDue) != nil || r.Header(stream.HeaderJobID) != nil
 }
 
-// maxRememberedIDs bounds the memory of repeatedIDs. After so many different ids, it begins again.
+// maxRememberedIDs limits the memory of repeatedIDs, which forgets all ids after this many different ids.
 const maxRememberedIDs = 1_000_000
 
-// repeatedIDs notices the records of one input that have the id of an earlier one.
+// repeatedIDs detects records that have the same id as an earlier record of the input.
 type repeatedIDs struct {
 	seed      maphash.Seed
 	firstLine map[uint64]int // by the hash of the id
@@ -106,7 +106,7 @@ func (r *repeatedIDs) add(notef func(string, ...any), line int, id []byte) {
 	}
 }
 
-// noteTotal follows the last record.
+// noteTotal says how many records have repeated an id, if more than one has. Call it after the last record.
 func (r *repeatedIDs) noteTotal(notef func(string, ...any)) {
 	if r.count > 1 {
 		notef("%d records repeat the id of an earlier one", r.count)
@@ -139,7 +139,7 @@ func (o *dueOptions) addFlags(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("at", "delay")
 }
 
-// time returns the zero time if neither flag is given.
+// time returns the due time that the flags specify, or the zero time if neither flag is given.
 func (o *dueOptions) time(now func() time.Time) time.Time {
 	if o.delay != nil {
 		return now().Add(*o.delay)
@@ -161,7 +161,7 @@ func (o *jobOptions) addFlags(c *cobra.Command) {
 	o.dueOptions.addFlags(c)
 }
 
-// applyTo changes the record that has just been read, after so many earlier ones.
+// applyTo applies the flags to the record that has just been read. earlier is the number of records before it.
 func (o *jobOptions) applyTo(r *ops.Record, earlier int, now func() time.Time) error {
 	if o.id != "" && earlier > 0 {
 		consequence := "a queue would drop this one as a duplicate"

@@ -108,7 +108,7 @@ func describeClient(c ops.QueueClient) string {
 	return text
 }
 
-// listKinds returns them in the form that --kind reads.
+// listKinds joins kinds with commas, each in the form that --kind reads.
 func listKinds(kinds []ops.Text) string {
 	var list []byte
 	for i, kind := range kinds {
@@ -187,7 +187,7 @@ runnel queues dead-letters ./data --reason timeout --json`,
 	return c
 }
 
-// printDeadLetter names the queue too, unless that is "".
+// printDeadLetter prints a dead job with its value. It also names the queue, unless queue is "".
 func (a *app) printDeadLetter(queue ops.Text, d ops.DeadLetter) error {
 	type deadJSON struct {
 		jsonRecord

@@ -11,8 +11,8 @@ import (
 // errListIsFull ends listInAllQueues without an error.
 var errListIsFull = errors.New("the list is full")
 
-// listInAllQueues is list for an operation on one queue, which it runs for each queue in the order of their names. It
-// leaves out the queues that do not read a topic that the request names, and goes on after a queue with damage.
+// listInAllQueues is like list, but runs an operation on one queue for each queue, in the order of their names. If the request names a
+// topic, it leaves out the queues that do not read that topic. It continues after a queue with damage.
 func listInAllQueues[Request, Result any](
 	a *app, dir string, op ops.Op[Request, Result], request func(queue ops.Text) Request, what string,
 	each func(queue ops.Text, r Result) error,

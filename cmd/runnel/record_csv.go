@@ -25,7 +25,7 @@ type csvOptions struct {
 	given      []string // the names of the columns of an input without a header
 }
 
-// csvFlags are the names of those flags.
+// csvFlags are the names of the flags in csvOptions.
 var csvFlags = []string{"key-column", "id-column", "delimiter", "header-line", "columns"}
 
 func (o *csvOptions) addFlags(c *cobra.Command) {
@@ -210,8 +210,8 @@ func (t *csvTable) setColumns(header []string) (err error) {
 	return err
 }
 
-// findColumn returns the index of the column that a flag names, or -1 if name is empty. A column that is spelled
-// exactly so goes before those that differ in case.
+// findColumn returns the index of the column that a flag names, or -1 if name is empty. An exact match takes precedence over a match
+// that differs in case.
 func (t *csvTable) findColumn(name string) (int, error) {
 	if i := slices.Index(t.columns, name); i >= 0 || name == "" {
 		return i, nil
@@ -236,7 +236,8 @@ func (t *csvTable) columnList() string {
 	return list
 }
 
-// isHeader reports whether a row repeats the names of several columns. In a single column that may be a value.
+// isHeader reports whether a row repeats the header. It is always false for a table with a single column, where the column's name may
+// be a value.
 func (t *csvTable) isHeader(cells []string) bool {
 	same := func(cell, name string) bool { return strings.TrimSpace(cell) == name }
 	return len(t.columns) > 1 && slices.EqualFunc(cells[:usedCells(cells)], t.columns, same)

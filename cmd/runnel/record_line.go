@@ -16,8 +16,8 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// In a line, a key or value stands as it is if that is safe and reads back the same. Otherwise it is quoted as in a
-// shell: $'two\nlines'. So backslashes and quotes in ordinary text mean nothing.
+// In a line, a key or value is written as it is if that is safe and reads back the same. Otherwise it is quoted as in a shell:
+// $'two\nlines'. So backslashes and quotes in ordinary text have no special meaning.
 const (
 	nullField = `\N`
 	quoteOpen = `$'`
@@ -85,7 +85,8 @@ func appendHeaders(b []byte, headers []ops.Header) []byte {
 	return b[:len(b)-1]
 }
 
-// appendField appends a key or value so that it has none of the characters of the separator that follows it.
+// appendField appends a key or value, quoted if necessary. The result has none of the characters of separator, which the caller
+// appends next.
 func appendField(b, field []byte, separator string) []byte {
 	s := string(field)
 	switch {

@@ -102,7 +102,7 @@ func (a *app) listRemote(store remote.Store) error {
 		a.out.textf("stored:   %s in %s", formatSize(l.StoredBytes), english.Plural(l.Objects, "object", "")))
 }
 
-// remoteFinding and remoteSummary are the results of remote verify. They share their fields' names with those of verify.
+// remoteFinding and remoteSummary are the results of remote verify. Their fields have the same names as in the results of verify.
 type remoteFinding struct {
 	Damage  bool   `json:"damage"`
 	Problem string `json:"problem"`

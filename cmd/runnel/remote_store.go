@@ -23,7 +23,7 @@ const (
 	// keyVariable holds the keys of a remote copy. A flag would show them in the process list.
 	keyVariable = "RUNNEL_REMOTE_KEY"
 	keyDigits   = 64
-	// maxKeyFileBytes ends the reading of a file such as /dev/urandom.
+	// maxKeyFileBytes limits the reading of a key file, which may be an endless file such as /dev/urandom.
 	maxKeyFileBytes = 64 << 10
 )
 
@@ -46,7 +46,7 @@ func hideURLSecrets(message string) string {
 	return urlWithSecrets.ReplaceAllString(message, "s3://…")
 }
 
-// storeFlags are those of each command that opens a remote store.
+// storeFlags are the flags of each command that opens a remote store.
 type storeFlags struct {
 	keyFiles []string // see readKeys
 }

@@ -61,7 +61,7 @@ func usageError(c *cobra.Command, format string, args ...any) error {
 	return fmt.Errorf("%s; see '%s --help'", fmt.Sprintf(format, args...), c.CommandPath())
 }
 
-// urlForDirectory refuses an argument that would otherwise create a directory named "s3:".
+// urlForDirectory is the error text for a URL in place of a directory. Such an argument would otherwise create a directory named "s3:".
 const urlForDirectory = "a directory is needed in place of the URL; " +
 	"'runnel serve DIR --remote URL' writes a remote copy, and 'runnel restore URL DIR' reads one"
 
@@ -88,7 +88,7 @@ func dirCommand(name, help, example string, fn func(dir string) error) *cobra.Co
 	}
 }
 
-// family returns a command with subcommands. Without one it does what its subcommand list does.
+// family returns a command with subcommands. If the user names no subcommand, it runs list.
 func family(name, short string, list *cobra.Command, others ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: name + " DIR", Short: short, Args: list.Args, ValidArgsFunction: completeDir, RunE: list.RunE,

@@ -130,7 +130,8 @@ type server struct {
 	isListening atomic.Bool
 }
 
-// serve checks all that it can before it opens the engine, so that a mistake does not depose a working instance.
+// serve runs the command serve. It checks all that it can before it opens the engine, so that an instance with a mistake in its flags
+// does not take over from a working instance.
 func (a *app) serve(dir string, f serveFlags) error {
 	if err := errors.Join(f.loadCredentials(), f.wire.Validate(), ops.CheckDir(dir, ops.Create)); err != nil {
 		return err
@@ -181,7 +182,7 @@ func (s *server) run() error {
 	return err
 }
 
-// openPorts does nothing if they are open.
+// openPorts listens on the ports for Kafka clients and for the page. It does nothing if they are already open.
 func (s *server) openPorts() (err error) {
 	if s.kafka != nil {
 		return nil
@@ -209,7 +210,7 @@ func (s *server) closePorts() {
 	s.kafka, s.page = nil, nil
 }
 
-// ready is Instance.Ready, once clients can connect.
+// ready returns nil once the instance is ready and clients can connect.
 func (s *server) ready() error {
 	if err := s.instance.Ready(); err != nil || s.isListening.Load() {
 		return err
@@ -217,7 +218,8 @@ func (s *server) ready() error {
 	return errors.New("opening the ports")
 }
 
-// serveClients returns when ctx ends. The engine's Close then closes the socket and Kafka's server.
+// serveClients serves the inspect socket, Kafka clients and the page until ctx ends. The engine's Close then closes the socket and the
+// server for Kafka clients.
 func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
 	if err := s.openPorts(); err != nil {
 		return err

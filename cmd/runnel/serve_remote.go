@@ -68,7 +68,7 @@ func (a *app) configureRemote(o *stream.Options, f remoteFlags) (err error) {
 var errFenced = errors.New("another instance has taken over the remote copy without a handover. What the copy lacked is " +
 	"only in this directory, and the next start moves it to " + datadir.Superseded + "/")
 
-// reportTakeover says why the server has ended. closeErr is that of its engine.
+// reportTakeover says why the server has ended. closeErr is the error from closing its engine.
 func (a *app) reportTakeover(eng *stream.Engine, closeErr error) error {
 	if !internals.Broker(eng).Remote.Writer().HasReleased() {
 		return errors.Join(errFenced, closeErr)

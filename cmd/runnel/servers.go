@@ -14,8 +14,8 @@ import (
 
 // This file lets commands work on a Runnel server or a Kafka cluster, in place of a directory.
 
-// acceptServers adds --servers and its companions to a command of dirCommand or family. With them, the functions of the command and
-// its subcommands get "" as the directory.
+// acceptServers adds --servers and the related flags to a command from dirCommand or family. If --servers is given, the functions of
+// the command and its subcommands get "" as the directory.
 func (a *app) acceptServers(c *cobra.Command) *cobra.Command {
 	a.servers.addCacheDir(c)
 	return a.acceptServersWithoutQueues(c)
@@ -45,7 +45,7 @@ func (a *app) acceptServersWithoutQueues(c *cobra.Command) *cobra.Command {
 
 func (a *app) usesServers() bool { return len(a.servers.seeds) > 0 }
 
-// takeNameWithServers is takeBareName for a command line without a directory.
+// takeNameWithServers treats a bare argument as the group or topic, as takeBareName does, on a command line without a directory.
 func takeNameWithServers(c *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0:
@@ -81,7 +81,7 @@ func (a *app) connectToServers() (stream.Client, error) {
 	return client, err
 }
 
-// withServers is withTarget for --servers.
+// withServers connects to --servers, and calls fn with a target for that client.
 func (a *app) withServers(fn func(*ops.Target) error) error {
 	client, err := a.connectToServers()
 	if err != nil {

@@ -29,7 +29,8 @@ type clusterFlags struct {
 	mechanism, user, secretFile string
 }
 
-// addSeeds leaves the checks to checkSeeds, because the error of a flag shows its value, which may hold a password.
+// addSeeds adds the flag for the brokers' addresses. It leaves the checks to checkSeeds, because the error of a flag shows its value,
+// which may hold a password.
 func (f *clusterFlags) addSeeds(c *cobra.Command, name, usage string) {
 	f.seedsFlag = "--" + name
 	c.Flags().Func(name, usage, func(s string) error {
@@ -71,7 +72,7 @@ func (f *clusterFlags) addTarget(c *cobra.Command) {
 	f.addLogin(c)
 }
 
-// addServers adds --servers and its companions to a command and its subcommands.
+// addServers adds --servers and its companions, the flags that need it, to a command and its subcommands.
 func (f *clusterFlags) addServers(c *cobra.Command) {
 	own := &cobra.Command{}
 	f.addSeeds(own, "servers", "a Runnel server or Kafka `brokers`, as host:port,host:port")
@@ -80,7 +81,7 @@ func (f *clusterFlags) addServers(c *cobra.Command) {
 	f.addCompanions(c, own)
 }
 
-// addCacheDir adds the companion that only queues need.
+// addCacheDir adds --cache-dir, a companion of --servers that only queues need.
 func (f *clusterFlags) addCacheDir(c *cobra.Command) {
 	own := &cobra.Command{}
 	nameFlag(own, &f.options.CacheDir, "cache-dir", "`directory` for the state of a queue on Kafka that has no keeper (default: the temporary one)")

@@ -132,7 +132,7 @@ It does not ask, and cannot be undone. It says what each group and queue loses.`
 	return c
 }
 
-// changeTopic runs op. If tolerate is set, the error harmless means that there is nothing to do.
+// changeTopic runs op. If tolerate is set and op fails with the error harmless, it reports the topic as unchanged and succeeds.
 func (a *app) changeTopic(
 	dir string, op ops.Op[ops.TopicChange, ops.TopicChanged], req ops.TopicChange, tolerate bool, harmless error,
 ) error {

@@ -114,7 +114,7 @@ func readKeys(r io.Reader) (keys [][]byte, _ error) {
 	}
 }
 
-// parseKeyLine refuses what consume never prints for a key, since a guess could erase another one.
+// parseKeyLine parses a line of a key file. It refuses text that consume never prints for a key, since a guess could erase the wrong key.
 func parseKeyLine(line []byte) ([]byte, error) {
 	if bytes.HasPrefix(line, []byte(quoteOpen)) {
 		line = bytes.TrimRight(line, " ") // they are outside the quotes
@@ -133,7 +133,7 @@ func parseKeyLine(line []byte) ([]byte, error) {
 	}
 }
 
-// keyText returns a key as a line of --key-file. Spaces are escaped, so that one at the end shows.
+// keyText returns a key as a line of --key-file. Spaces are escaped, so that a space at the end shows.
 func keyText(key ops.Text) string { return string(appendField(nil, append([]byte{}, key...), "\t ")) }
 
 func (e *eraser) run(dir string) error {
@@ -157,7 +157,7 @@ func (e *eraser) run(dir string) error {
 	})
 }
 
-// noteKeys names the keys that had no value, and those that may have been meant in their place.
+// noteKeys names the keys that had no value, and the keys that the user may have meant in place of an argument.
 func (e *eraser) noteKeys(r ops.KeysErased) {
 	for _, key := range r.Unknown {
 		advice := "check its spelling"
@@ -185,7 +185,8 @@ func (e *eraser) noteCopies(r ops.KeysErased, isCluster bool) {
 	e.a.out.Notef("erasing does not reach backups, other topics and clusters, or what consumers have read")
 }
 
-// summary says that no value is left only if the topic knows each key, since a misspelt key leaves the values of the right one.
+// summary returns the last line of the output. It says that no value is left only if the topic knows each key, since a misspelt key
+// leaves the values of the right key.
 func (e *eraser) summary(r ops.KeysErased) string {
 	values := english.Plural(int(r.Values), "value", "")
 	text := fmt.Sprintf("%s erased from %s", values, r.Topic)

@@ -112,8 +112,8 @@ func listenForPage(flag, address string) (net.Listener, error) {
 
 // servePage serves the page in the background, and returns its address.
 //
-// The address has a token, because other users of the machine reach loopback too. It is the path and no cookie, which
-// the browser would also send to the servers on all other ports.
+// The address has a token, because other users of the machine reach loopback too. The token is in the path and not in a cookie, since
+// the browser would also send a cookie to the servers on all other ports.
 func (a *app) servePage(ln net.Listener, name string, use pages.UseFunc, f pageFlags) (address string, stop func()) {
 	path := "/" + rand.Text() + "/"
 	hasToken := func(w http.ResponseWriter, r *http.Request) bool {

@@ -100,7 +100,7 @@ func TestWebWithoutSocket(t *testing.T) {
 	p.expect("POST", cancelDeadJobs, http.StatusServiceUnavailable, "inspect.Serve")
 }
 
-// The next answer follows a program that has started or stopped.
+// When a program starts or stops, the page's next response reflects that.
 func TestWebFollowsThePrograms(t *testing.T) {
 	f := newFixture(t, closed, fillQueue)
 	p := f.servePage("web $DIR")

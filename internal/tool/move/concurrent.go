@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// workers is the number of partitions in work at once. Each takes one of the inspect socket's connections.
+// workers is how many partitions are copied at once. Each takes one of the inspect socket's connections.
 const workers = 4
 
 // future is a call on another goroutine.
@@ -32,7 +32,7 @@ func start[T any](ctx context.Context, fn func(context.Context) (T, error)) *fut
 	return f
 }
 
-// wait returns the result. That of a nil future is zero.
+// wait waits for the call and returns its result. A nil future returns the zero value.
 func (f *future[T]) wait() (zero T, _ error) {
 	if f == nil {
 		return zero, nil
@@ -41,7 +41,7 @@ func (f *future[T]) wait() (zero T, _ error) {
 	return f.result, f.err
 }
 
-// recovering calls fn, and turns a panic into an error. On another goroutine the host could not catch it.
+// recovering calls fn, and turns a panic into an error. The host program could not recover a panic on one of the move's goroutines.
 func recovering(fn func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {

@@ -9,10 +9,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// verifyEvery is the number of chunks after which a partition is read back, while they are in the broker's page cache.
+// verifyEvery is the number of chunks after which a partition is read back. The chunks are then still in the broker's page cache.
 const verifyEvery = 4
 
-// ScanBytes is the size of a fetch that reads those chunks, and little of the next.
+// ScanBytes is the size of a fetch that reads verifyEvery chunks, and little more.
 const ScanBytes = verifyEvery * chunkBytes
 
 // partition is a partition during one pass.
@@ -77,7 +77,8 @@ func (p *partition) remaining() int64 {
 	return max(0, p.source.Stable-max(p.nextOffset(), p.source.Start))
 }
 
-// fence shuts earlier runs out of some partitions, and finds what has been written to any since they were verified.
+// fence keeps earlier runs from writing to the partitions that needs selects. It then reads back whatever has been written to any of
+// parts since they were verified.
 func (r *run) fence(ctx context.Context, parts []*partition, needs func(*partition) bool) error {
 	var tps []stream.TopicPartition
 	for _, p := range parts {
@@ -103,8 +104,7 @@ func (r *run) verifyAll(ctx context.Context, parts []*partition) error {
 
 var errDeleted = errors.New("the source topic was deleted")
 
-// read returns the first chunk of the source offsets [from, to). It checks what it gets, since that may have crossed a
-// socket.
+// read returns the first chunk of the source offsets [from, to). It checks the chunk, which may have crossed a socket.
 func (r *run) read(ctx context.Context, p *partition, from, to int64) (*Chunk, error) {
 	chunk, err := r.source.Read(ctx, ReadRequest{p.topic.ID, p.tp.Partition, from, to})
 	switch {
@@ -122,8 +122,8 @@ func malformedChunk(offset int64) error {
 	return fmt.Errorf("the source sent a malformed chunk for offset %d", offset)
 }
 
-// readFitting is read for a chunk that the target takes. A source has one size of chunks, so it is asked for fewer
-// offsets.
+// readFitting is like read, but returns a chunk that is small enough for the target. A source has a fixed chunk size, so readFitting
+// asks for fewer offsets until the chunk fits.
 func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*Chunk, error) {
 	limit := r.limits.chunkBytes()
 	for {
@@ -137,7 +137,7 @@ func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*C
 	}
 }
 
-// readCopy returns the chunk that continues p from a source offset, as it is to be written at the target offset base.
+// readCopy reads the chunk of p that begins at the source offset from, and prepares it for the target offset base.
 func (r *run) readCopy(ctx context.Context, p *partition, from, base int64) (*Chunk, error) {
 	chunk, err := r.readFitting(ctx, p, from, p.source.Stable)
 	if err == nil && p.topic.needsOrigins {
@@ -146,7 +146,8 @@ func (r *run) readCopy(ctx context.Context, p *partition, from, base int64) (*Ch
 	return chunk, err
 }
 
-// checkSource refuses a source that lacks what has been copied. A restored backup has the same topic ids.
+// checkSource refuses a source that lacks records which have already been copied. That can be a restored backup, which has the same
+// topic ids.
 func (r *run) checkSource(ctx context.Context, p *partition) error {
 	const cause = "it may be a restored backup"
 	if p.source.End < p.nextOffset() {
@@ -172,9 +173,9 @@ func (r *run) checkSource(ctx context.Context, p *partition) error {
 	return nil
 }
 
-// mayLackTombstone reports whether compaction may have removed a tombstone from c, after its key's value was copied.
-// That takes a pass over the tombstone since the baseline, and then delete.retention.ms. Half of that time is allowed,
-// because the pass may have begun before the baseline.
+// mayLackTombstone reports whether compaction may have removed a tombstone from c, after its key's value was copied. For that,
+// compaction must have passed over the tombstone since the baseline, and delete.retention.ms must have elapsed. The check uses half of
+// that time, because the pass may have begun before the baseline.
 func (p *partition) mayLackTombstone(c *Chunk) bool {
 	if len(p.chunks) == 0 { // no value was copied
 		return false
@@ -185,7 +186,7 @@ func (p *partition) mayLackTombstone(c *Chunk) bool {
 	return hasCompactedGap && cleanedSince && mayHaveExpired
 }
 
-// copyPartition copies p up to its stable offset. It starts over if copies lack their origins, or if compaction may have taken a
+// copyPartition copies p up to its stable offset. It starts over if copies lack their origins, or if compaction may have removed a
 // tombstone.
 func (r *run) copyPartition(ctx context.Context, p *partition) error {
 	for restarts := 0; p.nextOffset() < p.source.Stable || p.lacksOrigins(); {
@@ -211,7 +212,7 @@ func (r *run) copyPartition(ctx context.Context, p *partition) error {
 		}
 	}
 
-	// Once the copy has passed all that was compacted, the next pass can count from a later baseline.
+	// Once the copy is beyond the cleaner point, the next pass can use a later baseline.
 	if !p.topic.config.Compact || r.options.Switch || p.nextOffset() < p.source.Cleaner.Point {
 		return nil
 	}
@@ -220,8 +221,8 @@ func (r *run) copyPartition(ctx context.Context, p *partition) error {
 
 var errTombstone = errors.New("a tombstone may be missing")
 
-// pipeline appends chunks while it reads the next and verifies earlier ones. It leaves the last ones unverified. It
-// stops after a chunk that has rivals, because the winner decides where the next one begins.
+// pipeline appends chunks to the target, while it reads the next chunk and verifies earlier chunks. It leaves the last chunks
+// unverified. It stops after a chunk that has rivals, because the winner decides where the next chunk begins.
 func (r *run) pipeline(ctx context.Context, p *partition) error {
 	read := func(from, base int64) *future[*Chunk] {
 		return start(ctx, func(ctx context.Context) (*Chunk, error) {
@@ -273,7 +274,7 @@ func (r *run) pipeline(ctx context.Context, p *partition) error {
 	return collect()
 }
 
-// restart abandons what was copied of p. The new copy follows it on the target, and the switch deletes the old one.
+// restart abandons what was copied of p. The new copy is appended after the old copy on the target, and the switch deletes the old copy.
 func (r *run) restart(ctx context.Context, p *partition, cause string) error {
 	r.notef("%s is copied again: %s", p.tp, cause)
 	if err := r.verify(ctx, p, false); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// With Options.FullQueues, the switch gives the cluster the whole state of each queue, with translated offsets. Each try
-// replaces what an earlier one has left there, since the program may have run on the source in between.
+// With Options.FullQueues, the switch gives the cluster the whole state of each queue, with translated offsets. Each attempt replaces
+// what an earlier attempt has left there, since the program may have run on the source in between.
 
 // QueueTopics names the topics of a source's queue.
 type QueueTopics struct {
@@ -43,7 +43,8 @@ func (s Local) queueTopics() (all []QueueTopics) {
 	return all
 }
 
-// chooseFullQueues returns the queues of the topics that are still to be moved, or why one of them cannot be moved.
+// chooseFullQueues returns the queues that work on the topics which are still to be moved. It returns an error if one of the queues
+// cannot be moved.
 func (r *run) chooseFullQueues(ctx context.Context, snapshot Snapshot, topics []*topic) (chosen []QueueTopics, _ error) {
 	isMoved := map[string]bool{}
 	for _, t := range topics {
@@ -81,7 +82,7 @@ func (r *run) checkQueueName(ctx context.Context, q *QueueTopics) error {
 	return err
 }
 
-// announceFullQueues notes why the switch would fail if it were now.
+// announceFullQueues sends a note if the queues would make a switch fail now. It checks once in a run.
 func (r *run) announceFullQueues(ctx context.Context, snapshot Snapshot, topics []*topic) {
 	if r.announced {
 		return
@@ -99,7 +100,7 @@ type fullQueue struct {
 	was   queueUse // once it was settled
 }
 
-// queueUse changes when a queue is used.
+// queueUse is a snapshot of a queue's settings, members and edits. If two snapshots differ, the queue has been used in between.
 type queueUse struct {
 	settings meta.Queue
 	members  int
@@ -111,10 +112,10 @@ func useOf(q *queue.Queue) queueUse {
 	return queueUse{settings, members, q.Edits()}
 }
 
-// errDeadLetters has the switch begin again, with the new records.
+// errDeadLetters makes the switch begin again, so that it copies the dead letters that the queues have just written.
 var errDeadLetters = fmt.Errorf("%w: %w: its topics keep growing while the queues read them", ErrInterrupted, ErrBusy)
 
-// settleFullQueues has the queues of these topics read all records.
+// settleFullQueues makes the queues of these topics read all their records, and returns the queues.
 func (r *run) settleFullQueues(ctx context.Context, source Local, snapshot Snapshot, topics []*topic) ([]fullQueue, error) {
 	if !r.options.FullQueues {
 		return nil, nil
@@ -161,8 +162,8 @@ func checkQueuesUnchanged(queues []fullQueue) error {
 	return nil
 }
 
-// trimmedPartitions returns the queues' partitions from which the cluster's retention has taken records that the source still
-// has. That can follow a switch that has failed after turning retention on.
+// trimmedPartitions returns the queues' partitions from which the cluster's retention has removed records that the source still has.
+// That can happen if a switch has failed after turning retention on.
 func (r *run) trimmedPartitions(ctx context.Context, queues []fullQueue, parts []*partition) ([]*partition, error) {
 	exposed := slices.DeleteFunc(slices.Clone(parts), func(p *partition) bool {
 		hasQueue := slices.ContainsFunc(queues, func(q fullQueue) bool { return slices.Contains(q.Topics, p.tp.Topic) })
@@ -174,7 +175,8 @@ func (r *run) trimmedPartitions(ctx context.Context, queues []fullQueue, parts [
 	return slices.DeleteFunc(exposed, func(p *partition) bool { return !p.hasLostStart() }), nil
 }
 
-// restartTrimmed has those partitions copied again, since an import takes the jobs' records from the cluster's topics.
+// restartTrimmed restarts the copy of each partition that trimmedPartitions returns, since an import reads the jobs' records from the
+// cluster's topics.
 func (r *run) restartTrimmed(ctx context.Context, queues []fullQueue, parts []*partition) error {
 	trimmed, err := r.trimmedPartitions(ctx, queues, parts)
 	if err != nil {
@@ -185,7 +187,7 @@ func (r *run) restartTrimmed(ctx context.Context, queues []fullQueue, parts []*p
 	})
 }
 
-// importQueues creates the queues on the cluster. The topics have all their records, and no retention.
+// importQueues creates the queues on the cluster. At this point the topics must have all their records, and no retention.
 func (r *run) importQueues(ctx context.Context, queues []fullQueue, topics []*topic) error {
 	for _, q := range queues {
 		if err := r.importQueue(ctx, &q, topics); err != nil {

@@ -19,7 +19,7 @@ const JournalTopic = "_runnel_move"
 
 var journalPartition = stream.TopicPartition{Topic: JournalTopic}
 
-// The kinds of entry. An unknown kind is an error, so a later version can lock this one out.
+// The kinds of entry. An unknown kind is an error, so a later version can lock this version out by writing a new kind.
 const (
 	opDedicate      = "claim"    // the topic was empty, and now belongs to the source topic
 	opSettings      = "settings" // the topic has got the source's settings with these Names
@@ -35,8 +35,8 @@ const (
 
 // entry is one record of the journal. Op says which of the other fields count.
 type entry struct {
-	// At is the entry's own offset. At any other it is void, because its run had not seen all earlier entries. This
-	// stops a run that the cluster no longer fences, after the transactional id has expired.
+	// At is the offset at which the entry's run expected to store it. An entry at any other offset is void, because its run had not
+	// seen all earlier entries. This stops a run that the cluster no longer fences, after the transactional id has expired.
 	At        int64    `json:"at"`
 	Op        string   `json:"op"`
 	Topic     string   `json:"topic"`
@@ -77,7 +77,7 @@ type partitionState struct {
 	shipment
 	verifiedChunks int   // chunks that have been read back
 	checkedOffset  int64 // the target offset that reading back has reached
-	// rivals are the histories whose last chunk may still arrive at checkedOffset. These chunks share a stamp.
+	// rivals are earlier shipments whose last chunk may still arrive at checkedOffset. These chunks share a stamp, so at most one arrives.
 	rivals    []shipment
 	contested bool // it has had rivals, so a suspended run may hold a batch for it
 }
@@ -88,7 +88,8 @@ type shipment struct {
 	restarted  bool  // an abandoned copy precedes the chunks
 	stamp      Stamp // of the last batch
 	stampCount int64 // its records
-	// baseline is from before any compaction met an uncopied tombstone of a copied record.
+	// baseline is a state of the source's cleaner from before compaction could have seen any uncopied tombstone of a copied record;
+	// see mayLackTombstone.
 	baseline Cleaner
 }
 
@@ -106,7 +107,7 @@ func (c *placedSpan) matches(b batch.Batch) bool {
 	return b.BaseOffset() == c.base && int64(b.Count()) == c.Count && !b.LogAppendTime() && checksum(b) == c.Sum
 }
 
-// nextStamp returns the stamp for the next batch of the Target that begins with first.
+// nextStamp returns the stamp for the partition's next batch. first is the stamp with which this run's Target begins.
 func (p *partitionState) nextStamp(first Stamp) Stamp {
 	switch {
 	case len(p.rivals) > 0:
@@ -200,7 +201,8 @@ func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journ
 	})
 }
 
-// ensureJournal leaves the settings as they are once a move has used the topic, since all services share it.
+// ensureJournal creates the journal's topic with the right settings. Once a move has written to the topic, it leaves the settings
+// alone, since all services share the topic.
 func ensureJournal(ctx context.Context, admin stream.Admin, limits Limits) error {
 	ends, err := admin.EndOffsets(ctx, journalPartition)
 	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) || ends[journalPartition].Offset > 0 {
@@ -219,7 +221,7 @@ func (j *journal) replay(offset int64, value []byte) error {
 	return j.apply(e)
 }
 
-// apply changes the state as an entry says. It refuses one that does not fit the state.
+// apply changes the state as an entry says. It refuses an entry that does not fit the state.
 func (j *journal) apply(e entry) error {
 	if e.Op == opDedicate {
 		j.topics[e.Topic] = &topicState{sourceID: e.SourceID, targetID: e.TargetID, partitions: map[int32]*partitionState{}}
@@ -297,7 +299,7 @@ func (j *journal) write(ctx context.Context, entries ...entry) error {
 	return j.failed
 }
 
-// enqueue applies entries, which the next write stores. An entry that cannot be replayed is never stored.
+// enqueue applies entries to the state, and queues them for the next write. An entry that cannot be applied is never stored.
 func (j *journal) enqueue(entries ...entry) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()

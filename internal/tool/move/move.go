@@ -44,7 +44,7 @@ func (r *run) takenf(format string, args ...any) error {
 		"if it is left from a rehearsal of this service, delete it on the cluster", ErrConflict, fmt.Sprintf(format, args...), including)
 }
 
-// about names the subject of an error, which may be nil.
+// about prefixes an error with its subject. It returns nil for nil.
 func about(subject string, err error) error {
 	if err == nil {
 		return nil
@@ -52,7 +52,7 @@ func about(subject string, err error) error {
 	return fmt.Errorf("%s: %w", subject, err)
 }
 
-// Options is cluster.MoveOptions, and Note.
+// Options has the fields of cluster.MoveOptions, and Note.
 type Options struct {
 	Topics          []string
 	Switch          bool // needs a Local source
@@ -101,7 +101,7 @@ const (
 	shortPass   = time.Second // a run ends after a pass that took no longer
 )
 
-// resumeBackoff gives the pauses after attempts that are interrupted.
+// resumeBackoff sets the pause after an interrupted attempt.
 var resumeBackoff = kafka.Backoff{First: 20 * time.Millisecond, Longest: 2560 * time.Millisecond}
 
 // run is one call of Run.
@@ -211,8 +211,9 @@ func (r *run) resume(ctx context.Context) (err error) {
 	return r.catchUp(ctx, snapshot)
 }
 
-// listAll returns the source's topics, with those that Options.Topics leaves out, but without settings and offsets. It opens no log, since
-// a topic may be left out for its damage. The socket has no such call, so there it returns those of the snapshot. A switch never uses one.
+// listAll returns all topics of the source, even those that Options.Topics leaves out, but without settings and offsets. It opens no
+// log, since a topic may have been left out because it is damaged. The socket has no such call, so with a socket listAll returns the
+// topics of the snapshot. A switch never uses a socket.
 func (r *run) listAll(ctx context.Context, snapshot Snapshot) (all []Topic, _ error) {
 	local, ok := r.source.(Local)
 	if !ok {
@@ -225,7 +226,7 @@ func (r *run) listAll(ctx context.Context, snapshot Snapshot) (all []Topic, _ er
 	return all, err
 }
 
-// catchUp copies in passes, until one is short or the source is no longer being caught up with.
+// catchUp copies in passes, until nothing is left, a pass is short, or the backlog has stopped shrinking.
 func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
 	for previous := int64(math.MaxInt64); ; previous = r.info.Behind {
 		topics, shared, err := r.prepare(ctx, snapshot)
@@ -261,7 +262,7 @@ func partsOf(topics []*topic) (parts []*partition) {
 	return parts
 }
 
-// summarize compares the journal with the source.
+// summarize compares the journal with the source, and sets the totals of r.info.
 func (r *run) summarize(snapshot Snapshot) {
 	info := &r.info
 	info.Topics = 0
@@ -285,7 +286,7 @@ func (r *run) summarize(snapshot Snapshot) {
 	}
 }
 
-// countCopied counts a chunk that covers so many source offsets, and reports the progress.
+// countCopied adds a copied chunk to the totals, and reports the progress. offsets is the number of source offsets that the chunk covers.
 func (r *run) countCopied(c *Chunk, offsets int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

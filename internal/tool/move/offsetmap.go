@@ -17,7 +17,7 @@ type offsetIndex struct {
 	end    int64        // of the target's partition
 }
 
-// offsetMap returns the map of a partition whose chunks have all been verified.
+// offsetMap returns the map from source offsets to target offsets. All chunks of the partition must have been verified.
 func (p *partitionState) offsetMap() jobtable.OffsetMap {
 	x := &offsetIndex{end: p.checkedOffset}
 	for _, c := range p.chunks {

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// A job's Token, and its key for the outbox's Once, rest on the offset at which its record was first stored. So in the topics of
-// queues, a copy that gets another offset names its origin in a header; see identity.HeaderOrigin.
+// A job's Token, and its key for the outbox's Once, depend on the offset at which its record was first stored. So in the topics of
+// queues, a copy that gets another offset names the first offset, its origin, in a header; see identity.HeaderOrigin.
 
 // markQueueTopics decides which topics need origins.
 func (r *run) markQueueTopics(topics []*topic, queues []QueueTopics) {
@@ -21,8 +21,9 @@ func (r *run) markQueueTopics(topics []*topic, queues []QueueTopics) {
 	}
 }
 
-// findQueueTopics returns the topics of the source's queues. A program whose snapshot lacks them is asked about each topic. That
-// has it look at all jobs, so a run asks only once. The switch makes up for what is missed, since its source is Local.
+// findQueueTopics returns the topics of the source's queues. If the snapshot does not list them, it asks the program about each topic.
+// That makes the program look at all jobs, so a run asks only once. The switch catches any queue that is missed, since its source is
+// Local.
 func (r *run) findQueueTopics(ctx context.Context, snapshot Snapshot, topics []*topic) []QueueTopics {
 	if len(snapshot.QueueTopics) > 0 || snapshot.Queues == 0 || r.options.SkipQueues {
 		return snapshot.QueueTopics
@@ -46,8 +47,8 @@ func (r *run) findQueueTopics(ctx context.Context, snapshot Snapshot, topics []*
 	return r.askedQueues
 }
 
-// lacksOrigins reports whether a record that the source still has was copied without the origin that it needs. That follows a run
-// which knew of no queue, skipped the queues or was of an earlier release.
+// lacksOrigins reports whether a record that the source still has was copied without the origin that it needs. That happens if the run
+// that copied it knew of no queue, skipped the queues or was of an earlier release.
 func (p *partition) lacksOrigins() bool {
 	return p.topic.needsOrigins && slices.ContainsFunc(p.chunks, func(c placedSpan) bool {
 		return !c.hasOrigins && c.shifts(p.source.Start)
@@ -66,8 +67,8 @@ func (c *placedSpan) shifts(start int64) bool {
 	return false
 }
 
-// addOrigins makes c the chunk that is written at the target offset base. If the headers take it beyond limit bytes, it ends
-// earlier, but keeps one record.
+// addOrigins adds the origin headers that c needs if it is written at the target offset base. If the headers make the chunk larger
+// than limit bytes, the chunk ends earlier, but keeps at least one record.
 func (c *Chunk) addOrigins(base int64, limit int) error {
 	placed := placedSpan{Span: c.Span, base: base}
 	if !placed.shifts(c.From) {

@@ -19,21 +19,21 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A share group has only a start in each partition, and runs every record from there on at once. This file
-// finds out what else the source's queues know.
+// A share group stores only a start offset in each partition, and runs every record from there on at once. This file finds out what
+// else the source's queues know, which they would lose as share groups.
 
-// Queue is what a queue would lose in some topics.
+// Queue is what a queue would lose in some topics if it became a share group.
 type Queue struct {
 	Name []byte `json:"name"`
 
-	// Jobs.
+	// The numbers of jobs by state. Waiting counts the retrying jobs.
 	Scheduled int64 `json:"scheduled"`
 	Waiting   int64 `json:"waiting"`
 	Held      int64 `json:"held"`
 	Dead      int64 `json:"dead"`
-	Repeated  int64 `json:"repeated"` // finished or dead, and behind the first open one
+	Repeated  int64 `json:"repeated"` // finished or dead, and after the first open job
 
-	// Open jobs that need more than a share group has.
+	// The numbers of open jobs that need a feature which a share group lacks.
 	WithNotes    int64 `json:"with_notes,omitzero"`
 	Children     int64 `json:"children,omitzero"`
 	Replacing    int64 `json:"replacing,omitzero"`
@@ -62,7 +62,7 @@ func (s Local) Queues(ctx context.Context, topics []string) (out []Queue, err er
 	return out, nil
 }
 
-// surveyQueue returns nil if the queue reads none of the topics.
+// surveyQueue finds out what a queue would lose in the topics. It returns nil if the queue reads none of them.
 func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string) (*Queue, error) {
 	d, err := q.Stats(stats.FromLogs)
 	topics = slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return !slices.Contains(d.Settings.Topics, t) })
@@ -149,7 +149,8 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 	return nil
 }
 
-// countNotes adds a job that has the flag for notes. Those may be only its timeline.
+// countNotes counts a job with the flag HasNotes if it has steps, signals, children, rounds or a deadline. The flag alone may mean
+// only that the job has a timeline.
 func (out *Queue) countNotes(ctx context.Context, q *queue.Queue, job *query.Job) error {
 	totals, err := q.Reader.NoteTotals(ctx, job.Place())
 	if totals.Notes+totals.Children+totals.Continued > 0 {
@@ -165,8 +166,8 @@ func openJobs(p *stats.Partition) int64 {
 	return p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
 }
 
-// countRepeated counts the records between a partition's open jobs, and behind them. It takes all its figures from one
-// list of those jobs, so that a running queue does not distort it.
+// countRepeated counts the finished and dead records after a partition's first open job, which a share group would run again. It takes
+// all its figures from one list of the open jobs, so that a running queue does not distort the count.
 func (s Local) countRepeated(q *queue.Queue, p *stats.Partition) (repeated int64, _ error) {
 	if p.Floor < 0 {
 		return 0, about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
@@ -248,8 +249,8 @@ func (q *Queue) losses() (all []loss) {
 	return all
 }
 
-// announceQueues notes what the queues would lose if the switch were now. It does so once, and not for a source that
-// is too old to say.
+// announceQueues sends notes on what the queues would lose if the switch were now. It does so once in a run, and sends nothing if the
+// source is too old to answer.
 func (r *run) announceQueues(ctx context.Context, snapshot Snapshot) {
 	if r.announced {
 		return
@@ -272,7 +273,7 @@ func (r *run) announceQueues(ctx context.Context, snapshot Snapshot) {
 	}
 }
 
-// noteOtherLosses notes the losses that make no job run early or twice, and returns the rest.
+// noteOtherLosses sends notes on the losses that make no job run early or twice, and returns the other losses.
 func (r *run) noteOtherLosses(queues []Queue) (grave []loss) {
 	for _, q := range queues {
 		for _, l := range q.losses() {
@@ -303,8 +304,8 @@ func (r *run) checkLosses(queues []Queue) error {
 		"to keep each job in its state, set MoveOptions.FullQueues", ErrQueueLoss, &refusal)
 }
 
-// checkCopies is checkLosses for the finished records that earlier runs have copied, and that compaction or
-// DeleteFinished has since removed from the source. All records have been copied.
+// checkCopies applies checkLosses to finished records that only the cluster still has: earlier runs have copied them, and compaction
+// or DeleteFinished has since removed them from the source. Call it once all records have been copied.
 func (r *run) checkCopies(queues []Queue, at positions, byName map[stream.TopicPartition]*partition) error {
 	var more []Queue
 	for _, q := range queues {

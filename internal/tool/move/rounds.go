@@ -5,8 +5,9 @@ import (
 	"sync"
 )
 
-// rounds gathers batches from half of the partitions in work. They share a write to the journal and a request to each
-// leader, because requests are costly for a broker. Meanwhile the other half keeps it busy.
+// rounds gathers the batches of half of the partitions that are being copied into one round. The batches of a round share a write to
+// the journal and a request to each leader, because requests are costly for a broker. Meanwhile the other half of the partitions keeps
+// the broker busy.
 type rounds struct {
 	mu      sync.Mutex
 	members int    // partitions in work

@@ -18,21 +18,22 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The outbox and package cron keep their state in topics with fixed names, which all services of a cluster share. Only the last record of
-// each key counts in them. So the switch adds those records, and leaves the settings and the keys of other services as they are. A
-// record that a repeated switch adds twice does no harm.
+// The outbox and package cron keep their state in topics with fixed names, which all services of a cluster share. Only the last record
+// of each key counts in these topics. So the switch adds only those records, and leaves the settings and the keys of other services as
+// they are. A record that a repeated switch adds twice does no harm.
 
 // sharing says how the records of a shared topic belong to services. docs/dev/format.md has their keys and values.
 type sharing struct {
 	// owner returns the name under which a service has written a key.
 	owner func(key string) string
-	// trait returns what shows that two records of one name are from the same service, or "".
+	// trait returns a part of a record that identifies its service, or "". Two records with the same name and trait are from the same
+	// service.
 	trait func(key string, value []byte) string
-	// clash gives the harm and the remedy for a name that another service has too.
+	// clash is the format of the message for a name that another service has too. It states the harm and the remedy.
 	clash string
-	// loss is what the program does without the records.
+	// loss says what goes wrong in the program if the records are not moved.
 	loss string
-	// hasActiveKeys says that a key does harm if only the cluster still has it.
+	// hasActiveKeys says that a key does harm if it stays on the cluster after the source has dropped it.
 	hasActiveKeys bool
 }
 
@@ -62,11 +63,13 @@ var (
 )
 
 const (
-	// scheduleStateBytes precede the definition of a scheduler's job, and change with each tick.
+	// scheduleStateBytes is the length of the state at the start of a scheduler's record. The state changes with each tick, and the
+	// job's definition comes after it.
 	scheduleStateBytes = 17
-	// cronProducerPrefix and the name of a job of cron.Run make that of its producer.
+	// cronProducerPrefix plus the name of a job of cron.Run is the name of that job's producer.
 	cronProducerPrefix = "cron."
-	// openTxnPatience outlasts the transaction of a relay or a scheduler that has died, which takes 60 s in earlier releases.
+	// openTxnPatience is how long to wait for an open transaction. It outlasts the transaction of a relay or a scheduler that has
+	// died, which times out after 60 s in earlier releases.
 	openTxnPatience = 2 * time.Minute
 )
 
@@ -83,7 +86,7 @@ func checkOutboxNames(renames map[string]string) error {
 	return nil
 }
 
-// sharingOf returns nil for an ordinary topic.
+// sharingOf returns the rules of a shared topic, or nil for an ordinary topic.
 func sharingOf(t *Topic) *sharing {
 	switch {
 	case len(t.Partitions) != 1:
@@ -104,9 +107,10 @@ type sharedTopic struct {
 	*sharing
 	tp       stream.TopicPartition
 	targetID [16]byte
-	// isStaged says that an earlier release has begun to copy it as an ordinary topic, and has turned its compaction off.
+	// isStaged says that an earlier release has begun to copy the topic as an ordinary topic, and has turned its compaction off.
 	isStaged bool
-	// rehearsed are the names that an earlier switch has added. Compaction may since have removed all that shows them to be the source's.
+	// rehearsed are the names that an earlier switch has added. Compaction may since have removed the records that show that they
+	// belong to this source.
 	rehearsed []string
 
 	ownNames  []string        // the source's, sorted
@@ -121,11 +125,11 @@ type keyedRecord struct {
 	headers []kafka.Header
 }
 
-// journalName is that under which the journal says that this source's records were added. Earlier releases take it for a topic that
-// they do not move, where a new kind of entry would lock them out of the cluster.
+// journalName returns the name under which the journal records that this source's records were added. Earlier releases take that name
+// for a topic that they do not move. A new kind of entry would instead lock them out of the cluster.
 func (t *sharedTopic) journalName() string { return fmt.Sprintf("%s/%x", t.Name, t.ID) }
 
-// noteSharedLeftOut names the shared topics that neither this switch nor an earlier one adds to the cluster's.
+// noteSharedLeftOut sends a note for each shared topic that neither this switch nor an earlier switch moves.
 func (r *run) noteSharedLeftOut(snapshot Snapshot) {
 	for _, source := range r.allTopics {
 		if sharingOf(&source) == nil || slices.ContainsFunc(snapshot.Topics, func(t Topic) bool { return t.ID == source.ID }) {
@@ -139,7 +143,7 @@ func (r *run) noteSharedLeftOut(snapshot Snapshot) {
 	}
 }
 
-// switchedState returns nil unless the journal has a switch of this source topic under the name.
+// switchedState returns the journal's state under name if that records a switch of this source topic, and otherwise nil.
 func (r *run) switchedState(name string, sourceID [16]byte) *topicState {
 	if state := r.journal.topics[name]; state != nil && state.switched && state.sourceID == sourceID {
 		return state
@@ -165,8 +169,8 @@ func (r *run) hasSwitchedTopic(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// inspectShared returns the shared topics that the switch has to add to. If there are ordinary topics to move, and the cluster has none
-// that was switched, the move starts over: an earlier switch then was a rehearsal.
+// inspectShared returns the shared topics that the switch has to add to. If there are ordinary topics to move, and the cluster has no
+// topic that was switched, any earlier switch counts as a rehearsal and the move starts over.
 func (r *run) inspectShared(ctx context.Context, snapshot Snapshot, hasTopicsToMove bool) (shared []*sharedTopic, _ error) {
 	if !slices.ContainsFunc(snapshot.Topics, func(t Topic) bool { return sharingOf(&t) != nil }) {
 		return nil, nil
@@ -225,7 +229,8 @@ func (r *run) inspectOneShared(ctx context.Context, t *sharedTopic, startsOver b
 	return false, nil
 }
 
-// planShared creates the topics that are missing, and finds out what to add. Names that clash stop a switch, and are noted before it.
+// planShared creates the shared topics that are missing, and finds out what to add to each. A name that clashes with another service
+// fails a switch, and gets a note in an earlier run.
 func (r *run) planShared(ctx context.Context, shared []*sharedTopic) error {
 	var clashes []string
 	for _, t := range shared {
@@ -247,7 +252,8 @@ func (r *run) planShared(ctx context.Context, shared []*sharedTopic) error {
 	return nil
 }
 
-// ensureShared lets the source's settings give way to a policy of the cluster, as the program itself does.
+// ensureShared creates a shared topic if it is missing. If the cluster refuses the source's settings, it keeps only cleanup.policy, as
+// the program itself does.
 func (r *run) ensureShared(ctx context.Context, t *sharedTopic) error {
 	if t.targetID != [16]byte{} {
 		return nil
@@ -268,7 +274,7 @@ func (r *run) ensureShared(ctx context.Context, t *sharedTopic) error {
 	return err
 }
 
-// holding is what one side has in a shared topic.
+// holding is the contents of a shared topic at the source or on the cluster.
 type holding struct {
 	*sharing
 	records []keyedRecord
@@ -304,7 +310,8 @@ func (h *holding) addBatch(b batch.Batch) error {
 	return it.Err()
 }
 
-// renamed returns the holding with new names in its keys. It refuses a name that it lacks, which may be mistyped, and to merge two.
+// renamed returns a copy of the holding with new names in its keys. It refuses to rename a name that the holding lacks, since that may
+// be mistyped. It also refuses to merge two names.
 func (h *holding) renamed(renames map[string]string) (*holding, error) {
 	names := h.names()
 	for _, old := range slices.Sorted(maps.Keys(renames)) {
@@ -338,7 +345,7 @@ func (h *holding) has(key string) bool {
 	return ok && h.records[i].value != nil
 }
 
-// names returns those that have such a key.
+// names returns the names that have at least one key whose last record is not a tombstone.
 func (h *holding) names() map[string]bool {
 	names := map[string]bool{}
 	for key := range h.last {
@@ -445,7 +452,8 @@ func (r *run) readSharedTarget(ctx context.Context, t *sharedTopic) (*holding, e
 	return h, nil
 }
 
-// withSharedSequences returns those of named producers together with the ones in shared topics, where cron.Run has its state.
+// withSharedSequences adds the sequences of named producers in shared topics to a copy of ordinary. cron.Run keeps its state in such
+// sequences.
 func (s Local) withSharedSequences(ordinary sequences, shared []*sharedTopic) (sequences, error) {
 	all := sequences{}
 	for name, last := range ordinary {
@@ -472,10 +480,12 @@ func (s Local) withSharedSequences(ordinary sequences, shared []*sharedTopic) (s
 	return all, nil
 }
 
-// sharedBatchBytes is far below any max.message.bytes, which the move may not raise here.
+// sharedBatchBytes limits a batch for a shared topic. It is far below any max.message.bytes, since the move must not change the
+// settings of such a topic.
 const sharedBatchBytes = 16 << 10
 
-// addShared writes the additions. They get the present time, since a policy for old timestamps could not be lifted either.
+// addShared writes the additions to the cluster's topic. They get the present time, since the move could not lift a limit on old
+// timestamps in a shared topic.
 func (r *run) addShared(ctx context.Context, t *sharedTopic) error {
 	if t.isStaged {
 		if err := r.target.Alter(ctx, t.Name, r.limits.finalSettings(t.Config), nil); err != nil {
@@ -521,7 +531,8 @@ func (r *run) addAllShared(ctx context.Context, shared []*sharedTopic) error {
 // namesPerEntry keeps an entry of the journal small, though a scheduler may have a million jobs.
 const namesPerEntry = 32
 
-// markShared notes how far the source's records were added, so that a later run leaves alone what the program has made of them.
+// markShared records in the journal how far the source's records were added. A later run then does not overwrite what the program has
+// since written on the cluster.
 func (r *run) markShared(ctx context.Context, shared []*sharedTopic) error {
 	var entries []entry
 	for _, t := range shared {

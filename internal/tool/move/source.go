@@ -15,11 +15,11 @@ import (
 
 // Source is an engine, in this process or behind the inspect socket. The JSON names of its types never change.
 type Source interface {
-	// Describe describes topics; without names, all.
+	// Describe describes the named topics, or all topics if there are no names.
 	Describe(ctx context.Context, topics []string) (Snapshot, error)
 	// Read returns the first chunk of a range that ends at or below Partition.Stable. It is safe for concurrent use.
 	Read(ctx context.Context, req ReadRequest) (*Chunk, error)
-	// Queues says what the queues would lose that read any of these topics, sorted by name.
+	// Queues returns, sorted by name, what each queue that reads any of these topics would lose as a share group.
 	Queues(ctx context.Context, topics []string) ([]Queue, error)
 }
 
@@ -63,7 +63,7 @@ type ReadRequest struct {
 	To        int64    `json:"to"`
 }
 
-// Chunk is the records of a span. The span begins after ReadRequest.From if the log does.
+// Chunk is the records of a span. The span begins after ReadRequest.From if the log starts later.
 type Chunk struct {
 	Span
 	Cleaner Cleaner `json:"cleaner"` // from after the records were read

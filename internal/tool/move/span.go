@@ -126,7 +126,7 @@ func (b *spanBuilder) finish(next int64, records batch.Batch) Span {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum is a CRC-32C of an uncompressed batch's timestamps, keys, values and headers. It relies on the batch's own.
+// checksum returns a CRC-32C of an uncompressed batch's timestamps, keys, values and headers. It is derived from the batch's own checksum.
 func checksum(b batch.Batch) uint32 {
 	base := binary.BigEndian.AppendUint64(nil, uint64(b.BaseTimestamp()))
 	return crc32.Update(b.RecordsCRC(), castagnoli, base)

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// switchOver copies the rest of a source that is at rest, and hands the topics to the program. Every step can be
-// repeated until the last entry is in the journal.
+// switchOver copies the remaining records of a source that is no longer in use, and hands the topics over to the program. Every step
+// can be repeated until the last entry is in the journal.
 func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) error {
 	r.noteSharedLeftOut(snapshot)
 	topics, shared, err := r.prepare(ctx, snapshot)
@@ -230,7 +230,7 @@ type positions struct {
 	sequences sequences
 }
 
-// sequences are the last ones of named producers.
+// sequences has the last sequence of each named producer in each partition.
 type sequences map[string]map[stream.TopicPartition]int64
 
 func (s sequences) set(name string, tp stream.TopicPartition, sequence int64) {

@@ -14,14 +14,14 @@ import (
 
 // Opener is implemented by the stream.Admin of a client that can be the target of a move.
 type Opener interface {
-	// OpenMove returns a Target that supersedes all earlier ones of the cluster.
+	// OpenMove returns a Target that supersedes all earlier Targets of the cluster.
 	OpenMove(ctx context.Context, c stream.Compression) (Target, error)
 	// CheckFullQueues returns an error unless the client and the cluster are of the kind that Target.Import needs.
 	CheckFullQueues() error
 }
 
 var (
-	// ErrInterrupted means that a Target cannot go on, but that a new one can.
+	// ErrInterrupted means that a Target cannot continue, but that a new Target can.
 	ErrInterrupted = errors.New("the move was interrupted")
 	// ErrSequence means that a partition has refused a Stamp.
 	ErrSequence = fmt.Errorf("%w by a refused sequence", ErrInterrupted)
@@ -34,7 +34,7 @@ type Stamp struct {
 	Sequence int32 `json:"sequence"`
 }
 
-// After returns the stamp that follows n records.
+// After returns the stamp of the next batch, after a batch with n records.
 func (s Stamp) After(n int64) Stamp {
 	s.Sequence = (s.Sequence + int32(n)) & math.MaxInt32
 	return s
@@ -81,7 +81,7 @@ type Target interface {
 	CheckAlter(ctx context.Context, topic string, set map[string]string, unset []string) error
 	// FitAge gives a topic the segment.ms that it would get if it were created with these settings. A refusal is only logged.
 	FitAge(ctx context.Context, topic string, settings map[string]string)
-	// CheckSequences returns an error if SetSequences has no place for them.
+	// CheckSequences returns an error if the cluster has no place in which SetSequences could store sequences.
 	CheckSequences(ctx context.Context) error
 	// SetSequences stores the last sequences of named producers.
 	SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error
@@ -91,8 +91,8 @@ type Target interface {
 	SetQueueStart(ctx context.Context, queue string, o stream.Offsets) error
 	// CheckImport returns the errors of Import that it can foresee, and reports whether the cluster has the queue.
 	CheckImport(ctx context.Context, queue string) (exists bool, err error)
-	// Import creates a full queue, or replaces one that is not open, all or nothing. fill writes its state to an empty store.
-	// Afterwards its jobs do not depend on the records in its topics.
+	// Import creates a full queue, or replaces a full queue that is not open, atomically. fill writes the queue's state to an empty
+	// store. Afterwards the queue's jobs do not depend on the records in its topics.
 	Import(ctx context.Context, queue string, fill func(dst *meta.Store) error) error
 	Close()
 }

@@ -38,7 +38,9 @@ func (l Limits) finalSettings(source map[string]string) map[string]string {
 	return settings
 }
 
-// settingsAtSwitch is finalSettings, except that a client with full queues gets DeleteFinished, and makes a retention of it.
+// settingsAtSwitch returns the settings that a topic gets at the switch. These are its finalSettings, with one exception. With
+// FullQueues, a topic that has DeleteFinished and no retention.ms keeps DeleteFinished, which the cluster's client turns into a
+// retention.
 func (r *run) settingsAtSwitch(t *topic) map[string]string {
 	settings := r.limits.finalSettings(t.Config)
 	if r.gainsRetention(t) {
@@ -52,7 +54,8 @@ func (r *run) gainsRetention(t *topic) bool {
 	return r.options.FullQueues && t.config.DeleteFinished && t.Config["retention.ms"] == ""
 }
 
-// stagedSettings returns a topic's settings until the switch. They admit ordinary chunks, and one of batchBytes.
+// stagedSettings returns a topic's settings until the switch. They allow batches as large as an ordinary chunk, or of batchBytes if
+// that is more.
 func (l Limits) stagedSettings(source map[string]string, batchBytes int) map[string]string {
 	settings := l.finalSettings(source)
 	maps.Copy(settings, keepAll)
@@ -61,7 +64,7 @@ func (l Limits) stagedSettings(source map[string]string, batchBytes int) map[str
 	return settings
 }
 
-// raise gives a setting a least value, if it is present.
+// raise raises a setting to least, if the setting is present and lower.
 func raise(settings map[string]string, name string, least int) {
 	if n, err := strconv.Atoi(settings[name]); err == nil && n < least {
 		settings[name] = strconv.Itoa(least)
@@ -80,7 +83,8 @@ type topic struct {
 	limit int // the target accepts batches of this size
 }
 
-// raiseLimit raises the target's limits for a batch. The source may hold it compressed, or have lowered its limit since.
+// raiseLimit raises the target topic's size limits so that a batch of this size fits. That is needed if the source holds the batch
+// compressed, or has lowered its limit since it stored the batch.
 func (r *run) raiseLimit(ctx context.Context, t *topic, size int) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,8 +116,8 @@ func (r *run) checkFinalSettings(ctx context.Context, t *topic) error {
 		r.target.CheckAlter(ctx, t.Name, set, t.settingsBeyond(set)))
 }
 
-// prepare returns the topics that are still to be moved, ready for records, and the shared ones that are to be added to. It checks
-// all before it changes any.
+// prepare returns the topics that are still to be moved, and makes them ready for records on the cluster. It also returns the shared
+// topics that are to be added to. It checks all topics before it changes any.
 func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*sharedTopic, error) {
 	var topics []*topic
 	for _, source := range snapshot.Topics {
@@ -263,7 +267,7 @@ func (r *run) stage(ctx context.Context, t *topic) error {
 	return r.journal.write(ctx, entry{Op: opDedicate, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID}, settings)
 }
 
-// restage follows a source that has gained or dropped settings.
+// restage updates the target topic and the journal if the source has gained or dropped settings.
 func (r *run) restage(ctx context.Context, t *topic, settings entry) error {
 	if slices.Equal(t.settings, settings.Names) {
 		return nil

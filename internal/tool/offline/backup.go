@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 )
 
-// checkBackup compares the files of a backup with its list. What is not listed takes no part in the survey: a repair
-// moves it away, and a check looks past it.
+// checkBackup compares the files of a backup with its list. The survey leaves out files that are not listed: a repair moves them away,
+// and a check ignores them.
 func (s *survey) checkBackup() error {
 	listed, err := backup.Inspect(s.ctx, datadir.Dir{FS: s.FS, Path: s.Dir}, backup.ReadAll)
 	if listed == nil {

@@ -37,8 +37,8 @@ func (s *survey) matchDirectories() error {
 	return nil
 }
 
-// matchDirectory decides what a directory with an unexpected name is: a renamed partition, a partition or topic that
-// the store has lost, or something to set aside. It passes over those without log files and those of deleted topics.
+// matchDirectory decides what a directory with an unexpected name is: a renamed partition, a partition or topic that the store has
+// lost, or something to set aside. It skips directories without log files, and directories of deleted topics.
 func (s *survey) matchDirectory(name string) error {
 	dir := s.abs(datadir.Topics, name)
 	files, err := listLog(s.FS, dir)

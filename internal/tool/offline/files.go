@@ -23,7 +23,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Names of docs/dev/format.md.
+// The file names that docs/dev/format.md describes.
 const (
 	fileBackup   = "BACKUP" // describes the store, so it goes with it
 	fileMetadata = "partition.metadata"
@@ -115,7 +115,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// list takes a missing directory for an empty one.
+// list returns the entries of a directory. A missing directory has none.
 func list(fsys vfs.FS, dir string) ([]vfs.Info, error) {
 	infos, err := fsys.List(dir)
 	return infos, ignoreMissing(err)
@@ -219,7 +219,7 @@ func readFile(fsys vfs.FS, name string) (b []byte, err error) {
 	return b, err
 }
 
-// writeFile writes and syncs a new file. An old one is unlinked first, since a backup may share it.
+// writeFile writes and syncs a new file. An old file of that name is unlinked first, since a backup may share it.
 func writeFile(fsys vfs.FS, name string, from io.Reader) error {
 	if err := ignoreMissing(fsys.Remove(name)); err != nil {
 		return err
@@ -256,7 +256,8 @@ func replaceFile(fsys vfs.FS, name string, from io.Reader) error {
 	return fsys.SyncDir(path.Dir(name))
 }
 
-// makeDirs durably creates the directory rel below root, and its parents. One that exists may not be durable yet.
+// makeDirs durably creates the directory rel below root, and its parents. It syncs existing directories too, since they may not be
+// durable yet.
 func makeDirs(fsys vfs.FS, root, rel string) error {
 	for name := range strings.SplitSeq(rel, "/") {
 		if err := fsys.Mkdir(path.Join(root, name)); err != nil && !errors.Is(err, fs.ErrExist) {

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Indexes and snapshots are derived from the segments, and are not always synced. So one that is missing or torn is
-// only worth a note. One with wrong content is damage.
+// Indexes and snapshots are derived from the segments, and are not always synced. So a missing or torn file is only worth a note,
+// while a file with wrong content is damage.
 
 const actionDerive = "derive it again from the log"
 

@@ -51,11 +51,11 @@ type importer struct {
 	newProducerIDs map[int64]int64 // new ids for those that could collide
 }
 
-// Import creates a topic with default settings for each source, and the directory if it is missing. It stops at the
-// first topic that fails, and leaves nothing of that one.
+// Import creates a topic with default settings for each source, and the directory if it is missing. It stops at the first topic that
+// fails, and leaves nothing of that topic.
 //
-// Errors: kafka.ErrTopicExists, before any topic is imported; kafka.ErrLocked; kafka.ErrUnsupported for an old message
-// format; kafka.ErrCorrupt for damage other than a torn last batch; those of the file systems.
+// Errors: kafka.ErrTopicExists, before any topic is imported; kafka.ErrLocked; kafka.ErrUnsupported for an old message format;
+// kafka.ErrCorrupt for damage other than a torn last batch; the errors of the file systems.
 func Import(ctx context.Context, o ImportOptions, sources []*Source) (err error) {
 	if err := checkSources(o, sources); err != nil {
 		return err
@@ -319,8 +319,8 @@ func (job *logImport) corrupt(f *file, span log.Span, reason error) error {
 	}
 }
 
-// fillGap fills the offsets up to to, which compaction has removed. It fails if an index shows that they are those of a
-// segment that was not copied, since that one may hold abort markers.
+// fillGap writes fillers up to the offset to, for offsets that compaction has removed. It fails if an index shows that the offsets
+// belong to a segment that is missing from the copy, since that segment may hold abort markers.
 func (job *logImport) fillGap(to int64) error {
 	for _, f := range job.orphans {
 		if job.writer.End <= f.base && f.base < to {
@@ -331,7 +331,8 @@ func (job *logImport) fillGap(to int64) error {
 	return job.writer.fill(to)
 }
 
-// copyBatch appends a valid batch with leader epoch 0. It gets a new producer id if the store may issue its own.
+// copyBatch appends a valid batch with leader epoch 0. If the store could issue the batch's producer id to another producer, the batch
+// gets a new id.
 func (job *logImport) copyBatch(f *file, span log.Span) (err error) {
 	b, im := span.Batch, job.importer
 	if span.To <= job.swapEnd {

@@ -142,7 +142,7 @@ func (s *survey) keepDamagedRunnel(work string) error {
 	return replaceFile(s.FS, s.abs(work, dirOld, datadir.FileRunnel), bytes.NewReader(b))
 }
 
-// moveAll makes all old files durable in old/ before any new one takes a name.
+// moveAll performs step 3. It makes all old files durable in old/ before it moves any new file into place.
 func (s *survey) moveAll(work string, moves []string) error {
 	mark := s.abs(work, dirNew, fileCleared)
 	cleared, err := exists(s.FS, mark)
@@ -181,7 +181,7 @@ func (s *survey) moveEach(moves []string, from, to string) error {
 	return nil
 }
 
-// rename also moves between file systems: topics/ or a partition may lie on another disk.
+// rename moves a file or directory, even between file systems: topics/ or a partition may lie on another disk.
 func (s *survey) rename(from, to string) error {
 	err := s.FS.Rename(from, to)
 	if !errors.Is(err, syscall.EXDEV) {

@@ -28,8 +28,8 @@ type sourceLog struct {
 
 const fileLogStarts = "log-start-offset-checkpoint"
 
-// FindSources returns the topics in dirs, by name. Each is a partition's directory, or holds such directories. In the
-// latter, it passes over Kafka's internal topics and directories that end in -delete, -future or -stray.
+// FindSources returns the topics in dirs, sorted by name. Each of dirs is a partition's directory, or holds such directories. In the
+// second case, FindSources skips Kafka's internal topics and directories that end in -delete, -future or -stray.
 func FindSources(fsys vfs.FS, dirs []string) ([]*Source, error) {
 	topics := map[string]*Source{}
 	for _, dir := range dirs {

@@ -157,7 +157,8 @@ func (s *survey) readKeys() (err error) {
 // crashed reports whether an engine may ever have crashed in the directory.
 func (s *survey) crashed() bool { return !s.engine.Clean || s.engine.Incarnation > 0 }
 
-// keepFinished turns off DeleteFinished in a store that may have lost a reader, whose records would go next.
+// keepFinished turns off DeleteFinished in all topics. The store may have lost a reader, and the records that this reader needs would
+// otherwise be deleted.
 func (s *survey) keepFinished() error {
 	for _, t := range s.topics {
 		if config, _ := broker.ParseConfig(t.Config); !config.DeleteFinished {

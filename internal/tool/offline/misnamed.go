@@ -51,7 +51,7 @@ func (p *partition) placeSegments() (segments logFiles, err error) {
 	return segments, nil
 }
 
-// indexedBatches returns the number of batches in f if they match the indexes of another segment, as, and otherwise 0.
+// indexedBatches returns the number of batches in f if they match the indexes of the segment as, and otherwise 0.
 func (p *partition) indexedBatches(f, as *file) (n int, err error) {
 	if p.files.find(as.base, extTimeIndex) == nil {
 		return 0, nil

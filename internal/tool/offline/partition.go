@@ -72,7 +72,7 @@ type partition struct {
 	overruled   map[int64]batch.Batch // markers that replace others, by offset
 }
 
-// errOutdated means that a log has data that the store should know of.
+// errOutdated means that a log has data that an up-to-date store would know of.
 var errOutdated = errors.New("the store is older than the log")
 
 // checkPartition surveys one log, reports its findings, and lists it in s.rebuild if a repair must write it again.
@@ -119,7 +119,8 @@ func (s *survey) checkPartition(t meta.Topic, n int32) error {
 	return nil
 }
 
-// report reports a finding at once. addDamage and addNote keep theirs until the scan has ended, since it may be repeated.
+// report reports a finding at once. addDamage and addNote instead keep their findings until the scan has ended, since the scan may be
+// repeated.
 func (p *partition) report(f Finding) {
 	f.TopicPartition = p.tp
 	p.survey.report(f)
@@ -276,7 +277,7 @@ func (p *partition) checkEnd() {
 	// An index without its segment shows that the segment is lost: a roll creates the segment first.
 	indexAtEnd := p.end > p.activeBase && p.files.find(p.end, extIndex) != nil
 	onlyIndex := len(p.files.with(extLog)) == 0 && p.files.find(0, extIndex) != nil
-	// So does a file with the name of the next segment, which has been set aside because it holds other offsets.
+	// A file with the name of the next segment shows the same, if it has been set aside because it holds other offsets.
 	setAsideAtEnd := p.end > p.activeBase && p.files.find(p.end, extLog) != nil
 	orphan := indexAtEnd || onlyIndex || setAsideAtEnd
 	if len(p.files) == 0 && p.Dirty && p.cacheID != "" {

@@ -21,7 +21,7 @@ func privacyWithin(fsys vfs.FS, name string) vfs.Privacy {
 	return p
 }
 
-// keepStagedPrivate makes the new files below root as private as those that they are made of.
+// keepStagedPrivate makes the new files below root as private as the files that their contents come from.
 func (s *survey) keepStagedPrivate(root string) {
 	ofAll := vfs.PrivacyOf(s.FS, s.Dir)
 	ofQuarantine := privacyWithin(s.FS, s.abs(datadir.Quarantine))

@@ -87,8 +87,8 @@ func (p *partition) useDonors() error {
 	return nil
 }
 
-// useDonor puts batches back at their offsets. An offset and a leader epoch identify a batch, so one with the epoch
-// that the store has for its offset is the log's own. Otherwise the offset was used again after a crash.
+// useDonor puts a donor's batches back at their offsets. An offset and a leader epoch identify a batch. So a batch belongs to the log
+// if it has the epoch that the store has for its offset. Otherwise the offset was used again after a crash.
 func (p *partition) useDonor(d *donor) error {
 	restored := Finding{File: d.path, Problem: "whole batches that the log lacks", Action: "put them back at their offsets"}
 	cutHere := d.quarantined && d.base == p.end // the file is what recovery has cut off the log's end
@@ -156,8 +156,8 @@ func (t *leftoverTxns) add(part piece, b batch.Batch, decisions map[txnID]bool) 
 	case b.Control():
 		marker, _ := b.Marker()
 		for _, pending := range t.open[id] {
-			// A marker of the next epoch ends this very transaction. One of the same epoch may belong to a later one
-			// if there is a hole in between.
+			// A marker of the next epoch ends this very transaction. A marker of the same epoch may belong to a later transaction if
+			// there is a hole in between.
 			ahead := int(b.ProducerEpoch()) - int(pending.epoch)
 			endsIt := ahead == 1 || (ahead == 0 && pending.holes == t.holes)
 			if marker.Commit && endsIt {
@@ -176,8 +176,8 @@ func (t *leftoverTxns) add(part piece, b batch.Batch, decisions map[txnID]bool) 
 	}
 }
 
-// recoverLeftovers plans a new topic for records that cannot go back. At the end of their own log they would overtake
-// newer records of their keys, and repeat those that a producer has sent again.
+// recoverLeftovers plans a new topic for records that cannot go back. At the end of their own log they would overtake newer records of
+// their keys, and repeat records that a producer has sent again.
 func (p *partition) recoverLeftovers() {
 	for _, d := range p.donors {
 		if d.records > 0 {

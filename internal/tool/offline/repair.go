@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// Repair is Check, and then performs the actions of all findings. It first finishes a repair that was interrupted.
-// After an error the directory is as it was, or refuses engines until Repair has run again.
+// Repair checks a directory as Check does, and then performs the actions of all findings. It first finishes a repair that was
+// interrupted. After an error the directory is as it was, or engines refuse it until Repair has run again.
 func Repair(ctx context.Context, o Options) (_ Summary, err error) {
 	var report bytes.Buffer
 	s := newSurvey(ctx, o)
@@ -61,7 +61,7 @@ func Repair(ctx context.Context, o Options) (_ Summary, err error) {
 	return s.Summary, err
 }
 
-// String gives the place and the problem.
+// String returns the place and the problem.
 func (f Finding) String() string {
 	place := f.File
 	if f.Pos > 0 {
@@ -166,7 +166,7 @@ func (p *partition) stage(root string, keys *meta.Batch) error {
 	return p.listMoves(w.dir, kept)
 }
 
-// unchanged reports whether part is a whole segment file that can stay. One that may not be durable is written again.
+// unchanged reports whether part is a whole segment file that can stay. A file that may not be durable is written again.
 func (p *partition) unchanged(part piece) bool {
 	f := part.segment
 	for offset := range p.overruled {
@@ -199,7 +199,7 @@ func (p *partition) writePiece(w *logWriter, part piece) error {
 	})
 }
 
-// listMoves replaces the partition's files with those in staged, except the segments that are kept.
+// listMoves plans to replace the partition's files with the files in staged, except the segments that are kept.
 func (p *partition) listMoves(staged string, kept map[string]bool) error {
 	s, dir := p.survey, path.Join(datadir.Topics, p.tp.String())
 	if renamed := s.renamed[p.tp] != ""; renamed || len(p.files) == 0 {

@@ -11,10 +11,10 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
-// This file deals with the journal of a crashed engine. That of a repair is in journal.go.
+// This file deals with the journal of a crashed engine. The journal of a repair is in journal.go.
 
-// replayJournal lets the survey see the bytes that only the engine's journal has. A check reads through a view. A
-// repair writes them back and removes the journal, as an engine would: its bytes must not return into rewritten files.
+// replayJournal lets the survey see the bytes that only the engine's journal has. A check reads through a view. A repair writes the
+// bytes back and removes the journal, as an engine would, so that they cannot later be replayed into rewritten files.
 func (s *survey) replayJournal() error {
 	dir := datadir.Dir{FS: s.FS, Path: s.Dir}
 	id, needed, err := neededJournal(dir)
@@ -60,7 +60,7 @@ func neededJournal(dir datadir.Dir) (id uint64, needed bool, err error) {
 	return 0, needed, err
 }
 
-// tolerantFS opens files as a reader does, so that an unreadable page is damage, and no error.
+// tolerantFS wraps each file that it opens in a reader, so that an unreadable page shows as damage and not as an error.
 type tolerantFS struct{ vfs.FS }
 
 func (t tolerantFS) OpenRead(name string) (vfs.File, error) {

@@ -257,7 +257,7 @@ func (scan *segmentScan) finding(span log.Span, reason error) *Finding {
 	return f
 }
 
-// mayBeTorn reports whether a crash explains s. A kill tears only the last batch. A power cut loses whole sectors.
+// mayBeTorn reports whether a crash explains span. A kill tears only the last batch. A power cut loses whole sectors.
 func (scan *segmentScan) mayBeTorn(span log.Span) bool {
 	p := scan.partition
 	if !p.Dirty || scan.nextBase >= 0 || span.From < p.durable || span.Size == 0 || span.Batch != nil {

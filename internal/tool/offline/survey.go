@@ -29,7 +29,7 @@ type Finding struct {
 type Options struct {
 	FS       vfs.FS
 	Dir      string
-	Report   func(Finding)     // called as the work goes on
+	Report   func(Finding)     // called with each finding during the work
 	Progress func(bytes int64) // called with each amount of log that was read; may be nil
 }
 
@@ -207,7 +207,7 @@ func (s *survey) readRunnel() (string, error) {
 		return string(text), err
 	}
 
-	// RUNNEL is missing or damaged. Go on only if other files show that the directory is an engine's.
+	// RUNNEL is missing or damaged. Continue only if other files show that the directory is an engine's.
 	lack := "it has no file " + datadir.FileRunnel
 	if err == nil {
 		lack = "its file " + datadir.FileRunnel + " is not an engine's"

@@ -17,7 +17,8 @@ import (
 // A hole may have held markers. Without an abort marker, the producer's next commit would show aborted records. Without
 // a commit marker, committed records would be hidden. So each transaction that is open at a hole is traced.
 
-// A txnID names a transaction whose marker raises the producer's epoch. Other transactions share their epoch.
+// A txnID identifies a transaction by its producer and epoch. That works only if the transaction's marker raises the producer's epoch,
+// since other transactions share their epoch.
 type txnID struct {
 	producer int64
 	epoch    int16
@@ -48,8 +49,8 @@ func (p *partition) hasHoles() bool {
 	return slices.ContainsFunc(p.pieces, func(part piece) bool { return part.hole != nil })
 }
 
-// abortOngoing keeps an external producer from committing a transaction that a hole may have cut. One that is not marked
-// as synced outlives only a clean shutdown.
+// abortOngoing keeps an external producer from committing a transaction that may have lost records in a hole. It clears the
+// transaction's Synced, since a transaction without that mark survives only a clean shutdown.
 func (s *survey) abortOngoing() error {
 	s.cutTxns = map[string]meta.Txn{}
 	return s.store.Txns(func(id string, t meta.Txn) error {
@@ -120,7 +121,7 @@ func (trace *txnTrace) abortsKnown(from, to int64) bool {
 		!slices.ContainsFunc(trace.abortsLost, func(r log.Range) bool { return r.From < to && from < r.To })
 }
 
-// onHole ends the open transactions whose abort marker is known to have been in the hole. The others remember it.
+// onHole ends the open transactions whose abort marker is known to have been in the hole. It adds the hole to the other open transactions.
 func (trace *txnTrace) onHole(hole piece) {
 	for _, t := range trace.sortedOpen() {
 		if a, ok := trace.abortOf(t); ok && hole.from <= a.LastOffset && a.LastOffset < hole.to {
@@ -131,8 +132,8 @@ func (trace *txnTrace) onHole(hole piece) {
 	}
 }
 
-// onBatch follows a transactional batch or a marker. If that shows that the producer's open transaction has ended in
-// a hole, it gives it a marker.
+// onBatch tracks a transactional batch or a marker. If the batch shows that the producer's open transaction has ended in a hole,
+// onBatch gives that transaction a marker.
 func (trace *txnTrace) onBatch(b batch.Batch) error {
 	if !b.Transactional() {
 		return nil
@@ -177,7 +178,8 @@ func (trace *txnTrace) onBatch(b batch.Batch) error {
 	return nil
 }
 
-// outcome says how t has ended. It is known to have ended below offset before; 0 if not even that is known.
+// outcome reports whether t was committed, and whether there is proof of its outcome. before is an offset below which t is known to
+// have ended, or 0 if it is not known to have ended.
 func (trace *txnTrace) outcome(t *openTxn, before int64) (commit, proved bool) {
 	if _, aborted := trace.abortOf(t); aborted {
 		return false, true
@@ -204,8 +206,8 @@ func (trace *txnTrace) closedBySnapshot(t *openTxn, end int64) int64 {
 	return 0
 }
 
-// endInHole puts a marker into the last hole that fits, and reports whether that has a free offset. If the hole lies
-// after the transaction's last batch, earlier ones that do so serve as well.
+// endInHole puts a marker for t at the last free offset of the last hole that fits, and reports whether it found a free offset. If
+// that hole is full, it tries the earlier holes that lie after the transaction's last batch.
 func (trace *txnTrace) endInHole(t *openTxn, commit, proved bool, fits func(piece) bool) bool {
 	for _, hole := range slices.Backward(t.holes) {
 		if !fits(hole) {

@@ -16,7 +16,7 @@ type backendClient struct {
 	client            stream.Client
 	cluster           internals.Cluster // nil for an engine
 
-	// These are nil for a cluster. An operation leaves out what only they know, or returns errNeedsEngine.
+	// local and engine are nil for a cluster. An operation then leaves out the facts that only an engine knows, or returns errNeedsEngine.
 	local  backend.Local
 	engine *stream.Engine // for topics and consumer groups
 }
@@ -34,8 +34,8 @@ func backendOf(c stream.Client) (backendClient, error) {
 
 func (b backendClient) jobs(queue Text) *stream.Jobs { return stream.JobsOf(b.client, string(queue)) }
 
-// meansQueue reports whether to take a name for a queue's, and not a consumer group's. Only an engine offers groups here, so for
-// a cluster the caller goes on to learn why it has no such queue.
+// meansQueue reports whether name should be treated as a queue, and not as a consumer group. These operations support groups only on
+// an engine. So on a cluster any name counts as a queue, and the caller's next call reports it if there is no such queue.
 func (b backendClient) meansQueue(ctx context.Context, name Text) bool {
 	if b.engine == nil {
 		return name != ""
@@ -44,7 +44,7 @@ func (b backendClient) meansQueue(ctx context.Context, name Text) bool {
 	return err == nil
 }
 
-// now returns the time by which jobs fall due. For a cluster, this machine's clock has to do.
+// now returns the time by which jobs fall due. For a cluster, it falls back on this machine's clock.
 func (b backendClient) now() time.Time {
 	if b.local != nil {
 		return b.local.WallClock()
@@ -52,7 +52,8 @@ func (b backendClient) now() time.Time {
 	return time.Now()
 }
 
-// topicUse has only the counts for a cluster, which come with the result of describeQueue there.
+// topicUse returns how a queue uses one of its topics. For a cluster it returns only the numbers of open and dead jobs, which it takes
+// from peeked, the result of describeQueue.
 func (b backendClient) topicUse(queue, topic string, peeked *stream.QueueInfo) (use backend.TopicUse, _ error) {
 	if b.local != nil {
 		return b.local.TopicUse(queue, topic)

@@ -55,7 +55,7 @@ func Restore(ctx context.Context, dir string, req BackupRequest, o Observer) (Co
 	return req.result(info), err
 }
 
-// checkOwner is CheckOwner for the destination, which may be missing.
+// checkOwner applies CheckOwner to the destination, unless the destination does not exist yet.
 func (req BackupRequest) checkOwner() error {
 	if err := CheckOwner(string(req.To)); !errors.Is(err, fs.ErrNotExist) {
 		return err

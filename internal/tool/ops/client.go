@@ -20,7 +20,7 @@ const (
 	cancelTimeout   = 5 * time.Second // for a canceled operation to clean up and say how far it got
 )
 
-// connect returns a connection on which the server has greeted.
+// connect dials the socket, and returns the connection once the server has sent its greeting.
 func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
 	c, err := t.dial()
 	if err != nil {
@@ -71,7 +71,7 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 			_ = u.CloseWrite()
 		}
 	})()
-	// If the server refuses a request before its end, the write fails and the reply says why.
+	// If the server refuses a request before it has read all of it, this write fails, and the reply says why.
 	_ = json.NewEncoder(c).Encode(request{protocolVersion, op, body})
 	for rest := io.Reader(c); ; {
 		var r replyOf[*Result]

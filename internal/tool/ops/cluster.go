@@ -15,13 +15,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file has what the operations do only for a client of a cluster.
+// This file has the parts of the operations that run only on a client of a cluster.
 
 // ErrShareGroup refuses an operation on the jobs of a share group. It matches stream.ErrUnsupported.
 var ErrShareGroup = fmt.Errorf("%w: Kafka knows only the backlog of a share group, so listing, changing or pausing its jobs "+
 	"needs a queue that its program has opened with cluster.Options.FullQueues", stream.ErrUnsupported)
 
-// errOlderKeeper refuses what release 4 does not have, where a server or a keeper is still of that release.
+// errOlderKeeper is the error for a feature that release 4 lacks, when the queue's keeper is still of that release.
 var errOlderKeeper = fmt.Errorf("%w: the process that runs the queue is of an older release, which has no timelines, "+
 	"and can only run, cancel or signal a job", stream.ErrUnsupported)
 
@@ -35,7 +35,8 @@ func (req OneJob) queueName() Text         { return req.Group }
 func (req QueuePause) queueName() Text     { return req.Group }
 func (req SignalRequest) queueName() Text  { return req.Group }
 
-// defineOnJobs is defineOnBackend for an operation that a share group does not have. fn can count on b.Backend.
+// defineOnJobs is like defineOnBackend, for an operation that needs the jobs of a queue. The operation refuses a share group, so fn
+// can rely on b.Backend not being nil.
 func defineOnJobs[Request jobsRequest, Result any](
 	name string, access Access, fn func(context.Context, backendClient, Request, Out[Result]) error,
 ) Op[Request, Result] {
@@ -60,7 +61,7 @@ func (b backendClient) isShareGroup(ctx context.Context, name string) (bool, err
 	return b.cluster.IsShareGroup(ctx, name)
 }
 
-// describeQueue is PeekQueue, and also knows share groups.
+// describeQueue returns the settings and figures of a queue. Unlike PeekQueue, it also works for a share group.
 func (b backendClient) describeQueue(ctx context.Context, name string) (stream.QueueInfo, error) {
 	switch isShareGroup, err := b.isShareGroup(ctx, name); {
 	case err != nil:
@@ -78,7 +79,8 @@ func (b backendClient) describeQueue(ctx context.Context, name string) (stream.Q
 	return *groups[0].Queue, nil
 }
 
-// queueNamesOnCluster is GroupRequest.names for queues. A queue that cannot answer still has a name, so that it can be deleted.
+// queueNamesOnCluster returns the names of all queues of a cluster, or only name if that is set and exists. A queue that cannot answer
+// is returned too, so that it can be deleted.
 func (b backendClient) queueNamesOnCluster(ctx context.Context, name string) ([]string, error) {
 	names, err := b.cluster.AllQueueNames(ctx)
 	if err != nil || name == "" {
@@ -90,7 +92,7 @@ func (b backendClient) queueNamesOnCluster(ctx context.Context, name string) ([]
 	return []string{name}, err
 }
 
-// queuesWithJobs returns the names of the queues that b.Backend has, and notes the share groups that this leaves out.
+// queuesWithJobs returns the names of the queues whose jobs can be listed. If that leaves out share groups, it names them in a note.
 func (b backendClient) queuesWithJobs(ctx context.Context, o Observer) (names []string, err error) {
 	if b.Backend != nil {
 		if names, err = b.QueueNames(ctx); err != nil || b.cluster == nil {
@@ -150,7 +152,7 @@ func (k *Keeper) String() string {
 	return "unknown, since the queue's group cannot be described"
 }
 
-// queueOfSurvey notes if the figures are too low.
+// queueOfSurvey converts a survey to a Queue. It sends a note if the figures may be too low.
 func queueOfSurvey(s *internals.Survey, o Observer) Queue {
 	q := queueOf(s.Name, &s.Info)
 	q.IsShareGroup = s.IsShareGroup
@@ -163,7 +165,7 @@ func queueOfSurvey(s *internals.Survey, o Observer) Queue {
 	return q
 }
 
-// surveyQueues surveys the queue with this name, or without a name all.
+// surveyQueues surveys the queue with this name, or all queues if name is empty.
 func (b backendClient) surveyQueues(ctx context.Context, name Text) ([]internals.Survey, error) {
 	if name == "" {
 		return b.cluster.SurveyQueues(ctx)
@@ -175,7 +177,7 @@ func (b backendClient) surveyQueues(ctx context.Context, name Text) ([]internals
 	return surveys, surveys[0].Err
 }
 
-// listQueuesOfCluster goes on after a queue that does not answer.
+// listQueuesOfCluster sends the named queue, or all queues. It skips queues that do not answer, and returns their errors at the end.
 func listQueuesOfCluster(ctx context.Context, b backendClient, name Text, out Out[Queue]) error {
 	surveys, err := b.surveyQueues(ctx, name)
 	if err != nil {

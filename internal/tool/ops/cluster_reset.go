@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// resetOnCluster is resetQueue through a client. It counts records by reading them.
+// resetOnCluster resets the offsets of a queue on a cluster, as resetQueue does on an engine. It counts records by reading them.
 func (r offsetResetter) resetOnCluster(ctx context.Context, b backendClient, req ResetRequest, out Out[OffsetReset]) error {
 	name := string(req.Group)
 	if !req.Queue {
@@ -85,7 +85,7 @@ type clusterReset struct {
 	hasJobs  bool            // that are open or dead, in those partitions
 }
 
-// partitions returns those that move, in order.
+// partitions returns the partitions whose offsets the reset moves, in order.
 func (c *clusterReset) partitions(ctx context.Context) (tps []stream.TopicPartition, _ error) {
 	numbers := c.req.Topics
 	if len(numbers) == 0 {
@@ -152,7 +152,7 @@ func (c *clusterReset) addMoves(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// newCounter returns one that works until ctx ends.
+// newCounter returns a counter for the committed records of a partition. The counter works until ctx ends.
 func (c *clusterReset) newCounter(ctx context.Context, tp stream.TopicPartition, start int64) (recordCounter, error) {
 	if err := errors.Join(c.consumer.Assign(tp), c.consumer.SeekToEnd(tp)); err != nil {
 		return recordCounter{}, err

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Consume sends records. It joins no group and commits nothing. It notes damage, goes on behind it, and returns it as
-// its error at the end.
+// Consume sends the records of a topic. It joins no group and commits nothing. If it finds damage, it sends a note, continues after
+// the damage, and returns the damage as its error at the end.
 var Consume = define("consume", ReadLogs, consume)
 
 // ConsumeRequest selects records. The default is all that exist at the call, one partition after the other.
@@ -124,7 +124,7 @@ func (r *topicReader) read(ctx context.Context) error {
 	return r.follow(ctx, t, ps, spans)
 }
 
-// partitions returns those that the request selects.
+// partitions returns the partitions of t that the request selects.
 func (r *topicReader) partitions(t *broker.Topic) (ps []*broker.Partition, _ error) {
 	switch n := r.req.Partition; {
 	case n != nil && t.Partition(*n) == nil:
@@ -235,8 +235,8 @@ func (r *topicReader) scan(ctx context.Context, s span, fn func([]stream.Record)
 	return nil
 }
 
-// passOver handles the error of a poll. It moves c behind records that are damaged or were removed meanwhile, and
-// returns the new position, or -1 if the partition cannot be read further. Other errors are returned.
+// passOver handles the error of a poll. It moves c past records that are damaged or were removed meanwhile, and returns the new
+// position, or -1 if the partition cannot be read further. It returns any other error unchanged.
 func (r *topicReader) passOver(c stream.Consumer, err error) (int64, error) {
 	failed, ok := errors.AsType[*stream.PartitionError](err)
 	if !ok {
@@ -286,7 +286,8 @@ func (r *topicReader) sendRecords(records []Record) (enough error) {
 	return enough
 }
 
-// follow sends the records behind the spans, and those of partitions other than the ones that it begins with.
+// follow sends new records as they arrive, starting at the end of each span in added. first has the partitions that are known so far.
+// Unless the request names one partition, follow also picks up partitions that appear later.
 func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*broker.Partition, added []span) error {
 	wait := 500 * time.Millisecond
 	if r.req.Idle > 0 {

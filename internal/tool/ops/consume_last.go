@@ -20,8 +20,8 @@ type recordRef struct {
 	weight    int // see Record.Weight
 }
 
-// sendLast sends the newest n records of all partitions, oldest first. Timestamps order records of
-// different partitions, and offsets those of one.
+// sendLast sends the newest n records of all partitions, oldest first. Records of different partitions are ordered by timestamp, and
+// records of one partition by offset.
 func (r *topicReader) sendLast(ctx context.Context, spans []span, n int) error {
 	var refs []recordRef
 	for i, s := range spans {
@@ -52,7 +52,7 @@ func (r *topicReader) sendLast(ctx context.Context, spans []span, n int) error {
 	return nil
 }
 
-// sendRefs reads each partition once, and sends the records in the order of refs. Those removed meanwhile are left out.
+// sendRefs reads each partition once, and sends the records in the order of refs. Records that were removed meanwhile are left out.
 func (r *topicReader) sendRefs(ctx context.Context, refs []recordRef) error {
 	ends := map[int32]int64{}
 	for _, ref := range refs {
@@ -81,7 +81,7 @@ func (r *topicReader) sendRefs(ctx context.Context, refs []recordRef) error {
 	return r.sendRecords(merged)
 }
 
-// copyOf is recordOf, but does not keep the record's whole batch in memory.
+// copyOf is like recordOf, but copies the bytes, so that the result does not keep the record's whole batch in memory.
 func copyOf(r *stream.Record) Record {
 	c := recordOf(r)
 	c.Key, c.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Directory gives targets to a command that runs for long, while programs start and stop on the directory. It holds the
-// directory's lock only during a change, so it keeps no program from starting. It is safe for concurrent use.
+// Directory provides targets for a long-running command, while programs start and stop on the directory. It holds the directory's lock
+// only during a change, so it does not keep a program from starting. It is safe for concurrent use.
 type Directory struct {
 	path    string
 	options Options
@@ -23,7 +23,7 @@ type Directory struct {
 	current *sharedTarget // a read-only engine, or nil
 }
 
-// sharedTarget is a read-only engine. Opening one can take a second, so callers share it while it is up to date.
+// sharedTarget is a read-only engine. Opening an engine can take a second, so callers share it while it is up to date.
 type sharedTarget struct {
 	target  *Target
 	opened  time.Time
@@ -50,13 +50,13 @@ func readProgramState(dir string) (p programState) {
 }
 
 const (
-	// idleLifetime ends an unused engine, which would keep deleted files on the disk.
+	// idleLifetime is how long an unused engine stays open. An open engine keeps deleted files on the disk.
 	idleLifetime = time.Minute
-	// besideLifetime ends one that reads beside a running program, since it does not see new topics.
+	// besideLifetime is how long an engine is reused while a running program has the directory. Such an engine does not see new topics.
 	besideLifetime = 5 * time.Second
 )
 
-// NewDirectory opens nothing yet. o.Observer is not used.
+// NewDirectory returns a Directory for path, and opens nothing yet. o.Observer is not used.
 func NewDirectory(path string, o Options) *Directory { return &Directory{path: path, options: o} }
 
 // Use calls fn with a target that has the access and reports to o. fn must not close it.
@@ -138,7 +138,7 @@ func (d *Directory) expire(s *sharedTarget) {
 	}
 }
 
-// retire gives up the current engine. Its last user closes it. mu is held.
+// retire stops handing out the current engine, and closes it if it is unused. Otherwise its last user closes it. The caller holds mu.
 func (d *Directory) retire() {
 	s := d.current
 	if s == nil {

@@ -7,7 +7,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// failures sums up the errors that an operation has reported and passed over. Damage outranks other errors.
+// failures collects the errors that an operation has reported and skipped. It keeps one of them to return, and prefers damage to other
+// errors.
 type failures struct {
 	n     int
 	worst error

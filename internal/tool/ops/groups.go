@@ -22,7 +22,7 @@ var (
 	PlanDeleteGroup = defineOnBackend("groups.plan_delete", ReadAll, groupDeleter{}.run)
 )
 
-// GroupRequest selects a consumer group or a queue; without a name, all of that kind.
+// GroupRequest selects a consumer group or a queue. Without a name, it selects all groups or all queues.
 type GroupRequest struct {
 	Group Text `json:"group,omitzero"`
 	Queue bool `json:"queue,omitzero"`
@@ -44,7 +44,7 @@ func (req GroupRequest) names(ctx context.Context, b backendClient) ([]string, e
 	return consumerGroupNames(b.engine, string(req.Group))
 }
 
-// consumerGroupNames returns the name, unless that is a queue's, or without a name those of all consumer groups.
+// consumerGroupNames returns name, or the names of all consumer groups if name is empty. It refuses the name of a queue.
 func consumerGroupNames(e *stream.Engine, name string) (names []string, _ error) {
 	if internals.Broker(e).Queues().Has(name) {
 		return nil, fmt.Errorf("%s is a queue; see 'runnel queues --help'", kafka.Printable(name))
@@ -190,8 +190,8 @@ func (v *groupView) addRows(ctx context.Context, ps []*broker.Partition, failed 
 	return nil
 }
 
-// partitionsOfGroup returns, in order, the partitions in which a group has an offset or a member, and the others of their
-// topics: a group that has stopped may never have committed in some. ofTopic selects those others.
+// partitionsOfGroup returns, in order, the partitions in has, in which a group has an offset or a member. It adds the other partitions
+// of their topics, since a group that has stopped may never have committed in some. ofTopic selects the partitions to add.
 func partitionsOfGroup(
 	catalog *broker.Catalog, has []stream.TopicPartition, ofTopic func(*broker.Topic) []*broker.Partition,
 ) (ps []*broker.Partition) {
@@ -211,7 +211,7 @@ func partitionsOfGroup(
 	return slices.Compact(ps)
 }
 
-// lagFrom is the lag of a group that stands at an offset of p.
+// lagFrom returns the lag of a group whose position in p is offset.
 func lagFrom(b *broker.Broker, p *broker.Partition, offset int64) (stream.Lag, error) {
 	handle, err := p.Log()
 	if err != nil {

@@ -45,7 +45,7 @@ func (d groupDeleter) run(ctx context.Context, b backendClient, req GroupRequest
 	return out.Send(GroupChanged{req.Group, "deleted"})
 }
 
-// noteForgotten says what a group or a queue knows that its deletion destroys. It fails for one that is in use.
+// noteForgotten sends notes on what the deletion of a group or a queue destroys. It fails if the group or queue is in use.
 func noteForgotten(ctx context.Context, b backendClient, name string, out Out[GroupChanged]) error {
 	infos, err := b.client.Admin().Groups(ctx, name)
 	if err != nil {
@@ -86,7 +86,7 @@ func noteHistory(o Observer, queue string, keepFinished time.Duration, where str
 	}
 }
 
-// totalLag returns nil if the lag of a partition is unknown.
+// totalLag returns a group's lag in records over all partitions, or nil if the lag of a partition is unknown.
 func totalLag(ctx context.Context, e *stream.Engine, group string, o Observer) *int64 {
 	d, err := internals.Broker(e).GroupAdmin.DescribeGroup(group)
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 // sends its result also before an error.
 var ShowGroup = define("groups.show", ReadAll, showGroup)
 
-// ShowGroupRequest selects a group, and a part of its partitions. If they do not all fit into the window, they are ordered
-// by how far behind they are, as far as their logs are open.
+// ShowGroupRequest selects a group, and a window of its partitions. If they do not all fit into the window, the partitions that are
+// furthest behind come first. Only partitions whose logs are open count as behind.
 type ShowGroupRequest struct {
 	Group  Text   `json:"group"`
 	Window Window `json:"window,omitzero"`
 }
 
-// GroupPage is a group with some of its partitions. Its lag is that of those.
+// GroupPage is a group with some of its partitions. Its lag covers only these partitions.
 type GroupPage struct {
 	Group
 	AllPartitions int           `json:"all_partitions"`

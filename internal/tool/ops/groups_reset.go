@@ -23,8 +23,8 @@ var (
 // ResetRequest says which offsets move, and where to. Positions outside a log are clamped to it.
 type ResetRequest struct {
 	Group Text `json:"group"`
-	// Topics holds the partitions of each topic; none: all. Without topics, all partitions of those in which the group
-	// has offsets move; by Shift, only the partitions with an offset.
+	// Topics holds the partitions to move in each topic, where an empty list means all. If Topics is empty, the reset moves all
+	// partitions of the topics in which the group has offsets. With Shift it then moves only the partitions that have an offset.
 	Topics map[string][]int32 `json:"topics,omitzero"`
 
 	// One of these is set.
@@ -98,7 +98,7 @@ func (r offsetResetter) run(ctx context.Context, b backendClient, req ResetReque
 	return err
 }
 
-// apply sets the offsets if it is to execute, and sends the moves.
+// apply sets the offsets if r.execute is set, and sends the moves in either case.
 func (r offsetResetter) apply(
 	ctx context.Context, c stream.Client, name string, moves []OffsetReset, out Out[OffsetReset],
 ) (err error) {
@@ -133,7 +133,7 @@ func noteMoves(o Observer, group string, moves []OffsetReset) {
 	}
 }
 
-// plan returns the moves in ps. oldOffset returns a partition's offset, whether it has one, and why that is lost.
+// plan returns the moves in ps. oldOffset returns a partition's present offset, whether it has one, and an error if the offset is lost.
 func (req ResetRequest) plan(
 	ctx context.Context, e *stream.Engine, ps []*broker.Partition, o Observer,
 	oldOffset func(*broker.Partition) (offset int64, ok bool, lost error),
@@ -181,7 +181,7 @@ func (req ResetRequest) plan(
 	return moves, nil
 }
 
-// maxResetPartitions is the size of a topic up to which a reset sets its unused partitions too. All offsets of a reset
+// maxResetPartitions is the most partitions that a topic may have for a reset to set its unused partitions too. All offsets of a reset
 // are in memory at once.
 const maxResetPartitions = 100_000
 
@@ -193,7 +193,7 @@ func partitionsToReset(t *broker.Topic) []*broker.Partition {
 	return t.Partitions()
 }
 
-// wholeTopics returns the topics of which the request means all partitions. ps is those that move.
+// wholeTopics returns the topics for which the request asks to move all partitions. ps has the partitions that do move.
 func (req ResetRequest) wholeTopics(catalog *broker.Catalog, ps []*broker.Partition) (topics []*broker.Topic) {
 	if len(req.Topics) == 0 && req.Shift == nil {
 		return topicsOf(ps)
@@ -207,7 +207,7 @@ func (req ResetRequest) wholeTopics(catalog *broker.Catalog, ps []*broker.Partit
 	return topics
 }
 
-// newOffset returns where the group goes in a partition. old is 0 if it has no offset there.
+// newOffset returns the offset to which the group moves in a partition. old is 0 if the group has no offset there.
 func (req ResetRequest) newOffset(resolve func(stream.OffsetSpec) (int64, error), records recordCounter, old int64) (int64, error) {
 	switch {
 	case req.Offset != nil:
@@ -250,7 +250,7 @@ func noteAborted(o Observer, p *broker.Partition, from, to int64) {
 	}
 }
 
-// ownPartitions is partitions for a request without topics.
+// ownPartitions returns the partitions that move if the request names no topic. has holds the group's offsets.
 func (req ResetRequest) ownPartitions(
 	b *broker.Broker, has []broker.GroupOffset, o Observer,
 ) ([]*broker.Partition, error) {
@@ -308,7 +308,7 @@ func (req ResetRequest) namedPartitions(catalog *broker.Catalog) (ps []*broker.P
 	return ps, nil
 }
 
-// resolveOffset is stream.OffsetSpec.Resolve in a partition, for a position that is no shift.
+// resolveOffset returns the offset in p that to stands for, like stream.OffsetSpec.Resolve. to must not be a shift.
 func resolveOffset(p *broker.Partition, to stream.OffsetSpec) (int64, error) {
 	start, end, _, err := p.Bounds()
 	if err != nil {

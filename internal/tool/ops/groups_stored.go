@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A closed directory keeps a group's members, so that they can resume after a restart. Their sessions begin anew with
-// each engine, so they never expire in that of a command.
+// A closed directory keeps a group's members, so that they can resume after a restart. Their sessions restart with each engine, so
+// they never expire in the engine that a command opens.
 
 func noteStoredMembers(o Observer, name string) {
 	o.Notef("no program has the directory open, so %s consumes nothing; its members are those of the last run",

@@ -54,7 +54,8 @@ func (r topicRemover) run(ctx context.Context, b backendClient, req RemoveTopicR
 	return out.Send(TopicRemoved{req.Group, req.Topic, r.execute})
 }
 
-// surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
+// surveyQueue sends notes on what the queue loses with the topic, and returns the argument for DeleteOffsets. The topic need not exist
+// any more.
 func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backendClient, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
 	info, err := b.describeQueue(ctx, name)
@@ -74,7 +75,7 @@ func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backendClient, 
 	return []stream.TopicPartition{{Topic: req.Topic}}, nil
 }
 
-// surveyGroup is surveyQueue for a consumer group.
+// surveyGroup sends a note on what a consumer group loses with the topic, and returns the partitions in which it has offsets there.
 func (req RemoveTopicRequest) surveyGroup(
 	_ context.Context, b backendClient, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The operations on the jobs of a queue. Those that change jobs send their result also before an error. The plans
+// The operations on the jobs of a queue. An operation that changes jobs sends its result even if it then returns an error. The plans
 // only say which jobs would change.
 var (
 	ListJobs           = defineOnJobs("queues.jobs", ReadAll, listJobs)
@@ -54,7 +54,7 @@ func (req JobRequest) filter() stream.JobFilter {
 	}
 }
 
-// jobs returns the queue's jobs. It refuses a topic that the queue does not have, which would look like one without jobs.
+// jobs returns the queue's jobs. It refuses a topic that the queue does not read, since that would look like a topic without jobs.
 func (req JobRequest) jobs(ctx context.Context, b backendClient) (*stream.Jobs, error) {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err == nil && req.Topic != "" && !slices.Contains(info.Topics, req.Topic) {
@@ -68,7 +68,8 @@ func notItsTopic(queue, topic string) error {
 	return foreignTopicError(text)
 }
 
-// foreignTopicError matches stream.ErrUnknownTopic, but lacks its words: the topic may well exist.
+// foreignTopicError says that a queue does not read a topic. It matches stream.ErrUnknownTopic, but has its own text, since the topic
+// may well exist.
 type foreignTopicError string
 
 func (e foreignTopicError) Error() string { return string(e) }
@@ -91,8 +92,8 @@ type Job struct {
 	Suspended bool              `json:"suspended,omitzero"`
 }
 
-// IgnoresRunNow reports whether the job is a workflow that sleeps, or waits for a signal, a message or its children. RunNow only has
-// it replay its steps and wait again.
+// IgnoresRunNow reports whether the job is a suspended workflow: it sleeps, or waits for a signal, a message or its children. RunNow
+// only makes such a job replay its steps and suspend again.
 func (j *Job) IgnoresRunNow() bool { return j.Suspended && j.Kind() != nil }
 
 // NotAfter returns the job's deadline in ms since 1970, or nil.
@@ -158,7 +159,7 @@ func listJobs(ctx context.Context, b backendClient, req JobRequest, out Out[Job]
 	return failed.err()
 }
 
-// listHistory is listJobs for the finished jobs. It refuses a queue without a history, which would look like an idle one.
+// listHistory sends the finished jobs of a queue. It refuses a queue without a history, since that would look like an idle queue.
 func listHistory(ctx context.Context, b backendClient, req JobRequest, out Out[Job]) error {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err != nil {
@@ -176,12 +177,13 @@ type JobsChanged struct {
 	Group    Text `json:"group"`
 	Jobs     int  `json:"jobs"` // that have changed, or would
 	Executed bool `json:"executed"`
-	// StillWaiting counts those among the jobs of RunJobsNow that go on waiting; see Job.IgnoresRunNow.
+	// StillWaiting counts the jobs of RunJobsNow that stay suspended; see Job.IgnoresRunNow.
 	StillWaiting int `json:"still_waiting,omitzero"`
-	// Repeats counts the ids of its dead jobs for which another job has succeeded since. MayHaveMoreRepeats says that not all were checked.
+	// Repeats counts the ids of the selected dead jobs for which another job has succeeded since. MayHaveMoreRepeats says that not all
+	// dead jobs were checked.
 	Repeats            int  `json:"repeats,omitzero"`
 	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
-	// MayRunUndos says that it selects dead workflows with ids, in a queue whose jobs have undos.
+	// MayRunUndos says that the request selects dead workflows with ids, in a queue whose jobs have undos.
 	MayRunUndos bool `json:"may_run_undos,omitzero"`
 }
 
@@ -190,7 +192,7 @@ type jobChange struct {
 	states []stream.JobState // of the jobs that it changes
 	apply  func(context.Context, *stream.Jobs, JobRequest) (int, error)
 	note   string // a format for the queue's name and the jobs
-	// isIgnoredBy reports whether the change counts a job on which it has no lasting effect. It may be nil.
+	// isIgnoredBy reports whether the change has no lasting effect on a job, although it counts the job. It may be nil.
 	isIgnoredBy func(*Job) bool
 	revives     bool // it brings dead jobs back
 }
@@ -223,7 +225,7 @@ var (
 	}
 )
 
-// survey says how many of the selected jobs change, by state, and returns their sums.
+// survey sends notes on how many of the selected jobs would change, by state, and returns the totals.
 func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Jobs, req JobRequest, o Observer) (JobsChanged, error) {
 	sums := JobsChanged{Group: req.Group}
 	f := req.filter()

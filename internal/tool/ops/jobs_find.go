@@ -11,11 +11,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// FindJobs searches all queues and states. It sends the jobs whose id is the text, then those whose id begins with it, and then those
-// whose key it is. Only the first have an index, so the caller limits its time.
+// FindJobs searches the jobs of all queues and states for a text. It first sends the jobs whose id is the text, then the jobs whose id
+// begins with it, and then the jobs whose key it is. Only the first search has an index, so the caller must limit the time.
 var FindJobs = defineOnBackend("queues.find", ReadAll, findJobs)
 
-// FindRequest is that of FindJobs.
+// FindRequest is the request of FindJobs and FindRows.
 type FindRequest struct {
 	Text Text `json:"text"`
 }
@@ -69,7 +69,7 @@ func findJobs(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 	return failed.err()
 }
 
-// listByPrefix is ListJobs. If the keeper is too old for JobFilter.IDPrefix, it fetches all jobs and selects them itself.
+// listByPrefix is like ListJobs. If the keeper is too old for JobFilter.IDPrefix, it fetches all jobs and filters them here.
 func (b backendClient) listByPrefix(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
 	return func(yield func(stream.Job, error) bool) {
 		isRefused := false

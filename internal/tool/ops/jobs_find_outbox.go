@@ -14,7 +14,8 @@ import (
 // FindRows searches the outboxes whose relays run in the program, for the rows that FindJobs would find if they had been sent.
 var FindRows = defineOnBackend("outbox.find", ReadAll, findRows)
 
-// outboxSearchTime keeps a database that is silent, or has a huge backlog, from using up the time of a whole search.
+// outboxSearchTime limits the search of one outbox, so that a database that does not answer, or has a huge backlog, cannot use up the
+// time of a whole search.
 const outboxSearchTime = 2 * time.Second
 
 // FoundRow is a record that waits in an outbox. It has no partition and no offset yet.
@@ -23,7 +24,7 @@ type FoundRow struct {
 	Row    int64  `json:"row"`
 	Topic  string `json:"topic"`
 	Record Record `json:"record"`
-	// Failure says why the row cannot be sent. It is "" for one that is pending.
+	// Failure says why the row cannot be sent. It is "" for a pending row.
 	Failure string `json:"failure,omitzero"`
 }
 

@@ -54,8 +54,9 @@ func (req OneJob) find(ctx context.Context, b backendClient, queue *stream.Queue
 	return req.findEnding(ctx, b)
 }
 
-// findEnding returns a job that has been cancelled or replaced, and still waits for its handler or its undos. It may be in no list,
-// but it has a timeline. So has one with undos that was dismissed, or dropped as a duplicate, which has no outcome.
+// findEnding finds a job by its timeline, for jobs that may be in no list. That is a job that has been cancelled or replaced, and
+// still waits for its handler or its undos. It can also be a job with undos that was dismissed, or dropped as a duplicate, and the
+// result then has no outcome.
 func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, error) {
 	job := stream.Job{Record: stream.Record{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset}, State: stream.JobFinished}
 	events, err := b.JobTimeline(ctx, string(req.Group), placeOf(&job), "")

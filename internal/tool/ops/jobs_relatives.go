@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An operation on one job reads at most so many other jobs, for at most so long. What it says of a larger tree is incomplete.
+// An operation on one job reads at most maxRelatives other jobs, for at most relativesTime. Its answer about a larger tree is incomplete.
 const (
 	maxRelatives  = 256
 	relativesTime = 3 * time.Second
@@ -60,7 +60,7 @@ type JobRef struct {
 	Kind Text `json:"job_kind,omitzero"`
 }
 
-// Place returns a name for a job that has no other.
+// Place returns the job's topic, partition and offset as text. That names a job without an id.
 func (r *JobRef) Place() string { return fmt.Sprintf("%s-%d at %d", r.Topic, r.Partition, r.Offset) }
 
 func (r *JobRef) place() ledger.Place { return placeAt(r.Topic, r.Partition, r.Offset) }
@@ -76,7 +76,8 @@ type tracedJob struct {
 	events []Event
 }
 
-// RoundStart returns the index at which the present round of a job begins in its timeline. The job has forgotten the calls before it.
+// RoundStart returns the index at which the present round of a job begins in its timeline. The job no longer has the calls of earlier
+// rounds.
 func RoundStart(events []Event) int {
 	for i := range slices.Backward(events) {
 		if events[i].Outcome == jobtable.OutcomeContinued {
@@ -86,10 +87,11 @@ func RoundStart(events []Event) int {
 	return 0
 }
 
-// presentRound returns the events of that round, which the job's children and undos follow.
+// presentRound returns the events of the job's present round. They end with the events of its children and undos.
 func (j *tracedJob) presentRound() []Event { return j.events[RoundStart(j.events):] }
 
-// eventsOf returns the events of a kind that have one of the outcomes, or without outcomes all of that kind. It leaves out earlier rounds.
+// eventsOf returns the events of a kind that have one of the outcomes, or all events of the kind if no outcome is given. It leaves out
+// earlier rounds.
 func (j *tracedJob) eventsOf(kind string, outcomes ...string) (events []*Event) {
 	all := j.presentRound()
 	if kind == jobtable.EventParent { // it comes first
@@ -104,7 +106,7 @@ func (j *tracedJob) eventsOf(kind string, outcomes ...string) (events []*Event) 
 	return events
 }
 
-// last returns the last of eventsOf, or nil.
+// last returns the last event that eventsOf would return, or nil.
 func (j *tracedJob) last(kind string, outcomes ...string) *Event {
 	events := j.eventsOf(kind, outcomes...)
 	if len(events) == 0 {
@@ -123,7 +125,7 @@ func (j *tracedJob) leftOut(kind string) (n int) {
 	return n
 }
 
-// relatives reads the jobs around one job, each of them once.
+// relatives reads the jobs that are related to one job, such as its parent, children and undos. It reads each of them once.
 type relatives struct {
 	backendClient
 	queue Text
@@ -135,7 +137,7 @@ type relatives struct {
 	hasNoEvents  bool                        // see errOlderKeeper
 }
 
-// trace reads one job, and prepares the reading of its relatives.
+// trace reads one job with its timeline, and also returns a reader for the job's relatives.
 func trace(ctx context.Context, b backendClient, req OneJob) (*tracedJob, *relatives, error) {
 	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err != nil {
@@ -167,7 +169,7 @@ func (r *relatives) read(ctx context.Context, req OneJob) (*tracedJob, error) {
 	return job, err
 }
 
-// get returns another job without its values, or nil. ref may be nil.
+// get returns a related job without its values, or nil if the job cannot be read. ref may be nil.
 func (r *relatives) get(ctx context.Context, ref *JobRef) *tracedJob {
 	if ref == nil {
 		return nil
@@ -191,7 +193,8 @@ func (r *relatives) get(ctx context.Context, ref *JobRef) *tracedJob {
 	return job
 }
 
-// dropValues keeps a tree of large jobs from filling the program's memory.
+// dropValues removes the job's value, its result and the values of its events, so that a tree of large jobs does not fill the
+// program's memory.
 func (j *tracedJob) dropValues() {
 	j.Record.Value = nil
 	j.Result = nil

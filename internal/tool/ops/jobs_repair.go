@@ -29,7 +29,7 @@ var (
 // Action is what a repair does.
 type Action string
 
-// The actions, with what RepairRequest.Name is for them.
+// The actions. The comment beside an action says what RepairRequest.Name names for it.
 const (
 	ActionRun           Action = "run"
 	ActionRunTree       Action = "run-tree"
@@ -49,20 +49,20 @@ func (a Action) revives() bool {
 	return a == ActionRun || a == ActionRunTree || a == ActionRetryStep || a == ActionRewind
 }
 
-// RepairRequest is that of RepairJob and PlanRepairJob.
+// RepairRequest is the request of RepairJob and PlanRepairJob.
 type RepairRequest struct {
 	OneJob
 	Action Action `json:"action"`
-	// State, if it is set, refuses a job that has moved on to another.
+	// State, if it is set, makes the repair fail if the job is in another state by now.
 	State stream.JobState `json:"state,omitzero"`
 	Name  Text            `json:"name,omitzero"`
-	// Value is that of a signal or a message. A plan does without it.
+	// Value is the value of a signal or a message. A plan does not need it.
 	Value []byte `json:"value,omitzero"`
-	// Key is that of a message that is sent, and Message the number of one that is removed.
+	// Key is the key of a message to send, and Message is the number of a message to remove.
 	Key       Text  `json:"key,omitzero"`
 	Message   int64 `json:"message,omitzero"`
 	SkipsUndo bool  `json:"skips_undo,omitzero"`
-	// DropsSignals has a rewind remove the signals that the dropped calls have got.
+	// DropsSignals makes a rewind also remove the signals that the dropped calls have received.
 	DropsSignals bool `json:"drops_signals,omitzero"`
 }
 
@@ -71,19 +71,20 @@ type Repaired struct {
 	Group  Text    `json:"group"`
 	Job    *JobRef `json:"job"`
 	Action Action  `json:"action"`
-	// Effects say in sentences what happens. They have no ids, which the page may have to hide.
+	// Effects are sentences that say what happens. They contain no job ids, since the page may have to hide ids.
 	Effects []string `json:"effects"`
-	// Jobs counts those that have changed.
+	// Jobs counts the jobs that have changed.
 	Jobs     int  `json:"jobs,omitzero"`
 	HasUndos bool `json:"has_undos,omitzero"`
 	// HasDeadDescendants says that ActionRunTree would bring back more than ActionRun does.
 	HasDeadDescendants bool `json:"has_dead_descendants,omitzero"`
-	// HasSignals says that a rewind drops calls that have got signals.
+	// HasSignals says that a rewind drops calls that have received signals.
 	HasSignals bool `json:"has_signals,omitzero"`
 	Executed   bool `json:"executed"`
 }
 
-// repair is one that has been asked for. Each of its methods for an action checks it, describes it, and returns how to do it.
+// repair is one requested repair. It has a method for each action, which checks that the action is possible, describes its effects,
+// and returns the function that applies it.
 type repair struct {
 	*relatives
 	req    RepairRequest
@@ -182,7 +183,7 @@ func quoted(name Text) string {
 	return `"` + text + `"`
 }
 
-// listed returns the first names, in their order.
+// listed returns the first 20 names, quoted and in their order, and the number of the others.
 func listed(names []Text) string { return listedUpTo(20, names) }
 
 func listedUpTo(most int, names []Text) string {
@@ -196,7 +197,8 @@ func listedUpTo(most int, names []Text) string {
 	return strings.Join(texts, ", ")
 }
 
-// change returns how to apply a change to the job, as long as that is in the state of the request.
+// change returns a function that applies a change to the job. If the request names a state, the job changes only if it is still in
+// that state.
 func (r *repair) change(change backend.Change) applyFunc {
 	filter := filterAt(r.result.Job.place())
 	if r.req.State != 0 {
@@ -207,7 +209,7 @@ func (r *repair) change(change backend.Change) applyFunc {
 	}
 }
 
-// noteWhenItRuns says what keeps a job from running that has been made ready.
+// noteWhenItRuns adds an effect if the job cannot run yet, because its queue is paused or has no workers.
 func (r *repair) noteWhenItRuns() {
 	switch {
 	case r.info.Paused:
@@ -241,12 +243,12 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 	return r.change(backend.RunNow), nil
 }
 
-// checkRevival refuses a dead job that RunNow would finish.
+// checkRevival refuses a dead job that RunNow would finish instead of bringing it back.
 func (r *repair) checkRevival(ctx context.Context) error {
 	return cmp.Or(r.checkHasItsID(ctx), r.checkDeadline())
 }
 
-// checkDeadline refuses to bring back a dead job whose time is over.
+// checkDeadline refuses to bring back a dead job whose deadline has passed.
 func (r *repair) checkDeadline() error {
 	if r.job.isDeadBeyondDeadline(r.now().UnixMilli()) {
 		return refusal("the job's deadline has passed, so it would only be cancelled, and its undos would run")
@@ -254,8 +256,8 @@ func (r *repair) checkDeadline() error {
 	return nil
 }
 
-// checkHasItsID refuses a dead job whose id an open job has, since all that goes by the id would reach that one. For a signal or a
-// message, any later job counts.
+// checkHasItsID refuses a dead job whose id now belongs to an open job, since anything that is addressed by id would reach the open
+// job. For a signal or a message, it also refuses if the later job has ended.
 func (r *repair) checkHasItsID(ctx context.Context) error {
 	if r.job.ID == "" {
 		return nil
@@ -288,7 +290,7 @@ func (r *repair) checkLetter(needsJSON bool) error {
 	return nil
 }
 
-// noteIfDead follows the effects of what does not bring a dead job back.
+// noteIfDead adds the effect that a dead job stays dead. An action that does not bring a job back calls it after adding its own effects.
 func (r *repair) noteIfDead() {
 	if r.job.State == stream.JobDead {
 		r.effectf("The job stays dead until it is run again.")
@@ -350,7 +352,7 @@ func (r *repair) deliver(ctx context.Context) (int, error) {
 	if err := r.SendMessage(ctx, string(r.queue), letter); err != nil || letter.Key == "" {
 		return 1, err
 	}
-	// The queue does not say that it has dropped a repeat, but a message that it has taken shows in the timeline.
+	// The queue does not report that it has dropped a repeated message. But a message that it has accepted shows in the timeline.
 	after := r.get(ctx, r.result.Job)
 	if after != nil && after.State != stream.JobFinished && after.mailMark(r.req.Name) == r.job.mailMark(r.req.Name) {
 		return 0, refusal("the box has had a message with the key %s within a day, so this one is dropped", quoted(r.req.Key))
@@ -358,7 +360,7 @@ func (r *repair) deliver(ctx context.Context) (int, error) {
 	return 1, nil
 }
 
-// mailMark changes with each message that comes to a box.
+// mailMark returns a value that changes with each message that arrives in a box.
 func (j *tracedJob) mailMark(box Text) (mark struct{ newest, unlisted int64 }) {
 	for _, e := range j.events {
 		if e.Box == box {
@@ -369,7 +371,7 @@ func (j *tracedJob) mailMark(box Text) (mark struct{ newest, unlisted int64 }) {
 	return mark
 }
 
-// edit checks a repair of the job's notes, and returns the steps that it repeats, and how to do it.
+// edit checks a repair of the job's notes with a dry run. It returns the steps that the repair repeats, and the function that applies it.
 func (r *repair) edit(ctx context.Context, kind operator.RepairKind, name Text) (repeated []string, _ applyFunc, _ error) {
 	edit := operator.Repair{Kind: kind, At: r.result.Job.place(), ID: string(r.job.ID), Name: string(name), Message: r.req.Message}
 	trial := edit

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// cancelledBelow is what the cancelling of a tree reaches below its top.
+// cancelledBelow counts the jobs and undos below a job that cancelling its tree would affect.
 type cancelledBelow struct {
 	children, descendants int    // open or dead; the second are below the first
 	undos                 []Text // in their order
@@ -63,7 +63,7 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	return r.change(backend.Cancel), nil
 }
 
-// hasLaterJob reports whether the job is dead, and its id is known to lead to another.
+// hasLaterJob reports whether the job is dead, and another job is known to have its id now.
 func (r *repair) hasLaterJob(ctx context.Context) bool {
 	if r.job.State != stream.JobDead || r.job.ID == "" {
 		return false
@@ -72,7 +72,8 @@ func (r *repair) hasLaterJob(ctx context.Context) bool {
 	return err == nil && placeOf(&holder) != r.job.Ref().place()
 }
 
-// describeLateUndos says what becomes of the undos of the children that go on, or are dead and may come back.
+// describeLateUndos adds an effect on the undos of children that can still succeed, because they keep running or are dead and may come
+// back.
 func (r *repair) describeLateUndos(ctx context.Context) {
 	// A keeper that cannot list the undos is of release 5.
 	if _, err := r.PageUndos(ctx, string(r.queue), query.UndoCursor{}); errors.Is(err, stream.ErrUnsupported) && !r.req.SkipsUndo {
@@ -87,7 +88,7 @@ func (r *repair) describeLateUndos(ctx context.Context) {
 	}
 }
 
-// undosBehind returns those that wait for the job, if that is an undo itself.
+// undosBehind reports whether the job is itself an undo, and returns the names of the undos that wait for it.
 func (r *repair) undosBehind(ctx context.Context) (names []Text, isUndo bool) {
 	link := r.job.last(jobtable.EventParent)
 	if link == nil || link.Name != "" {
@@ -115,7 +116,7 @@ func (r *repair) describeRelease(heldBack []Text) {
 	r.effectf("Then the next job with the id of the cancelled one may start.")
 }
 
-// undosOf returns the names of those that a job has left.
+// undosOf returns the names of a job's unfinished undos.
 func (r *repair) undosOf(job *tracedJob) (names []Text) {
 	for _, e := range job.undosLeft() {
 		names = append(names, e.Name)
@@ -124,7 +125,7 @@ func (r *repair) undosOf(job *tracedJob) (names []Text) {
 	return names
 }
 
-// openChildren also counts those that the timeline leaves out.
+// openChildren counts the open children of a job, including children that its timeline leaves out.
 func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 	open := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting))
 	if job.leftOut(jobtable.EventChild) == 0 && !r.hasNoEvents {
@@ -137,7 +138,7 @@ func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 
 func (r *repair) findCancelledBelow(ctx context.Context, job *tracedJob, depth int) (c cancelledBelow) {
 	c.children = r.openChildren(ctx, job) + len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeDead))
-	// A timeline leaves out the children that have succeeded before any other.
+	// A long timeline leaves out the successful children first. So if it lists none of those, it may lack other children too.
 	if job.leftOut(jobtable.EventChild) > 0 && job.last(jobtable.EventChild, jobtable.OutcomeSucceeded) == nil {
 		r.isIncomplete = true
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file has the repairs that have steps run again.
+// This file has the repairs that make steps run again.
 
-// maxListedSteps is how many steps a question names. An operator has to check each, so it is more than for other lists.
+// maxListedSteps is how many steps a confirmation names. It is higher than for other lists, since an operator has to check each step.
 const maxListedSteps = 200
 
 // HasDiedOfStep reports whether the job is dead with the error of a step.
@@ -21,7 +21,7 @@ func (j *Job) HasDiedOfStep() bool {
 	return j.State == stream.JobDead && callnote.NamesFailure(j.LastError)
 }
 
-// needsStepRetry reports whether RunNow would only have the job die of the same step again.
+// needsStepRetry reports whether RunNow would only make the job die of the same step again.
 func (j *Job) needsStepRetry() bool {
 	return j.HasDiedOfStep() && strings.Contains(j.LastError, callnote.WentOn)
 }
@@ -70,7 +70,7 @@ func (j *tracedJob) callsAfter(step Text) (names []Text, isCut bool) {
 	return names, slices.ContainsFunc(events[from:], isGap)
 }
 
-// isCall reports whether the event is that of a call of package job, which no rewind has dropped.
+// isCall reports whether the event stands for a call of package job that no rewind has dropped.
 func (e *Event) isCall() bool {
 	verb, _ := callnote.Split(callnote.Name(e.Kind, string(e.Name)))
 	return verb != "" && e.Outcome != jobtable.OutcomeDropped
@@ -107,7 +107,8 @@ func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
 	return apply, err
 }
 
-// signalsTakenSince returns the names of those that the job has got from a call on, also after their timeouts.
+// signalsTakenSince returns the names of the signals that the job has awaited from the given call on, and that have arrived. That
+// includes signals which arrived after their timeouts.
 func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
 	isReached := false
 	for _, e := range j.presentRound() {
@@ -119,7 +120,7 @@ func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
 	return names
 }
 
-// hasSignal reports whether the last word of the present round on a signal is that it has come.
+// hasSignal reports whether a signal has arrived in the present round, and has not been removed since.
 func (j *tracedJob) hasSignal(name Text) (has bool) {
 	for _, e := range j.presentRound() {
 		if e.Name == name && (e.Kind == jobtable.EventSignal || e.Outcome == jobtable.OutcomeSignalRemoved) {

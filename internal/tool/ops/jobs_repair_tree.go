@@ -14,16 +14,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file brings a dead job back together with its dead descendants. Each of those comes back before its parent, or the parent would
-// only die of it again.
+// This file brings a dead job back together with its dead descendants. Each descendant comes back before its parent, or the parent
+// would only die again of the dead child.
 
 // maxConcurrentCalls lets the calls for a large tree share their syncs, and on Kafka their trips to the keeper.
 const maxConcurrentCalls = 32
 
 var onlyDead = []stream.JobState{stream.JobDead}
 
-// deadTree has the dead descendants of a job that can come back, by their depth. It leaves out those below any other job, since that
-// has coped with their deaths.
+// deadTree has the dead descendants of a job that can come back, by their depth. It does not descend below a job that is not dead,
+// since that job has coped with the deaths of its children.
 type deadTree [][]ledger.Place
 
 func (t deadTree) size() (n int) {
@@ -33,7 +33,8 @@ func (t deadTree) size() (n int) {
 	return n
 }
 
-// offerDescendants follows the effects of running a dead job alone.
+// offerDescendants adds an effect that says how many dead descendants stay dead if only the job itself is run. It also sets
+// HasDeadDescendants, so that the caller can offer ActionRunTree.
 func (r *repair) offerDescendants(ctx context.Context) {
 	if n, isAll := r.countDeadTree(ctx); n > 0 {
 		r.result.HasDeadDescendants = true
@@ -76,7 +77,8 @@ func (r *repair) countDeadTree(ctx context.Context) (n int, isAll bool) {
 	return tree.size(), err == nil
 }
 
-// reviveTree leaves the job dead after an error, so that the repair can be repeated.
+// reviveTree brings back the dead descendants, deepest first, and then the job. After an error the job stays dead, so that the repair
+// can be repeated.
 func (r *repair) reviveTree(ctx context.Context) (int, error) {
 	tree, err := r.readDeadTree(ctx)
 	var revived atomic.Int64
@@ -95,7 +97,7 @@ func (r *repair) reviveTree(ctx context.Context) (int, error) {
 	return int(revived.Load()), err
 }
 
-// readDeadTree returns what it has found so far together with an error.
+// readDeadTree finds the dead descendants of the job that can come back. With an error, it returns those that it has found so far.
 func (r *repair) readDeadTree(ctx context.Context) (tree deadTree, _ error) {
 	for parents := []ledger.Place{r.result.Job.place()}; ; {
 		var mu sync.Mutex
@@ -132,7 +134,7 @@ func (r *repair) readDeadTree(ctx context.Context) (tree deadTree, _ error) {
 	}
 }
 
-// canComeBack reports whether the job at a place is still dead, and would not be refused by itself.
+// canComeBack reports whether the job at a place is still dead, and checkRevival accepts it.
 func (r *repair) canComeBack(ctx context.Context, at ledger.Place) (bool, error) {
 	filter := filterAt(at)
 	filter.States = onlyDead
@@ -148,7 +150,7 @@ func (r *repair) canComeBack(ctx context.Context, at ledger.Place) (bool, error)
 	return false, nil
 }
 
-// forEachPlace makes several calls at a time, and begins no further one after an error.
+// forEachPlace calls fn for each place, several calls at a time. After an error it begins no further call.
 func forEachPlace(places []ledger.Place, fn func(ledger.Place) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 
 // A dead job frees its id. If another job of that id has succeeded since, bringing the dead one back does the work a second time.
 
-// isRepeat reports whether RunNow would bring a dead job back although another job of its id has succeeded since it died. That may be
-// an older one that was brought back. It is false if the history cannot be read.
+// isRepeat reports whether RunNow would bring a dead job back although another job of its id has succeeded since it died. The other
+// job may be an older job that was brought back. isRepeat returns false if the history cannot be read.
 func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow time.Duration, now time.Time) bool {
 	if dead.State != stream.JobDead || dead.ID == "" || dead.Ended == nil {
 		return false
@@ -30,7 +30,7 @@ func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow tim
 		if now.Sub(later.Ended) < dedupWindow { // it still blocks the id
 			return false
 		}
-		// A replacement keeps the dead job from coming back. A next round has that header too, but its first round need not.
+		// A replacement keeps the dead job from coming back. A next round has the header of a replacement too, but its first round may not.
 		isReplacement := slices.ContainsFunc(later.Headers, func(h stream.Header) bool { return h.Key == stream.HeaderReplace })
 		hasSucceeded = hasSucceeded || !isReplacement
 	}
@@ -41,7 +41,7 @@ func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow tim
 	return err == nil && holder.Outcome != 0 // an open job would block the id
 }
 
-// hasDeadTwin reports whether the job is one of several dead ones of its id.
+// hasDeadTwin reports whether the job is dead, and another dead job has the same id.
 func (r *repair) hasDeadTwin(ctx context.Context) bool {
 	if r.job.State != stream.JobDead || r.job.ID == "" {
 		return false
@@ -54,7 +54,7 @@ func (r *repair) hasDeadTwin(ctx context.Context) bool {
 	return false
 }
 
-// repeatsTime bounds the lookups of countRepeats, which makes one for each dead job with an id.
+// repeatsTime limits the time of countRepeats, which makes a lookup for each dead job with an id.
 const repeatsTime = 2 * time.Second
 
 // countRepeats returns for how many ids of the selected dead jobs isRepeat is true, and says so in a note.
@@ -89,7 +89,7 @@ func countRepeats(ctx context.Context, b backendClient, queue Text, f stream.Job
 	return len(isCounted), ctx.Err() != nil
 }
 
-// holdsUndos reports whether any job of a queue is known to have an undo, or whether they are too many to tell.
+// holdsUndos reports whether any job of a queue is known to have an undo. It also returns true if the search runs out of time.
 func holdsUndos(ctx context.Context, b backendClient, queue Text) bool {
 	ctx, cancel := context.WithTimeout(ctx, repeatsTime)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 // Sentence is text in parts, so that the page can link the jobs in it, and hide their ids.
 type Sentence struct {
 	Phrases []Phrase `json:"phrases"`
-	// IsFailure says that it ends at a job that fails or is dead.
+	// IsFailure says that the sentence ends at a job that is failing or dead.
 	IsFailure bool `json:"failure,omitzero"`
 }
 
@@ -18,14 +18,14 @@ type Sentence struct {
 type Phrase struct {
 	Text Text `json:"text"`
 	Role Role `json:"role,omitzero"`
-	// Job is the one that the phrase names. Text is then its name as a child or an undo, if it has one.
+	// Job is the job that the phrase names. Text is then that job's name as a child or an undo, if it has one.
 	Job *JobRef `json:"job,omitzero"`
 }
 
-// Role says what a phrase is. Without one, it has the sentence's own words.
+// Role says what a phrase is. A phrase without a role is fixed wording of the sentence.
 type Role string
 
-// The roles of a user's text.
+// The roles of phrases whose text comes from the user.
 const (
 	RoleName  Role = "name"
 	RoleError Role = "error"
@@ -58,7 +58,7 @@ func (s Sentence) words(words string) Sentence { return s.add(Phrase{Text: Text(
 
 func (s Sentence) name(name Text) Sentence { return s.add(Phrase{Text: name, Role: RoleName}) }
 
-// job names another job. ref may be nil.
+// job adds a phrase that names another job. ref may be nil.
 func (s Sentence) job(name Text, ref *JobRef) Sentence {
 	return s.add(Phrase{Text: name, Role: RoleName, Job: ref})
 }

@@ -15,14 +15,15 @@ import (
 // maxClauses bounds the chain of jobs in a summary.
 const maxClauses = 6
 
-// summarizer says what a job waits for. Its methods return what follows the job's name in a sentence, such as "waits for a worker".
+// summarizer says what a job waits for. Its methods return the part of a sentence after the job's name, such as "waits for a worker".
 type summarizer struct {
 	*relatives
 	now   int64
 	depth int // of the job that it is at
 }
 
-// summarize follows what a job waits for from job to job, and prefers the way that ends at a failure.
+// summarize returns one sentence on what a job waits for. If that is another job, the sentence continues with what that job waits for,
+// and so on. Among several such chains it prefers one that ends at a failure.
 func summarize(ctx context.Context, r *relatives, job *tracedJob, now int64, holdsUndos bool) Sentence {
 	s := summarizer{relatives: r, now: now}
 	opening := "This job "
@@ -53,7 +54,7 @@ func (s summarizer) describe(ctx context.Context, job *tracedJob) Sentence {
 	return say("waits for its time, and starts" + s.ahead(job.Due))
 }
 
-// which names the job that an event points to, and goes on with what that waits for.
+// which returns a clause that names the job that an event points to, and continues with what that job waits for.
 func (s summarizer) which(ctx context.Context, e *Event) Sentence {
 	var job *tracedJob
 	if s.depth < maxClauses {
@@ -70,7 +71,7 @@ func (s summarizer) which(ctx context.Context, e *Event) Sentence {
 	return named
 }
 
-// when returns a time with a space before it, or "" for none.
+// when returns a relative time with a space before it, or "" if there is no time.
 func (s summarizer) when(ms *int64) string {
 	if ms == nil || *ms == 0 {
 		return ""
@@ -82,7 +83,8 @@ func (s summarizer) when(ms *int64) string {
 	return " " + text
 }
 
-// ahead is when for a time that is still to come. The queue may not have noticed yet that it has.
+// ahead is like when, for a time that the job waits for. A time that has passed becomes "in a moment", since the queue may not have
+// noticed it yet.
 func (s summarizer) ahead(ms *int64) string {
 	if ms != nil && *ms < s.now+1000 {
 		return " in a moment"
@@ -121,7 +123,7 @@ func (s summarizer) running(job *tracedJob) Sentence {
 	return say("is running")
 }
 
-// lastError returns that of the step that the job is going to try again, or else that of its last attempt.
+// lastError returns the error of the step that the job is going to retry, or else the error of the job's last attempt.
 func (j *tracedJob) lastError() Text {
 	if step := j.last(callnote.Step, jobtable.OutcomeWaiting); step != nil {
 		return step.Error
@@ -156,7 +158,7 @@ func (s summarizer) held(ctx context.Context, job *tracedJob) Sentence {
 
 // holdersOfKey returns the jobs that have the slots of a job's key, as events that point to them.
 func (s summarizer) holdersOfKey(ctx context.Context, job *tracedJob) (holders []*Event) {
-	// The ready and the scheduled ones come last, since they may be many, and each costs the reading of its record.
+	// Ready and scheduled jobs come last, since there may be many, and the record of each has to be read.
 	for _, state := range []stream.JobState{stream.JobInWork, stream.JobRetrying, stream.JobReady, stream.JobScheduled} {
 		filter := stream.JobFilter{States: []stream.JobState{state}, Key: job.Record.Key, Topic: job.Topic, Partition: &job.Record.Partition}
 		if len(holders) >= s.info.PerKey {
@@ -180,7 +182,8 @@ func (s summarizer) holdersOfKey(ctx context.Context, job *tracedJob) (holders [
 	return holders
 }
 
-// firstFailing is which for the first of the jobs that leads to a failure, or else for the first of all.
+// firstFailing returns the clause of which for the first of the jobs that leads to a failure. If none does, it returns the clause for
+// the first job.
 func (s summarizer) firstFailing(ctx context.Context, jobs []*Event) (first Sentence) {
 	for i, e := range jobs {
 		sentence := s.which(ctx, e)
@@ -245,7 +248,8 @@ func (s summarizer) waitingForChildren(ctx context.Context, job *tracedJob, open
 	return sentence
 }
 
-// withoutCall is for a job that its queue has suspended, or a handler that does not use package job.
+// withoutCall describes a job that is suspended, but not in a call of package job. Either its queue has suspended it, or a handler
+// that does not use that package.
 func (s summarizer) withoutCall(ctx context.Context, job *tracedJob) Sentence {
 	if earlier := s.earlierJobBeingUndone(ctx, job); earlier != nil {
 		return say("waits for the undos of the earlier job ").then(s.which(ctx, earlier))
@@ -264,7 +268,8 @@ func (s summarizer) withoutCall(ctx context.Context, job *tracedJob) Sentence {
 	return sentence.words(", and looks again" + s.ahead(job.Due))
 }
 
-// earlierJobBeingUndone returns an event that points to that job, or nil.
+// earlierJobBeingUndone looks for a finished job with the same id that still has undos left. It returns an event that points to that
+// job, or nil.
 func (s summarizer) earlierJobBeingUndone(ctx context.Context, job *tracedJob) *Event {
 	if job.ID == "" {
 		return nil
@@ -299,7 +304,7 @@ func (s summarizer) dead(ctx context.Context, job *tracedJob) Sentence {
 	return sentence.failure(Text(job.LastError))
 }
 
-// isPartOf reports whether an error is the cause of another. Only its beginning counts, since both may have been cut.
+// isPartOf reports whether err contains cause. It compares only the beginning of cause, since both texts may have been cut.
 func isPartOf(cause Text, err string) bool {
 	return strings.Contains(err, string(cause[:min(len(cause), 64)]))
 }
@@ -346,7 +351,7 @@ func (s summarizer) finished(ctx context.Context, job *tracedJob) Sentence {
 	return sentence
 }
 
-// undosLeft returns those that have not run, or are dead, in their order.
+// undosLeft returns the job's undos that have not run or are dead, in their order.
 func (j *tracedJob) undosLeft() []*Event {
 	return j.eventsOf(jobtable.EventUndoJob, jobtable.OutcomeWaiting, jobtable.OutcomeDead)
 }
@@ -356,7 +361,7 @@ func (s summarizer) isBeingUndone(ctx context.Context, job *tracedJob) bool {
 	return len(job.undosLeft()) > 0 || s.endingChild(ctx, job) != nil
 }
 
-// endingChild returns a child that has been cancelled, and has not reported its end because it is still being undone; or nil.
+// endingChild returns a cancelled child that has not reported its end because its undos are unfinished. It returns nil if there is none.
 func (s summarizer) endingChild(ctx context.Context, job *tracedJob) *Event {
 	if s.depth++; s.depth > maxClauses {
 		return nil

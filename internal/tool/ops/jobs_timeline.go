@@ -17,7 +17,7 @@ type Timeline struct {
 	Job     Job      `json:"job"`
 	Now     int64    `json:"now_ms"`
 	Summary Sentence `json:"summary"`
-	// Events are the job's own, without its relatives.
+	// Events are the job's own events, without the events about its parent, children and undos.
 	Events []Event `json:"events,omitzero"`
 	// Ancestors begin with the topmost, and end with the parent.
 	Ancestors []*JobRef `json:"ancestors,omitzero"`
@@ -30,7 +30,7 @@ type Timeline struct {
 	HoldsUndos bool `json:"holds_undos,omitzero"`
 }
 
-// Tree has some of a job's children, by name. Those that have not succeeded are chosen first.
+// Tree has some of a job's children, by name. Children that have not succeeded are chosen first.
 type Tree struct {
 	Children     []Branch `json:"children,omitzero"`
 	MoreChildren int      `json:"more_children,omitzero"`
@@ -65,7 +65,7 @@ func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Time
 	ctx, cancel := context.WithTimeout(ctx, relativesTime)
 	defer cancel()
 
-	// The jobs that can be read go first to the way up, then to the sentence, and last to the tree.
+	// Only maxRelatives jobs are read. The ancestors get them first, then the summary, and last the tree.
 	t := Timeline{Job: job.Job, Now: b.now().UnixMilli(), Ancestors: r.ancestorsOf(ctx, job)}
 	t.HoldsUndos = job.isDeadBeyondDeadline(t.Now) && r.hasUndosInTree(ctx, job, 1)
 	t.Summary = summarize(ctx, r, job, t.Now, t.HoldsUndos)
@@ -138,7 +138,7 @@ func (r *relatives) treeOf(ctx context.Context, job *tracedJob, depth int) Tree 
 	return tree
 }
 
-// rank is lower for a child that says more about why its parent is stuck.
+// rank orders children for display. It is lower for a child that says more about why its parent is stuck.
 func (r *relatives) rank(child *Event) int {
 	switch {
 	case child.Outcome == jobtable.OutcomeSucceeded:
@@ -160,7 +160,8 @@ func (r *relatives) branchOf(e *Event, job *tracedJob) Branch {
 	if job == nil {
 		return branch
 	}
-	// The event says only that the job has not ended, or what it was when the timeline was put away.
+	// The job's state is more exact than the event, which says only that the job has not ended, or has its state from when the
+	// timeline was stored.
 	branch.State = job.Word()
 	if job.State == stream.JobRetrying {
 		branch.Error = job.lastError()

@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file has the words in which the page and the command's text speak of jobs. JSON and flags keep the names of package stream.
+// This file has the words that the page and the command's text use for jobs. JSON and flags keep the names of package stream.
 
-// StateWord returns a user's word for a state.
+// StateWord returns the label that users see for a state. A scheduled job has the label "waiting".
 func StateWord(state stream.JobState) string {
 	switch state {
 	case stream.JobScheduled:
@@ -25,7 +25,7 @@ func StateWord(state stream.JobState) string {
 	return state.String()
 }
 
-// OutcomeWord returns a user's word for an outcome.
+// OutcomeWord returns the label that users see for an outcome.
 func OutcomeWord(outcome stream.JobOutcome) string {
 	switch outcome {
 	case stream.JobAccepted:
@@ -36,7 +36,7 @@ func OutcomeWord(outcome stream.JobOutcome) string {
 	return outcome.String()
 }
 
-// Word returns a user's word for the job's state, or for its outcome if it is finished.
+// Word returns the label for the job's state, or for its outcome if it is finished.
 func (j *Job) Word() string {
 	if j.State == stream.JobFinished && j.Outcome != 0 { // an older program does not send it
 		return OutcomeWord(j.Outcome)
@@ -44,10 +44,10 @@ func (j *Job) Word() string {
 	return StateWord(j.State)
 }
 
-// stepFailure matches the error with which job.Try has its job wait for the step's next attempt.
+// stepFailure matches the error that job.Try returns to make its job wait for the step's next attempt.
 var stepFailure = regexp.MustCompile(`(?s)^step ("(?:[^"\\]|\\.)*"), attempt (\d+): (.*)`)
 
-// Caption returns what kind of event it is in a user's words, with the name and the error that go with that.
+// Caption returns the label for the kind of the event, and the name and the error to show beside it.
 func (e *Event) Caption() (kind string, name, failure Text) {
 	switch e.Kind {
 	case jobtable.EventAttempt:
@@ -93,7 +93,7 @@ func (e *Event) word() string {
 	return cmp.Or(eventWords[e.Outcome], e.Outcome)
 }
 
-// WordFor returns a user's word for the outcome of an event. A call in which the job has ended does not wait any more.
+// WordFor returns the label for the outcome of an event. If the job has finished while a call was still waiting, that call is "abandoned".
 func (t *Timeline) WordFor(e *Event) string {
 	if e.Outcome == jobtable.OutcomeWaiting && t.Job.State == stream.JobFinished {
 		return "abandoned"

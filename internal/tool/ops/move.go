@@ -20,7 +20,7 @@ var (
 		}))
 )
 
-// Otherwise a chunk would cross the socket without its records.
+// A chunk must implement attached, or it would cross the socket without its records.
 var _ attached = (*move.Chunk)(nil)
 
 // answer turns a method of move.Local into an operation with one result.

@@ -25,7 +25,7 @@ import (
 type Access int8
 
 const (
-	// ReadLogs reads topics and records. It also works beside a running engine that has no socket.
+	// ReadLogs reads topics and records. It works even while a program without a socket has the directory open.
 	ReadLogs Access = iota
 	// ReadAll reads the metadata too. It needs a closed directory or a socket.
 	ReadAll
@@ -45,7 +45,7 @@ type Progress struct {
 
 // Observer receives what an operation reports beside its results. It is safe for concurrent use.
 type Observer interface {
-	// Progress is cheap: most calls are dropped.
+	// Progress reports how far the operation is. It is cheap, since most calls are dropped.
 	Progress(Progress)
 	// Notef says what is missing or surprising. The command prints it to standard error.
 	Notef(format string, args ...any)
@@ -81,7 +81,7 @@ type Op[Request, Result any] struct {
 // handlers are the operations by name, as the server calls them.
 var handlers = map[string]func(context.Context, *stream.Engine, []byte, *replier) error{}
 
-// define is defineOnBackend for an operation that needs an engine.
+// define is like defineOnBackend, for an operation that needs an engine. On a cluster the operation returns errNeedsEngine.
 func define[Request, Result any](
 	name string, access Access, fn func(context.Context, *stream.Engine, Request, Out[Result]) error,
 ) Op[Request, Result] {

@@ -10,14 +10,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ShowOverview sums up a directory from its metrics, so it reads no log. Of a cluster it has only the queues.
+// ShowOverview sums up a directory from its metrics, so it reads no log. For a cluster it shows no topics and no groups.
 var ShowOverview = defineOnBackend("overview", ReadLogs, showOverview)
 
-// OverviewRequest can name a queue that first reads some new records, so that those that are scheduled or held do not count
-// as ready.
+// OverviewRequest is the request of ShowOverview. If Queue is set, that queue first reads some of its new records, so that scheduled
+// and held jobs among them do not count as ready.
 type OverviewRequest struct {
 	Queue Text `json:"queue,omitzero"`
-	// Only spares a cluster the calls to all other queues.
+	// Only limits the overview of a cluster to one queue, which saves the calls to all other queues.
 	Only Text `json:"-"`
 }
 

@@ -12,8 +12,8 @@ import (
 const (
 	// maxOutboxWait is how long a row may be pending before its outbox counts as behind.
 	maxOutboxWait = time.Minute
-	// maxOutboxSilence is how old the figures of a relay with a lease may be. It counts its rows at least once a minute, while one
-	// without a lease sleeps for its whole Poll.
+	// maxOutboxSilence is how old the figures of a relay with a lease may be before it counts as stalled. Such a relay counts its rows
+	// at least once a minute. The limit does not apply to a relay without a lease, which sleeps for its whole Poll.
 	maxOutboxSilence = 2 * time.Minute
 )
 
@@ -31,7 +31,7 @@ type OutboxSummary struct {
 	Failure      string `json:"failure,omitzero"`
 }
 
-// Trouble returns the word for what needs an operator, or "".
+// Trouble returns one word for the problem that needs an operator, or "" if there is none.
 func (o OutboxSummary) Trouble() string {
 	switch {
 	case o.Error != "":

@@ -52,7 +52,7 @@ func (p ProcessorSummary) LateTopic() string { return p.Name + kafka.LateTopicSu
 // KnowsState reports whether the clock and the counts have been read.
 func (p ProcessorSummary) KnowsState() bool { return p.Keys > 0 || !p.IsLoading && p.Error == "" }
 
-// Trouble returns the word for what needs an operator, or "".
+// Trouble returns one word for the problem that needs an operator, or "" if there is none.
 func (p ProcessorSummary) Trouble() string {
 	switch {
 	case p.Error != "":

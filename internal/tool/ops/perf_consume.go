@@ -46,13 +46,14 @@ type clusterReader struct {
 }
 
 const (
-	// clusterPollWait is how long a poll waits before the positions are looked at. A partition may end in offsets without a record.
+	// clusterPollWait is how long a poll waits before the reader checks its positions. A partition may end in offsets without a record.
 	clusterPollWait = 100 * time.Millisecond
-	// defaultPerfTimeout stands in for a timeout of 0, in which no cluster answers.
+	// defaultPerfTimeout replaces a timeout of 0, since no cluster answers at once.
 	defaultPerfTimeout = 10 * time.Second
 )
 
-// newClusterReader is perfReader for a cluster. If stopsAtEnds is set, it reads up to the present ends of the partitions.
+// newClusterReader returns a consumer of a whole topic on a cluster. If stopsAtEnds is set, it reads up to the present ends of the
+// partitions.
 func newClusterReader(ctx context.Context, client stream.Client, req PerfRequest, stopsAtEnds bool) (*clusterReader, error) {
 	c, err := perfReader(ctx, client, req, clusterPollWait)
 	if err != nil {
@@ -80,7 +81,8 @@ func (r *clusterReader) PollInto(ctx context.Context, dst []stream.Record) (int,
 	return 0, nil
 }
 
-// dropFinished stops at the first partition that has not reached its end, so that it costs little.
+// dropFinished removes the partitions that have reached their ends from r.unfinished. To stay cheap, it stops at the first partition
+// that has not.
 func (r *clusterReader) dropFinished() error {
 	for r.stopsAtEnds && len(r.unfinished) > 0 {
 		position, err := r.Position(r.unfinished[0])

@@ -16,8 +16,8 @@ type PerfResult struct {
 	RecordsPerSecond float64      `json:"records_per_second"`
 	BytesPerSecond   float64      `json:"bytes_per_second"`
 	Latency          *PerfLatency `json:"latency_ns,omitzero"`
-	// FromDue is set with a throughput. It counts from when each record was due, where Latency counts from its call. So it includes
-	// the wait of the records that a stall has kept from being sent.
+	// FromDue is set if the request has a throughput. It measures from when each record was due, while Latency measures from when it
+	// was sent. So FromDue includes the time for which a stall has kept records from being sent.
 	FromDue *PerfLatency `json:"from_due_ns,omitzero"`
 }
 
@@ -48,7 +48,7 @@ func (t *tally) result(until time.Time) PerfResult {
 	return r
 }
 
-// summaryOf returns nil for an empty histogram.
+// summaryOf returns the mean, maximum and percentiles of a histogram, or nil if it is empty.
 func summaryOf(h *stats.Histogram) *PerfLatency {
 	if h.Count() == 0 {
 		return nil
@@ -103,7 +103,7 @@ func (m *meter) addSent(bytes int, due, sent time.Duration) {
 
 func (m *meter) elapsed() time.Duration { return time.Since(m.began) }
 
-// tick reports progress, and an interval that has ended. at is a result of elapsed.
+// tick reports progress, and sends the result of an interval that has ended. at is a result of elapsed.
 func (m *meter) tick(at time.Duration) {
 	if at-m.shown < time.Millisecond {
 		return
@@ -124,7 +124,7 @@ func (m *meter) tick(at time.Duration) {
 	}
 }
 
-// finish sends the result of the whole run, which took this long. All calls of addSent have returned.
+// finish sends the result of the whole run, whose duration is took. All calls of addSent must have returned.
 func (m *meter) finish(took time.Duration) error {
 	r := m.total.result(m.began.Add(took))
 	r.Total = true

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// maxPerfBytes limits records and batches, whose memory is the running program's.
+// maxPerfBytes limits the size of records and batches, since they take memory in the running program.
 const maxPerfBytes = 16 << 20
 
 // CheckWrite validates a request that produces.
@@ -75,7 +75,7 @@ type perfWriter struct {
 // perfLetters is the number of bytes after which values repeat. It exceeds the windows of the codecs.
 const perfLetters = 2 << 20
 
-// newPerfWriter creates the topic if it is missing.
+// newPerfWriter checks the request and returns a producer for it. It creates the topic if that is missing.
 func newPerfWriter(ctx context.Context, b backendClient, req PerfRequest, o Observer) (*perfWriter, error) {
 	if err := req.CheckWrite(); err != nil {
 		return nil, err
@@ -94,7 +94,8 @@ func newPerfWriter(ctx context.Context, b backendClient, req PerfRequest, o Obse
 	return &perfWriter{p, req, letters}, err
 }
 
-// preparePerfTopic creates the topic, or checks it. It looks first, since a user of a cluster may lack the right to create topics.
+// preparePerfTopic creates the topic, or checks an existing topic with checkPerfTopic. It looks the topic up first, since a user of a
+// cluster may lack the right to create topics.
 func preparePerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Observer) error {
 	_, err := b.client.Admin().Topics(ctx, req.Topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
@@ -109,11 +110,11 @@ func preparePerfTopic(ctx context.Context, b backendClient, req PerfRequest, o O
 	return checkPerfTopic(ctx, b, req, o)
 }
 
-// perfTail is how many of a topic's newest records checkPerfTopic reads. On a cluster it reads as many offsets of each partition.
+// perfTail is how many of a topic's newest records checkPerfTopic reads. On a cluster it reads this many offsets of each partition.
 const perfTail = 10
 
-// checkPerfTopic refuses a topic whose newest records are neither generated ones nor the request's payloads. Appended records cannot be
-// taken back, and may push the real ones out of retention.
+// checkPerfTopic refuses a topic whose newest records are neither generated records nor the request's payloads. Appended records
+// cannot be taken back, and may push the real records out of retention.
 func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Observer) error {
 	check := func(key, value []byte, headers int) error {
 		isGenerated := len(bytes.TrimLeft(value, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")) == 0
@@ -136,7 +137,7 @@ func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Obs
 	})
 }
 
-// next waits until record i is due, and sets r to it. It returns when that was, and the present time, as meter.elapsed counts them.
+// next waits until record i is due, and stores the record in r. It returns the due time and the present time, as meter.elapsed counts them.
 func (w *perfWriter) next(ctx context.Context, m *meter, i int64, r *stream.Record) (due, now time.Duration) {
 	*r = stream.Record{Topic: w.req.Topic}
 	if payloads := w.req.Payloads; len(payloads) > 0 {

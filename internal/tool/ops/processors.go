@@ -11,13 +11,13 @@ import (
 
 // This file says what a change of a topic or a group means for a processor of package state.
 
-// isProcessor reports whether a processor is known to have a group's name.
+// isProcessor reports whether a group is known to belong to a processor, which shows by its state topic.
 func isProcessor(ctx context.Context, c stream.Client, group string) bool {
 	_, err := c.Admin().Topics(ctx, kafka.StateTopicPrefix+group)
 	return err == nil
 }
 
-// noteStateDeleted does nothing unless the topic has a processor's state.
+// noteStateDeleted warns that a processor loses its state, if topic is a processor's state topic.
 func noteStateDeleted(o Observer, topic string) {
 	if name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix); isState {
 		o.Notef("processor %s loses all its tables, windows and timers; it refuses to run while its group has offsets, and without them "+
@@ -36,7 +36,8 @@ func noteStateAltered(o Observer, topic string, after broker.Config, partitions 
 	}
 }
 
-// noteProcessorMoves is noteMoves for a processor, which reads no record twice.
+// noteProcessorMoves is like noteMoves, for the group of a processor. A processor reads no record twice, so it warns of offsets that
+// move back.
 func noteProcessorMoves(o Observer, name string, moves []OffsetReset) {
 	var forward []OffsetReset
 	for _, m := range moves {

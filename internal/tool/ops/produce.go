@@ -20,12 +20,13 @@ type ProduceRequest struct {
 	Topic       string             `json:"topic"`
 	Compression stream.Compression `json:"compression,omitzero"`
 	Records     []Record           `json:"records,omitzero"`
-	// HasJobs says that records have a due time or an id. It makes a program refuse them whose queues would ignore that.
+	// HasJobs says that records have a due time or an id. An older program, whose queues would ignore those, does not know this field
+	// and so refuses the request.
 	HasJobs bool `json:"has_jobs,omitzero"`
 	// Replaces does the same for stream.Replace.
 	Replaces bool `json:"replaces,omitzero"`
-	// Unsynced is for an engine with stream.Remote.Sync, where each sync waits for an upload. The records are durable only after a
-	// request with Confirms, which has none.
+	// Unsynced appends the records without a sync. It is for an engine with stream.Remote.Sync, where each sync waits for an upload.
+	// The records are durable only after a later request with Confirms, which carries no records.
 	Unsynced bool `json:"unsynced,omitzero"`
 	Confirms bool `json:"confirms,omitzero"`
 }
@@ -45,7 +46,7 @@ func (r *Record) Weight() int {
 // Produced counts the records of a request that are durable.
 type Produced struct {
 	Records int `json:"records"`
-	// Prefix counts those before the first failure. It is less than Records if other partitions went on.
+	// Prefix counts the records before the first failure. It is less than Records if other partitions have stored later records.
 	Prefix int `json:"prefix"`
 }
 
@@ -87,7 +88,8 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 	return errors.Join(err, p.Close(ctx), out.Send(done))
 }
 
-// validRecords converts the records before the first that the topic would refuse. A producer would go on after it.
+// validRecords converts records until it meets one that the topic would refuse, and returns the error of that record. A producer alone
+// would continue with the later records.
 func validRecords(t Topic, records []Record) ([]stream.Record, error) {
 	rs := make([]stream.Record, 0, len(records))
 	for _, in := range records {

@@ -45,7 +45,7 @@ type replyOf[Result any] struct {
 
 type reply = replyOf[any]
 
-// attached is a result with bulk data, for which JSON is too slow.
+// attached is a result with bulk data, which is sent as raw bytes because JSON is too slow for it.
 type attached interface {
 	Attachment() []byte
 	Attach(n int) []byte // returns the memory to read it into

@@ -23,7 +23,7 @@ type Queue struct {
 	Open         int      `json:"open"`
 	Ready        int64    `json:"ready"`
 	InWork       int64    `json:"in_work"`
-	Waiting      int64    `json:"waiting"`
+	Waiting      int64    `json:"waiting"` // retrying
 	Dead         int64    `json:"dead"`
 	OldestMillis int64    `json:"oldest_ms"`
 	Scheduled    int64    `json:"scheduled"`
@@ -35,7 +35,7 @@ type Queue struct {
 	// Settings is nil if the running program's Runnel is too old to send them.
 	Settings *QueueSettings `json:"settings"`
 	Clients  []QueueClient  `json:"clients,omitzero"`
-	// OwnKinds are those that the workers in the queue's own process run.
+	// OwnKinds are the kinds that the workers in the queue's own process run.
 	OwnKinds []Text `json:"own_kinds,omitzero"`
 
 	// IsShareGroup says that all unfinished jobs count as ready, and that the other counts are not known.
@@ -49,11 +49,11 @@ type QueueClient struct {
 	ClientID Text `json:"client_id"`
 	Host     Text `json:"host"`
 	InWork   int  `json:"in_work"`
-	// Kinds is empty if it takes all jobs, or none.
+	// Kinds are the kinds of job that the client runs. It is empty if the client takes all jobs, or none.
 	Kinds []Text `json:"kinds,omitzero"`
 }
 
-// QueueSettings are those that belong to a queue's name; see meta.QueueSettings.
+// QueueSettings are the settings that are stored under a queue's name; see meta.QueueSettings.
 type QueueSettings struct {
 	MaxAttempts        int    `json:"max_attempts"`
 	LeaseMillis        int64  `json:"lease_ms"`

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// JobsReset counts what a reset does to a queue's jobs. Those before the new offset are finished, and all others new.
+// JobsReset counts what a reset does to a queue's jobs. Jobs before the new offset become finished, and all others start anew.
 type JobsReset struct {
 	Skipped   int64 `json:"skipped"`   // open jobs before it
 	Dismissed int64 `json:"dismissed"` // dead ones before it
@@ -28,7 +28,7 @@ type JobsReset struct {
 	Renewed   int64 `json:"renewed"`   // open ones from it on, which lose their attempts and retry delays
 }
 
-// resetQueue is run for a queue.
+// resetQueue plans or executes the reset of a queue in an engine.
 func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
 	name, b := string(req.Group), internals.Broker(e)
 	q, err := b.QueueAdmin.Queue(name)
@@ -87,7 +87,7 @@ func noteTimelines(o Observer, queue, jobs string) {
 	o.Notef("with these offsets %s forgets the timelines and any steps of %s", kafka.Printable(queue), jobs)
 }
 
-// applyToQueue is apply, and says what the queue forgets.
+// applyToQueue calls apply, and sends notes on what the queue forgets.
 func (r offsetResetter) applyToQueue(
 	ctx context.Context, c stream.Client, name string, settings meta.Queue, moves []OffsetReset, out Out[OffsetReset],
 ) error {
@@ -101,14 +101,14 @@ func (r offsetResetter) applyToQueue(
 	return nil
 }
 
-// countWithNotes counts the open and dead jobs that have notes in these partitions. It leaves out what cannot be read, of
-// which surveyReset tells.
+// countWithNotes counts the open and dead jobs that have notes in these partitions. It skips what cannot be read, since surveyReset
+// reports that.
 func countWithNotes(ctx context.Context, q *queue.Queue, partitions []*broker.Partition) (jobs int64) {
 	isReset := map[stream.TopicPartition]bool{}
 	for _, p := range partitions {
 		isReset[p.TopicPartition()] = true
 	}
-	// A record that the queue has not read yet has no notes, so the order by state spares reading a backlog.
+	// A record that the queue has not read yet has no notes. Scanning by state avoids reading such a backlog.
 	states := slices.Concat(rules.ReadyStates, rules.DeadStates,
 		[]jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.InWork, jobtable.Retrying})
 	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{States: states}, Order: query.ByState, NoRecords: true}) {

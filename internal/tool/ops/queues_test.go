@@ -36,7 +36,7 @@ func TestQueueSettingsReachTheTools(t *testing.T) {
 	}
 }
 
-// An engine's Close stops the queues first. Until the rest follows, they must not seem to have been deleted.
+// An engine's Close stops the queues first. Until the rest has closed, the queues must not seem to have been deleted.
 func TestClosingEngineHidesNoQueue(t *testing.T) {
 	e := streamtest.New(t)
 	q := kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)

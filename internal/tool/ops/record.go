@@ -24,7 +24,7 @@ type Header struct {
 	Value []byte `json:"v,omitzero"`
 }
 
-// Header returns the value of the last header with this name, which is the one that counts for a queue; nil if none has it.
+// Header returns the value of the last header with this name, or nil if there is none. A queue also uses the last header.
 func (r *Record) Header(name string) []byte {
 	for _, h := range slices.Backward(r.Headers) {
 		if string(h.Key) == name {
@@ -40,7 +40,7 @@ func (r *Record) SetHeader(h stream.Header) {
 	r.Headers = append(r.Headers, Header{[]byte(h.Key), h.Value})
 }
 
-// Hidden returns the record as hide leaves it. r stays as it is.
+// Hidden returns a copy of the record that hide has changed. r stays as it is.
 func (r *Record) Hidden(topic string, hide func(*stream.Record)) Record {
 	c := stream.Record{
 		Topic: topic, Partition: r.Partition, Offset: r.Offset, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value),

@@ -47,8 +47,8 @@ func (c recordCounter) between(from, to int64) (records int64, err error) {
 	return records, nil
 }
 
-// shift returns the offset that lies directly behind the next n records from offset at. For a negative n it is that of
-// the -nth record before. Where there are too few, it is the end or the start.
+// shift returns the offset that is n records after at, which is the offset directly after the nth record. For a negative n it returns
+// the offset of the record that is -n records before at. If there are too few records, it returns the end or the start of the log.
 func (c recordCounter) shift(at, n int64) (int64, error) {
 	at = max(at, c.start)
 	if n >= 0 && at >= c.end {
@@ -60,7 +60,7 @@ func (c recordCounter) shift(at, n int64) (int64, error) {
 		direction, room = -1, at-c.start
 	}
 	left := direction * min(max(n, -room), room)
-	// Steps double while they cover too few records, and halve once one has covered enough. So a long gap costs few.
+	// The step doubles while it covers too few records, and halves once a step has covered enough. So a long gap takes few steps.
 	step, overshot := left, false
 	for left > 0 && room > 0 {
 		step = min(max(step, left), room)

@@ -43,7 +43,7 @@ func (s RemoteStatus) LacksStandby() bool {
 // Requests counts the requests of all kinds.
 func (s RemoteStatus) Requests() int64 { return s.Creates + s.Gets + s.Lists + s.Deletes }
 
-// remoteStatusOf returns nil for nil.
+// remoteStatusOf converts the metrics of a remote copy, and adds its standbys. It returns nil if m is nil.
 func remoteStatusOf(e *stream.Engine, m *stream.RemoteMetrics) *RemoteStatus {
 	if m == nil {
 		return nil
@@ -78,7 +78,7 @@ func showRemote(_ context.Context, e *stream.Engine, _ struct{}, out Out[RemoteS
 	return out.Send(*remoteStatusOf(e, &metrics))
 }
 
-// RestoreRemote is Restore for a remote copy. It also returns the time of the restored state.
+// RestoreRemote restores a remote copy, as Restore does a backup. It also returns the time of the restored state.
 func RestoreRemote(
 	ctx context.Context, store remote.Store, at time.Time, req BackupRequest, o Observer,
 ) (Copied, time.Time, error) {

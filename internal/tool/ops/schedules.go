@@ -51,7 +51,7 @@ func listSchedules(ctx context.Context, b backendClient, req SchedulesRequest, o
 			continue
 		}
 		s := scheduleOf(status)
-		// cron.Run keeps a producer open for each job, and only an open producer has memory.
+		// cron.Run keeps a producer open for each job, and only an open producer reports buffer memory.
 		isOpen := producers["cron."+status.Name].BufferMemory > 0
 		switch {
 		case status.Err != nil:

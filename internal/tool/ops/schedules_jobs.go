@@ -25,7 +25,7 @@ var (
 	PlanRunSchedule = defineOnBackend("schedules.plan_run_now", ReadAll, planRunSchedule)
 )
 
-// OneSchedule names a recurring job. It needs no scheduler if the name is that of a job of cron.Run, or of only one job.
+// OneSchedule names a recurring job. Scheduler may be empty if the job belongs to cron.Run, or if only one job has this name.
 type OneSchedule struct {
 	Name      Text   `json:"name"`
 	Scheduler string `json:"scheduler,omitzero"`
@@ -46,9 +46,9 @@ type ScheduleRun struct {
 
 const (
 	lastTicks = 10
-	// tickSearchTime limits each search for them, since no index has the key of a job.
+	// tickSearchTime limits each search for the jobs of ticks. The search goes by key, and jobs have no index by key.
 	tickSearchTime = 2 * time.Second
-	// tickHeader is the one that cron.Tick reads.
+	// tickHeader is the header that cron.Tick reads.
 	tickHeader = "runnel.tick"
 )
 
@@ -166,11 +166,11 @@ func showSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out
 	return out.Send(details)
 }
 
-// record returns the one for a tick at this time.
+// record returns the record that a tick at now would enqueue. cron.Run stores no record, so for its jobs an earlier record is copied.
 func (r *recurring) record(now time.Time) (stream.Record, error) {
 	record := stream.Record{Topic: r.Topic, Partition: -1, Key: r.key(), Value: r.Value, Headers: r.Headers}
 	if r.Scheduler == "" {
-		// A job that has continued shows the value and the token of its present round.
+		// Skip jobs that have continued: they show the value and the token of their present round.
 		i := slices.IndexFunc(r.jobs, func(job FoundJob) bool { return job.Record.Header(records.HeaderRound) == nil })
 		if i < 0 {
 			return record, refusal("cron.Run does not store the record of a job, and no queue has that of an earlier tick to copy")
@@ -185,9 +185,10 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 	return record, nil
 }
 
-// checkRuns refuses a record that would run beside an open one against the job's wish, or that a queue would drop as a duplicate.
+// checkRuns refuses a record if the schedule has SkipIfOpen and an earlier job is still open, or if a queue would drop the record as a
+// duplicate.
 func (r *recurring) checkRuns(ctx context.Context, b backendClient, record Record) error {
-	// Only the ids of its ticks tell that a job of cron.Run has SkipIfOpen.
+	// For a job of cron.Run, only the ids of its ticks show that it has SkipIfOpen.
 	blocks := func(job FoundJob) bool {
 		return job.Outcome == 0 && (r.SkipIfOpen || r.Scheduler == "" && r.isIDOfTick(string(job.ID)))
 	}

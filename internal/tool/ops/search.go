@@ -14,11 +14,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Search finds records of a topic. Like Consume, it notes damage, goes on behind it, and returns it at the end.
+// Search finds records of a topic. Like Consume, it reports damage in a note, continues after it, and returns it as its error at the end.
 //
-// A search has limits, so its order matters: the wanted record is usually recent, and in any partition. It therefore
-// goes through all partitions in stages of time, each four times as long as the one before. A stage is the offsets
-// between the first records at two times, so each record is in exactly one, whatever its timestamp.
+// A search has limits, so its order matters: the wanted record is usually recent, and may be in any partition. The search therefore
+// goes through all partitions in stages of time, each four times as long as the previous stage. A stage is the offsets between the
+// first records at two times, so each record is in exactly one stage, whatever its timestamp.
 var Search = define("search", ReadLogs, search)
 
 // SearchRequest selects the records that match all its fields.
@@ -33,7 +33,7 @@ type SearchRequest struct {
 
 	From *SearchCursor `json:"from,omitzero"` // continues a search
 
-	// The limits are required. A search always gets further than where it began.
+	// All three limits are required. Whatever they are, a search always makes some progress.
 	MaxRecords int           `json:"max_records"`
 	MaxBytes   int64         `json:"max_bytes"`
 	MaxTime    time.Duration `json:"max_time"`
@@ -52,7 +52,7 @@ type SearchCursor struct {
 	Passed    int64 `json:"passed"` // offsets
 }
 
-// SearchStep is a result of Search. One comes with each find, and else every progressInterval.
+// SearchStep is a result of Search. A step is sent whenever records are found, and otherwise every progressInterval.
 type SearchStep struct {
 	Records []Record      `json:"records,omitzero"`
 	Next    *SearchCursor `json:"next,omitzero"`  // nil: the search is complete
@@ -71,11 +71,11 @@ const (
 	TimeLimit   SearchLimit = "time"
 )
 
-// lastStage reaches the log's edge. The ones before it cover 34 years.
+// lastStage reaches to the start or end of the log. The earlier stages cover 34 years.
 const lastStage = 16
 
-// A search reads pieces of about pieceBytes, and learns how many offsets that is. Going back needs pieces, and the limits
-// and the progress are looked at between them.
+// A search reads a log in pieces of about pieceBytes, and adapts the number of offsets in a piece to that size. Pieces let it search
+// backwards, and it checks its limits and reports progress between them.
 const (
 	pieceBytes   = 4 << 20
 	firstPiece   = 16
@@ -139,7 +139,7 @@ func (s *searcher) run(ctx context.Context, catalog *broker.Catalog) error {
 	if err != nil {
 		return err
 	}
-	// What is left of each partition. Stages take their part from one end.
+	// left has the offsets of each partition that remain to be searched. Each stage takes its part from one end.
 	left, err := s.reader.spans(ctx, ps)
 	if err != nil {
 		return err
@@ -176,7 +176,7 @@ func (s *searcher) run(ctx context.Context, catalog *broker.Catalog) error {
 	return nil
 }
 
-// cut divides a span at an offset into what the search comes to later, and what it comes to first.
+// cut splits a span at an offset into the part that the search reaches later and the part that it reaches first.
 func (s *searcher) cut(whole span, at int64) (later, first span) {
 	at = max(min(at, whole.to), whole.from)
 	lower, upper := span{whole.tp, whole.from, at}, span{whole.tp, at, whole.to}
@@ -186,7 +186,7 @@ func (s *searcher) cut(whole span, at int64) (later, first span) {
 	return lower, upper
 }
 
-// takeStage removes from left all up to the end of a stage, and returns it.
+// takeStage removes the offsets up to the end of a stage from left, and returns them.
 func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part span) {
 	edge, distance := int64(math.MinInt64), -time.Second.Milliseconds()<<(2*stage)
 	if s.goesForward() {
@@ -203,7 +203,8 @@ func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part s
 	return part
 }
 
-// scanPart searches one partition's part of a stage, piece by piece. Finding an empty part takes time too.
+// scanPart searches one partition's part of a stage, piece by piece. It checks the limits even for an empty part, since finding that
+// part took time too.
 func (s *searcher) scanPart(ctx context.Context, part span) error {
 	for {
 		edge := part.to - s.piece
@@ -236,7 +237,7 @@ func (s *searcher) scanPart(ctx context.Context, part span) error {
 	}
 }
 
-// scanPiece adds the matches of a piece to the step, and returns the edge of what it has dealt with.
+// scanPiece adds the matches of a piece to the step, and returns the offset up to which it has searched.
 func (s *searcher) scanPiece(ctx context.Context, piece span) (reached int64, _ error) {
 	var matches []Record
 	room, before := s.req.MaxRecords-s.found, s.step.Bytes

@@ -43,7 +43,7 @@ var lowerASCII = func() (table [256]byte) {
 	return table
 }()
 
-// matches applies SearchRequest.Hide to r, unless its time rules it out.
+// matches reports whether the search selects r. It first applies SearchRequest.Hide to r, unless the timestamp already rules r out.
 func (m *recordMatcher) matches(r *stream.Record) bool {
 	if m.req.Since != nil && r.Timestamp.UnixMilli() < *m.req.Since {
 		return false
@@ -51,7 +51,7 @@ func (m *recordMatcher) matches(r *stream.Record) bool {
 	if m.req.Hide != nil {
 		partition, offset := r.Partition, r.Offset
 		m.req.Hide(r)
-		r.Partition, r.Offset = partition, offset // the reader goes on from these
+		r.Partition, r.Offset = partition, offset // the reader continues from these
 	}
 	if m.req.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, m.req.Key)) {
 		return false

@@ -28,12 +28,13 @@ const (
 	progressInterval = 100 * time.Millisecond
 )
 
-// pausable are the operations without a replyTimeout. They hold no more than an idle consumer, and are read in pagers.
+// pausable are the operations without a replyTimeout, since users read their output in pagers. While paused, they hold no more
+// resources than an idle consumer.
 var pausable = map[string]bool{
 	"consume": true, "queues.dead_letters": true, "queues.jobs": true, "topics.describe": true, "search": true,
 }
 
-// batched are the operations that have all their results at once. These are written batchBytes at a time.
+// batched are the operations that have all their results at once. Their results are written batchBytes at a time.
 var batched = map[string]bool{"topics.list": true}
 
 const batchBytes = 16 << 10

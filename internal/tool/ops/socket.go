@@ -34,7 +34,7 @@ const maxSocketPath = 103
 
 var errNoSocket = errors.New("no inspect socket")
 
-// listening orders the calls that create and remove sockets. The directory's lock keeps other processes out.
+// listening serializes the calls that create and remove sockets. The directory's lock keeps other processes out.
 var listening sync.Mutex
 
 // Listen creates the socket of dir, an absolute path whose engine this process has open. It replaces a stale socket.
@@ -77,7 +77,8 @@ type listener struct {
 
 func (l *listener) Close() error { return l.close() }
 
-// listenInside binds in a directory of mode 0700 first, so that the socket is never open to others, whatever the umask.
+// listenInside creates the socket in the data directory. It binds in a directory of mode 0700 first, so that the socket is never open
+// to others, whatever the umask.
 func listenInside(dir string) (net.Listener, error) {
 	staging := filepath.Join(dir, dirStaging)
 	staged := filepath.Join(dir, fileStaged)

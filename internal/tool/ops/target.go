@@ -142,8 +142,8 @@ func CheckDir(dir string, access Access) error {
 	return CheckOwner(dir)
 }
 
-// checkFinished refuses a directory that a standby, a restore or a first backup has not completed. That is no damage while
-// the process runs, and no repair helps afterwards.
+// checkFinished refuses a directory that a standby, a restore or a first backup has not completed. The error does not suggest damage:
+// the state is normal while the process runs, and no repair helps afterwards.
 func checkFinished(dir string) error {
 	text, _ := os.ReadFile(filepath.Join(dir, datadir.FileRunnel)) // opening the engine reports any error
 	if string(text) != datadir.RunnelUnfinished && string(text) != datadir.RunnelSuperseded {
@@ -168,7 +168,7 @@ func CheckOwner(dir string) error {
 	return err
 }
 
-// lockHolder reports whether an engine has dir open. Opening the engine reports any error.
+// lockHolder reports whether an engine has dir open, and the id of its process. It ignores errors, since opening the engine reports them.
 func lockHolder(dir string) (held bool, pid int) {
 	disk := vfs.NewDisk()
 	defer disk.Close()

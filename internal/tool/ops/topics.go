@@ -34,7 +34,7 @@ type Topic struct {
 	Topic      string            `json:"topic"`
 	Partitions int               `json:"partitions"`
 	Config     map[string]string `json:"config"` // settings that differ from the defaults; nil: unknown
-	// FittedSegmentBytes is the size of segments if that follows from retention.bytes.
+	// FittedSegmentBytes is the size of segments if that is derived from retention.bytes.
 	FittedSegmentBytes int64 `json:"fitted_segment_bytes,omitzero"`
 }
 
@@ -46,7 +46,7 @@ func (t Topic) MaxMessageBytes() int {
 	return broker.DefaultMaxMessageBytes
 }
 
-// fittedSegmentBytes returns Topic.FittedSegmentBytes.
+// fittedSegmentBytes returns a topic's segment size if that is derived from retention.bytes, and otherwise 0.
 func (b backendClient) fittedSegmentBytes(info stream.TopicInfo) int64 {
 	if b.engine == nil {
 		return 0
@@ -146,7 +146,7 @@ func describePartition(t *broker.Topic, n int32) (Partition, error) {
 	return d, err
 }
 
-// maxUnusedPartitions is the size of a topic up to which commands cover its unused partitions too.
+// maxUnusedPartitions is the most partitions that a topic may have for commands to cover its unused partitions too.
 const maxUnusedPartitions = 10_000
 
 // coveredPartitions returns the partitions that a command on a whole topic works on. In a very large topic these are
@@ -158,7 +158,7 @@ func coveredPartitions(t *broker.Topic) []*broker.Partition {
 	return t.Partitions()
 }
 
-// topicsOf returns the topics of partitions that are in order.
+// topicsOf returns the topics of ps, each once. ps must be sorted.
 func topicsOf(ps []*broker.Partition) (topics []*broker.Topic) {
 	for _, p := range ps {
 		topics = append(topics, p.Topic())
@@ -172,7 +172,7 @@ type omission struct {
 	partitions int
 }
 
-// leftOut returns what ps lacks of each of the topics.
+// leftOut returns, for each of the topics, how many of its partitions are not in ps. It omits topics that ps covers fully.
 func leftOut(ps []*broker.Partition, topics []*broker.Topic) (omissions []omission) {
 	covered := map[*broker.Topic]int{}
 	for _, p := range ps {

@@ -38,8 +38,8 @@ func compactTopic(ctx context.Context, e *stream.Engine, req CompactRequest, out
 	return out.Send(TopicCompacted{req.Topic, info.Freed, info.TooYoung})
 }
 
-// readersOf names the queues and groups of a topic that deletes finished records. After an error it returns none, since
-// they serve only for a note.
+// readersOf returns the names of the queues and groups that read a topic, if the topic deletes finished records. After an error it
+// returns none, since the names are only needed for a note.
 func readersOf(e *stream.Engine, topic string) []string {
 	t, err := internals.Broker(e).Catalog.Topic(topic)
 	if err != nil || !t.DeletesFinished() {

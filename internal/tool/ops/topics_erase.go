@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// EraseKeys is stream.Erase, and PlanEraseKeys its dry run. That has a name of its own, so that no older program takes it for the real one.
+// EraseKeys runs stream.Erase, and PlanEraseKeys is its dry run. The dry run is a separate operation, so that an older program cannot
+// mistake it for a real erase.
 var (
 	EraseKeys = defineOnBackend("topics.erase", Write, func(ctx context.Context, b backendClient, req EraseRequest, out Out[KeysErased]) error {
 		return eraseKeys(ctx, b, req, stream.EraseOptions{}, out)
@@ -26,7 +27,7 @@ var (
 type EraseRequest struct {
 	Topic string   `json:"topic"`
 	Keys  [][]byte `json:"keys"`
-	// Arguments are those of the keys that have passed through a shell.
+	// Arguments has the keys that were given on a command line, and so have passed through a shell.
 	Arguments []KeyArgument `json:"arguments,omitzero"`
 	// Reports asks for a result even if values are left. A program of release 5 refuses it, and
 	// the command of that release does not set it.
@@ -51,7 +52,7 @@ type KeysErased struct {
 	DryRun     bool        `json:"dry_run,omitzero"`
 }
 
-// Lookalike is a key of the topic that a shell turns into the argument for another key.
+// Lookalike is a key of the topic that the user may have meant, because a shell turns it into the argument that named another key.
 type Lookalike struct {
 	Key      Text `json:"key"`
 	TakenFor Text `json:"taken_for"`
@@ -99,7 +100,8 @@ func newLookalikeFinder(arguments []KeyArgument) *lookalikeFinder {
 	return f
 }
 
-// see takes the key of a record. A tombstone counts too, since a command is often repeated after the right key has been erased.
+// see checks the key of a record against the arguments. A tombstone counts too, since a command is often repeated after the right key
+// has been erased.
 func (f *lookalikeFinder) see(key []byte) {
 	pasted, _, _ := bytes.Cut(key, []byte{0})
 	if takenFor, isArgument := f.keyOf[string(pasted)]; isArgument && !bytes.Equal(key, takenFor) {
@@ -108,8 +110,8 @@ func (f *lookalikeFinder) see(key []byte) {
 	}
 }
 
-// Erase runs EraseKeys or PlanEraseKeys. If the running program is too old to check the keys, that happens here. The result may come
-// with an error.
+// Erase runs EraseKeys or PlanEraseKeys. If the running program is too old to check the keys, Erase checks them in this process. It
+// may return a result together with an error.
 func Erase(ctx context.Context, t *Target, req EraseRequest, dryRun bool) (result KeysErased, _ error) {
 	op := EraseKeys
 	if dryRun {

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// noteFinished says how many records go once a topic deletes finished ones, and returns their number. What cannot be
-// counted is noted too. It fails only if ctx ends.
+// noteFinished sends a note on how many records are removed once a topic deletes finished records, and returns their number. It also
+// notes what it cannot count. It fails only if ctx ends.
 func noteFinished(ctx context.Context, e *stream.Engine, t *broker.Topic, o Observer) (records int64, err error) {
 	var failed failures
 	readers, err := t.Readers()

@@ -33,8 +33,8 @@ type Loss struct {
 type removal struct {
 	all        bool           // the topic is deleted
 	retention  *broker.Config // set if it becomes stricter
-	compaction bool           // it is turned on, or spares less
-	minLag     time.Duration  // compaction spares records that are younger
+	compaction bool           // it is turned on, or its minimum lag shrinks
+	minLag     time.Duration  // compaction keeps records that are younger
 }
 
 // removalBy compares a topic's settings before and after a change.
@@ -50,7 +50,7 @@ func removalBy(before, after broker.Config) (r removal) {
 	return r
 }
 
-// stricter compares two limits, of which a negative one is none.
+// stricter reports whether after is a lower limit than before. A negative value means no limit.
 func stricter[Limit int64 | time.Duration](before, after Limit) bool {
 	return after >= 0 && (before < 0 || after < before)
 }
@@ -77,7 +77,7 @@ const (
 // lossCount counts records, and those of them that a change removes.
 type lossCount struct{ all, lost int64 }
 
-// lossSurvey finds out what a removal takes of a topic, and from which groups and queues.
+// lossSurvey finds out which records of a topic a removal deletes, and which groups and queues lose them.
 type lossSurvey struct {
 	engine   *stream.Engine
 	topic    *broker.Topic
@@ -95,8 +95,8 @@ type lossSurvey struct {
 	failed       failures
 }
 
-// noteLoss says what a removal takes. What cannot be counted is noted too, so that a damaged topic can be deleted. It
-// fails only if ctx ends or the engine closes.
+// noteLoss sends notes on what a removal deletes, and returns the totals. What it cannot count is only noted, so that a damaged topic
+// can be deleted. It fails only if ctx ends or the engine closes.
 func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal, o Observer) (Loss, error) {
 	if r == (removal{}) {
 		return Loss{}, nil
@@ -139,13 +139,13 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	return s.report(), nil
 }
 
-// removedRecords is the records that a removal takes of one partition.
+// removedRecords is the records of one partition that a removal deletes.
 type removedRecords struct {
 	below   int64   // all before this offset
 	offsets []int64 // and these later ones, ascending
 }
 
-// listedIn counts those of d.offsets that lie in [from, to).
+// listedIn counts the entries of d.offsets that lie in [from, to).
 func (d removedRecords) listedIn(from, to int64) int64 {
 	first, _ := slices.BinarySearch(d.offsets, from)
 	end, _ := slices.BinarySearch(d.offsets, to)
@@ -206,7 +206,8 @@ func (s *lossSurvey) addPartition(
 	return errors.Join(errs...)
 }
 
-// compacted is superseded for the offsets [from, to) of p. Like compaction, it stops at the first record that is too young.
+// compacted returns the offsets in [from, to) of p that compaction would remove. Like compaction, it stops at the first record that is
+// too young.
 func (s *lossSurvey) compacted(ctx context.Context, p *broker.Partition, from, to int64) ([]int64, error) {
 	if s.removal.minLag > 0 {
 		young, found, err := p.OffsetForTime(max(0, internals.Broker(s.engine).NowMillis()-s.removal.minLag.Milliseconds()+1))
@@ -221,7 +222,7 @@ func (s *lossSurvey) compacted(ctx context.Context, p *broker.Partition, from, t
 	return s.superseded(ctx, span{p.TopicPartition(), from, to})
 }
 
-// superseded returns the offsets that compaction removes: of records without a key, or with a later one of their key.
+// superseded returns the offsets of the records that compaction removes: records without a key, and records whose key has a later record.
 func (s *lossSurvey) superseded(ctx context.Context, within span) (offsets []int64, err error) {
 	if s.searchCutOff {
 		return nil, nil

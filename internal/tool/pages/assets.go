@@ -25,7 +25,7 @@ func readAsset(name string) []byte {
 	return content
 }
 
-// assetLinks change with the contents, so browsers can keep them.
+// assetLinks returns the address of each asset. An address changes with the asset's contents, so browsers can cache the asset.
 var assetLinks = sync.OnceValue(func() map[string]string {
 	links := map[string]string{}
 	for name := range assetTypes {

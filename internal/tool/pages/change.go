@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A change has one address. GET asks whether it is meant, and POST makes it.
+// A change has one address. GET shows the question that asks for confirmation, and POST makes the change.
 
-// action is a button that leads to such a question.
+// action is a button that leads to the question for a change.
 type action struct{ Label, Address string }
 
 // actions returns the changes that apply to a selection of jobs in one state; none on a read-only page.
@@ -44,7 +44,7 @@ var jobChanges = map[string]struct {
 	},
 }
 
-// jobSelection returns the jobs that the parameters select, and that in words.
+// jobSelection returns the request for the jobs that the parameters select, and the same selection as terms to show.
 func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
 	request = ops.JobRequest{
 		Group: ops.Text(v.name("queue")), ID: ops.Text(v.name("id")), Topic: v.query.Get("topic"),
@@ -120,7 +120,7 @@ func (v *visit) describePause(s *confirmScreen, pause bool) error {
 	return err
 }
 
-// countingTime bounds the wait for a question about millions of jobs.
+// countingTime limits how long a question waits for the count of the selected jobs, which may be millions.
 const countingTime = 5 * time.Second
 
 func (v *visit) describeJobChange(s *confirmScreen, name string) error {
@@ -166,7 +166,7 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	return nil
 }
 
-// repeatsWarning returns the words for dead jobs whose work a later job has done, or "".
+// repeatsWarning returns the warning about dead jobs whose work a later job has done, or "".
 func repeatsWarning(sums ops.JobsChanged) string {
 	switch {
 	case sums.Repeats > 0:
@@ -225,8 +225,8 @@ func (v *visit) hasGrown() (bool, error) {
 	return !isExact || int64(sums.Jobs)-*asked > *asked/10, err
 }
 
-// redirect is http.Redirect for a query. That would put the path before it, which may lack a prefix that only the
-// browser knows.
+// redirect redirects the browser to an address that is only a query. http.Redirect would put the path before the query, and that path
+// may lack a prefix that only the browser knows.
 func (v *visit) redirect(address string) {
 	v.writer.Header().Set("Location", address)
 	v.writer.WriteHeader(http.StatusSeeOther)
@@ -241,7 +241,7 @@ func (v *visit) logChange(jobs int, err error, more ...any) {
 }
 
 func (v *visit) applyChange() error {
-	// What has been confirmed is not left half done when the tab closes.
+	// A confirmed change must not be left half done when the tab closes.
 	v.request = v.request.WithContext(context.WithoutCancel(v.ctx()))
 	switch {
 	case v.query.Has("schedule"):
@@ -293,8 +293,8 @@ func (v *visit) apply(name string) (jobs int, _ error) {
 	return sums.Jobs, err
 }
 
-// runOnVisible runs a change or its plan, and counts the jobs on which that has an effect. It leaves out those that a search would not
-// find, so that the number does not tell whether a hidden key or id has been guessed.
+// runOnVisible runs a change or its plan, and counts the jobs on which the change has an effect. It leaves out jobs that a search
+// would not find, so that the number does not reveal whether a hidden key or id has been guessed.
 func (v *visit) runOnVisible(
 	ctx context.Context, op ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
 ) (sums ops.JobsChanged, _ error) {
@@ -327,7 +327,7 @@ func (v *visit) runOnVisible(
 	return sums, err
 }
 
-// outcome says what the change has done from which the browser comes. Its word is "" if there was none.
+// outcome returns the message about the change that has redirected the browser here. Its Word is "" if there was no such change.
 func (v *visit) outcome() status {
 	done := v.query.Get("done")
 	change, selectsJobs := jobChanges[done]

@@ -50,7 +50,7 @@ func (v *visit) showCluster(overview *overviewScreen) error {
 	return v.renderLive("cluster-overview", s)
 }
 
-// showRecordOfJob shows the queue's own copy, since the page reads no topic of a cluster.
+// showRecordOfJob shows the queue's own copy of a job's record, since the page reads no topic of a cluster.
 func (v *visit) showRecordOfJob() error {
 	job, _, err := v.loadJob(1)
 	if err != nil {
@@ -70,5 +70,5 @@ func (v *visit) showRecordOfJob() error {
 	return v.render(http.StatusOK, "record", s)
 }
 
-// recordOfJob follows the address of a job, and gives that of showRecordOfJob.
+// recordOfJob turns the address of a job into the address of showRecordOfJob, when it is appended.
 const recordOfJob = "&record=copy"

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// link returns the address of a screen, from names and values in turns. It leaves out empty values.
+// link returns the address of a screen, from alternating parameter names and values. It leaves out empty values.
 func link(pairs ...string) string {
 	var parts []string
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -26,8 +26,8 @@ func link(pairs ...string) string {
 	return "?" + strings.Join(parts, "&")
 }
 
-// printableText is how names, ids and keys appear on the screen and in addresses. Those that are not plain text are
-// quoted, so they survive a form, and can be typed as they are shown.
+// printableText returns a name, id or key as it appears on the screen and in addresses. Anything but plain text is quoted, so that it
+// survives a form, and can be typed as it is shown.
 func printableText(t ops.Text) string { return kafka.Printable(string(t)) }
 
 // fromPrintable reverses kafka.Printable.
@@ -73,7 +73,7 @@ func shortened(b []byte, n int) string {
 	return shown
 }
 
-// capitalized takes a word of the page's own, which begins with an ASCII letter.
+// capitalized returns word with its first letter in upper case. word must begin with an ASCII letter.
 func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
 func formatNumber(n int64) string { return humanize.Comma(n) }
@@ -91,7 +91,7 @@ func formatAge(ms int64) string {
 	return notation.FormatAge(ms)
 }
 
-// formatTimestamp takes ms since 1970. Times are in UTC, as those of the command.
+// formatTimestamp formats a time in ms since 1970. It uses UTC, as the command does.
 func formatTimestamp(ms int64) string {
 	if ms == kafka.NoTimestamp {
 		return "no time"
@@ -113,7 +113,7 @@ func formatCompact(v float64) string {
 
 func formatInt[N int | int32 | int64](n N) string { return strconv.FormatInt(int64(n), 10) }
 
-// formatOptional returns "" for nil.
+// formatOptional formats a number, or returns "" for nil.
 func formatOptional[N int32 | int64](n *N) string {
 	if n == nil {
 		return ""

@@ -88,7 +88,7 @@ func (s *groupScreen) addRows(g ops.GroupPage) {
 	}
 }
 
-// ownerOf takes a member's long id out of a sentence, since the row has it already.
+// ownerOf returns a replacer that turns a member's long id in a sentence into "its owner", since the row shows the id already.
 func ownerOf(member ops.Text) *strings.Replacer {
 	named := "member " + printableText(member) + " "
 	return strings.NewReplacer("static "+named, "its static owner ", named, "its owner ")

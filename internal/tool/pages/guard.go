@@ -20,7 +20,7 @@ func setSecurityHeaders(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 }
 
-// admit reports whether the request may go on. Otherwise it has been answered.
+// admit reports whether the request may be served. If not, admit has answered it.
 func (s *Site) admit(w http.ResponseWriter, r *http.Request) bool {
 	if reason := s.refusal(r); reason != "" {
 		http.Error(w, reason, http.StatusForbidden)
@@ -102,5 +102,5 @@ func (w *watchedWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the wrapped writer, for http.ResponseController.
 func (w *watchedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

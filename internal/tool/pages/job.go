@@ -84,7 +84,7 @@ func (v *visit) loadJob(rows int) (*ops.JobDetails, []ops.JobPart, error) {
 	return parts[0].Job, parts[1:], v.tolerate(err)
 }
 
-// title returns the name of a job in a heading. One without an id goes by its kind, and by its name as a child or an undo.
+// title returns the name of a job in a heading. That is its id, or else its kind and its name as a child or an undo.
 func (row *jobRow) title() string {
 	place := fmt.Sprintf("%s-%d at %d", row.Topic, row.Partition, row.Offset)
 	return cmp.Or(row.ID, joinParts(row.Kind, cmp.Or(row.childName, place)))
@@ -126,7 +126,7 @@ func (v *visit) showJob() error {
 	return v.renderLive("job", s)
 }
 
-// hiddenValue applies the program's hook to a result or a note, which it gets as the value of the job's record.
+// hiddenValue applies Config.Hide to a result or a note. The hook gets it as the value of the job's record.
 func (v *visit) hiddenValue(job *ops.Job, value []byte) []byte {
 	if len(value) == 0 {
 		return nil
@@ -223,7 +223,7 @@ func (v *visit) newNoteRow(job *ops.Job, word string, name ops.Text, value []byt
 	}
 }
 
-// tones has the colours of the words for jobs and events. The others are plain.
+// tones has the colour of each label for jobs and events. Other labels are plain.
 var tones = map[string]string{
 	"succeeded": "good", "finished": "good", "ended": "good", "running": "busy", "waiting": "busy", "retrying": "warning",
 	"timed out": "warning", "interrupted": "warning", "unread": "warning", "failed": "bad", "dead": "bad",
@@ -236,7 +236,7 @@ func (v *visit) newChildRow(queue string, child *ops.Child, hasHistory bool) job
 		Status: statusFor(ops.OutcomeWord(child.Outcome)), Name: shortName(child.Name),
 		Error: shortError(child.Error),
 	}
-	// The hook needs the child's record to judge its result, so with a hook only the child's own page shows that.
+	// Config.Hide needs the child's record to judge its result. So with that hook, only the child's own page shows the result.
 	if len(child.Result) > 0 && v.site.config.Hide == nil {
 		row.preview = newPreview(child.Result)
 	}

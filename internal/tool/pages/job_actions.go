@@ -15,12 +15,12 @@ func (v *visit) mayChange(job *ops.Job) bool {
 	return v.site.config.AllowChanges && job.State != stream.JobFinished
 }
 
-// repairButton takes the address of the job, and further parameters.
+// repairButton returns the button for a repair of the job at address. pairs are further parameters.
 func repairButton(label, address string, a ops.Action, pairs ...string) action {
 	return action{label, address + "&" + link(append([]string{"change", string(a)}, pairs...)...)[1:]}
 }
 
-// basicActions returns the buttons that a job has also in a list.
+// basicActions returns the buttons that a job has both in a list and on its own screen.
 func (v *visit) basicActions(job *ops.Job, address string) []action {
 	actions := v.actions(job.State, "", address)
 	if job.IgnoresRunNow() && len(actions) > 0 {

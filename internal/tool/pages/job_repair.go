@@ -30,7 +30,7 @@ var repairDialogs = map[ops.Action]struct {
 const errUnknownRepair = inputError("the changes of a job are run, run-tree, cancel, cancel-tree, signal, send, remove-signal, " +
 	"remove-message, retry-step, rewind and end-sleep")
 
-// questionScreen asks whether a change of one job or schedule is meant.
+// questionScreen asks the user to confirm a change of one job or schedule.
 type questionScreen struct {
 	frame
 	Crumbs        []action
@@ -45,7 +45,7 @@ type questionScreen struct {
 	Refusal string // why there is no question
 }
 
-// field is one that a question has to be given.
+// field is an input field of a question.
 type field struct{ Name, Label, Value, Example string }
 
 // repairRequest reads the address, and the fields of a form that has been posted.
@@ -85,7 +85,7 @@ func fieldsOf(request *ops.RepairRequest) []field {
 
 func (v *visit) confirmRepair() error { return v.askAboutRepair(v.repairRequest(), "") }
 
-// askAboutRepair shows the question. If it has been answered and the change was refused, reason says why.
+// askAboutRepair shows the question for a repair. If the user has already confirmed it and the repair was refused, reason says why.
 func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 	job, _, err := v.loadJob(1)
 	if err != nil {
@@ -135,7 +135,8 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 	return v.render(status, "question", s)
 }
 
-// placeOfButton returns the screen that has led to a question. Only the buttons in lists name a state.
+// placeOfButton returns the address of the screen that has led to a question. Only the buttons in lists name a state, so a state means
+// the queue's screen.
 func (v *visit) placeOfButton(request *ops.RepairRequest) string {
 	if request.State != 0 {
 		return v.queueAddress()

@@ -57,7 +57,7 @@ func (v *visit) newStory(queue, address string, t *ops.Timeline) *story {
 	return s
 }
 
-// visibleRef returns a reference without what the program's hook might hide. That needs the other job's record to judge.
+// visibleRef returns a reference without the id and kind if Config.Hide is set. The hook would need the other job's record to judge them.
 func (v *visit) visibleRef(ref ops.JobRef) ops.JobRef {
 	if v.site.config.Hide != nil {
 		ref.ID = ""
@@ -108,7 +108,7 @@ func shortError(text string) string {
 	return strings.TrimSpace(string(prefixOf([]byte(text), previewLength)))
 }
 
-// joinParts joins those that are not empty.
+// joinParts joins the parts that are not empty.
 func joinParts(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " · ")
 }

@@ -49,7 +49,7 @@ func newScale(moments []int64) scale {
 	return s
 }
 
-// at takes one of the scale's moments.
+// at returns the position of a moment in percent. moment must be one of the scale's moments.
 func (s scale) at(moment int64) float64 {
 	i, _ := slices.BinarySearch(s.moments, moment)
 	return 100 * s.positions[i] / max(s.positions[len(s.positions)-1], 1)

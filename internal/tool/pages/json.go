@@ -9,12 +9,12 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
-// token is a stretch of a value. Class is one of the stylesheet, or "".
+// token is a stretch of a value. Class is a class of the stylesheet, or "".
 type token struct{ Class, Text string }
 
 func isJSON(value []byte) bool { return utf8.Valid(value) && json.Valid(value) }
 
-// maxTokens bounds the elements of a page, and so the time for it.
+// maxTokens limits the number of HTML elements for a value, and so the time that its page takes.
 const maxTokens = 20_000
 
 // indentJSON lays out valid JSON as json.Indent does, up to about limit bytes of output. json.Indent has no limit, and
@@ -59,7 +59,7 @@ func indentJSON(valid []byte, limit int) (tokens []token, isCut bool) {
 	return append(tokens, token{Text: plain.String()}), isCut
 }
 
-// tokenLength returns the length of the token with which valid JSON goes on.
+// tokenLength returns the length of the next token in valid JSON.
 func tokenLength(rest []byte) int {
 	if rest[0] == '"' {
 		end := 1

@@ -25,7 +25,7 @@ func (v *visit) window(parameter string) ops.Window {
 	return w
 }
 
-// pagerOf returns nil for a list that fits on its first page.
+// pagerOf returns the links below a list with this many rows, or nil if the list fits on its first page.
 func (v *visit) pagerOf(parameter string, rows int) *pager {
 	w := v.window(parameter)
 	if w.First == 0 && rows <= w.Count {

@@ -10,8 +10,8 @@ import (
 	"unicode"
 )
 
-// forwardingHeaders mark a request as a proxy's, also for a page with Authenticate. The list cannot grow, since programs
-// run such a page without AllowRemote behind proxies that send other headers.
+// forwardingHeaders show that a request comes through a proxy, even for a page with Authenticate. Do not add to the list: programs run
+// such a page without AllowRemote behind proxies that send other headers.
 var forwardingHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"}
 
 // proxyHeaderPrefixes begin the names of further headers that proxies and tunnels add, and that no browser sends.
@@ -20,14 +20,15 @@ var proxyHeaderPrefixes = []string{
 	"X-Amzn-Trace-Id", "Cdn-Loop", "Cf-", "Fly-", "Tailscale-",
 }
 
-// loginHeaders name the user that a proxy has logged in, so they are no sign that a proxy admits all visitors. They prove no
-// login either, and so excuse no other sign: a proxy without a login passes them on from any visitor.
+// loginHeaders name the user that a proxy has logged in, so proxySign does not count them as signs of a proxy that admits all
+// visitors. But they do not prove a login either, since a proxy without a login passes them on from any visitor. So they do not cancel
+// any other sign.
 var loginHeaders = []string{
 	"X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username",
 	"X-Forwarded-Access-Token",
 }
 
-// proxySign says what shows that a request has come through a proxy, or returns "".
+// proxySign returns the evidence that a request has come through a proxy, such as "has the header Via", or "" if there is none.
 func (s *Site) proxySign(r *http.Request) string {
 	for _, name := range forwardingHeaders {
 		if len(r.Header.Values(name)) > 0 {

@@ -125,14 +125,15 @@ func (v *visit) loadQueue() (ops.QueueSummary, error) {
 	return o.Queues[i], nil
 }
 
-// hasHistory follows loadOverview. It takes the name as it is shown.
+// hasHistory reports whether a queue keeps a history of finished jobs. queue is the name as it is shown. The caller must have called
+// loadOverview.
 func (v *visit) hasHistory(queue string) bool {
 	return slices.ContainsFunc(v.overview.Queues, func(q ops.QueueSummary) bool {
 		return printableText(q.Group) == queue && q.Settings != nil && q.Settings.KeepFinishedMillis > 0
 	})
 }
 
-// state returns the parameter of that name, or 0.
+// state returns the job state in the parameter "state", or 0.
 func (v *visit) state() (state stream.JobState) {
 	if text := v.query.Get("state"); text != "" {
 		if err := state.UnmarshalText([]byte(text)); err != nil {
@@ -142,7 +143,7 @@ func (v *visit) state() (state stream.JobState) {
 	return state
 }
 
-// addTabs chooses the state that is asked for, or else the first that has jobs.
+// addTabs adds a tab for each state. It selects the state that is asked for, or else the first state that has jobs.
 func (v *visit) addTabs(s *queueScreen) {
 	s.State = v.state()
 	for _, j := range jobStates {

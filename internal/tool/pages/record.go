@@ -21,7 +21,7 @@ const (
 	shownHeaders  = 200
 )
 
-// hidden applies the program's hook. Every record passes it before any of it is shown.
+// hidden returns a record as Config.Hide leaves it. Every record must pass through that hook before any of it is shown.
 func (v *visit) hidden(topic string, r ops.Record) ops.Record {
 	if v.site.config.Hide == nil {
 		return r
@@ -36,7 +36,7 @@ type recordRow struct {
 	Offset    int64
 	Timestamp int64
 	Key       string // "": none, or empty
-	// After a search for text, Value is what stands before the Match, and Rest follows that.
+	// After a search for text, Value is the text before Match, and Rest is the text after it.
 	preview
 	Match, Rest string
 }
@@ -142,7 +142,7 @@ func (v *visit) showRecord() error {
 	return v.render(http.StatusOK, "record", s)
 }
 
-// newRecordScreen leaves out the links to other records. r has passed Config.Hide.
+// newRecordScreen returns the screen of a record, without the links to other records. r must have passed Config.Hide.
 func (v *visit) newRecordScreen(topic string, r ops.Record, address string) *recordScreen {
 	s := &recordScreen{
 		frame: frame{Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics"},
@@ -156,7 +156,7 @@ func (v *visit) newRecordScreen(topic string, r ops.Record, address string) *rec
 	return s
 }
 
-// findRecord returns the first record from an offset on, or the last before one.
+// findRecord returns the first record at or after the parameter "offset", or the last record before the parameter "previous".
 func (v *visit) findRecord(topic string) (ops.Record, error) {
 	request := ops.ConsumeRequest{Topic: topic, Partition: number[int32](v, "partition"), Max: new(int64(1))}
 	request.Offset = number[int64](v, "offset")

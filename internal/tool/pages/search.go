@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// A search is one answer that grows: results, and lines of progress of which the stylesheet shows the last. It needs no
-// script, and ends when the browser stops loading.
+// A search is one streamed response, with results and lines of progress. The stylesheet shows only the last line of progress. So a
+// search needs no script, and ends when the browser stops loading.
 
 // SearchLimits end a search. It can then be continued.
 type SearchLimits struct {

@@ -118,7 +118,7 @@ func (v *visit) findRows(ctx context.Context, request ops.FindRequest, send func
 	return err
 }
 
-// newFoundRow is newJobRow, and also says if a job that is cancelled or replaced still has to be undone.
+// newFoundRow is like newJobRow, but also shows whether a cancelled or replaced job has unfinished undos.
 func (v *visit) newFoundRow(ctx context.Context, queue ops.Text, job ops.Job) jobRow {
 	row := v.newJobRow(printableText(queue), job)
 	if job.Outcome != stream.JobCancelled && job.Outcome != stream.JobReplaced {
@@ -163,8 +163,8 @@ func (v *visit) hidesText(text, topic string, record ops.Record) bool {
 	return string(shown.Key) != text && !bytes.HasPrefix(shown.Header(stream.HeaderJobID), []byte(text))
 }
 
-// sendJobs sends each job as it is found. A queue's search does not say how far it is, and cannot be continued, so the page names
-// the command that has the rest.
+// sendJobs sends each job as it is found. A queue's search does not say how far it is, and cannot be continued, so the page names the
+// command that lists the rest.
 func (v *visit) sendJobs(command string, search func(_ context.Context, send func(jobRow) error) error) (searchProgress, error) {
 	limit := v.site.config.Search.Time
 	ctx, cancel := context.WithTimeout(v.ctx(), limit)

@@ -20,7 +20,7 @@ import (
 // UseFunc calls fn with a target that has the access and reports to o.
 type UseFunc func(ctx context.Context, access ops.Access, o ops.Observer, fn func(*ops.Target) error) error
 
-// Config configures a Site. stream/web explains the fields that it has too.
+// Config configures a Site. Fields that stream/web has too are explained there.
 type Config struct {
 	Use    UseFunc
 	Logger *slog.Logger

@@ -77,7 +77,8 @@ func (v *visit) showTopic() error {
 	return v.renderLive("topic", s)
 }
 
-// addNewestRecords reads one partition, or else those of the table's page: opening ten thousand logs would take seconds.
+// addNewestRecords adds the newest records of one partition, or else of the partitions on this page of the table. Opening ten thousand
+// logs would take seconds.
 func (v *visit) addNewestRecords(s *topicScreen, partition *int32, before *int64, window ops.Window) error {
 	batches, err := all(v, ops.Consume, ops.ConsumeRequest{
 		Topic: s.Topic, Partition: partition, Window: window, Before: before, Last: new(int64(recordsPerPage + 1)),

@@ -10,9 +10,11 @@ import (
 
 const (
 	trendSpan = 5 * time.Minute
-	// longestGap is the time without a sample across which a line would make things up, unless refreshes are that slow.
+	// longestGap is the longest time between two samples that a chart bridges with a line, unless refreshes are slower than that.
+	// After a longer gap the charts start anew.
 	longestGap = time.Minute
-	// sampleSpacing is a little below shortestRefresh. Closer samples, from several tabs, would only make rates noisy.
+	// sampleSpacing is the least time between two samples, a little below shortestRefresh. Closer samples, from several tabs, would
+	// only make rates noisy.
 	sampleSpacing = 900 * time.Millisecond
 	// maxFollowed bounds the groups and queues that have a trend of their own.
 	maxFollowed = 500

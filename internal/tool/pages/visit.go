@@ -84,7 +84,7 @@ func all[Request, Result any](v *visit, op ops.Op[Request, Result], req Request)
 
 var errNoResult = errors.New("the operation has given no result")
 
-// one is all for an operation with one result. ok says whether that came, which it may before an error.
+// one runs an operation with a single result. ok reports whether the result came, which is possible even with an error.
 func one[Request, Result any](v *visit, op ops.Op[Request, Result], req Request) (result Result, ok bool, _ error) {
 	results, err := all(v, op, req)
 	if len(results) == 0 {
@@ -96,7 +96,7 @@ func one[Request, Result any](v *visit, op ops.Op[Request, Result], req Request)
 	return results[0], true, err
 }
 
-// tolerate turns an error that leaves a part of the page empty into a note. It returns those that leave no page.
+// tolerate turns an error that leaves only a part of the page empty into a note. It returns any error that leaves no page to show.
 func (v *visit) tolerate(err error) error {
 	if err == nil || v.ctx().Err() != nil || statusOf(err) != http.StatusInternalServerError {
 		return err
@@ -124,7 +124,7 @@ func (v *visit) loadOverview() (*ops.Overview, error) {
 
 func (v *visit) isCluster() bool { return v.target != nil && v.target.IsCluster() }
 
-// isRefresh reports whether the script asks for the live parts of a page that is open. The others can be left out.
+// isRefresh reports whether the script asks for the live parts of a page that is open. The other parts can be left out.
 func (v *visit) isRefresh() bool { return v.request.Header.Get(refreshHeader) != "" }
 
 // refreshHeader is "figures", or "tail" if the script wants a topic's newest records too.
@@ -133,7 +133,7 @@ const refreshHeader = "Runnel-Refresh"
 // name returns a parameter that holds a name, an id or a key.
 func (v *visit) name(parameter string) string { return fromPrintable(v.query.Get(parameter)) }
 
-// typed returns a parameter as a form shows it again. What is not plain text is quoted, which name reverses.
+// typed returns a parameter as a form shows it again. Anything but plain text is quoted, and visit.name reverses that.
 func (v *visit) typed(parameter string) string {
 	text := v.query.Get(parameter)
 	if notation.EscapeExcept(text, "") != text {
@@ -203,17 +203,17 @@ type screen interface{ frameOf() *frame }
 
 func (f *frame) frameOf() *frame { return f }
 
-// An open page asks again after refreshFactor times as long as its answer took. So it uses at most 1 % of one core.
+// An open page refreshes after refreshFactor times as long as its response took. So it uses at most 1 % of one core.
 const (
 	refreshFactor   = 100
 	shortestRefresh = time.Second
-	// longestFirstWait is for the answer that loads a page. That does more than a refresh, and may have opened logs.
+	// longestFirstWait limits the wait before the first refresh. Loading a page does more than a refresh, and may have opened logs.
 	longestFirstWait = 3 * time.Second
-	// longestClusterWait applies because such an answer mostly waits for other machines.
+	// longestClusterWait limits the wait on a cluster, where a response mostly waits for other machines and uses little CPU.
 	longestClusterWait = 10 * time.Second
 )
 
-// renderLive is render for a screen with parts that the script keeps up to date.
+// renderLive renders a screen with parts that the script keeps up to date, and sets the time until the next refresh.
 func (v *visit) renderLive(name string, data screen) error {
 	const rendering = time.Millisecond // still to come
 	wait := max(shortestRefresh, refreshFactor*(time.Since(v.began)+rendering))

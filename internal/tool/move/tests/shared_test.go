@@ -88,7 +88,7 @@ func TestSecondServiceAddsToASharedTopic(t *testing.T) {
 	}
 }
 
-// A repeated switch leaves what the program has done on the cluster. One that follows a rehearsal adds again.
+// A repeated switch leaves what the program has done on the cluster. A switch after a rehearsal adds the records again.
 func TestSharedTopicAfterASwitch(t *testing.T) {
 	withPair(t, func(p *pair) {
 		p.write("a")
@@ -178,7 +178,7 @@ func TestSharedTopicWithTransactions(t *testing.T) {
 	})
 }
 
-// The advice to move only some topics names the shared ones, and a switch without them says what follows.
+// The advice to move only some topics names the shared topics, and a switch without them states the consequences.
 func TestSharedTopicsLeftOut(t *testing.T) {
 	withPair(t, func(p *pair) {
 		shared := []string{"_runnel_cron", outboxTopic, "_runnel_schedules.default"}
