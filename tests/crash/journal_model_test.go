@@ -36,7 +36,7 @@ const (
 	promiseGone                   // it was refused, or a recovery has not kept it
 )
 
-// A journalRecord is a record that was sent. Its index in the model is its id, from which its value follows.
+// A journalRecord is a record that was sent. Its index in the model is its id, from which its value is derived.
 type journalRecord struct {
 	At          stream.TopicPartition
 	Incarnation int // of journalAgain
@@ -57,7 +57,7 @@ type journalCommit struct {
 	Group   int
 	Txn     bool
 	State   txnState
-	Inputs  [2]int // the records that the offsets follow
+	Inputs  [2]int // the last records before the offsets
 	Offsets [2]int64
 }
 

@@ -169,7 +169,7 @@ func (w *logModel) producerState(id int64) *producer {
 	return p
 }
 
-// after is the sequence number n records later; 0 follows 2^31-1.
+// after returns the sequence number n records later. It wraps to 0 after 2^31-1.
 func after(seq int32, n int) int32 { return int32((int64(seq) + int64(n)) & 0x7fffffff) }
 
 // next returns a random batch, with or without a producer id, about as large as one of sizes.

@@ -96,7 +96,7 @@ func (s *cutState) plan() cutPlan {
 // round runs one child, cuts the power and mounts the file system again.
 func (s *cutState) round(round int) error { return s.follow(round, s.plan()) }
 
-// follow is round with a given plan.
+// follow runs one round with the given plan.
 func (s *cutState) follow(round int, plan cutPlan) error {
 	s.did = "before it"
 	exit, err := s.runChild(round, plan.crashPoint, func(l *childListener, stdin io.Writer) error {

@@ -92,8 +92,8 @@ func (c *flowCall) newChildren() []*flowJob {
 	return slices.DeleteFunc(slices.Clone(c.children), func(child *flowJob) bool { return child.mayNotCome })
 }
 
-// interpret follows a lap through the outcomes that its handler has seen. It returns the first call that has none, or has one
-// that is fatal, and the result up to there. In a group, each branch may have such a call.
+// interpret replays a lap with the outcomes that its handler has seen. It returns the first call that has no outcome or a fatal
+// outcome, and the result up to that call. In a group, each branch may have such a call.
 func (o *flowOracle) interpret(j *flowJob, lap int) (next []*flowCall, result string) {
 	result = j.arguments(lap)
 	for c := j.laps[lap]; c != nil; {
@@ -425,7 +425,8 @@ func (o *flowOracle) mayStayDead(j *flowJob) bool {
 	})
 }
 
-// checkEnd follows a "retry all" without faults, after which no job is open.
+// checkEnd checks the final state: each job has finished unless it has a reason not to, and only jobs that may stay dead are in dead.
+// Call it after a "retry all" without faults, when no job is open.
 func (o *flowOracle) checkEnd(dead []*flowJob) {
 	for _, j := range dead {
 		o.require(o.mayStayDead(j), j, "stuck: the job is dead again, though nothing fails any more")

@@ -28,7 +28,8 @@ func (j *flowJob) callOfUndo() *flowCall {
 	return calls[slices.IndexFunc(calls, func(c *flowCall) bool { return slices.Contains(c.undos, j) })]
 }
 
-// checkBalance follows a "retry all" without faults, after which no job is open. It counts the effects by their fates.
+// checkBalance checks that no effect of a step stays that should have been undone, and counts the effects by their fates. Call it
+// after a "retry all" without faults, when no job is open.
 func (o *flowOracle) checkBalance(dead []*flowJob, counts map[string]int) {
 	for _, j := range o.jobs {
 		for _, run := range o.events[j].of(stepRuns, nil) {
@@ -66,8 +67,8 @@ func (o *flowOracle) fateOf(j *flowJob, run flowEvent, dead []*flowJob) effectFa
 	return fate
 }
 
-// whyNotUndone returns the exception for an undo that has not succeeded, or effectStays. It follows the undo from each child that may have
-// succeeded to its parent.
+// whyNotUndone returns the exception that explains why an undo has not succeeded, or effectStays if there is none. It traces the undo
+// up the tree, from each child that may have succeeded to its parent.
 func (o *flowOracle) whyNotUndone(undo *flowJob, dead []*flowJob) effectFate {
 	handedAt := 0 // by when the descendants of j that had the undo have succeeded
 	for j := undo.undoOf; ; j = j.parent {

@@ -113,7 +113,8 @@ func (op *flowOperator) rewind() {
 	op.judgeRewind()
 }
 
-// judgeRewind follows a rewind. If a crash has hit that, it does its work in the next process.
+// judgeRewind reads the timeline of a job whose rewind has yet to be judged, if there is one. It is called after the rewind, or in the
+// next process if a crash has interrupted the rewind.
 func (op *flowOperator) judgeRewind() {
 	if r := op.rewinding.Load(); r != nil {
 		op.readTimeline(r.listed)

@@ -325,7 +325,8 @@ func cancelJobs(ctx context.Context, jobs *stream.Jobs, verb orderVerb, filter s
 	return err
 }
 
-// cancelWhileDown uses the engine, as the command does. What has to follow is left for the next process, or for the move.
+// cancelWhileDown cancels a job directly through the engine, as the command does. The rest of the cancellation is left for the next
+// process, or for the move.
 func (op *flowOperator) cancelWhileDown() {
 	id := pickFrom(op.r, op.pickID(hasUndo), op.pickID(isIn(verbAll)))
 	order := &flowOrder{verb: pickFrom(op.r, orderCancel, orderCancelTree), id: id}

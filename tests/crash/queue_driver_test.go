@@ -135,7 +135,7 @@ type queueBoot[M any] struct {
 	ended, closing     bool
 	crashRand, ackRand *rand.Rand
 	crashInOps         int     // operations until the crash, if positive
-	crashRate          float64 // share of deliveries and acknowledgements that a crash follows
+	crashRate          float64 // share of deliveries and acknowledgements after which the engine crashes
 }
 
 // observe calls f with the model, unless the boot has ended. It reports whether the boot goes on.

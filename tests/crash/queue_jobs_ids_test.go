@@ -35,7 +35,7 @@ type stepBack struct {
 	sent     int // the number of jobs before it
 }
 
-// onArrive precedes the call with which jobs arrive.
+// onArrive marks jobs as arriving, and updates the blockers. Call it before the call that makes them arrive.
 func (m *jobsModel) onArrive(jobs []*jobModel) {
 	for _, j := range jobs {
 		m.note(j, "arrives")
@@ -63,7 +63,8 @@ func (j *jobModel) addBlocker(other *jobModel) {
 	}
 }
 
-// findBlockers follows each event after which an id may be blocked. It concerns only the jobs that may arrive now.
+// findBlockers gives each job that may arrive now, as its blockers, the other jobs that may have its id. Call it after each event that
+// may block an id.
 func (m *jobsModel) findBlockers() {
 	for _, peers := range m.byID {
 		for _, j := range peers {
@@ -83,7 +84,8 @@ func (m *jobsModel) findBlockers() {
 	}
 }
 
-// onArrived follows the call with which jobs arrive. isCertain is set if it has succeeded on a sound disk.
+// onArrived marks jobs as arrived, and records their conflicts. Call it after the call that makes them arrive. isCertain says that
+// this call has succeeded on a sound disk. Otherwise their arrival becomes unknown.
 func (m *jobsModel) onArrived(jobs []*jobModel, isCertain bool) {
 	if !isCertain {
 		for _, j := range jobs {
@@ -173,7 +175,7 @@ func (m *jobsModel) blockersOf(j *jobModel) []*jobModel {
 	return blockers
 }
 
-// mayBeDuplicate reports whether another job may have made j a duplicate. That one must not have vanished too.
+// mayBeDuplicate reports whether another job may have made j a duplicate. The other job must not have vanished too.
 func (m *jobsModel) mayBeDuplicate(j *jobModel) bool {
 	return !j.admitted && slices.ContainsFunc(m.blockersOf(j), func(other *jobModel) bool {
 		mayHaveDiedUnseen := other.stored.has(fateDead) && m.config.KeepDead > 0
@@ -181,7 +183,8 @@ func (m *jobsModel) mayBeDuplicate(j *jobModel) bool {
 	})
 }
 
-// reopenIDs follows a crash. A job whose end it has undone blocks the records that found its id free.
+// reopenIDs updates the blockers and conflicts after a crash. If the crash may have undone the end of a job, that job blocks the
+// records that had found its id free.
 func (m *jobsModel) reopenIDs() {
 	for _, j := range m.all {
 		if j.arrival == arriving {

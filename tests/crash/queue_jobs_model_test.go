@@ -199,7 +199,7 @@ func (m *jobsModel) onSend(j *jobModel) {
 	}
 }
 
-// beforeStep precedes a step of the wall clock.
+// beforeStep records that the wall clock is about to step by d.
 func (m *jobsModel) beforeStep(d time.Duration) {
 	m.lastStep = time.Now()
 	m.hasJumped = m.hasJumped || d > time.Minute
@@ -373,7 +373,7 @@ func (m *jobsModel) onReturn(j *jobModel) {
 	j.fewest, j.most = j.lastAttempt-1, j.lastAttempt-1
 }
 
-// doom precedes a call that drops j.
+// doom records that j may be dropped from now on. Call it before the call that drops j.
 func (m *jobsModel) doom(j *jobModel, call string) {
 	m.note(j, "%s begins", call)
 	j.doomed, j.wasDoomed = true, true
@@ -383,7 +383,7 @@ func (m *jobsModel) doom(j *jobModel, call string) {
 	}
 }
 
-// drop follows a call that has dropped j, unless j was finished already. found is set if it certainly was not.
+// drop records that a call has dropped j, unless j was finished already. found says that j certainly was not finished.
 func (m *jobsModel) drop(j *jobModel, found bool) {
 	m.note(j, "dropped")
 	j.doomed = false
@@ -395,7 +395,7 @@ func (m *jobsModel) drop(j *jobModel, found bool) {
 	}
 }
 
-// mayHurry precedes a call of RunNow that may select j.
+// mayHurry records that j may start early, or come back if it is dead. Call it before a RunNow that may select j.
 func (m *jobsModel) mayHurry(j *jobModel) {
 	m.note(j, "RunNow begins")
 	j.mayBeHurried, j.retryAt = true, time.Time{}
@@ -436,7 +436,7 @@ func (m *jobsModel) onEnd(clean bool) {
 	}
 }
 
-// setPerKey precedes the NewQueue that sorts the open jobs in again.
+// setPerKey changes the model's PerKey, and frees all slots. Call it before the NewQueue that sorts the open jobs in again.
 func (m *jobsModel) setPerKey(n int) {
 	m.counts.Resorts++
 	m.config.PerKey = n

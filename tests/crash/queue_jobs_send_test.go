@@ -241,7 +241,8 @@ func (b *jobsBoot) endLongTxn(produceErr error) {
 	}
 }
 
-// checkPrompt follows a call of Jobs. One that waits for the long transaction returns only when that has timed out.
+// checkPrompt fails if a call of Jobs that has just returned has waited for the long transaction. Such a call returns only when the
+// transaction has timed out.
 func (b *jobsBoot) checkPrompt(call string, begin time.Time) {
 	b.observe(func(m *jobsModel) {
 		if m.longTxn != nil && m.longTxn.isSound() && time.Since(begin) > time.Minute {

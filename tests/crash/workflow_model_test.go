@@ -81,14 +81,14 @@ func (m *workflowModel) know(name, token, source string) {
 	}
 }
 
-// onStart follows the delivery of the job whose end has this name.
+// onStart checks that a job is not delivered again once its end is known to be durable. end is the name of that end.
 func (m *workflowModel) onStart(end string) {
 	if e := m.effect(end); e.known != "" {
 		m.fail("G14: the job runs again after %q", e.known)
 	}
 }
 
-// onSaved follows a call of Saved at the start of a step.
+// onSaved checks what Saved has returned at the start of a step. A note that was found is durable, and a durable note must be found.
 func (m *workflowModel) onSaved(name, token string, found bool) {
 	if found {
 		m.know(name, token, "Saved")
@@ -97,7 +97,7 @@ func (m *workflowModel) onSaved(name, token string, found bool) {
 	}
 }
 
-// onChild follows a parent's look at a child that has ended.
+// onChild checks and records the outcome that a parent has seen for a child that has ended.
 func (m *workflowModel) onChild(end string, child stream.ChildJob) {
 	switch e := m.effect(end); {
 	case child.Outcome == stream.JobAccepted:

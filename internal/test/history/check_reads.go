@@ -55,7 +55,8 @@ func (c *checker) checkDeliveries() {
 	}
 }
 
-// follows reports whether nothing may have moved the position between two deliveries. Interceptors may sort a poll.
+// follows reports whether d must come directly after before in the log, because nothing can have moved the position between the two
+// deliveries. It is false for a reader with interceptors, which may reorder a poll.
 func (d *delivery) follows(before *delivery) bool {
 	a, b := before.poll, d.poll
 	undisturbed := a.series != 0 && a.series == b.series && a.member == b.member

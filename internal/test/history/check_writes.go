@@ -99,7 +99,8 @@ func (c *checker) checkSendOrder() {
 	}
 }
 
-// precedes reports whether s was sent before other for certain: by a call that had returned, or earlier in the same one.
+// precedes reports whether s was certainly sent before other: its call had returned when other's call began, or it came earlier in the
+// same call.
 func (s *send) precedes(other *send) bool {
 	return s.returned < other.call.began || (s.call.began == other.call.began && s.index < other.index)
 }
