@@ -8,8 +8,8 @@ import "github.com/runnelmq/runnel/internal/storage/batch"
 // meets a batch without its marker, which it would take for aborted (see abortIfMarkerLost).
 //
 // GC removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later swap. A reader does
-// not need the marker for a batch that it has read already. Keeping commit markers would leave one behind for a job that was part of a
-// transaction.
+// not need the marker for a batch that it has read already. If commit markers were kept, each transaction that enqueued a job would
+// leave its marker behind.
 
 // filterMarker returns what stays of a control batch: the marker unchanged, the marker with a delete horizon, or no record. Its results
 // have the same meaning as those of pass.filterBatch.

@@ -26,8 +26,8 @@ type GC struct {
 	MergeSpan time.Duration
 	// Pace is called for every n bytes that have been written. It may wait; its error ends the GC run.
 	Pace func(n int) error
-	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must durably store the
-	// offset to as the next Open's Options.GCWatermark, unless the stored value is higher already. Its error ends the GC run.
+	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must durably raise the
+	// stored GC watermark (Options.GCWatermark of the next Open) to at least the end of that range. Its error ends the GC run.
 	Confirm func(from, to int64) error
 	// Ready is called after Confirm, while the segment list is locked. Its error ends the GC run.
 	Ready func() error
@@ -200,7 +200,8 @@ func (p *pass) runGC() error {
 	return nil
 }
 
-// ignoreSegmentError returns nil if err concerns only some segments, which are damaged or were removed meanwhile, so that the GC run continues.
+// ignoreSegmentError returns nil if err concerns only some segments, which are damaged or were removed meanwhile, so that the GC run
+// continues.
 func (p *pass) ignoreSegmentError(err error) error {
 	if errors.Is(err, errMoved) {
 		p.done.More = true

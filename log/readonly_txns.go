@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/index"
 )
 
-// Outcome says how a transaction will end for which a read-only log has no marker.
+// Outcome says how a transaction ends if a read-only log has no marker for it.
 type Outcome uint8
 
 // The outcomes. An undecided transaction holds back the last stable offset.

@@ -46,8 +46,8 @@ const (
 	noTxn       = -1
 )
 
-// add records a batch in the sketch, unless the sketch already covers it. If there are unknown offsets before the batch, they get the
-// timestamp earlier, or the batch's own timestamp if earlier is negative.
+// add records a batch in the sketch, unless the sketch already covers it. If there are unknown offsets before the batch, their
+// timestamp is the argument earlier, or the batch's own timestamp if that argument is negative.
 func (d *sketch) add(b batch.Batch, earlier int64) {
 	// b may be mapped, and a fault must not happen under the lock.
 	next := span{

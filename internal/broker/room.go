@@ -153,9 +153,9 @@ func (m *roomMaker) run(jobsWait bool) error {
 	})
 }
 
-// chooseNeed returns the greatest need that can be met if dropping history frees up to most bytes, and whether to drop any. If
-// something else has filled the disk, it may be that no need can be met. The history is then kept until jobs are blocked for lack of
-// room.
+// chooseNeed returns the greatest need that dropping history can meet, and whether to drop any history. most is how many bytes dropping
+// all of it may free. If something else has filled the disk, it may be that no need can be met. The history is then kept until jobs are
+// blocked for lack of room.
 func (m *roomMaker) chooseNeed(most int64, jobsWait bool) (_ roomNeed, isWorthIt bool) {
 	without := m.room
 	without.free += most

@@ -291,8 +291,8 @@ func (t *Table) InHistory(offset int64) (_ Ended, ok bool, err error) {
 	return Ended{}, false, errMismatch
 }
 
-// HistoryOfID returns the newest job with this id that ended earlier than the job before. If before is nil, it returns the newest
-// job with the id.
+// HistoryOfID returns the newest job with this id in the history. If before is not nil, only jobs that ended earlier than *before
+// count.
 func (t *Table) HistoryOfID(id string, before *Ended) (_ Ended, ok bool, err error) {
 	t.sealChunk()
 	if t.Spans(History) == 0 || len(id) > MaxID {

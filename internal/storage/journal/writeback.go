@@ -70,7 +70,7 @@ func (c Contents) IsIn(t Target, name string) bool {
 	}
 	defer file.Close()
 	runs := c.copies[t].runs
-	return file.DropCache(runs[0].pos) == nil && hasRuns(file, runs) // see mend
+	return file.DropCache(runs[0].pos) == nil && hasRuns(file, runs) // see rewriteAndSync
 }
 
 // hasRuns reports whether a file is known to have these bytes.

@@ -56,7 +56,7 @@ func (s *Store) HasJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) 
 	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
 }
 
-// SetUndoJob adds a note to the batch which records that job was enqueued for u, an undo of the job at offset.
+// SetUndoJob adds an UndoJobNote to the batch. u is an undo of the job at offset, and job is what was enqueued for u.
 func (b *Batch) SetUndoJob(p PartitionID, queue string, offset int64, u *jobtable.Undo, job *jobtable.UndoJob) {
 	b.set(append(p.jobsPrefix(queue), jobtable.UndoJobKey(offset, u.NoteName())...), job.Encode())
 }

@@ -20,7 +20,8 @@ const (
 	// droppedAtOnce is how many released chunks are dropped together. At most twice as many wait.
 	droppedAtOnce = 64
 	sweepInterval = time.Second
-	// chunksPerFolio make 2 MiB. That is the largest unit (folio) of Linux's page cache with pages of 4 KiB, and so the most that one fault maps.
+	// chunksPerFolio make 2 MiB. That is the largest unit (folio) of Linux's page cache with pages of 4 KiB, and so the most that one
+	// fault maps.
 	chunksPerFolio = 8
 )
 
