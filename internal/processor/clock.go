@@ -45,9 +45,9 @@ func (c *clock) byWall(wall int64) int64 {
 	return wall - c.delay()
 }
 
-// delay returns how far the clock stays behind the wall clock while it advances by itself. The delay lets an import of old
-// records pause. It is 0 after an Update has set a timer: such a timer is meant for the wall clock, and must not be as late as
-// the last record was.
+// delay returns how far the clock stays behind the wall clock while it advances by itself. The delay lets an import of old records
+// pause. It is 0 if an Update has set a timer since the last record: such a timer is meant for the wall clock, and must not be as late
+// as the last record was.
 func (c *clock) delay() int64 {
 	if c.LastTimer > c.NowAtLastRecord {
 		return 0

@@ -135,9 +135,9 @@ func (f *fetcher) until(wall int64) time.Duration {
 	return time.Duration(min(max(left, 1), longestWait.Milliseconds())) * time.Millisecond
 }
 
-// partitionsToCheck returns the partitions whose ends should be fetched. retried has the holding partitions that are due for
-// another try. If the demand needs the end of an empty partition, others has all healthy partitions without a goal, since each
-// would otherwise need a request of its own when it runs empty.
+// partitionsToCheck returns the partitions whose ends should be fetched. retried has the holding or failed partitions that are due for
+// another try. If the demand needs the end of an empty partition, others has all healthy partitions without a goal, since each would
+// otherwise need a request of its own when it runs empty.
 func (f *fetcher) partitionsToCheck(d demand) (retried, others []*partition) {
 	isNeeded := false
 	for _, p := range f.inputs.partitions {

@@ -177,7 +177,7 @@ func (q *Queue) rewrite() (err error) {
 	return err
 }
 
-// stop ends all members and goroutines, and stores the state. Later calls on the queue return the error why.
+// stop ends all members and goroutines, and stores the state. why is the error that later calls on the queue return.
 func (q *Queue) stop(why error) error {
 	q.ledger.Mu.Lock()
 	q.ledger.Begin()

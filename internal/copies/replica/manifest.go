@@ -56,8 +56,8 @@ type file struct {
 	ID      uint64   `json:"id,omitempty"`      // vfs.Info.ID in the writer's directory
 }
 
-// extentsAfter yields the extents that a file with its first have bytes still lacks, and their positions, the last first. A base
-// may have joined extents, so one of them can repeat bytes that the file has.
+// extentsAfter yields the extents that a partial file still lacks, and their positions, the last first. have is the size of that file.
+// A base may have joined extents, so one of them can repeat bytes that the file has.
 func (f file) extentsAfter(have int64) iter.Seq2[int64, extent] {
 	return func(yield func(int64, extent) bool) {
 		end := f.Size

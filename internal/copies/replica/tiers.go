@@ -23,7 +23,7 @@ const (
 // doubts has the check of each needed object that may be archived although a listing does not show it.
 type doubts map[objectID]object.ArchiveCheck
 
-// inTurn returns the objects whose turn comes after the hour after, and no later than the hour upTo.
+// inTurn returns the objects whose turn falls in the hours (after, upTo].
 func (d doubts) inTurn(after, upTo int64) doubts {
 	turns := int64(min((len(d)+checksPerAudit-1)/checksPerAudit, maxTurns))
 	due := doubts{}

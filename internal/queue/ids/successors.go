@@ -27,9 +27,9 @@ func (r *Registry) unreadHolder(p *ledger.Partition, id string) (_ ledger.Key, f
 	return ledger.Key{}, false
 }
 
-// willReplace reports whether the record of a successor is certain to replace the jobs of its id. It is not if a message has started the
-// job, or if the record's transaction is open or aborted. The record must also be durable, since a power cut could take it. A next round
-// is exempt, because it is as durable as the end of the previous round.
+// willReplace reports whether the record of a successor is certain to replace the jobs of its id. It returns false for the record of a
+// message's start, and for a record whose transaction is open or aborted. The record must also be durable, since a power cut could
+// take it. A next round need not be durable yet, because it is as durable as the end of the previous round.
 func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
 	if p.IsDeleted || !p.Look() || s.Offset < p.Bounds.Start || s.Offset >= p.Bounds.End {
 		return false

@@ -12,8 +12,8 @@ import (
 
 func rateOf(q *ledger.Queue) rules.Rate { return rules.Rate(q.Settings.RatePerKey) }
 
-// timeLeft returns the ms until the end of a window, or 0 if the window is over. A window that ends later than a new window would also
-// counts as over, since the clock must have been set back or the rate raised.
+// timeLeft returns the ms until the end of a window, or 0 if the window is over. A window also counts as over if it has more time left
+// than a new window has, since the clock must have been set back or the rate raised.
 func timeLeft(q *ledger.Queue, end int64) int64 {
 	if left := end - max(q.Now.Wall, 0); left > 0 && left <= rateOf(q).Window() {
 		return left

@@ -225,8 +225,9 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 	return rules.DoubtStays
 }
 
-// withOverrun adjusts the acknowledgement of a handler that has exceeded its time. An Accept still counts. A Release gets the overrun as
-// its reason. A Return, as when Run stops, becomes a Release, since otherwise a job that always hangs would never be dead.
+// withOverrun adjusts the acknowledgement of a handler that has exceeded its time. An Accept still counts. A Release gets the overrun
+// in front of its own reason. A Return, as when Run stops, becomes a Release, since otherwise a job that always hangs would never be
+// dead.
 func (l *Lease) withOverrun(a Ack) Ack {
 	isLate := l.overrun || l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline)
 	if !isLate || a.Type == Accept {

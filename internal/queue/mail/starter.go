@@ -61,7 +61,7 @@ func (s *Starter) findDue(id string) (t *ledger.Topic, due jobtable.DueStart, er
 	return t, due, err
 }
 
-// MakeDue schedules a start for an id: the first start among its messages from the number from on. The topic t must be loaded.
+// MakeDue schedules a start for an id: the first start among its messages whose number is at least from. The topic t must be loaded.
 func (s *Starter) MakeDue(t *ledger.Topic, id string, from int64) {
 	t.Jobs.SetDueStart(id, jobtable.DueStart{Time: s.queue.Now.Wall, From: from})
 	s.queue.MarkUnsaved(t)

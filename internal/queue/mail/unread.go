@@ -58,8 +58,9 @@ func (m *mailbox) events(withValues bool) ([]jobtable.Event, error) {
 	return events, err
 }
 
-// AfterChange updates the mail of an id after a change of its job. A job that opens inherits the mail, and the mail is dropped when the
-// id's last job ends. The change cannot fail any more, so after an error the messages stay for the next job of the id. Follow opens no log.
+// AfterChange updates the mail of an id after a change of its job. A job that opens inherits the mail, and the mail is dropped when
+// the id's last job ends. The change cannot fail any more, so after an error the messages stay for the next job of the id. AfterChange
+// opens no log.
 func AfterChange(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	id := cmp.Or(old.ID, job.ID)
 	if id == "" {

@@ -57,8 +57,8 @@ type Endings interface {
 	TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error)
 	// JudgeOrphan gives an orphan a verdict for TakeUndos, unless it needs none. Errors: also ledger.ErrHistoryPending.
 	JudgeOrphan(o Orphan) (isJudged bool, err error)
-	// NoteUndoJobEnd records the end of the job at the place at, if that job runs an undo of the job of. isKnown is false if it cannot
-	// tell yet.
+	// NoteUndoJobEnd records the end of the job at a place, if that job runs one of the undos of the job with the given key. isKnown
+	// is false if it cannot tell yet.
 	NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, err error)
 	// Recheck makes the ending of a job, if it has one, check what it waits for. It is called when one of the job's descendants has
 	// ended.

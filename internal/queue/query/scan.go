@@ -18,7 +18,8 @@ type ScanOrder int8
 
 const (
 	// ByOffset orders by topic, partition and offset. The accepted jobs of a partition come after its other jobs. If the queue has a
-	// history, that comes after all partitions instead. The scan covers every job whose produce or commit has returned.
+	// history, the jobs of the history come after all partitions instead. The scan covers every job whose produce or commit has
+	// returned.
 	ByOffset ScanOrder = iota
 	// ByState uses the order of the indexes of the filter's states; see Position. It covers only what Reader.CatchUp reaches. Apart from
 	// that call, its cost depends only on the number of yielded jobs and the number of partitions.

@@ -29,9 +29,9 @@ func (r Rules) setAside(job *jobtable.Job, e *Event) {
 	}
 	job.State = jobtable.Ready
 	job.ReadyBatch = e.Line
-	// If slots exist only for the rate, a job of a kind without a worker gives up its slot, which would otherwise be unused for an hour.
-	// If the kind has a worker, the job keeps the slot. Otherwise all held jobs of the key would move into the line one after the other,
-	// and be held again.
+	// If slots exist only for the rate, a job of a kind without a worker gives up its slot, which would otherwise be unused for an
+	// hour. If the kind has a worker, the job keeps the slot, because giving it up would make all held jobs of the key move into the
+	// line one after the other, and be held again.
 	if r.IsRateOnly && e.IsUnclaimed {
 		job.Clear(jobtable.HasSlot)
 	}

@@ -12,8 +12,8 @@ const (
 	Patience = 10 * time.Second
 	// memory is how long after a stall further stalls fail at once. A backlog of such jobs would otherwise take Patience for each.
 	memory = time.Minute
-	// recheck is the time between two checks during memory. An external worker can begin a wait before its last job's acknowledgement has
-	// arrived, and is counted twice until then.
+	// recheck is the time between two checks while the last stall is more recent than memory. An external worker can begin a wait
+	// before its last job's acknowledgement has arrived, and is counted twice until then.
 	recheck = 50 * time.Millisecond
 )
 

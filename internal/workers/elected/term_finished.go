@@ -64,8 +64,9 @@ func (t *term) deleteFinished() {
 	}
 }
 
-// applyRetention deletes a topic's old records if its retention is FinishedRetention. If the topic can lose jobs, or its records
-// cannot be deleted, it logs a warning, which it does not repeat while the problem lasts.
+// applyRetention deletes a topic's old records if its retention is FinishedRetention. It logs a warning if the retention is
+// weekRetention, with which the topic can lose jobs, or if deleting fails twice in a row. It does not repeat the warning while the
+// problem lasts.
 func (t *term) applyRetention(topic, retention string, ends []int64, last deletion) (d deletion) {
 	var warning string
 	var err error
