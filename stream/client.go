@@ -262,7 +262,8 @@ type Admin interface {
 	// It also removes a queue that is not open, with the state of all its records.
 	//
 	// If a worker of cluster.Options.FullQueues holds a job but is not connected, the call waits until the worker is back or its
-	// lease has ended. SetOffsets, ResetOffsets and DeleteOffsets wait in the same way.
+	// lease has ended. SetOffsets, ResetOffsets and DeleteOffsets wait in the same way. On Kafka, those three calls wait, but
+	// DeleteGroup does not.
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.

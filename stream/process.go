@@ -24,6 +24,8 @@ import (
 // group, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before each retry doubles from
 // 100 ms to 1 s.
 //
+// A panic in fn is not recovered: Process aborts the transaction, and the panic propagates to the caller of Process.
+//
 // Options.Logger gets the partitions and offsets of the records on which a transaction has failed, or fn has panicked.
 //
 // The context of a call of fn ends when its transaction times out, which is TransactionTimeout after its first output, or soon
@@ -31,9 +33,10 @@ import (
 // that later calls share. That context ends only when ctx ends or, with a DrainTimeout, when Process returns.
 //
 // After a call has timed out, Process retries with a quarter of the records. It doubles the number again while the calls leave
-// time for more. The error that fn returns from a call that has timed out counts only if the call had a single record. After
-// three timeouts on one record, the next call's context lasts for at least 15 minutes, so that fn can report a fault that takes
-// long to show. If fn returns a permanent error within that time, Process returns it.
+// time for more. An error that fn returns after its timeout may be caused by the timeout. So Process treats it as fn's own error
+// only if the call had a single record, and the error does not say that a context has ended. After three timeouts on one record,
+// the next call's context lasts for at least 15 minutes, so that fn can report a fault that takes long to show. If fn returns a
+// permanent error within that time, Process returns it.
 //
 // With ResetLatest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
 // it also commits past the markers and aborted records after its last input, so that their removal causes no reset.

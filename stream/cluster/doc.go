@@ -119,8 +119,9 @@
 //
 // These apply only on Kafka:
 //
-//   - A record is a duplicate if Kafka stores it while the job with the same id is open. But it runs as a new job if the keeper has
-//     not noticed it yet, and the first job then ends by its deadline or its lease, or ends while a partition has no leader.
+//   - A record is a duplicate if Kafka stores it while the job with the same id is open. The keeper can miss such a duplicate if the
+//     first job ends by its deadline or its lease, or while a partition has no leader. A record that the keeper has not noticed by
+//     then runs as a new job.
 //   - If a record is stored behind an open transaction, the keeper notices it within five seconds, and DedupWindow applies to that
 //     moment.
 //   - Lookups of jobs wait for the open transactions in the queue's topics, and return ErrTimeout after RequestTimeout. Enqueue
