@@ -143,7 +143,7 @@ func (r *run) closeFollower() {
 	}
 }
 
-// keepUp follows the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
+// keepUp tails the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
 // the owner can tell that no state is lost.
 func (f *follower) keepUp(ctx context.Context) error {
 	for {

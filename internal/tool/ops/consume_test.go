@@ -175,7 +175,7 @@ func openOn(t *testing.T, disk vfs.FS, readOnly bool) *stream.Engine {
 	return e
 }
 
-// startFollower follows the new records of "t" until none comes for 5 s. wait returns their partitions, sorted.
+// startFollower consumes the new records of "t" until none comes for 5 s. wait returns their partitions, sorted.
 func startFollower(t *testing.T, e *stream.Engine, partition *int32) (wait func() (string, error)) {
 	req := ConsumeRequest{Topic: "t", Partition: partition, Follow: true, Last: new(int64(0)), Idle: 5 * time.Second}
 	var partitions []string
