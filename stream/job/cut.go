@@ -43,8 +43,8 @@ func isRunningToEnd(ctx context.Context) bool {
 	return ok && step.Err() == nil
 }
 
-// ignoresLostLease reports whether a call inside a step with Retry.RunToEnd must ignore err, and continue without its note. The queue refuses
-// all notes of a job that is cancelled or replaced, and that error would end the step.
+// ignoresLostLease reports whether a call inside a step with Retry.RunToEnd must ignore err, and continue without its note. The queue
+// refuses all notes of a job that is cancelled or replaced, and that error would end the step.
 func ignoresLostLease(ctx context.Context, err error) bool {
 	return errors.Is(err, stream.ErrLeaseLost) && isRunningToEnd(ctx)
 }

@@ -111,8 +111,8 @@ func (a *attempt) isLettingStepsEnd() bool {
 	return a.mu.running > 0 && a.mu.pause.isSet && a.mu.failure == nil
 }
 
-// awaitRunningSteps delays the error of a call until the running steps have ended, if the attempt is about to wait. Inside a step that would
-// deadlock, so there awaitRunningSteps returns at once, and marks the step as having to wait.
+// awaitRunningSteps delays the error of a call until the running steps have ended, if the attempt is about to wait. Inside a step that
+// would deadlock, so there awaitRunningSteps returns at once, and marks the step as having to wait.
 func (c *call) awaitRunningSteps(err error) {
 	c.mu.Lock()
 	if !c.isLettingStepsEnd() {

@@ -324,8 +324,8 @@ func (t *try) failure() error {
 	return failure
 }
 
-// markFailuresPassed durably marks the steps that have failed so far as passed, so that they stay failed after RunNow. The handler has acted
-// on those failures once it makes a new call.
+// markFailuresPassed durably marks the steps that have failed so far as passed, so that they stay failed after RunNow. The handler has
+// acted on those failures once it makes a new call.
 func (a *attempt) markFailuresPassed(ctx context.Context) error {
 	a.mu.Lock()
 	unpassed := a.mu.unpassed

@@ -2,9 +2,9 @@ package crash
 
 import "slices"
 
-// This file has the oracle's balance. It goes by the effects that the service has had, and not by the undos that the queue holds. At the end
-// of a history, each effect is undone, or has one of the exceptions below. The rules for a start keep an undo from running twice, or for a
-// workflow that has succeeded. A restore forgets the effects since its backup, as the queue does.
+// This file has the oracle's balance. It goes by the effects that the service has had, and not by the undos that the queue holds. At the
+// end of a history, each effect is undone, or has one of the exceptions below. The rules for a start keep an undo from running twice, or
+// for a workflow that has succeeded. A restore forgets the effects since its backup, as the queue does.
 
 // An effectFate is what has become of an effect.
 type effectFate string

@@ -406,7 +406,8 @@ func (op *flowOperator) heal() {
 	op.settle()
 	op.retry(stream.JobFilter{All: true})
 	op.settle()
-	// In a group, another branch may have gone past a failure. Each of up to three branches then needs a RetryStep, and the parents a retry.
+	// In a group, another branch may have gone past a failure. Each of up to three branches then needs a RetryStep, and the parents a
+	// retry.
 	for i := 0; i < 3 && op.retrySteps(isInGroup) > 0; i++ {
 		op.settle()
 		op.retry(stream.JobFilter{All: true})

@@ -96,8 +96,8 @@ func (in *incoming) catchUpFor(ctx context.Context, change backend.Change) error
 	return in.feed.CatchUp(ctx)
 }
 
-// noteArrivalsBeforeAcks tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has an
-// id, and so free the id. Call it before applying the acknowledgements.
+// noteArrivalsBeforeAcks tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has
+// an id, and so free the id. Call it before applying the acknowledgements.
 func (in *incoming) noteArrivalsBeforeAcks(ctx context.Context, reports ...lease.Report) {
 	q, err := in.queue()
 	if err != nil {

@@ -19,7 +19,8 @@ import (
 )
 
 // Worker implements stream.Queue on a keeper. Its four goroutines watch the session, renew leases (worker_renew.go), send
-// acknowledgements (worker_ack.go) and declare its kinds (call_kinds.go). Each call of Run has one more, which takes its jobs (worker_run.go).
+// acknowledgements (worker_ack.go) and declare its kinds (call_kinds.go). Each call of Run has one more, which takes its jobs
+// (worker_run.go).
 type Worker struct {
 	client  *Client
 	id      string

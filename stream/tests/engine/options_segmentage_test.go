@@ -110,7 +110,8 @@ func TestSegmentsFollowAChangedRetention(t *testing.T) {
 	})
 }
 
-// Existing topics, those with a segment.ms and those of queues keep their segments. Only the first kind gets a warning, and its advice works.
+// Existing topics, those with a segment.ms and those of queues keep their segments. Only the first kind gets a warning, and its advice
+// works.
 func TestSegmentsThatAreNotFitted(t *testing.T) {
 	runLogged(t, stream.Options{}, func(t *testing.T, eng *stream.Engine, log *kit.Log) {
 		ctx, admin := t.Context(), eng.Admin()
