@@ -156,8 +156,11 @@ func ExampleProducer_named() {
 	r := &stream.Record{Topic: "orders", Sequence: 3, Value: []byte("milk")}
 	receipt, err := p.ProduceSync(ctx, r)
 	for ctx.Err() == nil && (errors.Is(err, stream.ErrOutcomeUnknown) || stream.IsRetriable(err)) {
-		time.Sleep(time.Second)
-		receipt, err = p.ProduceSync(ctx, r)
+		select {
+		case <-time.After(time.Second):
+			receipt, err = p.ProduceSync(ctx, r)
+		case <-ctx.Done():
+		}
 	}
 	check(err)
 	fmt.Println(receipt.Duplicate) // true if the record was already stored
