@@ -98,11 +98,17 @@ func (r *runner) addContenders(ctx context.Context) error {
 	return err
 }
 
+// postgresTimeFactor lengthens the trials of a system on PostgreSQL, whose connections are slow until each has prepared its statements.
+const postgresTimeFactor = 12
+
 // newTrial limits the bytes by the time, since the machine's loops and the relays prepare their files for that much.
 func (o *options) newTrial(r row, s System) trial {
 	t := trial{row: r, System: s.Name, Address: o.kafka, Time: o.time * time.Duration(max(r.Timed.TimeFactor, 1))}
 	if r.Database == store.PostgreSQL || s.Postgres {
 		t.Address = o.postgres
+	}
+	if s.Postgres {
+		t.Time = max(t.Time, postgresTimeFactor*o.time)
 	}
 	if r.Timed.Sustained && (s.Role == Subject || s.Role == Variant) {
 		t.Time = max(t.Time, o.sustain)

@@ -177,18 +177,11 @@ func (r result) ratio() string {
 	return fmt.Sprintf("%.2f (%s)", r.score(r.best(Subject))/r.score(r.best(Peer)), formatRange(r.roundRatios()))
 }
 
-// roundRatios returns, for each round, Runnel's speed divided by the speed of the best alternative in that round.
+// roundRatios returns, for each round, Runnel's speed divided by that of the best alternative.
 func (r result) roundRatios() (ratios []float64) {
-	for round, own := range r.best(Subject).Rounds {
-		var best float64
-		for _, e := range r.Entries {
-			if e.Role == Peer && round < len(e.Rounds) {
-				best = max(best, r.sampleScore(e.Rounds[round]))
-			}
-		}
-		if best > 0 {
-			ratios = append(ratios, r.sampleScore(own)/best)
-		}
+	own, peer := r.best(Subject).Rounds, r.best(Peer).Rounds
+	for round := range min(len(own), len(peer)) {
+		ratios = append(ratios, r.sampleScore(own[round])/r.sampleScore(peer[round]))
 	}
 	return ratios
 }

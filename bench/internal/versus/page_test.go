@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The README's range has Runnel's worst and best round on either disk, each against the best alternative of that round.
+// The README's range has Runnel's worst and best round on either disk, each against the same round of the best alternative.
 func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
 	measured := func(system string, role Role, rates ...float64) entry {
 		e := entry{System: system, Role: role}
@@ -24,9 +24,9 @@ func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
 		r.Name = "P5/1"
 		return &report{Results: []result{r}}
 	}
-	disk := reportOf(measured("Runnel", Subject, 100, 110, 150), measured("steady", Peer, 100, 100, 100),
-		measured("uneven", Peer, 10, 10, 125), measured("machine", Limit, 900, 900, 900))
-	quick := reportOf(measured("Runnel", Subject, 70, 90, 80), measured("steady", Peer, 100, 100, 100))
+	disk := reportOf(measured("Runnel", Subject, 100, 110, 150), measured("best", Peer, 100, 100, 125),
+		measured("slow", Peer, 10, 10, 10), measured("machine", Limit, 900, 900, 900))
+	quick := reportOf(measured("Runnel", Subject, 70, 90, 80), measured("best", Peer, 100, 100, 100))
 
 	kit.Eq(t, "on the disk", disk.row("P5/1").ratio(), "1.10 (1.00 to 1.20)")
 	kit.Contains(t, readmeTable(disk, quick), "| 0.70 to 1.20 |")

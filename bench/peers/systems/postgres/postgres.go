@@ -36,7 +36,7 @@ func Open(ctx context.Context, c store.Config) (*Pool, error) {
 	if p.Pool, err = pgxpool.NewWithConfig(ctx, config); err != nil {
 		return nil, err
 	}
-	if err := p.prepare(ctx); err != nil {
+	if err := errors.Join(p.prepare(ctx), p.connectAll(ctx)); err != nil {
 		p.Pool.Close()
 		return nil, err
 	}
@@ -55,6 +55,18 @@ func (p *Pool) prepare(ctx context.Context) error {
 	_, err := p.Exec(ctx, "create schema if not exists "+p.schema+
 		"; create table if not exists orders (id bigserial primary key, item text not null)")
 	return err
+}
+
+// connectAll opens all connections of the pool, so that the server's processes do not start while the clock runs.
+func (p *Pool) connectAll(ctx context.Context) error {
+	for range p.Config().MaxConns {
+		conn, err := p.Acquire(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Release() // only at the end, or the pool would hand out the same connection again
+	}
+	return nil
 }
 
 // Schema returns the name of the pool's schema.
