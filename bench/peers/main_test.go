@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,6 +42,17 @@ func TestEverySystem(t *testing.T) {
 				t.Error("no system takes part in this row, which only this module can run")
 			}
 		})
+	}
+}
+
+// The row embed measures the size of a program with one adapter, so no alternative's adapter may link Runnel.
+func TestAdaptersDoNotLinkRunnel(t *testing.T) {
+	for _, s := range alternatives {
+		if s.Package == "" {
+			continue
+		}
+		linked := strings.Fields(string(kit.Must(exec.Command("go", "list", "-deps", s.Package).Output())(t)))
+		kit.Eq(t, s.Name+" links Runnel", slices.Contains(linked, "github.com/runnelmq/runnel/stream"), false)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/bench/peers/systems/kafkastreams"
-	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
+	"github.com/runnelmq/runnel/bench/peers/systems/sqliteusage"
 	"github.com/runnelmq/runnel/bench/systems/runnelstate"
 )
 
@@ -29,7 +29,7 @@ var stateSystems = []versus.System{
 			"The JVM first warms up with a fifth of the events. The broker does not sync. Ids never expire, and no minute is closed.",
 	},
 	{
-		Name: "SQLite, sums", Suite: catalog.State, Only: countsEvents, Script: sqlite.MeasureUsage,
+		Name: "SQLite, sums", Suite: catalog.State, Only: countsEvents, Script: sqliteusage.Measure,
 		How: "Pure Go, WAL mode, `synchronous=full`, a cache of 64 MiB, and upserts in transactions of 10,000 events, " +
 			"which are in a table of the same database. Each minute is read and deleted when it is over.",
 	},

@@ -1,4 +1,6 @@
-package sqlite
+// Package sqliteusage counts the events of the rows state/ in SQLite. It is apart from package sqlite because it links Runnel through
+// the harness, which would count against SQLite in the row embed.
+package sqliteusage
 
 import (
 	"context"
@@ -10,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/usage"
+	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
 	"github.com/runnelmq/runnel/bench/store"
 )
 
@@ -37,10 +40,10 @@ type counter struct {
 	results usage.Results
 }
 
-// MeasureUsage is the script of the rows of the kind catalog.Events.
-func MeasureUsage(ctx context.Context, r catalog.Row, config store.Config, _ time.Duration) (_ harness.Sample, err error) {
+// Measure is the script of the rows of the kind catalog.Events.
+func Measure(ctx context.Context, r catalog.Row, config store.Config, _ time.Duration) (_ harness.Sample, err error) {
 	config.Synced = true
-	db, err := OpenDB(config, usageSchema)
+	db, err := sqlite.OpenDB(config, usageSchema)
 	if err != nil {
 		return nil, err
 	}
