@@ -34,7 +34,7 @@ type point struct {
 const ink = "#768390"
 
 var palette = []string{
-	"#5f7fb8", "#a371f7", "#2f81f7", "#2b9a4c", "#b08800", "#149ca6", "#d957a0", "#a9785c", "#7c9417", "#c2662d",
+	"#5f7fb8", "#a371f7", "#2f81f7", "#2b9a4c", "#b08800", "#149ca6", "#d957a0", "#a9785c", "#7c9417", "#c2662d", "#8f6fc0", "#4f8f7f",
 }
 
 // style returns a line's colour, which is the same in all charts, and its other attributes.
