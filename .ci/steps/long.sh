@@ -231,7 +231,7 @@ step_allsystems() {
 
 # The test uses no network, so the module cache has to be complete first.
 step_install() {
-  go mod download
+  go mod tidy -diff # unlike go mod download, it also fetches what the test's own go mod tidy needs
   in_tests ./install -run TestInstall -long -timeout 0
 }
 

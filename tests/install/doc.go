@@ -2,7 +2,7 @@
 //
 // The tests read the program and its snippets from the README, and the commands and the output from docs/install.md. With -long,
 // they run the program against the working tree, and install Runnel from a git repository and from a module zip, both made from
-// the working tree. That needs git, and no network: dependencies come from the module cache, which "go mod download" fills.
+// the working tree. That needs git, and no network: dependencies come from the module cache, which "go mod tidy" fills.
 //
 // The short form checks the pages under docs/: their Go examples compile, their relative links resolve, and the
 // tests that they cite exist. It checks the manual's unit, image and manifests, and runs the scripts that keep the nested
