@@ -36,7 +36,7 @@ func Open(ctx context.Context, c store.Config) (*Pool, error) {
 	if p.Pool, err = pgxpool.NewWithConfig(ctx, config); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(p.prepare(ctx), p.connectAll(ctx)); err != nil {
+	if err := p.prepare(ctx); err != nil {
 		p.Pool.Close()
 		return nil, err
 	}
@@ -57,7 +57,19 @@ func (p *Pool) prepare(ctx context.Context) error {
 	return err
 }
 
-// connectAll opens all connections of the pool, so that the server's processes do not start while the clock runs.
+// OpenConnected is like Open, but also opens all connections, so that the server's processes do not start while the clock runs.
+// An adapter that works on pools of its own must use Open, or the unused connections would exceed the server's limit.
+func OpenConnected(ctx context.Context, c store.Config) (*Pool, error) {
+	p, err := Open(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.connectAll(ctx); err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
 func (p *Pool) connectAll(ctx context.Context) error {
 	for range p.Config().MaxConns {
 		conn, err := p.Acquire(ctx)

@@ -36,7 +36,7 @@ func OpenOnPostgresBatching(ctx context.Context, c store.Config) (store.Queue, e
 }
 
 func openPostgres(ctx context.Context, c store.Config) (*postgresQueue, error) {
-	pool, err := postgres.Open(ctx, c)
+	pool, err := postgres.OpenConnected(ctx, c)
 	if err != nil {
 		return nil, err
 	}

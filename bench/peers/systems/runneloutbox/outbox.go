@@ -50,7 +50,7 @@ func (q *queue) openDatabase(c store.Config) (err error) {
 		q.box = outbox.New(q.db, outbox.Config{Dialect: outbox.SQLite})
 		return err
 	}
-	if q.pool, err = postgres.Open(q.ctx, c); err != nil {
+	if q.pool, err = postgres.OpenConnected(q.ctx, c); err != nil {
 		return err
 	}
 	q.db = stdlib.OpenDBFromPool(q.pool.Pool)
