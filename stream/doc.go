@@ -42,7 +42,7 @@
 //
 // # The names that matter
 //
-// Most programs need only these fifteen. The other names of the package are options, errors, metrics and tools for operators.
+// These fifteen are enough to begin with. Most other names of the package are options, errors, metrics and tools for operators.
 //
 //   - [Open] opens a directory, and returns an [Engine]. [OpenMemory] returns an engine that stores nothing.
 //   - [Client] is the part of an engine that a Kafka cluster offers too. Code that takes a Client runs on both.

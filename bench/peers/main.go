@@ -10,7 +10,7 @@
 //	go run -C bench/peers . -from $PWD/results.json -charts $PWD/charts
 //	go run -C bench/peers . -compare main,HEAD       Runnel at two commits, taking turns
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
-//	go run -C bench/peers . -postgres URL            also the outbox on a PostgreSQL server
+//	go run -C bench/peers . -postgres URL            also River, DBOS and the outbox on a PostgreSQL server
 //
 // Five suites have systems of their own, and run only if -run selects them:
 //

@@ -1,5 +1,5 @@
 // Runnel looks inside a data directory and changes it, whether or not a program has it open.
-// See docs/operating/cli.md, or run runnel --help.
+// See [the manual], or run runnel --help.
 //
 // # Cost
 //
@@ -10,6 +10,8 @@
 //   - If a program has the directory open but serves no socket, it reads the whole last segment of each partition that it
 //     needs. runnel topics then reads one file for each topic.
 //   - runnel txns on a closed directory opens every log that has records, and runnel verify reads everything.
+//
+// [the manual]: https://github.com/runnelmq/runnel/blob/main/docs/operating/cli.md
 package main
 
 import (
