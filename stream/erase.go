@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -227,8 +228,7 @@ func endsOfCompacted(ctx context.Context, a Admin, topic string) (Offsets, error
 	return ends, err
 }
 
-// readUpTo visits the records of the partitions in ends, from their log starts up to at least those offsets. It deletes each
-// partition from ends when it is done.
+// readUpTo visits the records of the partitions in ends, from their log starts up to at least those offsets.
 func readUpTo(ctx context.Context, c Client, ends Offsets, visit func(*Record)) (err error) {
 	if len(ends) == 0 {
 		return nil
@@ -241,35 +241,14 @@ func readUpTo(ctx context.Context, c Client, ends Offsets, visit func(*Record)) 
 	if err := consumer.Assign(slices.Collect(maps.Keys(ends))...); err != nil {
 		return err
 	}
-	finishAt := func(tp TopicPartition, position int64) {
-		if end, isOpen := ends[tp]; isOpen && position >= end.Offset {
-			delete(ends, tp)
-			consumer.Pause(tp)
-		}
-	}
-
-	for len(ends) > 0 {
-		records, err := consumer.Poll(ctx, 0)
-		if err != nil {
-			return err
-		}
+	read := client.CatchUp[Record, Offsets, OffsetMetadata]{Admin: c.Admin(), Consumer: consumer}
+	read.Visit = func(records []Record) error {
 		for i := range records {
-			r := &records[i]
-			visit(r)
-			finishAt(TopicPartition{Topic: r.Topic, Partition: r.Partition}, r.Offset+1)
+			visit(&records[i])
 		}
-		if len(records) > 0 {
-			continue
-		}
-		for tp := range ends { // a partition may end in offsets without a record
-			position, err := consumer.Position(tp)
-			if err != nil {
-				return err
-			}
-			finishAt(tp, position)
-		}
+		return nil
 	}
-	return nil
+	return read.To(ctx, ends)
 }
 
 // readUpToWait is how long a poll of readUpTo waits before the positions are looked at.

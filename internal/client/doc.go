@@ -11,6 +11,7 @@
 //	queue_run.go      Queue.Run over a QueueDriver: workers, and the steps of a stop
 //	queue_handler.go  one call of a handler: interceptors, panics, and the acknowledgement
 //	queue_life.go     how Queue.Close stops the calls of Run
+//	catchup.go        reading partitions up to their ends
 //	callbacks.go      interceptors and callbacks that panic
 //	spans.go          where the records are on which something has failed
 //	notices.go        skipped records, for the log, the metrics and Explain

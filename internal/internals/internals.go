@@ -69,6 +69,9 @@ func Locate(r *stream.Record) (topic string, partition int32, offset int64) {
 	return r.Topic, r.Partition, r.Offset
 }
 
+// CatchUp reads partitions up to their ends.
+type CatchUp = client.CatchUp[stream.Record, stream.Offsets, stream.OffsetMetadata]
+
 // The interfaces of package backend, with the types of package stream.
 type (
 	Backend = backend.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]

@@ -112,21 +112,17 @@ func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (
 		return 0, err
 	}
 
-	for wait := firstWait; ; {
-		records, err := pollFor(ctx, consumer, maxPoll, wait)
-		if err != nil {
-			return 0, err
-		}
+	read := internals.CatchUp{Admin: p.admin, Consumer: consumer, IsTailing: true}
+	read.Visit = func(records []stream.Record) error {
 		for _, r := range records {
 			if key, ok := form.UserKey(string(r.Key)); ok && r.Value != nil && r.Offset < end && isUnder(key, isErased) {
 				count++
 			}
 		}
-		if position, err := consumer.Position(p.statePartition()); err != nil || position >= end {
-			return count, err
-		}
-		wait = nextWait(wait, len(records))
+		return nil
 	}
+	err = read.To(ctx, stream.Offsets{p.statePartition(): {Offset: end}})
+	return count, err
 }
 
 // isUnder reports whether a key, or its first parts, are among keys.

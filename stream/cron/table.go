@@ -9,7 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,7 +23,6 @@ const (
 
 	// stallTimeout is how long a read waits for the transaction of another instance, which may have died.
 	stallTimeout = 5 * time.Second
-	pollInterval = 2 * time.Millisecond
 )
 
 // tableConfig has small segments, because compaction leaves out the newest one, and each start reads the whole topic.
@@ -50,44 +50,34 @@ func (r *reader) end(ctx context.Context) (int64, error) {
 }
 
 // readTo calls each for the records before end, and perhaps for later ones. Their bytes are valid during the call.
-func (r *reader) readTo(ctx context.Context, end int64, each func(stream.Record)) error {
-	for movedAt := time.Now(); r.position < end; {
-		from := r.position
-		if err := r.poll(ctx, each); err != nil {
-			r.close(ctx) // it may have paused the partition
-			return err
-		}
-		if r.position > from {
-			movedAt = time.Now()
-			continue
-		}
-		if time.Since(movedAt) >= stallTimeout {
-			return errStalled
-		}
-		if !chans.Sleep(ctx, pollInterval) {
-			return ctx.Err()
-		}
+func (r *reader) readTo(ctx context.Context, end int64, each func(stream.Record)) (err error) {
+	if r.position >= end {
+		return nil
 	}
-	return nil
-}
-
-func (r *reader) poll(ctx context.Context, each func(stream.Record)) error {
 	if r.consumer == nil {
-		var err error
 		// Polls do not wait. One that passes only the end of a transaction finds no record, and would wait in vain.
 		if r.consumer, err = r.newConsumer(ctx, r.position, -1); err != nil {
 			return err
 		}
 	}
-	records, err := r.consumer.Poll(ctx, 0)
-	if err != nil {
-		return err
+	read := internals.CatchUp{Admin: r.client.Admin(), Consumer: r.consumer, Patience: stallTimeout}
+	read.Visit = func(records []stream.Record) error {
+		for _, record := range records {
+			each(record)
+			r.position = record.Offset + 1
+		}
+		return nil
 	}
-	for _, record := range records {
-		each(record)
+	err = read.To(ctx, stream.Offsets{r.partition: {Offset: end}})
+	if errors.Is(err, client.ErrStalled) {
+		return errStalled
 	}
-	position, err := r.consumer.Position(r.partition)
+	var position int64
+	if err == nil {
+		position, err = r.consumer.Position(r.partition)
+	}
 	if err != nil {
+		r.close(ctx) // it may have paused the partition
 		return err
 	}
 	r.position = position
@@ -153,7 +143,12 @@ func (t *table) catchUp(ctx context.Context) error {
 	if isNewTopic || mayMissTombstones {
 		t.forget(ctx)
 	}
-	if err := t.reader.readTo(ctx, end, t.apply); err != nil {
+	err = t.reader.readTo(ctx, end, t.apply)
+	if errors.Is(err, client.ErrRewound) {
+		t.forget(ctx)
+		return t.catchUp(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	t.readAt = time.Now().Round(0)

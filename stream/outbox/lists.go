@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -114,9 +115,9 @@ func endOfLists(ctx context.Context, client stream.Client) (int64, error) {
 	return ends[listPartition].Offset, err
 }
 
-// readLists passes the committed records of listTopic to visit, oldest first, from an offset at least up to an end. It waits for
-// open transactions, and calls visit without records meanwhile.
-func readLists(ctx context.Context, client stream.Client, from, end int64, visit func([]stream.Record) error) error {
+// readLists reads the committed records of listTopic, oldest first, from an offset at least up to an end. It waits for open
+// transactions. The caller sets the callbacks of read.
+func readLists(ctx context.Context, client stream.Client, from, end int64, read internals.CatchUp) error {
 	config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: listWait}
 	consumer, err := client.NewConsumer(ctx, config)
 	if err != nil {
@@ -131,17 +132,7 @@ func readLists(ctx context.Context, client stream.Client, from, end int64, visit
 			return err
 		}
 	}
-	for next := from; next < end; {
-		records, err := consumer.Poll(ctx, 0)
-		if err != nil {
-			return err
-		}
-		if err := visit(records); err != nil {
-			return err
-		}
-		if next, err = consumer.Position(listPartition); err != nil {
-			return err
-		}
-	}
-	return nil
+	read.Admin = client.Admin()
+	read.Consumer = consumer
+	return read.To(ctx, stream.Offsets{listPartition: {Offset: end}})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -212,19 +213,18 @@ func (r *relay) loadLists(ctx context.Context) error {
 	end, err := endOfLists(ctx, r.client)
 	held := newHoldings(r.config.Name, end)
 	if err == nil {
-		lastRecordAt := time.Now()
-		err = readLists(ctx, r.client, 0, end, func(records []stream.Record) error {
+		read := internals.CatchUp{Patience: listTimeout}
+		read.Watch = func(p client.CatchUpProgress) error { return r.outlastWait(ctx, p.Idle) }
+		read.Visit = func(records []stream.Record) error {
 			for _, record := range records {
 				if err := held.read(record); err != nil {
 					r.logger.Warn("outbox: ignoring a record that is not a list; rows may be produced again",
 						"topic", listTopic, "offset", record.Offset, "error", kafka.Printable(err.Error()))
 				}
 			}
-			if len(records) > 0 {
-				lastRecordAt = time.Now()
-			}
-			return r.outlastWait(ctx, time.Since(lastRecordAt))
-		})
+			return nil
+		}
+		err = readLists(ctx, r.client, 0, end, read)
 	}
 	if err != nil {
 		return fmt.Errorf("read topic %s: %w", listTopic, err)
@@ -233,11 +233,8 @@ func (r *relay) loadLists(ctx context.Context) error {
 	return nil
 }
 
-// outlastWait keeps the claim and the figures fresh while the relay waits for lists, until that has taken too long.
+// outlastWait keeps the claim and the figures fresh while the relay waits for lists.
 func (r *relay) outlastWait(ctx context.Context, waited time.Duration) error {
-	if waited >= listTimeout {
-		return fmt.Errorf("no record for %v: a transaction is open there, or the engine does not answer", listTimeout)
-	}
 	if waited >= beatInterval {
 		if err := r.countRows(ctx); err != nil {
 			return err

@@ -152,7 +152,7 @@ func findList(ctx context.Context, client stream.Client, name string, p position
 		return nil
 	}
 	for _, from := range slices.Compact([]int64{max(end-recentLists, 0), 0}) {
-		if err := readLists(ctx, client, from, end, visit); err != nil {
+		if err := readLists(ctx, client, from, end, internals.CatchUp{Visit: visit}); err != nil {
 			return listedAt, false, err
 		}
 		if !listedAt.IsZero() {

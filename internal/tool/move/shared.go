@@ -415,7 +415,7 @@ func (r *run) readShared(ctx context.Context, t *sharedTopic) (*holding, error) 
 
 // readSharedTarget returns the committed records on the cluster. It waits for open transactions, which hide the records behind them.
 func (r *run) readSharedTarget(ctx context.Context, t *sharedTopic) (*holding, error) {
-	starts, ends, err := r.bounds(ctx, []stream.TopicPartition{t.tp})
+	ends, err := r.admin.EndOffsets(ctx, t.tp)
 	if err != nil {
 		return nil, err
 	}
@@ -430,26 +430,14 @@ func (r *run) readSharedTarget(ctx context.Context, t *sharedTopic) (*holding, e
 	}
 
 	h := newHolding(t.sharing)
-	for next, advancedAt := starts[t.tp].Offset, time.Now(); next < ends[t.tp].Offset; {
-		records, err := consumer.Poll(ctx, 0)
-		if err != nil {
-			return nil, err
-		}
+	read := internals.CatchUp{Admin: r.admin, Consumer: consumer, Patience: openTxnPatience}
+	read.Visit = func(records []stream.Record) error {
 		for _, record := range records {
 			h.add(keyedRecord{key: string(record.Key), value: bytes.Clone(record.Value)})
 		}
-		switch position, err := consumer.Position(t.tp); {
-		case err != nil:
-			return nil, err
-		case position > next:
-			next = position
-			advancedAt = time.Now()
-		case time.Since(advancedAt) > openTxnPatience:
-			return nil, fmt.Errorf("%w: the cluster has given no committed record from offset %d for %v; a transaction may hang there",
-				stream.ErrTimeout, next, openTxnPatience)
-		}
+		return nil
 	}
-	return h, nil
+	return h, read.To(ctx, ends)
 }
 
 // withSharedSequences adds the sequences of named producers in shared topics to a copy of ordinary. cron.Run keeps its state in such

@@ -166,24 +166,23 @@ func (c *clusterReset) newCounter(ctx context.Context, tp stream.TopicPartition,
 }
 
 func (c *clusterReset) countRecords(ctx context.Context, s span) (n int64, _ error) {
+	if s.from >= s.to {
+		return 0, nil
+	}
 	if err := errors.Join(c.consumer.Assign(s.tp), c.consumer.Seek(s.tp, s.from)); err != nil {
 		return 0, err
 	}
-	for s.from < s.to {
-		records, err := c.consumer.Poll(ctx, 0)
-		if err != nil {
-			return n, err
-		}
+	read := internals.CatchUp{Admin: c.client.Admin(), Consumer: c.consumer}
+	read.Visit = func(records []stream.Record) error {
 		for i := 0; i < len(records) && records[i].Offset < s.to; i++ {
 			n++
 		}
-		if s.from, err = c.consumer.Position(s.tp); err != nil {
-			return n, err
-		}
 		c.read += int64(len(records))
 		c.observer.Progress(Progress{What: "records", Done: c.read})
+		return nil
 	}
-	return n, nil
+	err := read.To(ctx, stream.Offsets{s.tp: {Offset: s.to}})
+	return n, err
 }
 
 // countJobs sets the Jobs of the moves.
