@@ -56,13 +56,17 @@ func DelayOf(err error) (d time.Duration, ok bool) {
 }
 
 // TypedHandler returns a handler for Queue.Run that decodes each record for fn. A record that does not decode is
-// rejected, with the *DecodeError as the reason.
+// rejected, with the *DecodeError as the reason. But if the codec's error comes from RetryAfter or Snooze, the job waits as if fn had
+// returned that error.
 func TypedHandler[K, V any](
 	k Codec[K], v Codec[V], fn func(ctx context.Context, d *Delivery, r TypedRecord[K, V]) error,
 ) func(ctx context.Context, d *Delivery) error {
 	codecs := &TypedConsumer[K, V]{k: k, v: v}
 	return func(ctx context.Context, d *Delivery) error {
 		r, err := codecs.decode(d.Record)
+		if _, isPassing := DelayOf(err); isPassing {
+			return err
+		}
 		if err != nil {
 			return Reject(err)
 		}

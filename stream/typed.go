@@ -11,6 +11,9 @@ import (
 )
 
 // Codec turns values into bytes and back. It is used by several goroutines.
+//
+// For an error that will pass, such as that of a schema registry that is away, return RetryAfter. TypedHandler and package job then try
+// the job again, which uses one of its attempts; Snooze uses none. TypedProducer and TypedConsumer pass the error to their caller.
 type Codec[T any] interface {
 	// Append appends the encoded v to dst.
 	Append(dst []byte, v T) ([]byte, error)
@@ -135,7 +138,8 @@ func NewTypedConsumer[K, V any](c Consumer, k Codec[K], v Codec[V]) *TypedConsum
 	return &TypedConsumer[K, V]{c, k, v}
 }
 
-// DecodeError reports a record that a codec could not decode. The consumer's position is after that record.
+// DecodeError reports a record that a codec could not decode. The consumer's position is after that record. If DelayOf finds a
+// delay in the error, the codec asks for another try: wait that long, and Seek to the record.
 type DecodeError struct {
 	Record Record
 	Err    error

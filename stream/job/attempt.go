@@ -135,7 +135,7 @@ func (a *attempt) fail(err error) error {
 // rejectIfFinal turns err into a rejection if each further attempt would repeat the work and then get the same error.
 func rejectIfFinal(err error) error {
 	for _, final := range []error{stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrUnsupported} {
-		if errors.Is(err, final) {
+		if errors.Is(err, final) && !isPassing(err) {
 			return stream.Reject(err)
 		}
 	}

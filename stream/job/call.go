@@ -3,7 +3,9 @@ package job
 import (
 	"context"
 	"fmt"
+	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
@@ -200,10 +202,28 @@ func (c *call) save(ctx context.Context, value any, next ...stream.Record) error
 // saveWith is save for a note that has further fields. Its error does not decide the attempt.
 func (c *call) saveWith(ctx context.Context, note client.Note, value any, next ...stream.Record) (err error) {
 	note.Name = c.note
-	if note.Value, err = encodeCompactly(value); err != nil {
+	if note.Value, err = c.encodeNote(value); err != nil {
 		return err
 	}
 	return c.saveNote(ctx, note, &c.saved, next...)
+}
+
+// minEncodeDelay keeps a delay of 0 from becoming a busy loop.
+const minEncodeDelay = 10 * time.Millisecond
+
+// encodeNote encodes the value of a note. It waits out a passing error for as long as the attempt lasts, since a step has had its effect
+// by now, and another attempt would repeat it.
+func (c *call) encodeNote(value any) ([]byte, error) {
+	for {
+		data, err := encodeCompactly(value)
+		if !isPassing(err) {
+			return data, err
+		}
+		delay, _ := stream.DelayOf(err)
+		if !chans.Sleep(c.ctx, max(delay, minEncodeDelay)) {
+			return nil, err
+		}
+	}
 }
 
 // saveNote stores a note even after ctx has ended, because what it records has happened. saved holds the note's old value, and gets the

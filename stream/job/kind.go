@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,7 +31,8 @@ type Kind[A any] struct {
 	// Backoff replaces QueueConfig.Backoff; nil: the queue's function.
 	Backoff func(attempt int) time.Duration
 	// Codec encodes the arguments; nil: encoding/json. A stored field that A lacks is logged, and otherwise ignored. A job whose
-	// arguments do not decode is dead at once.
+	// arguments do not decode is dead at once, unless the error comes from stream.RetryAfter or Snooze. Those mean the same as from
+	// the handler. The JSON methods of arguments, values of steps, signals, messages and results may return them too.
 	Codec stream.Codec[A]
 }
 
@@ -183,6 +185,9 @@ func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watch
 		lost, err := k.decode(d.Value, &j.Args)
 		if w != nil && !w.begin(cmp.Or(err, lost)) {
 			return nil
+		}
+		if isPassing(usercode.SafeError(err)) {
+			return fmt.Errorf("the arguments of kind %q do not decode yet: %w", k.Name, err)
 		}
 		if err != nil {
 			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))

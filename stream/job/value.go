@@ -41,6 +41,12 @@ func encodeCompactly(value any) ([]byte, error) {
 	return toSavedTickets(data), nil
 }
 
+// isPassing reports whether a codec or a JSON method has asked for another try, with stream.RetryAfter or Snooze.
+func isPassing(err error) bool {
+	_, hasDelay := stream.DelayOf(err)
+	return hasDelay && !stream.IsRejection(err)
+}
+
 // addressOf returns a pointer to a copy of the value, so that a MarshalJSON with either receiver is called.
 func addressOf(value any) any {
 	v := reflect.ValueOf(value)
