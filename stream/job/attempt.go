@@ -67,11 +67,16 @@ type watcher interface {
 // pause combines the waits that an attempt has reached. If several goroutines wait, the earliest time counts.
 type pause struct {
 	isSet     bool
-	until     time.Time // by the queue's clock; zero: no limit
-	keepsSlot bool      // it is a snooze, and no suspension
-	isStop    bool      // the job waits because Run is stopping
-	cause     error     // the failure that caused the wait, or nil
+	until     time.Time     // by the queue's clock; zero: no limit
+	keepsSlot bool          // it is a snooze, and no suspension
+	length    time.Duration // of the whole snooze, which limits it if the clock has gone back
+	isStop    bool          // the job waits because Run is stopping
+	cause     error         // the failure that caused the wait, or nil
 }
+
+// clockSlack is how far the queue's clock may seem to go back without being wrong. A worker only estimates that clock, and the next keeper
+// has another.
+const clockSlack = time.Minute
 
 type attemptKey struct{}
 
@@ -106,7 +111,9 @@ func (a *attempt) errorOf(p *pause) error {
 	if !p.keepsSlot {
 		return stream.Suspend(p.until)
 	}
-	delay := max(p.until.Sub(a.now()), 0)
+	// The queue times a snooze by the monotonic clock, so a delay from a wrong wall clock would outlast the correction.
+	longest := kafka.SaturatingAdd(p.length, clockSlack)
+	delay := max(min(p.until.Sub(a.now()), longest), 0)
 	if p.cause != nil {
 		return &kafka.Delayed{IsSpared: true, Delay: delay, Err: p.cause}
 	}
@@ -117,11 +124,11 @@ func (a *attempt) errorOf(p *pause) error {
 // happened. For a full disk or an older keeper, the job waits instead of failing.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
-		return a.wait(pause{until: a.now().Add(noRoomDelay), keepsSlot: true, cause: err})
+		return a.wait(pause{until: a.now().Add(noRoomDelay), length: noRoomDelay, keepsSlot: true, cause: err})
 	}
 
 	if errors.Is(err, client.ErrOlderKeeper) {
-		return a.wait(pause{until: a.now().Add(client.UpgradeDelay), keepsSlot: true, cause: err})
+		return a.wait(pause{until: a.now().Add(client.UpgradeDelay), length: client.UpgradeDelay, keepsSlot: true, cause: err})
 	}
 	err = rejectIfFinal(err)
 	a.mu.Lock()
@@ -149,6 +156,9 @@ func (a *attempt) wait(p pause) error {
 	all := &a.mu.pause
 	if all.until.IsZero() || !p.until.IsZero() && p.until.Before(all.until) {
 		all.until = p.until
+	}
+	if p.keepsSlot && (!all.keepsSlot || p.length < all.length) {
+		all.length = p.length
 	}
 	all.isStop = all.isStop || p.isStop
 	all.isSet = true

@@ -125,13 +125,14 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 			t.mayHaveBeenCut() // no earlier attempt has got beyond this step
 		}
 		return t.failure()
-	case t.past.memory.HurriedAt <= t.state.RunNow && t.now().Before(t.state.Until):
-		return t.wait(pause{until: t.state.Until, keepsSlot: true})
+	case t.past.memory.HurriedAt <= t.state.RunNow && t.isInBackoff():
+		return t.awaitBackoff(nil)
 	}
 	if err := t.enterStep(); err != nil {
 		return err
 	}
 
+	t.state.Since = time.Time{}
 	t.state.Until = time.Time{}
 	t.state.InDoubt = t.mayHaveBeenCut() || t.state.InDoubt
 	switch {
@@ -281,11 +282,30 @@ func (t *try) cutOff(err error) error {
 }
 
 func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) error {
+	t.state.Since = t.after(0)
 	t.state.Until = t.after(max(delay, 0))
 	if err := t.saveTry(ctx, t.state); err != nil {
 		return err
 	}
-	return t.wait(pause{until: t.state.Until, keepsSlot: true, cause: cause})
+	return t.awaitBackoff(cause)
+}
+
+// isInBackoff reports whether the step's next attempt is not due yet. If the clock is now before the start of the backoff, it is wrong or
+// was wrong then, and cannot tell. The backoff then counts as over, since the queue has timed the job's wait by the monotonic clock.
+func (t *try) isInBackoff() bool {
+	now := t.now()
+	hasClockGoneBack := now.Add(clockSlack).Before(t.state.Since)
+	return now.Before(t.state.Until) && !hasClockGoneBack
+}
+
+// awaitBackoff makes the job wait for the step's next attempt. If the note lacks the start of the backoff, the job checks the clock again
+// after each clockSlack.
+func (t *try) awaitBackoff(cause error) error {
+	p := pause{until: t.state.Until, keepsSlot: true, cause: cause}
+	if !t.state.Since.IsZero() {
+		p.length = t.state.Until.Sub(t.state.Since)
+	}
+	return t.wait(p)
 }
 
 func (t *try) giveUp(ctx context.Context) error {

@@ -70,6 +70,7 @@ type Failures struct {
 	Attempts int       `json:"attempts"`
 	Error    string    `json:"error,omitzero"`
 	InDoubt  bool      `json:"in_doubt,omitzero"`
+	Since    time.Time `json:"since,omitzero"`  // the start of its backoff; release 6 never sets it
 	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
 	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
 	IsPassed bool      `json:"passed,omitzero"` // the handler has made another call since

@@ -94,18 +94,19 @@ func hasExpired(q *ledger.Queue, sentAt int64) bool {
 	return kafka.Elapsed(sentAt, q.Now.Wall) >= KeyMemory
 }
 
-// forgetExpired removes the oldest key, or else the oldest mark of a dropped message, if its time is over.
+// forgetExpired removes the oldest key, or else the oldest mark of a dropped message, if its time is over. It goes by the trusted time,
+// so that a clock that is briefly ahead removes nothing.
 func forgetExpired(q *ledger.Queue, jobs *jobtable.Topic) (removed int, _ error) {
 	key, sentAt, ok, err := jobs.OldestSendKey()
 	if err != nil {
 		return 0, err
 	}
-	if ok && hasExpired(q, sentAt) {
+	if ok && !q.IsKept(sentAt, KeyMemory) {
 		jobs.RemoveSendKey(key, sentAt)
 		return 1, nil
 	}
 	dropped, ok, err := jobs.OldestDroppedMessage()
-	if !ok || !hasExpired(q, dropped.Message>>timeShift) {
+	if !ok || q.IsKept(dropped.Message>>timeShift, KeyMemory) {
 		return 0, err
 	}
 	jobs.ForgetDroppedMessage(dropped)
