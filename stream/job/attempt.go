@@ -41,6 +41,7 @@ type attempt struct {
 
 		running     int           // steps, without those inside others
 		noneRuns    chan struct{} // closed when running falls to 0; nil: no call waits for that
+		heldBack    *call         // the first call that has waited for noneRuns, or nil
 		pausedSteps []*call       // the steps in which a call has to wait; see call.outerStep
 
 		runningToEnd map[*call]<-chan struct{} // the steps with Retry.RunToEnd; each channel is closed when that ends or times out

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -131,6 +132,7 @@ func (c *call) awaitRunningSteps(err error) {
 		c.mu.noneRuns = make(chan struct{})
 	}
 	noneRuns := c.mu.noneRuns
+	c.mu.heldBack = cmp.Or(c.mu.heldBack, c)
 	c.mu.Unlock()
 	warning := time.AfterFunc(longHold, func() {
 		c.queue.logger.Warn("job waits for its running steps to end before it suspends; no step may wait for the goroutine of this call",
@@ -141,6 +143,19 @@ func (c *call) awaitRunningSteps(err error) {
 	case <-noneRuns:
 	case <-c.ctx.Done():
 	}
+}
+
+// nameHeldBackCall adds the call that waits in awaitRunningSteps, if there is one, to the error of a step that has timed out. The step may
+// have been waiting for the goroutine of that call.
+func (a *attempt) nameHeldBackCall(err error) error {
+	a.mu.Lock()
+	held := a.mu.heldBack
+	a.mu.Unlock()
+	if held == nil {
+		return err
+	}
+	return fmt.Errorf("%w; the step has timed out while it held back %s %.100q, which returns only when no step runs",
+		err, held.verb, held.name)
 }
 
 // longHold is the time after which awaitRunningSteps may be in a deadlock with a step.

@@ -282,3 +282,41 @@ func TestStepThatNeedsAWaitingBranchStillEnds(t *testing.T) {
 		r.wantJob("a", stream.JobFinished, 1, "")
 	})
 }
+
+func TestStepThatTimesOutNamesTheWaitThatItHoldsBack(t *testing.T) {
+	withRig(t, job.Config{Workers: 4, Queue: stream.QueueConfig{MaxRunTime: 20 * time.Second}}, func(r *rig) {
+		retries := map[string]job.Retry{
+			"own timeout": {Timeout: 5 * time.Second}, "to its end": {Timeout: 5 * time.Second, RunToEnd: true}, "MaxRunTime": {},
+			"before the wait": {Timeout: time.Millisecond},
+		}
+		for id := range retries {
+			r.enqueue(id)
+		}
+		r.run(func(ctx ctxType, j *textJob) error {
+			awaited := make(chan error)
+			go func() {
+				time.Sleep(time.Second)
+				awaited <- errOf(job.Await[int](ctx, "approval", 0))
+			}()
+			_, _ = r.try(ctx, "step", retries[j.ID], func(ctx ctxType, _ int) error {
+				<-ctx.Done()
+				return errBroken
+			})
+			return <-awaited
+		})
+		kit.Advance(30 * time.Second)
+		for id := range retries {
+			want := `broken; the step has timed out while it held back await "approval", which returns only when no step runs`
+			if id == "before the wait" {
+				want = "broken"
+			}
+			var got string
+			for _, e := range r.eventsOf(r.get(id)) {
+				if e.Kind == "step" {
+					got = e.Error
+				}
+			}
+			kit.Eq(r, "error with "+id, got, want)
+		}
+	})
+}

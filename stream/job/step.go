@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 )
 
@@ -32,6 +33,9 @@ func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) 
 			result, err = fn(ctx)
 			if err != nil && ctx.Err() != nil {
 				c.warnIfUndosFollow(context.Cause(ctx))
+			}
+			if hasTimedOut(ctx, usercode.SafeError(err)) {
+				return c.nameHeldBackCall(err)
 			}
 			return err
 		})

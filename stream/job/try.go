@@ -111,7 +111,8 @@ type try struct {
 	retry Retry
 	state callnote.Failures
 
-	isCutShort bool // this call of the function may have had its effect, though it has failed
+	isCutShort  bool // this call of the function may have had its effect, though it has failed
+	hasTimedOut bool // this call of the function has failed with a timeout
 }
 
 // run makes the step's next attempt, if one is due. It returns nil if fn has succeeded.
@@ -226,7 +227,16 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 	}()
 	err = usercode.SafeError(t.callStep(scope, fn))
 	hasReturned = true
+	t.hasTimedOut = hasTimedOut(scope, err)
+	if t.hasTimedOut {
+		return t.nameHeldBackCall(err)
+	}
 	return err
+}
+
+// hasTimedOut reports whether the function of a step, which has returned err, has failed with a timeout or after that of its context.
+func hasTimedOut(ctx context.Context, err error) bool {
+	return err != nil && (ctx.Err() == context.DeadlineExceeded || isTimeout(err))
 }
 
 // isTimeout reports whether err wraps a timeout, including one of the step's own clients, such as http.Client.Timeout.
@@ -245,6 +255,9 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
+		if t.hasTimedOut { // the attempt ends in a wait, so only the timeline can show the error
+			t.state.Error = kafka.Shorten(err.Error(), kafka.MaxReason)
+		}
 		if err := t.saveTry(ctx, t.state); err != nil {
 			return err
 		}
