@@ -20,7 +20,8 @@ import (
 // either, its unread messages are logged, and shown in its timeline. SendOrStart starts a new job for them instead.
 //
 // If the box has received a message with the same key within a day, Send drops the new message and returns nil, even if the job has ended
-// since. So with a key, Send can be repeated after any error. "" means no key.
+// since. So with a key, Send can be repeated after any error. "" means no key. But if a message has killed its job, its key is free
+// again once the message has been dropped with that job; see Receive.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrBufferFull if the box has 10 000 unread messages or 16 MiB; stream.ErrRecordTooLarge, see
 // stream.MaxJobValue; stream.ErrInvalidRecord unless the box has 1 to 255 bytes and the key at most 1024; those of stream.Jobs.

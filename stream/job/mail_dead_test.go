@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -162,4 +163,44 @@ func TestFinishedWorkflowLeavesNothingInMemory(t *testing.T) {
 		}
 		kit.Is(r, last, stream.ErrUnknownJob)
 	})
+}
+
+func TestFatalMessageCanBeSentAgainOnceItsJobIsGone(t *testing.T) {
+	for name, drop := range map[string]func(r *rig){
+		"retry all": func(r *rig) {
+			r.enqueue("chat")
+			r.post("chat", "key", "the dead job still has it")
+			r.retryAll(0)
+		},
+		"cancel": func(r *rig) {
+			r.cancel(stream.JobFilter{ID: "chat"}, 1)
+			r.enqueue("chat")
+		},
+	} {
+		for _, starts := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", with a start: ", starts), func(t *testing.T) {
+				withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1}}, func(r *rig) {
+					r.enqueue("chat")
+					r.post("chat", "read", "a")
+					kit.Check(r, job.SendOrStart(r.Context(), r.q, r.child("chat"), "box", "key", 7))
+					r.run(r.chat)
+					r.wantJob("chat", stream.JobDead, 1, "wrong type")
+					drop(r)
+					kit.Advance(time.Second)
+					r.powerCut()
+					r.run(r.chat)
+					if starts {
+						r.cancel(stream.JobFilter{ID: "chat"}, 1)
+						kit.Check(r, job.SendOrStart(r.Context(), r.q, r.child("chat"), "box", "key", "b"))
+					} else {
+						r.post("chat", "key", "b")
+					}
+					r.post("chat", "key", "repeated")
+					r.post("chat", "read", "repeated")
+					kit.Advance(time.Minute)
+					r.wantEvents("a b")
+				})
+			})
+		}
+	}
 }

@@ -105,3 +105,33 @@ func keptMessages(p *ledger.Partition, job *jobtable.Job) (kept []jobtable.Messa
 	}
 	return kept, err
 }
+
+// freeKey lets a fatal message be sent again with its key. Call it when the message is dropped unread. A message does not know its key, so
+// this leaves a mark that Earlier.forgetIfFreed finds.
+func freeKey(p *ledger.Partition, id string, message int64) {
+	p.Topic.Jobs.AddDroppedMessage(jobtable.DroppedFatalMessage(id, message))
+	p.Queue.MarkUnsaved(p.Topic)
+}
+
+// freeKeysInBoxes calls freeKey for the fatal messages of a job that are still in their boxes. Call it before the mailbox is closed.
+func freeKeysInBoxes(p *ledger.Partition, job *jobtable.Job) {
+	messages, _ := p.Table.FatalMessages(job.Offset) // after an error, the keys stay for KeyMemory
+	for _, fatal := range messages {
+		if u, _ := peekInBox(p.Queue, job.ID, fatal.Box, fatal.Number); u != nil {
+			freeKey(p, job.ID, fatal.Number)
+		}
+	}
+}
+
+// forgetIfFreed forgets the key of a message to this id, if freeKey has been called for the message.
+func (e *Earlier) forgetIfFreed(q *ledger.Queue, id string) (isForgotten bool, _ error) {
+	mark := jobtable.DroppedFatalMessage(id, e.sent.Message)
+	t, err := q.FindTopic(func(t *jobtable.Topic) (bool, error) { return t.HasDroppedMessage(mark) })
+	if t == nil {
+		return false, err
+	}
+	t.Jobs.ForgetDroppedMessage(mark)
+	q.MarkUnsaved(t)
+	e.forget(q)
+	return true, nil
+}

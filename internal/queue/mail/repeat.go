@@ -59,8 +59,14 @@ func Screen(q *ledger.Queue, l *Letter) (isRepeat bool, dropped *Earlier, _ erro
 		return false, nil, nil
 	}
 	earlier, err := findEarlier(q, l.sendKey())
-	if earlier == nil || l.Start == nil {
-		return earlier != nil, nil, err
+	if earlier == nil {
+		return false, nil, err
+	}
+	if isForgotten, err := earlier.forgetIfFreed(q, l.ID); isForgotten || err != nil {
+		return false, nil, err
+	}
+	if l.Start == nil {
+		return true, nil, nil
 	}
 	switch wasDropped, err := earlier.topic.Jobs.WasDropped(earlier.sent, l.Box); {
 	case err != nil:

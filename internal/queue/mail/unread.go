@@ -84,11 +84,15 @@ func AfterChange(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	}
 }
 
-// dropKept logs the fatal messages of a job that has ended, and adds them to its timeline. They are removed with the job's other notes.
+// dropKept logs the fatal messages of a job that has ended, adds them to its timeline, and frees their keys. They are removed with the
+// job's other notes.
 func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
 	if kept, _ := keptMessages(p, old); len(kept) > 0 {
 		warnOfUnread(p.Queue, old.ID, int64(len(kept)))
 		addToTimeline(p, job, eventsOf(kept, p.Queue.Settings.KeepValues))
+		for _, message := range kept {
+			freeKey(p, old.ID, message.Number)
+		}
 	}
 }
 
@@ -120,6 +124,7 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	if events, err := m.events(q.Settings.KeepValues); err == nil {
 		addToTimeline(p, job, events)
 	}
+	freeKeysInBoxes(p, old)
 	m.close(q)
 }
 

@@ -577,3 +577,7 @@ func TestUnlistedIDDecodesOnlyTheFirstEvent(t *testing.T) {
 	kit.Eq(t, "events", kept, events)
 	kit.Eq(t, "few allocations", testing.AllocsPerRun(1, func() { _, _, _ = table.UnlistedID(2) }) < 50, true)
 }
+
+func TestDroppedFatalMessageKeepsItsBytes(t *testing.T) {
+	kit.Eq(t, "name", DroppedFatalMessage("123456789", 7).name(), "\x00\x00\x00\x00\x00\x00\x00\x07\x00\x00\x00\x00\xcb\xf4\x39\x26")
+}

@@ -1,6 +1,9 @@
 package jobtable
 
-import "math"
+import (
+	"hash/crc32"
+	"math"
+)
 
 // SendKey is the hash of a message's key, by which a repeated message is recognized.
 type SendKey [16]byte
@@ -70,7 +73,7 @@ func (t *Topic) OldestSendKey() (k SendKey, time int64, ok bool, _ error) {
 // WasDropped reports whether the message that sent describes was still unread in this box when its mailbox was closed.
 func (t *Topic) WasDropped(sent Sent, box string) (bool, error) {
 	isThere := func(key string) (bool, error) { return t.buffered.get(key, func([]byte) error { return nil }) }
-	if isListed, err := isThere(string(kindDroppedMessage) + DroppedMessage{sent.Message, sent.Mailbox}.name()); isListed || err != nil {
+	if isListed, err := t.HasDroppedMessage(DroppedMessage{sent.Message, sent.Mailbox}); isListed || err != nil {
 		return isListed, err
 	}
 	if isClosed, err := isThere(string(kindClosedMailbox) + numberName(sent.Mailbox)); !isClosed {
@@ -99,6 +102,20 @@ func (t *Topic) OldestDroppedMessage() (_ DroppedMessage, ok bool, _ error) {
 	}
 	d, err := decodeDroppedMessage(name)
 	return d, err == nil, err
+}
+
+// DroppedFatalMessage returns the entry for a message that has killed a job of this id, and was dropped with that job. A hash of the id takes
+// the place of the mailbox, which such a message may have left long before.
+func DroppedFatalMessage(id string, message int64) DroppedMessage {
+	return DroppedMessage{Message: message, Mailbox: int64(crc32.ChecksumIEEE([]byte(id)))}
+}
+
+// AddDroppedMessage stores the entry of a dropped message.
+func (t *Topic) AddDroppedMessage(d DroppedMessage) { t.addToList(droppedMessageList, d.name(), nil) }
+
+// HasDroppedMessage reports whether the topic has the entry of a dropped message.
+func (t *Topic) HasDroppedMessage(d DroppedMessage) (bool, error) {
+	return t.buffered.get(string(kindDroppedMessage)+d.name(), func([]byte) error { return nil })
 }
 
 // ForgetDroppedMessage removes the entry of a dropped message.
