@@ -76,11 +76,7 @@ func (r *Reader) CatchUp(ctx context.Context) error {
 		return err
 	}
 
-	limit := maxCatchUpTime
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, TimeToCatchUp(ctx, maxCatchUpTime))
 	defer cancel()
 	for _, c := range backlogs {
 		if c.mayHaveIDs(ctx) {
@@ -88,6 +84,14 @@ func (r *Reader) CatchUp(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// TimeToCatchUp returns limit, or half of the time until ctx's deadline if that is shorter. The other half is for the answer.
+func TimeToCatchUp(ctx context.Context, limit time.Duration) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(limit, time.Until(deadline)/2)
+	}
+	return limit
 }
 
 // mayHaveIDs reports whether the bytes of kafka.HeaderJobID occur in the unread records, as far as these can be read.

@@ -52,6 +52,8 @@ var calls = []reflect.Type{
 	reflect.TypeFor[continueCall](),
 	reflect.TypeFor[undosCall](),
 	reflect.TypeFor[sendOrStartCall](),
+	// Release 6 has only those above.
+	reflect.TypeFor[timedCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -130,7 +132,7 @@ func OnlyReads(request []byte) bool {
 	_, decoded, _ := decodeRequest(request)
 	switch decoded.(type) {
 	case *describeCall, *describeWithKindsCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall,
-		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall, *undosCall:
+		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall, *undosCall, *timedCall:
 		return true
 	}
 	repair, isRepair := decoded.(*repairCall)

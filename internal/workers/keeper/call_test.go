@@ -129,6 +129,7 @@ func sampleCalls() []call {
 		&sendOrStartCall{sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Start: &jobtable.StartRecord{
 			Topic: "t", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{stream.JobID("id")},
 		}}}},
+		&timedCall{time.Second, &countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}}},
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *Client) unlessSent(s stall) bool { return !s.mayHaveRun && c.isBrief(s)
 func (c *Client) repeat(ctx context.Context, queue string, request call, shouldRetry retryPolicy) (mayHaveRun bool, err error) {
 	var s stall
 	for failures := 1; ; failures++ {
-		err := c.try(ctx, queue, request)
+		err := c.try(ctx, queue, withDeadline(ctx, request))
 		s.mayHaveRun = s.mayHaveRun || errors.Is(err, kafka.ErrOutcomeUnknown)
 		if !errors.Is(err, ErrAway) {
 			return s.mayHaveRun, kafka.Certain(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -79,7 +80,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
 	case *describeCall, *describeWithKindsCall, *explainCall, *paceCall:
-		brief, cancel := context.WithTimeout(ctx, briefCatchUp)
+		brief, cancel := context.WithTimeout(ctx, query.TimeToCatchUp(ctx, briefCatchUp))
 		defer cancel()
 		in.lagging = in.feed.CatchUp(brief)
 	}
