@@ -14,9 +14,9 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished and KeepValues are stored with the
-// queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka clients that work on the
-// queue through stream/wire.
+// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues and HoldLateUndos are stored
+// with the queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka clients that work on
+// the queue through stream/wire.
 //
 // The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
 // Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.
@@ -111,6 +111,14 @@ type QueueConfig struct {
 	// least 1/RatePerKey apart. Above that they come in bursts, each with the starts of about 50 ms. The other jobs of the key
 	// are held meanwhile, in the order of the log, and delay no other key. Records with a nil key are not limited.
 	RatePerKey float64
+
+	// HoldLateUndos leaves late undos to an operator. An undo (see job.Undo) is late if the id of its workflow has a later job that has
+	// not waited for it, so that it could reverse that job's work. By default a late undo runs, and the log and the timeline say so.
+	// Set this option unless each undo finds its effect by a token.
+	//
+	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
+	// the filter has its Offset, Error or ErrorKind, so retrying all dead jobs does not. Jobs.Cancel and KeepDead dismiss it.
+	HoldLateUndos bool
 }
 
 const maxQueueWorkers = 100_000

@@ -92,7 +92,7 @@ func (a *app) printShareGroup(q ops.Queue) error {
 }
 
 func (a *app) printFact(name string, value any) error {
-	return a.out.textf("  %-13s%s", name, cmp.Or(fmt.Sprint(value), "-"))
+	return a.out.textf("  %-12s %s", name, cmp.Or(fmt.Sprint(value), "-"))
 }
 
 // describeClient names a worker or a Kafka client. A keeper on Kafka knows no hosts.

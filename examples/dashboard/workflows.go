@@ -45,8 +45,9 @@ func customerOf(n int) string {
 // fulfil runs the shop's workflows, and a report every minute.
 func fulfil(ctx context.Context, eng *stream.Engine) error {
 	q, err := job.Open(ctx, eng, job.Config{
-		Name: "fulfilment", Workers: 8, Queue: stream.QueueConfig{PerKey: 1, KeepValues: true},
-		Logger: slog.New(slog.DiscardHandler), // the failures are on the page
+		Name: "fulfilment", Workers: 8,
+		Queue:  stream.QueueConfig{PerKey: 1, KeepValues: true, HoldLateUndos: true}, // its undos go by the number of the order
+		Logger: slog.New(slog.DiscardHandler),                                        // the failures are on the page
 	})
 	if err != nil {
 		return err

@@ -18,6 +18,9 @@ import (
 
 // This file has the undos of jobs that end after their parents, or long after their deaths. (G28)
 
+// lateRemark follows the outcome of a late undo in the result of undosOf.
+const lateRemark = " late undo: it may reverse the work of a later job with its workflow's id"
+
 // undosOf returns the name and the outcome of each undo in a job's timeline, and the cause of one that is dropped.
 func (r *rig) undosOf(j stream.Job) string {
 	var undos []string
@@ -414,7 +417,7 @@ func TestRetryAllUndoesTheJobThatItReplaces(t *testing.T) {
 		kit.Advance(30 * time.Second)
 		r.wantEvents("ship 1 ship 2 <1/token 1/token> <1/after 1/after> <1/child 1/child> <1/id 1/id> ship 2")
 		if r.config.Queue.KeepFinished > 0 {
-			kit.Eq(r, "undos", r.undosOf(first), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
+			kit.Eq(r, "undos", strings.ReplaceAll(r.undosOf(first), lateRemark, ""), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
 		}
 	})
 }
@@ -508,7 +511,7 @@ func TestUndoHasATokenIfItsRecordShowsOne(t *testing.T) {
 		kit.Advance(time.Second)
 		r.retryAll(0)
 		kit.Advance(time.Minute)
-		kit.Contains(r, r.undosOf(first), "id dropped", "b again succeeded; b succeeded; a succeeded")
+		kit.Contains(r, strings.ReplaceAll(r.undosOf(first), lateRemark, ""), "id dropped", "b again succeeded; b succeeded; a succeeded")
 	})
 }
 

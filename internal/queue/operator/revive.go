@@ -18,6 +18,8 @@ import (
 type Revival struct {
 	operator *Operator
 	selects  func(*ledger.Partition, jobtable.Job) bool
+	// releasesHeldUndos is the result of query.Filter.ReleasesHeldUndos.
+	releasesHeldUndos bool
 	// parents are revived last. Otherwise a parent could run, and die of a child that the call is about to revive.
 	parents []deadParent
 }
@@ -35,7 +37,7 @@ func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 		return 0, err
 	}
 	o.classifyForRevival(ctx, &f)
-	r := Revival{operator: o, selects: selector(f)}
+	r := Revival{operator: o, selects: selector(f), releasesHeldUndos: f.ReleasesHeldUndos()}
 	n, err := o.change(ctx, f, r.runOrDefer)
 	if len(r.parents) == 0 {
 		return n, err
@@ -116,6 +118,9 @@ func (o *Operator) classifyForRevival(ctx context.Context, f *query.Filter) {
 func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 	if !part.State.IsDead() {
 		return r.operator.runNow(p, span, part)
+	}
+	if rules.IsHeldUndo(part.Reason) && !r.releasesHeldUndos {
+		return 0, nil
 	}
 	if part.ID != "" {
 		err := r.replaceEarlierVersions(p, &part)

@@ -45,6 +45,11 @@ func (f *Filter) Wants(state jobtable.State) bool {
 	return state != jobtable.Unclassified && state != jobtable.Uncommitted
 }
 
+// ReleasesHeldUndos reports whether RunNow with this filter is meant for held undos too. A retry of all dead jobs, or of a kind, is not.
+func (f *Filter) ReleasesHeldUndos() bool {
+	return f.Offset != nil || f.Error != "" || f.ErrorKind != ""
+}
+
 func (f *Filter) wantsPartition(p *ledger.Partition) bool {
 	return (f.Topic == "" || f.Topic == p.TP.Topic) && (f.Partition == nil || *f.Partition == p.TP.Partition)
 }

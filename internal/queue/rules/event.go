@@ -26,6 +26,7 @@ const (
 	ClockWentBack
 	AttemptsLowered
 	RoundLost    // it has continued, and a repair has lost its arguments
+	UndoHeld     // it is a late undo, which is left to an operator
 	Postponed    // its id is not its own yet or not any more, or its key has used up its rate
 	Blocked      // the last job of its id is being undone
 	FoundDamaged // also in Unclassified

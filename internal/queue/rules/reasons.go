@@ -25,6 +25,15 @@ const (
 	ReasonAncestor = "a job above it was cancelled"
 )
 
+// ReasonHeldUndo is the reason of a dead job that is a held undo. The queue knows such a job by the prefix, so that must never change.
+const (
+	heldUndoPrefix = "late undo is held"
+	ReasonHeldUndo = heldUndoPrefix + ", since it could reverse the work of a later job with its workflow's id; run it or cancel it"
+)
+
+// IsHeldUndo reports whether the reason of a dead job is that of a held undo.
+func IsHeldUndo(reason string) bool { return strings.HasPrefix(reason, heldUndoPrefix) }
+
 // CauseOf returns the reason of a cancelled job if that says why it was cancelled, and "" if it is only its last error.
 func CauseOf(reason string) string {
 	if strings.HasPrefix(reason, AbortPrefix) || reason == ReasonDeadline || reason == ReasonAncestor {

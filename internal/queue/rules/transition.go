@@ -86,6 +86,8 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		r.giveUp(&job, fmt.Sprintf("MaxAttempts was lowered to %d", r.MaxAttempts))
 	case RoundLost:
 		r.giveUp(&job, "the job has continued, and a repair has lost the arguments of its round")
+	case UndoHeld:
+		r.giveUp(&job, ReasonHeldUndo)
 	case Postponed:
 		job.State = jobtable.Retrying
 		job.RetryAt = e.RetryAt

@@ -127,6 +127,8 @@ func startCases() []transitionCase {
 			keepsState: true},
 		{name: "round lost", in: awaitingWorkers, job: status{Flags: slot}, event: Event{Kind: RoundLost},
 			want: status{State: jobtable.Dead, Time: 1000, Reason: "the job has continued, and a repair has lost the arguments of its round"}},
+		{name: "late undo", in: awaitingWorkers, job: status{Flags: slot}, event: Event{Kind: UndoHeld},
+			want: status{State: jobtable.Dead, Time: 1000, Reason: ReasonHeldUndo}},
 		{name: "lowered", in: awaitingWorkers, job: status{Flags: slot, Attempts: 4}, event: Event{Kind: AttemptsLowered},
 			want: status{State: jobtable.Dead, Attempts: 4, Time: 1000, Reason: "MaxAttempts was lowered to 3"}},
 		{name: "read before", in: awaitingWorkers, job: status{Key: 1, Flags: slot},

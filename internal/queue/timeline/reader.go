@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -229,7 +230,7 @@ func (r *Reader) undoEvents() (events []jobtable.Event, _ error) {
 				return nil, err
 			}
 			isEnqueued[n.Name] = true
-			events = append(events, childEvent(jobtable.EventUndoJob, job.Name, &job.Child, false))
+			events = append(events, undoJobEvent(&job))
 		} else if !isEnqueued[n.Name] {
 			undo, err := jobtable.DecodeUndo(n)
 			if err != nil {
@@ -241,4 +242,14 @@ func (r *Reader) undoEvents() (events []jobtable.Event, _ error) {
 	slices.Reverse(events)
 	slices.Reverse(waiting)
 	return append(events, waiting...), nil
+}
+
+// undoJobEvent describes an undo that has been enqueued or dropped. An undo keeps no result, so even after a success its value is a remark.
+func undoJobEvent(job *jobtable.UndoJob) jobtable.Event {
+	e := childEvent(jobtable.EventUndoJob, job.Name, &job.Child, false)
+	e.Error = string(job.Value)
+	if job.Outcome == jobtable.Died && rules.IsHeldUndo(e.Error) {
+		e.Outcome = jobtable.OutcomeHeld
+	}
+	return e
 }

@@ -18,7 +18,7 @@ const blockTime = time.Hour
 const unreadablePause = 5 * time.Second
 
 // Gate reports whether a job may start. It cancels the job if the job or an ancestor is being cancelled and the order has not reached the
-// job yet. It blocks the job while an earlier job of its id is being undone. Call it before each start.
+// job yet. It blocks the job while an earlier job of its id is being undone, and may hold a late undo. Call it before each start.
 func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, _ error) {
 	if job.ID == "" && !job.Is(jobtable.IsChild|jobtable.HasNotes) {
 		return true, nil
@@ -38,10 +38,13 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	above, err := u.lookUp(key, job)
 	switch {
 	case err != nil: // it must not hold up the other jobs of p
-		_, err = p.Apply(*job, *job, rules.Event{Kind: rules.Postponed, RetryAt: p.Steady() + unreadablePause.Milliseconds()})
-		return false, err
+		return false, postpone(p, job, unreadablePause)
 	case above.order.IsTree:
 		return false, u.cancel(p, *job, above.order, rules.ReasonAncestor)
+	case above.isUndo:
+		if mayStart, err := u.gateUndo(p, job, above.ancestors); !mayStart {
+			return false, err
+		}
 	}
 
 	if sabotage.On(sabotage.UndoOvertaken) {
@@ -54,6 +57,12 @@ func (u *Unwinder) Gate(p *ledger.Partition, job *jobtable.Job) (mayStart bool, 
 	return false, err
 }
 
+// postpone makes a job come to the gate again after a pause.
+func postpone(p *ledger.Partition, job *jobtable.Job, pause time.Duration) error {
+	_, err := p.Apply(*job, *job, rules.Event{Kind: rules.Postponed, RetryAt: p.Steady() + pause.Milliseconds()})
+	return err
+}
+
 // mayHaveEndings reports whether any topic of the queue has an ending. It also returns true if a topic cannot be read.
 func (u *Unwinder) mayHaveEndings() bool {
 	t, err := u.queue.FindTopic((*jobtable.Topic).HasEndings)
@@ -64,6 +73,7 @@ func (u *Unwinder) mayHaveEndings() bool {
 type lineage struct {
 	ancestors []ledger.Key // up to the one that has the order
 	order     rules.Order  // of the nearest that is being cancelled with its tree
+	isUndo    bool         // the job is an undo of ancestors[0], and that job has an ending
 }
 
 // maxDepth stops lookUp if a repair has left links that form a cycle.
@@ -94,12 +104,14 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 		if err := u.expireIfDue(p, at.Offset); err != nil {
 			return l, err
 		}
-		switch e, _, err := p.Table.Ending(at.Offset); {
+		switch e, hasEnding, err := p.Table.Ending(at.Offset); {
 		case err != nil:
 			return l, err
 		case e.IsTree && !isUndo:
 			l.order = orderOf(&e)
 			return l, nil
+		case len(l.ancestors) == 1:
+			l.isUndo = isUndo && hasEnding
 		}
 	}
 	return l, nil
@@ -134,7 +146,7 @@ func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error
 			case !found || e.ID != id: // its table has been cleared
 				t.Jobs.RemoveEndingID(id, at)
 				p.MarkUnsaved()
-			case holdsID(&e) && !slices.Contains(ancestors, p.Key(at.Offset)):
+			case holdsID(&e) && !holdsAllUndos(p, &e) && !slices.Contains(ancestors, p.Key(at.Offset)):
 				return true, nil
 			}
 		}

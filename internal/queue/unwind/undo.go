@@ -147,31 +147,52 @@ func (u *Unwinder) NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable
 	if u.enqueuing[of] != nil {
 		return false, nil
 	}
-	t := of.Partition.Table
-	e, ok, err := t.Ending(of.Offset)
-	var undo jobtable.Undo
-	if ok {
-		undo, ok, err = t.NewestUndo(of.Offset, e.Child)
-	}
-	var job jobtable.UndoJob
-	if ok && e.Stage == jobtable.RunUndos {
-		job, _, err = t.UndoJob(of.Offset, undo.NoteName())
-	}
-	if err != nil || job.Place != at {
+	current, err := currentUndoOf(of)
+	if err != nil || current.job.Place != at {
 		return err == nil, err
 	}
 
-	job.End = end
 	if end.Outcome == jobtable.Succeeded {
-		job.Value = nil // nothing reads the result
+		end.Value = nil // nothing reads the result
+		if string(current.job.Value) == lateRemark {
+			end.Value = current.job.Value
+		}
 	}
 	if end.Outcome == jobtable.Died {
 		u.queue.Drops.Error("undo is dead, and holds back the others until it is run again or cancelled", "queue", u.queue.Name,
-			"id", e.ID, "undo", undo.Name)
+			"id", current.ending.ID, "undo", current.undo.Name)
 	}
-	t.SetNote(of.Offset, jobtable.Note{Kind: jobtable.UndoJobNote, Name: undo.NoteName(), Value: job.Encode()})
-	of.Partition.MarkUnsaved()
+	current.setEnd(end)
 	return true, nil
+}
+
+// currentUndo is the undo that the ending of a job waits for.
+type currentUndo struct {
+	of     ledger.Key
+	ending jobtable.Ending
+	undo   jobtable.Undo
+	job    jobtable.UndoJob // zero if there is no such undo, or it has not been enqueued
+}
+
+func currentUndoOf(of ledger.Key) (c currentUndo, err error) {
+	c.of = of
+	t := of.Partition.Table
+	var ok bool
+	if c.ending, ok, err = t.Ending(of.Offset); !ok || c.ending.Stage != jobtable.RunUndos {
+		return c, err
+	}
+	if c.undo, ok, err = t.NewestUndo(of.Offset, c.ending.Child); !ok {
+		return c, err
+	}
+	c.job, _, err = t.UndoJob(of.Offset, c.undo.NoteName())
+	return c, err
+}
+
+// setEnd stores what has become of the undo's job so far.
+func (c *currentUndo) setEnd(end jobtable.End) {
+	c.job.End = end
+	c.of.Partition.Table.SetNote(c.of.Offset, jobtable.Note{Kind: jobtable.UndoJobNote, Name: c.undo.NoteName(), Value: c.job.Encode()})
+	c.of.Partition.MarkUnsaved()
 }
 
 // Pin is an undo whose record waits for the outcome of a transaction. Its methods are called like those of a lease.Pin with children,

@@ -52,6 +52,9 @@ const (
 	OutcomeDropped     = "dropped"
 	OutcomeUnread      = "unread"
 
+	// OutcomeHeld is only for EventUndoJob.
+	OutcomeHeld = "held"
+
 	// These are only for EventChange.
 	OutcomeRunNow         = "run-now"
 	OutcomeRescheduled    = "rescheduled"

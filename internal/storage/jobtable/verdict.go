@@ -50,7 +50,7 @@ func decodeVerdict(value []byte) (Verdict, error) {
 }
 
 // SetHasLaterSuccess records, for the job at an offset, whether another job with the same id has succeeded since this job first
-// died with undos or descendants.
+// died with undos or descendants. Once the job is finished, any later job that has begun its work counts.
 func (t *Table) SetHasLaterSuccess(offset int64, hasLaterSuccess bool) {
 	var value []byte
 	if hasLaterSuccess {

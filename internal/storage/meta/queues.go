@@ -38,6 +38,8 @@ type Queue struct {
 	Paused       bool          `json:"paused,omitempty"`
 	MaxRunTime   time.Duration `json:"maxRunTimeNs,omitempty"` // for Kafka clients; see queue.MaxRunTime
 
+	HoldLateUndos bool `json:"holdLateUndos,omitempty"`
+
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
 	// Clock is what the queue knows of the wall clock; nil if it has never distrusted the wall clock.
@@ -70,6 +72,7 @@ var QueueSettings = []Setting{
 		Key: "runnel.keep.finished.ms", Max: MaxMillis, NotOnCluster: "keep no history"},
 	{Name: "RatePerKey", Label: "Starts in a second for each key", Zero: "no limit", NotOnCluster: "do not look at keys"},
 	{Name: "KeepValues", Label: "Timelines keep values", Zero: "false", NotOnCluster: "keep no history"},
+	{Name: "HoldLateUndos", Label: "Late undos are held", Zero: "false", NotOnCluster: "have no undos"},
 }
 
 // A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,

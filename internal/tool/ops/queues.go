@@ -63,8 +63,9 @@ type QueueSettings struct {
 	KeepDeadMillis     int64  `json:"keep_dead_ms"`
 	KeepFinishedMillis int64  `json:"keep_finished_ms"`
 
-	RatePerKey float64 `json:"rate_per_key,omitzero"`
-	KeepValues bool    `json:"keep_values,omitzero"`
+	RatePerKey    float64 `json:"rate_per_key,omitzero"`
+	KeepValues    bool    `json:"keep_values,omitzero"`
+	HoldLateUndos bool    `json:"hold_late_undos,omitzero"`
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {

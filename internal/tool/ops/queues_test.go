@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"testing"
@@ -46,4 +47,10 @@ func TestClosingEngineHidesNoQueue(t *testing.T) {
 		_, err := e.Admin().Groups(t.Context(), names...)
 		kit.Is(t, err, stream.ErrClosed)
 	}
+}
+
+func TestHoldLateUndosKeepsItsStoredName(t *testing.T) {
+	var stored meta.Queue
+	kit.Check(t, json.Unmarshal([]byte(`{"holdLateUndos":true}`), &stored))
+	kit.Eq(t, "setting", stored.HoldLateUndos, true)
 }

@@ -1,0 +1,171 @@
+package unwind
+
+import (
+	"errors"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// The next job of an id normally waits for the undos of the last. It cannot if the last job was dead meanwhile, and it does not wait for
+// the children that outlive that job. Such undos are late: one that finds its effect by the id reverses the work of the later job.
+//
+// An undo is judged before each start of its job, since a later job may come while the undo waits behind a backlog or for a retry.
+
+// lateRemark is what the timeline says of a late undo that is not held.
+const lateRemark = "late undo: it may reverse the work of a later job with its workflow's id"
+
+// The pauses of an undo whose transaction is still ending, and of one that needs the history while that is being loaded.
+const (
+	enqueuingPause = 20 * time.Millisecond
+	historyPause   = time.Second
+)
+
+// noteLaterJob records whether the id of a dead job, which has just been finished, has had a later job. Any job that begins from now on
+// waits for the undos, or is the successor of one that this finds. After an error the undos count as late.
+func noteLaterJob(p *ledger.Partition, dead *jobtable.Job, e *rules.Event) {
+	if dead.ID == "" || !p.Queue.MayHaveUndos() {
+		return
+	}
+	if totals, err := p.Table.NoteTotals(dead.Offset); err == nil && !totals.HasUndosOrDescendants() {
+		return
+	}
+	isLate := e.IsSuperseded || e.IsDuplicate
+	if !isLate {
+		former := ids.FormerHolder{Key: p.Key(dead.Offset), ID: dead.ID, Time: dead.Time}
+		found, err := former.HasLaterJob(true)
+		isLate = found || err != nil
+	}
+	if isLate {
+		p.Table.SetHasLaterSuccess(dead.Offset, true)
+	}
+}
+
+// holdsAllUndos reports whether an ending does nothing but hold its undos, so that the next job of its id need not wait for it.
+func holdsAllUndos(p *ledger.Partition, e *jobtable.Ending) bool {
+	if e.IsTree || !p.Queue.Settings.HoldLateUndos {
+		return false
+	}
+	isLate, _, _ := p.Table.HasLaterSuccess(e.Offset) // after an error, the next job waits
+	return isLate
+}
+
+// gateUndo is the part of Gate for the job of an undo. It reports a late undo, or holds it. ancestors begins with the job that is undone.
+func (u *Unwinder) gateUndo(p *ledger.Partition, job *jobtable.Job, ancestors []ledger.Key) (mayStart bool, _ error) {
+	q := u.queue
+	of := ancestors[0]
+	id, isLate, err := findLaterJob(ancestors)
+	switch {
+	case errors.Is(err, ledger.ErrHistoryPending):
+		return false, postpone(p, job, historyPause)
+	case err != nil:
+		return false, postpone(p, job, unreadablePause)
+	case !isLate:
+		return true, nil
+	case u.enqueuing[of] != nil:
+		return false, postpone(p, job, enqueuingPause)
+	}
+
+	current, err := currentUndoOf(of)
+	if err != nil {
+		return false, postpone(p, job, unreadablePause)
+	}
+	if current.job.Place != p.StoredPlace(job.Offset) { // it was held, and an operator has released it
+		return true, nil
+	}
+	attrs := []any{"queue", q.Name, "id", id, "undo", current.undo.Name, "partition", p.TP, "offset", job.Offset}
+	if q.Settings.HoldLateUndos {
+		q.Drops.Warn("late undo waits for an operator, since its workflow's id has a later job, or may have had one", attrs...)
+		return false, u.hold(p, job, &current)
+	}
+	if string(current.job.Value) != lateRemark {
+		q.Drops.Warn("undo runs although its workflow's id has a later job, or may have had one; unless it finds its effect by a token, "+
+			"it reverses that job's work; see QueueConfig.HoldLateUndos", attrs...)
+		current.setEnd(jobtable.End{Value: []byte(lateRemark)})
+	}
+	return true, nil
+}
+
+// hold makes the job of an undo dead, and lets the ending continue without it.
+func (u *Unwinder) hold(p *ledger.Partition, job *jobtable.Job, current *currentUndo) error {
+	if _, err := p.Apply(*job, *job, rules.Event{Kind: rules.UndoHeld}); err != nil {
+		return err
+	}
+	u.Recheck(current.of)
+	current.job.End = jobtable.End{Outcome: jobtable.Died, Value: []byte(rules.ReasonHeldUndo)}
+	return u.passUndo(current.of.Partition, &current.ending, &current.undo, current.job)
+}
+
+// findLaterJob reports whether the undos of ancestors[0] are late, and for which id. They also count as late if a job has outlived a
+// parent of which the queue knows nothing any more; the id is then that job's own. Errors: ledger.ErrHistoryPending.
+func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
+	for i, at := range ancestors {
+		t := at.Partition.Table
+		e, hasEnding, err := t.Ending(at.Offset)
+		if err != nil {
+			return "", false, err
+		}
+		if hasEnding {
+			if isLate, _, err := t.HasLaterSuccess(at.Offset); isLate || err != nil {
+				return e.ID, isLate, err
+			}
+		}
+		if i == 0 || e.IsTree { // any further job of this id waits for the undo
+			continue
+		}
+		if id, isLate, err := judgeParent(at, ancestors[i-1]); isLate || err != nil {
+			return id, isLate, err
+		}
+	}
+	return "", false, nil
+}
+
+// judgeParent is findLaterJob for a parent whose next job would not wait for the child.
+func judgeParent(parent, child ledger.Key) (id string, isLate bool, _ error) {
+	ended, isKnown, err := endOf(parent)
+	switch {
+	case err != nil:
+		return "", false, err
+	case ended.Outcome == jobtable.WasReplaced:
+		return ended.ID, true, nil
+	case ended.Outcome == jobtable.WasCancelled || ended.Outcome == jobtable.Died:
+		former := ids.FormerHolder{Key: parent, ID: ended.ID, Time: ended.Time}
+		if isLate, err := former.HasLaterJob(false); isLate || err != nil {
+			return ended.ID, isLate, err
+		}
+	}
+
+	// A verdict shows that the child has outlived a parent. If its link has no name, it has passed from that parent to this one.
+	v, isOrphan, err := child.Partition.Table.Verdict(child.Offset)
+	if !isOrphan {
+		return "", false, err
+	}
+	link, _, err := child.Partition.Table.Link(child.Offset)
+	return v.ID, !isKnown || link.Name == "", err
+}
+
+// endOf returns how a job has ended. An open job has no outcome. isKnown is false for a finished job that the history does not list.
+func endOf(at ledger.Key) (_ jobtable.Ended, isKnown bool, _ error) {
+	p := at.Partition
+	job, _, err := jobAt(p, at.Offset)
+	switch {
+	case err != nil || job.IsOpen():
+		return jobtable.Ended{}, true, err
+	case job.State == jobtable.InWork:
+		return rules.EndInWork(&job), true, nil
+	case job.State.IsDead() && job.Is(jobtable.Superseded):
+		return rules.EndOf(&job, jobtable.WasReplaced, job.Time), true, nil
+	case job.State.IsDead():
+		return rules.EndOf(&job, jobtable.Died, job.Time), true, nil
+	case p.Queue.IsHistoryPending():
+		return jobtable.Ended{}, false, ledger.ErrHistoryPending
+	}
+	ended, found, err := p.Table.InHistory(at.Offset)
+	if !found {
+		return jobtable.Ended{}, false, err
+	}
+	return ended, true, err
+}
