@@ -185,6 +185,10 @@ type JobsChanged struct {
 	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
 	// MayRunUndos says that the request selects dead workflows with ids, in a queue whose jobs have undos.
 	MayRunUndos bool `json:"may_run_undos,omitzero"`
+	// HeldUndos counts the held undos that RunJobsNow leaves out.
+	HeldUndos int `json:"held_undos,omitzero"`
+	// LateUndos is a warning if the undos of a selected dead job could reverse the work of a later job.
+	LateUndos string `json:"late_undos,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -245,6 +249,10 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 			failed.add(err)
 			continue
 		}
+		if c.revives && staysHeld(&job, &f) {
+			sums.HeldUndos++
+			continue
+		}
 		if c.isIgnoredBy != nil && c.isIgnoredBy(new(jobOf(&job))) {
 			sums.StillWaiting++
 		} else {
@@ -272,9 +280,19 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
 		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)
 	}
-	sums.MayRunUndos = c.revives && mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
+	if sums.HeldUndos > 0 {
+		o.Notef("this leaves out %s; select such a job by its offset or its error", count(sums.HeldUndos, "held undo"))
+	}
+	mayHaveUndos := mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
+	sums.MayRunUndos = c.revives && mayHaveUndos
 	if sums.MayRunUndos {
 		o.Notef("a dead job that gives way to a later job of its id is finished instead, and its undos may run")
+	}
+	if mayHaveUndos {
+		sums.LateUndos = lateUndosWarning(ctx, b, req.Group, f)
+	}
+	if sums.LateUndos != "" {
+		o.Notef("%s", sums.LateUndos)
 	}
 	return sums, failed.err()
 }

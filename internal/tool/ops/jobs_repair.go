@@ -235,6 +235,7 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		} else if call := job.lastCall(); job.HasDiedOfStep() && call != nil && call.Outcome != jobtable.OutcomeFailed {
 			r.effectf("If the handler had gone on after the step that it has died of, that does not run again either. Then retry the step instead.")
 		}
+		r.warnOfLateUndosAfterRun(ctx)
 		r.offerDescendants(ctx)
 	default:
 		r.effectf("The job starts as soon as a worker and its key are free.")

@@ -44,8 +44,8 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	} else {
 		r.describeRelease(heldBack)
 	}
-	if len(undos) > 0 && !r.req.SkipsUndo && r.hasLaterJob(ctx) {
-		r.effectf("A later job has had its id. An undo that goes by the id, and not by a token, reverses the work of that job.")
+	if len(undos) > 0 && !r.req.SkipsUndo {
+		r.warnOfLaterJob(ctx)
 	}
 	hasDeadChild := r.job.last(jobtable.EventChild, jobtable.OutcomeDead) != nil
 	if (leavesChildren || hasDeadChild && !isTree) && !r.hasNoEvents {
@@ -63,15 +63,6 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 	return r.change(backend.Cancel), nil
 }
 
-// hasLaterJob reports whether the job is dead, and another job is known to have its id now.
-func (r *repair) hasLaterJob(ctx context.Context) bool {
-	if r.job.State != stream.JobDead || r.job.ID == "" {
-		return false
-	}
-	holder, err := r.jobs(r.queue).Get(ctx, string(r.job.ID))
-	return err == nil && placeOf(&holder) != r.job.Ref().place()
-}
-
 // describeLateUndos adds an effect on the undos of children that can still succeed, because they keep running or are dead and may come
 // back.
 func (r *repair) describeLateUndos(ctx context.Context) {
@@ -85,6 +76,9 @@ func (r *repair) describeLateUndos(ctx context.Context) {
 		r.effectf("The undos of a child that succeeds afterwards are dropped too.")
 	} else {
 		r.effectf("If a child succeeds afterwards, its undos run.")
+		if r.job.ID != "" {
+			r.effectf("A later job with this id does not wait for them. %s", fateOfLateUndos(&r.info))
+		}
 	}
 }
 

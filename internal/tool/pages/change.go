@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -161,8 +162,11 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	if sums.MayRunUndos {
 		s.Sequel += " A dead job that gives way to a later job of its id is finished instead, and its undos may run."
 	}
+	if sums.HeldUndos > 0 {
+		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.", formatCount(sums.HeldUndos, "held undo"))
+	}
 	s.IsDestructive = name == "cancel"
-	s.Warning = repeatsWarning(sums)
+	s.Warning = strings.TrimSpace(repeatsWarning(sums) + " " + sums.LateUndos)
 	return nil
 }
 
@@ -301,6 +305,8 @@ func (v *visit) runOnVisible(
 	run := func(part ops.JobRequest) error {
 		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
 			sums.Jobs += changed.Jobs - changed.StillWaiting
+			sums.HeldUndos += changed.HeldUndos
+			sums.LateUndos = cmp.Or(sums.LateUndos, changed.LateUndos)
 			sums.Repeats += changed.Repeats
 			sums.MayRunUndos = sums.MayRunUndos || changed.MayRunUndos
 			sums.MayHaveMoreRepeats = sums.MayHaveMoreRepeats || changed.MayHaveMoreRepeats

@@ -339,3 +339,29 @@ func TestJobThatWasDroppedAsADuplicateShowsItsUndos(t *testing.T) {
 		s.sees(first, "refund", "a later job has had the id")
 	})
 }
+
+func TestQuestionsWarnOfLateUndos(t *testing.T) {
+	for holds, fate := range map[bool]string{false: "reverses the work of that job", true: "is held as a dead job"} {
+		t.Run(fmt.Sprint("holding: ", holds), func(t *testing.T) {
+			eachShop(t, stream.QueueConfig{HoldLateUndos: holds}, func(s *shop) {
+				first := s.start("order", "undo:refund step:broken")
+				all := s.linkTo("?queue=q&state=dead", "Run all now")
+				kit.Eq(s.t, "a warning without a later job", strings.Contains(s.get(all), fate), false)
+				s.start("order", "undo:refund step:broken")
+				for _, question := range []string{all, s.linkTo("?queue=q&state=dead", "Cancel all"), first + "&change=cancel"} {
+					s.sees(question, "A later job has had", fate)
+				}
+
+				s.confirm(all)
+				kit.Advance(time.Second)
+				s.sees(first, "late undo")
+				if holds {
+					s.sees(all, "Run 1 job now", "This leaves out 1 held undo.")
+					release := s.linkTo(first, "refund") + "&change=run"
+					s.sees(release, "It is a held undo.")
+					kit.Contains(s.t, s.confirm(release), "1 job can run now.")
+				}
+			})
+		})
+	}
+}
