@@ -52,15 +52,14 @@ func (s *Source) add(done chan struct{}) {
 	s.mu.channels = append(s.mu.channels, makeWeak(done))
 }
 
+// closeAll ends the contexts that something still refers to.
 func (s *Source) closeAll() {
 	s.mu.Lock()
 	channels := s.mu.channels
 	s.mu.channels = nil
 	s.mu.Unlock()
-	for _, w := range channels {
-		if done := w.value(); done != nil {
-			s.close(done)
-		}
+	for _, done := range makeStrong(channels) {
+		s.close(done)
 	}
 }
 
