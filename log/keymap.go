@@ -2,7 +2,7 @@ package log
 
 import (
 	"hash/maphash"
-	"math/bits"
+	"math"
 )
 
 // keyMap maps each key to its last offset, in bounded memory. It stores 128 bits of hash instead of the key. With a
@@ -30,11 +30,15 @@ const (
 // newKeyMap returns a map with the given limits on keys and bytes.
 func newKeyMap(keys, bytes int64) *keyMap {
 	m := &keyMap{maxSlots: keySlotsMin, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
-	for int64(m.maxSlots)*2*keySlotSize <= bytes {
+	mostSlots := int(max(min(bytes, math.MaxInt), 0) / keySlotSize) // no slice has more bytes than an int can count
+	for 2*m.maxSlots <= mostSlots {
 		m.maxSlots *= 2
 	}
-	want := 1 << bits.Len64(uint64(float64(keys)/keyLoad))
-	m.slots = make([]keySlot, min(max(want, keySlotsMin), m.maxSlots))
+	slots := keySlotsMin
+	for slots < m.maxSlots && keyLoad*float64(slots) <= float64(keys) {
+		slots *= 2
+	}
+	m.slots = make([]keySlot, slots)
 	return m
 }
 
