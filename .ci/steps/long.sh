@@ -4,7 +4,7 @@
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
   fleet leaders keepers deploys upgrade windows processors
-  wipes handovers trickle soak databases programs jitter torture install allsystems packaging fuzz)
+  wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
 
 is_trial=false
 
@@ -63,6 +63,8 @@ step_jitter() {
 step_torture() {
   .ci/jitter -v -timeout 0 ./stream/streamtest -run TestTortureRaisesNoFalseAlarm -long -scale "$(size 5000 5)" | require_tests
 }
+
+step_leakprofile() { GOEXPERIMENT=goroutineleakprofile test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 
@@ -227,6 +229,15 @@ step_allsystems() {
   for os in darwin windows freebsd; do
     GOOS=$os "$staticcheck" -tests=false -checks inherit,-U1000 ./internal/storage/vfs
   done
+}
+
+# The log and the processors' state, on 32 bits and on arm64. The step needs an amd64 machine, which runs 386 itself.
+step_architectures() {
+  local run=(test_only -p 1 -count=1 -timeout 2h ./log ./stream/state)
+  command -v qemu-aarch64 >/dev/null || .ci/apt-install qemu-user
+  export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
+  GOARCH=386 "${run[@]}"
+  GOARCH=arm64 "${run[@]}" -exec qemu-aarch64
 }
 
 # The test uses no network, so the module cache has to be complete first.
