@@ -80,6 +80,15 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 // Trim closes idle files that exceed the limit.
 func (f *FileBudget) Trim() { f.evict(f.Count() - f.limit()) }
 
+// CloseUnused closes the idle files that have not been used since its last call. They are reopened on demand.
+func (f *FileBudget) CloseUnused() {
+	for _, v := range f.victims(f.Count()) {
+		if v.cost == 0 {
+			v.s.l.closeIdle(v.s)
+		}
+	}
+}
+
 // recount updates the atomic counters and the process's file share from mu.open and mu.logs. Call it after changing them, with mu held.
 func (f *FileBudget) recount() {
 	n := int64(len(f.mu.open))

@@ -78,6 +78,9 @@ func (c *consumer) dropIdleBuffers() {
 		if pc.wasRead {
 			isIdle = false
 		} else {
+			if c.e.o.ReadOnly && !c.c.Borrow { // the writer may delete the segment, and needs its space back
+				pc.releaseSegment()
+			}
 			pc.dropBuffers()
 		}
 		pc.wasRead = false

@@ -241,11 +241,18 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 	return n, nil
 }
 
-// closeAtFileLimit closes the cursor if the engine is at its limit of open files. The rest of the current batch is
-// either a copy or is read again.
+// closeAtFileLimit calls releaseSegment if the engine is at its limit of open files.
 func (pc *partitionConsumer) closeAtFileLimit() {
+	if pc.cur != nil && pc.handle.AtFileLimit() {
+		pc.releaseSegment()
+	}
+}
+
+// releaseSegment closes the cursor, so that the segment's file can be closed. The rest of the current batch is either a copy or is
+// read again. No borrowed records may be in use.
+func (pc *partitionConsumer) releaseSegment() {
 	switch {
-	case pc.cur == nil || !pc.handle.AtFileLimit():
+	case pc.cur == nil:
 	case pc.batch != nil && pc.copied:
 		pc.cur.Close() // the cursor resumes at its offset
 	case pc.next == pc.position || pc.batch == nil:

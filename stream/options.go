@@ -32,6 +32,9 @@ type Options struct {
 	// Polls see another engine's appends and deletions after a delay, and its unsynced records count as Durable. Polls see a new
 	// topic or partition once it has a record.
 	//
+	// A segment that the writer deletes keeps its space while it is open. The engine closes a segment about 20 seconds after its
+	// last use at the latest, unless a consumer with Borrow may still refer to it.
+	//
 	// If another engine already has the directory open, topics show their default settings and only the partitions that have
 	// records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. NewConsumer with
 	// ReadCommitted also returns ErrLocked. If another engine opens the directory later, such a consumer gets ErrLocked from a

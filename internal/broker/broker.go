@@ -115,7 +115,7 @@ func newBroker(o Options) *Broker {
 		o: o, syncs: make(chan struct{}, maxSyncs), fileShare: vfs.NewFileShare(o.FS),
 		logEvents: o.logEvents(),
 	}
-	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
+	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleFileChecks)
 	b.Servers = &Servers{b: b}
 	b.Transactions = &Transactions{b: b}
 	b.Producers = &Producers{b: b}

@@ -33,10 +33,26 @@ type flusher struct {
 		timer      wheel.Timer
 		due        atomic.Bool
 	}
-	trim struct {
-		timer     wheel.Timer
-		scheduled atomic.Bool
-		due       chan struct{} // capacity 1; scheduled keeps it from blocking
+	trim  fileCheck // closes files beyond the engine's share
+	sweep fileCheck // closes the unused files of a read-only engine
+}
+
+// fileCheck is a timer that makes the flusher look at the open files.
+type fileCheck struct {
+	timer     wheel.Timer
+	scheduled atomic.Bool   // the flusher clears it after the check
+	due       chan struct{} // capacity 1; scheduled keeps it from blocking
+}
+
+func (c *fileCheck) init() {
+	c.due = make(chan struct{}, 1)
+	c.timer.Init(func() { c.due <- struct{}{} })
+}
+
+// schedule sets the timer, unless a check is scheduled already.
+func (c *fileCheck) schedule(w *wheel.Wheel, after time.Duration) {
+	if c.scheduled.CompareAndSwap(false, true) {
+		w.Schedule(&c.timer, after)
 	}
 }
 
@@ -46,10 +62,17 @@ const maxSyncDelay = 10 * time.Second
 // trimInterval is how often an engine with many open files checks whether its share of the process's files has shrunk.
 const trimInterval = time.Second
 
-// scheduleTrim schedules a check of the engine's share of open files, if the engine has many open and no check is scheduled.
-func (f *flusher) scheduleTrim() {
-	if f.b.fileShare.Large() && f.trim.scheduled.CompareAndSwap(false, true) {
-		f.b.wheel.Schedule(&f.trim.timer, trimInterval)
+// sweepInterval is how often a read-only engine closes the segments that it has not used since the last time. The writer may delete any
+// of them, and the disk gets the space back only when the file is closed.
+const sweepInterval = 10 * time.Second
+
+// scheduleFileChecks schedules the checks that the open files need.
+func (f *flusher) scheduleFileChecks() {
+	if f.b.fileShare.Large() {
+		f.trim.schedule(f.b.wheel, trimInterval)
+	}
+	if f.b.o.ReadOnly && f.b.files.Count() > 0 {
+		f.sweep.schedule(f.b.wheel, sweepInterval)
 	}
 }
 
@@ -61,8 +84,8 @@ func (f *flusher) start(b *Broker) {
 	f.timer.Init(f.wake)
 	f.postponed.partitions = map[*Partition]struct{}{}
 	f.postponed.timer.Init(f.freeJournal)
-	f.trim.due = make(chan struct{}, 1)
-	f.trim.timer.Init(func() { f.trim.due <- struct{}{} })
+	f.trim.init()
+	f.sweep.init()
 	go f.run()
 }
 
@@ -111,7 +134,12 @@ func (f *flusher) run() {
 			f.b.fileShare.CheckHost()
 			f.b.files.Trim()
 			f.trim.scheduled.Store(false)
-			f.scheduleTrim()
+			f.scheduleFileChecks()
+			continue
+		case <-f.sweep.due:
+			f.b.files.CloseUnused()
+			f.sweep.scheduled.Store(false)
+			f.scheduleFileChecks()
 			continue
 		case <-f.kick:
 		}

@@ -3,6 +3,8 @@ package engine_test
 import (
 	"fmt"
 	"regexp"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,4 +94,70 @@ func TestReadOnlySeesTheLogStart(t *testing.T) {
 		kit.Check(t, writer.Admin().DeleteTopic(ctx, "t"))
 		kit.Eq(t, "unhealthy partitions", len(kit.Must(writer.Admin().Health(ctx))(t)), 0)
 	})
+}
+
+// segmentCounter counts the segments that are open for reading.
+type segmentCounter struct {
+	vfs.FS
+	open atomic.Int64
+}
+
+func (c *segmentCounter) OpenRead(name string) (vfs.File, error) {
+	f, err := c.FS.OpenRead(name)
+	if err != nil || !strings.Contains(name, "/topics/") || !strings.HasSuffix(name, ".log") {
+		return f, err
+	}
+	c.open.Add(1)
+	return countedSegment{f, c}, nil
+}
+
+type countedSegment struct {
+	vfs.File
+	counter *segmentCounter
+}
+
+func (s countedSegment) Close() error {
+	s.counter.open.Add(-1)
+	return s.File.Close()
+}
+
+// An idle read-only engine keeps no segment open, since that would keep the space of a deleted one. It can continue afterwards.
+func TestIdleReadOnlyEngineHoldsNoSegment(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a, disk := rig.TP("a", 0), &segmentCounter{FS: g.FS}
+		g.Topic("a", stream.TopicConfig{})
+		g.Write(a, 50, 0)
+		reader := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: true}))(t)
+		defer func() { kit.Check(t, reader.Close()) }()
+		c := rig.NewConsumer(t, reader, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Second})
+		kit.Check(t, c.Assign(a))
+		for round := range 4 {
+			kit.Eq(t, "records", len(kit.Must(c.Poll(t.Context(), 100))(t)), 50)
+			kit.Eq(t, "a segment is open after a poll", disk.open.Load() > 0, true)
+			g.Write(a, 50, 0)
+			kit.Check(t, g.Eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: int64(50 * (round + 1))}))
+			kit.Advance(21 * time.Second)
+			kit.Eq(t, "open segments", disk.open.Load(), 0)
+		}
+	})
+}
+
+// That also holds if a consumer rests in the middle of a batch, unless its records are borrowed from the segment.
+func TestReadOnlyConsumerRestsInABatch(t *testing.T) {
+	for _, borrows := range []bool{false, true} {
+		rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+			a, disk := rig.TP("a", 0), &segmentCounter{FS: g.FS}
+			rig.Create(t, g.Eng, "a", 1)
+			rig.Fill(t, g.Eng, a, 0, 30)
+			reader := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: true}))(t)
+			defer func() { kit.Check(t, reader.Close()) }()
+			c := rig.NewConsumer(t, reader, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrows})
+			kit.Check(t, c.Assign(a))
+			for n := range 30 {
+				kit.Eq(t, "record", rig.Poll(t, c, 1), rig.Numbers(n, n+1))
+				kit.Advance(21 * time.Second)
+				kit.Eq(t, "the segment is open", disk.open.Load() > 0, borrows)
+			}
+		})
+	}
 }
