@@ -20,6 +20,9 @@ type Retention struct {
 	// call removes no more than Most of them, and never the active one.
 	Skew time.Duration
 	Most int
+	// KeepBeforeJump exempts the segments with timestamps from before the clock's jump from that slow removal. They are still removed
+	// together with a later segment, which proves that they are old enough.
+	KeepBeforeJump bool
 	// EarlyRolls are rules that seal the active segment before Settings.SegmentAge. The segment is sealed if any of them applies.
 	EarlyRolls []EarlyRoll
 }
@@ -150,7 +153,9 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 	if r.Age < 0 {
 		return n, 0
 	}
-	sure, maybe := n, n
+	sure := n  // the end of the segments that have expired in any case
+	slow := n  // the end of those that may be removed slowly
+	maybe := n // the end of those that have expired at r.Now
 	for i := n; i < len(sealed); i++ {
 		s := sealed[i]
 		t, ok := l.greatestTime(s, r.Now)
@@ -164,8 +169,12 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 		if TrustedNow(r.Now, r.Skew)-t > r.Age.Milliseconds() {
 			sure = i + 1
 		}
+		isAfterJump := t > r.Now-r.Skew.Milliseconds()+farFuture.Milliseconds()
+		if isAfterJump || !r.KeepBeforeJump {
+			slow = i + 1
+		}
 	}
-	n = min(maybe, sure+r.Most)
+	n = max(sure, min(slow, sure+r.Most))
 	return n, maybe - n
 }
 

@@ -56,6 +56,7 @@ type cleaner struct {
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       clockguard.Detector
+	seenJump, storedJump        clockguard.SeenJump
 	jumped                      bool // the jump has been reported
 	scheduled                   bool // the timer is set, or its round has yet to begin
 	roundOwed                   bool // a pass took a request for a round, and ran only a part of it
@@ -70,6 +71,7 @@ type cleanerState struct {
 	due             int64       // time of the next retention check in ms, unless something changes
 	expires         int64       // log.Removed.Next of the last retention check
 	lastJumpRemoval time.Time   // when the clock jump was noticed, or when it last caused a removal
+	isPostponing    bool        // the last retention check has kept segments because of a clock jump
 }
 
 // markPending makes the cleaner check the partition in its next round.

@@ -28,6 +28,22 @@ func (c *cleaner) loadClock(now int64) {
 		return
 	}
 	c.clock.Resume(last, c.b.clock.reading(now))
+	if c.storedJump, err = c.b.meta.ClockJump(); err != nil {
+		c.b.o.Logger.Warn("cannot read the time of the last clock jump", "error", err)
+	}
+	c.seenJump = c.storedJump
+}
+
+// saveClock stores what loadClock restores. The caller has called beginCall.
+func (c *cleaner) saveClock() error {
+	if err := c.b.meta.SetClock(c.clock.State); err != nil || c.seenJump == c.storedJump {
+		return err
+	}
+	err := c.b.meta.SetClockJump(c.seenJump)
+	if err == nil {
+		c.storedJump = c.seenJump
+	}
+	return err
 }
 
 // hasRetentionChecks reports whether segments are removed or rolled by time or size.
@@ -39,7 +55,8 @@ func (c *cleaner) applyRetention(topics []*Topic) bool {
 	var skew time.Duration
 	again := c.forEachPartition(topics, (*topicConfig).hasRetentionChecks, func(p *Partition) {
 		now := c.b.clock.millis() // read again: earlier partitions may have taken long
-		if !looked {
+		mayHaveJumped := kafka.Elapsed(c.clock.Wall, now) > time.Minute
+		if !looked || mayHaveJumped {
 			looked, skew = true, c.checkClock(now)
 		}
 		c.expirePartition(p, now, skew)
@@ -58,7 +75,9 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 			return forever
 		}
 	}
+	before := c.clock.State
 	skew := c.clock.Observe(c.b.clock.reading(now))
+	c.seenJump = c.seenJump.Next(before, c.clock.State)
 	if skew > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
 			"ahead", skew)
@@ -68,7 +87,7 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 	}
 	c.jumped = skew > 0
 	if c.b.beginCall() == nil {
-		if err := c.b.meta.SetClock(c.clock.State); err != nil {
+		if err := c.saveClock(); err != nil {
 			c.b.o.Logger.Warn("cannot save the retention clock", "error", err)
 		}
 		c.b.endCall()
@@ -101,16 +120,18 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	}
 	if skew > 0 && time.Since(p.clean.lastJumpRemoval) >= jumpRemovalInterval {
 		r.Most = (f.l.Segments() + 9) / 10
+		r.KeepBeforeJump = c.seenJump != 0 && !c.isDiskNearlyFull()
 		p.clean.lastJumpRemoval = time.Now()
 	}
 	start := f.l.StartOffset()
 	gone, err := c.retain(f, r)
 	p.clean.expires = gone.Next
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
-	if gone.Postponed > 0 {
+	if gone.Postponed > 0 && !p.clean.isPostponing {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
 			"segments", gone.Postponed, "ahead", skew)
 	}
+	p.clean.isPostponing = gone.Postponed > 0
 	if err != nil {
 		p.clean.pending.Store(true)
 		if !errors.Is(err, kafka.ErrClosed) {
@@ -126,6 +147,12 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 			c.b.o.Events.Expired(p.tp, gone.Segments, gone.Bytes, gone.LogStart)
 		}
 	}
+}
+
+// isDiskNearlyFull reports whether appends are refused for lack of room, or soon will be.
+func (c *cleaner) isDiskNearlyFull() bool {
+	free, total, err := c.b.o.FS.Free(c.b.o.Dir)
+	return err == nil && free-max(c.b.reserve(), 0) < min(total/10, maxRoomMargin)
 }
 
 // warnOfUnread logs a warning for each group that had not committed the offsets [from, to), which retention has removed. A group of

@@ -89,6 +89,22 @@ func (d *Detector) Observe(now Reading) time.Duration {
 	return d.Ahead
 }
 
+// SeenJump is the wall clock in ms just after a forward jump that a running process has seen, or 0. Unlike a gap between two runs, such
+// a jump cannot be time that has passed.
+type SeenJump int64
+
+// Next returns the jump to remember after a call of Detector.Observe has changed the state from before to now. A jump is remembered
+// for a day by the wall clock, or until the clock is trusted.
+func (j SeenJump) Next(before, now State) SeenJump {
+	switch {
+	case now.Ahead-before.Ahead > threshold:
+		return SeenJump(now.Wall)
+	case j == 0 || now.Ahead == 0 || kafka.Elapsed(int64(j), now.Wall) > trustAfter:
+		return 0
+	}
+	return min(j, SeenJump(now.Wall)) // the clock may have gone back by a part of the jump
+}
+
 // TrustedNow returns the time in ms that has surely been reached, given that the clock shows now and may be ahead by up to ahead.
 // If ahead is too large to have been measured, it returns a time so early that nothing has expired.
 func TrustedNow(now int64, ahead time.Duration) int64 {

@@ -25,6 +25,7 @@ var (
 	keyIncarnation = []byte("\x00incarnation")
 	keyProducerID  = []byte("\x00producer-id")
 	keyClock       = []byte("\x00clock")
+	keyClockJump   = []byte("\x00clock-jump")
 	keyCacheID     = []byte("\x00cache-id")
 	keyDueEpoch    = []byte("\x00due-epoch")
 )
@@ -168,6 +169,23 @@ func (s *Store) SetClock(c Clock) error {
 	b.recording = recordedAsMinor // or an idle engine would keep sending it
 	b.set(keyClock, encodeClock(c))
 	return b.Commit(false)
+}
+
+// ClockJump returns what SetClockJump has recorded, or 0.
+func (s *Store) ClockJump() (j clockguard.SeenJump, err error) {
+	_, err = s.get(keyClockJump, func(v []byte) error {
+		if len(v) != 8 {
+			return corrupt("clock jump", v)
+		}
+		j = clockguard.SeenJump(binary.BigEndian.Uint64(v))
+		return nil
+	})
+	return j, err
+}
+
+// SetClockJump records j durably.
+func (s *Store) SetClockJump(j clockguard.SeenJump) error {
+	return s.set(keyClockJump, putInt64(int64(j)), true)
 }
 
 func encodeClock(c Clock) []byte {

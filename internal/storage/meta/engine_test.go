@@ -138,3 +138,12 @@ func TestFirstProducerID(t *testing.T) {
 		kit.Check(t, s.Close())
 	}
 }
+
+// The stored form of a clock jump stays readable.
+func TestClockJumpKeepsItsBytes(t *testing.T) {
+	s := open(t, vfs.NewSim(1))
+	defer s.Close()
+	kit.Eq(t, "without the key", kit.Must(s.ClockJump())(t), 0)
+	kit.Check(t, s.set([]byte("\x00clock-jump"), []byte("\x00\x00\x01\x8b\xcf\xe5\x68\x00"), false))
+	kit.Eq(t, "jump", kit.Must(s.ClockJump())(t), 1_700_000_000_000)
+}

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump are removed
-// slowly, a tenth every five minutes. Then the clock is trusted. One event reports the jump (F8).
+// A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump stay. Then the
+// clock is trusted. One event reports the jump (F8).
 func TestClockJumpsForward(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
@@ -25,19 +25,8 @@ func TestClockJumpsForward(t *testing.T) {
 				before := g.SegmentsOf(a)
 				kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
 				g.Off.Add(int64(by))
-				from := time.Now()
-				for range 4 {
-					kit.Advance(4*time.Minute + 50*time.Second)
-					n := g.SegmentsOf(a)
-					if gone := before - n; gone > before/10+1 {
-						t.Fatalf("%d of %d segments have gone within %v", gone, before, time.Since(from))
-					}
-					before = n
-					kit.Advance(10 * time.Second)
-				}
-				if before == 101 || before < 60 {
-					t.Fatalf("%d segments are left after %v", before, time.Since(from))
-				}
+				kit.Advance(20 * time.Minute)
+				kit.Eq(t, "segments", g.SegmentsOf(a), before)
 				kit.Eq(t, "events", len(g.Seen.Jumps), 1)
 				if d := g.Seen.Jumps[0] - by; d < -time.Minute || d > time.Minute {
 					t.Fatalf("the clock has jumped by %v, the event says %v", by, g.Seen.Jumps[0])
@@ -76,7 +65,7 @@ func TestClockIsTrustedAfterADay(t *testing.T) {
 	})
 }
 
-// Records that expire only because of a jump are removed slowly during the first day, and immediately afterwards (F8).
+// Records that expire only because of a jump stay during the first day, and are removed immediately afterwards (F8).
 func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
 		t.Run(after.String(), func(t *testing.T) {
@@ -97,26 +86,18 @@ func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	}
 }
 
-// Once a jump is reverted, it removes nothing more. A later jump is reported again (F8).
+// A jump that is reverted has removed nothing. A later jump is reported again (F8).
 func TestClockJumpsForthAndBack(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		a := g.WriteHundredSegments(48 * time.Hour)
 		for i := range 3 {
-			before := rig.StartOf(t, g.Eng, a)
 			g.Off.Add(int64(30 * 24 * time.Hour))
 			kit.Advance(6 * time.Minute)
 			kit.Eq(t, "events", len(g.Seen.Jumps), i+1)
-			start := rig.StartOf(t, g.Eng, a)
-			if start == before && i == 0 {
-				t.Error("nothing has gone")
-			}
 			g.Off.Store(0)
 			kit.Advance(time.Hour)
-			kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), start)
+			kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
 			kit.Eq(t, "events", len(g.Seen.Jumps), i+1)
-		}
-		if n := g.SegmentsOf(a); n < 45 {
-			t.Errorf("%d segments are left", n)
 		}
 	})
 }
@@ -185,6 +166,14 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 		}
 		if n := g.SegmentsOf(a); n < 70 {
 			t.Errorf("%d segments are left, some minutes later and opened again and again", n)
+		}
+		// The time may really have passed, so a tenth goes every five minutes.
+		for range 4 {
+			before := g.SegmentsOf(a)
+			kit.Advance(5*time.Minute + 30*time.Second)
+			if gone := before - g.SegmentsOf(a); gone == 0 || gone > before/10+1 {
+				t.Fatalf("%d of %d segments have gone", gone, before)
+			}
 		}
 	})
 }
@@ -257,4 +246,90 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 			})
 		})
 	}
+}
+
+// bootIn1970 restarts the engine with a clock that has not been set. Setting g.Off to 0 then acts as NTP.
+func bootIn1970(g *rig.TimedDir, change ...func(*stream.Options)) {
+	g.Close()
+	g.Off.Store(int64(time.Until(time.Unix(10, 0))))
+	g.Open(change...)
+}
+
+// Records from before a jump that the running engine has seen stay for a day, also across restarts and power cuts (F8).
+func TestClockIsSetAfterTheBoot(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		var log kit.Log
+		bootIn1970(g, func(o *stream.Options) { o.Logger = log.Logger() })
+		a := g.WriteHundredSegments(7 * 24 * time.Hour)
+		early := g.Bounds(a)[1]
+		g.Off.Store(0)
+		g.Write(a, 60, time.Minute)
+		kit.Eq(t, "log start after an hour", g.Bounds(a)[0], 0)
+		kit.Eq(t, "warnings", log.Count("keeping segments"), 1)
+		g.Crash(true, 1)
+		kit.Advance(time.Hour)
+		g.Reopen()
+		kit.Advance(21 * time.Hour)
+		kit.Eq(t, "log start after 23 hours", g.Bounds(a)[0], 0)
+		kit.Advance(3 * time.Hour)
+		kit.Eq(t, "log start after a day", g.Bounds(a)[0], early)
+	})
+}
+
+// During that day, such records still make room (F8).
+func TestClockJumpKeepsNothingWithoutSpace(t *testing.T) {
+	for name, limit := range map[string]func(*rig.TimedDir){
+		"retention.bytes": func(g *rig.TimedDir) { g.Alter("a", map[string]string{"retention.bytes": "20000"}) },
+		"the disk":        func(g *rig.TimedDir) { g.Sim().ReportFree(1 << 20) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				bootIn1970(g, func(o *stream.Options) { o.MinFree = 1 << 20 })
+				a := g.WriteHundredSegments(7 * 24 * time.Hour)
+				g.Off.Store(0)
+				kit.Advance(time.Hour)
+				kit.Eq(t, "log start", g.Bounds(a)[0], 0)
+				limit(g)
+				kit.Advance(time.Hour)
+				if n := g.SegmentsOf(a); n < 10 || n > 40 {
+					t.Errorf("%d segments are left", n)
+				}
+			})
+		})
+	}
+}
+
+// Retention works on a device whose clock jumps after each boot, and that never runs for a day (F8, A11).
+func TestClockIsSetAfterEachBoot(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := rig.TP("a", 0)
+		g.Topic("a", stream.TopicConfig{Retention: 36 * time.Hour})
+		for range 4 {
+			g.Close()
+			time.Sleep(22 * time.Hour)
+			bootIn1970(g)
+			g.Write(a, 25, 5*time.Second)
+			g.Off.Store(0)
+			g.Write(a, 25, 5*time.Minute)
+		}
+		if start := g.Bounds(a)[0]; start < 90 || start > 125 {
+			t.Errorf("the log starts at %d, and the last two days begin at 100", start)
+		}
+	})
+}
+
+// A jump in the middle of the cleaner's round does not wipe the partitions that come later in it (F8).
+func TestClockJumpsDuringARound(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		bootIn1970(g, func(o *stream.Options) {
+			o.Events.Expired = func(stream.TopicPartition, int, int64, int64) { g.Off.Store(0) }
+		})
+		g.Topic("a", stream.TopicConfig{Retention: time.Hour})
+		g.Topic("b", stream.TopicConfig{Retention: 48 * time.Hour})
+		g.Write(rig.TP("a", 0), 3, 0)
+		g.Write(rig.TP("b", 0), 3, 0)
+		kit.Advance(2 * time.Hour)
+		kit.Eq(t, "events", len(g.Seen.Jumps), 1)
+		kit.Eq(t, "bounds", g.Bounds(rig.TP("b", 0)), [2]int64{0, 3})
+	})
 }
