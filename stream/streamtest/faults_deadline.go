@@ -22,13 +22,14 @@ func (fs *faults) TimesOut(limit time.Duration) bool {
 // mutex that the caller holds, and the time would stand still for good. A timer can still start one; see tortureRun.inBubble.
 func (fs *faults) expireIf(ctx context.Context, expires func(left time.Duration) bool) (_ context.Context, end func()) {
 	deadline, ok := ctx.Deadline()
-	if !ok || ctx.Err() != nil || !expires(time.Until(deadline)) {
+	if !ok || fs.keepsDeadlines.Load() || ctx.Err() != nil || !expires(time.Until(deadline)) {
 		return ctx, func() {}
 	}
 	expired, cancel := context.WithDeadline(ctx, time.Time{})
 	return expired, func() {
 		cancel()
 		if fs.skipsWaits.Load() || !isOnlyGoroutine() {
+			fs.hasExpiredEarly.Store(true)
 			return
 		}
 		fs.isWaiting.Store(true)

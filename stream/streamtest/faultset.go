@@ -40,6 +40,8 @@ type faults struct {
 	list atomic.Pointer[[]*fault] // oldest first; replaced, never changed
 
 	isWaiting, skipsWaits atomic.Bool // for the deadline of a call; see expireIf
+	keepsDeadlines        atomic.Bool // see WithoutDeadlineFaults
+	hasExpiredEarly       atomic.Bool // a call has run out of time before its context ended
 }
 
 // setFault sets f on eng, and returns the function that lifts it.

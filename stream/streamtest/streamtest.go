@@ -43,12 +43,13 @@ import (
 type Option func(*config)
 
 type config struct {
-	o          stream.Options
-	remote     *stream.Remote    // see WithRemote
-	faults     bool              // see WithFaults
-	stepFaults bool              // see WithStepFaults
-	passwords  map[string]string // by user; see WithUser
-	stallLimit time.Duration     // of Torture, for the kit's own tests; 0: the usual one
+	o              stream.Options
+	remote         *stream.Remote    // see WithRemote
+	faults         bool              // see WithFaults
+	keepsDeadlines bool              // see WithoutDeadlineFaults
+	stepFaults     bool              // see WithStepFaults
+	passwords      map[string]string // by user; see WithUser
+	stallLimit     time.Duration     // of Torture, for the kit's own tests; 0: the usual one
 }
 
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.

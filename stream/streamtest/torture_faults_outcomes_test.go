@@ -297,6 +297,46 @@ func TestWithFaultsFindsARecordThatIsSentAgain(t *testing.T) {
 	}
 }
 
+// sendUnlessTimedOut is a correct program with two goroutines. It sends a record again unless its context has ended or the engine has
+// failed, and a real engine gives it no other error.
+func sendUnlessTimedOut(t *shopTrial, c stream.Client) error {
+	p := kit.Must(c.NewProducer(t.Context(), stream.ProducerConfig{}))(t)
+	done := make(chan struct{})
+	defer close(done)
+	go func() { <-done }()
+	for n := 0; n < orderCount; {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		_, err := p.ProduceSync(ctx, orderRecord("out", n))
+		hasTimedOut := ctx.Err() != nil
+		cancel()
+		switch {
+		case err == nil || hasTimedOut:
+			n++
+		case !errors.Is(err, context.DeadlineExceeded):
+			return err
+		}
+	}
+	return nil
+}
+
+// If a program fails after a call has timed out before its context, the report names the option that prevents that. With the option, a
+// record that is sent again after another fault is still found.
+func TestWithoutDeadlineFaults(t *testing.T) {
+	const name = "streamtest.WithoutDeadlineFaults()"
+	options := []streamtest.Option{withAnyTopic, streamtest.WithFaults()}
+	report := streamtest.TortureReport(t, 500, 0, sendUnlessTimedOut, sentAtMostOnce, options...)
+	kit.Contains(t, report, name)
+
+	options = append(options, streamtest.WithoutDeadlineFaults())
+	seed := numberAfter(report, "RUNNEL_TORTURE_SEED=")
+	kit.Eq(t, "report", streamtest.TortureReport(t, 1, seed, sendUnlessTimedOut, sentAtMostOnce, options...), "")
+	streamtest.Torture(t, 3*tortureRuns(), sendUnlessTimedOut, sentAtMostOnce, options...)
+
+	report = streamtest.TortureReport(t, 500, 0, impatientSenders["by DeliveryTimeout"].workload(""), sentAtMostOnce, options...)
+	kit.Contains(t, report, "likely cause: sent again")
+	kit.Eq(t, "the option is named", strings.Contains(report, name), false)
+}
+
 // A timer may start a goroutine that waits for the caller's mutex while the kit lets a deadline pass. That fails no correct program.
 func TestWithFaultsPassesATimerBehindAMutex(t *testing.T) {
 	kit.LongOnly(t, "it waits for the watchdog in real time")

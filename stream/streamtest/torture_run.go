@@ -323,6 +323,9 @@ func (r *tortureRun) report() string {
 	if r.steps == nil { // the guesses take the replay of a workflow for a mistake
 		list("likely cause", r.causes...)
 	}
+	if r.first != nil && r.first.instance.Load().faults.hasExpiredEarly.Load() {
+		list("note", earlyExpiryNote)
+	}
 	list("log", r.log...)
 	return b.String()
 }
