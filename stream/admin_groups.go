@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -48,7 +49,7 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 		}
 		g.Members = append(g.Members, mi)
 	}
-	for tp, from := range groupPositions(d) {
+	for tp, from := range a.e.groupPositions(d) {
 		if p, err := a.e.b.Catalog.Partition(tp); err == nil {
 			if lag, err := a.e.groupLag(p, from); err == nil {
 				g.Lag[tp] = lag
@@ -140,7 +141,22 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 	if err != nil {
 		return nil, err
 	}
-	return out, a.SetOffsets(ctx, group, out)
+	if err = a.SetOffsets(ctx, group, out); err == nil {
+		client.WarnOfLeftOut(a.e.o.Logger, group, len(out), a.uncommitted(group))
+	}
+	return out, err
+}
+
+// uncommitted returns the partitions in which a stopped group has records but no offset. A queue has none.
+func (a admin) uncommitted(group string) (tps []TopicPartition) {
+	d, err := a.e.b.GroupAdmin.DescribeGroup(group)
+	if err != nil {
+		return nil
+	}
+	for _, p := range a.e.b.GroupAdmin.Uncommitted(d) {
+		tps = append(tps, p.TopicPartition())
+	}
+	return tps
 }
 
 // offsetsToReset returns the offsets of a group without members, or of a queue that is not open. If complete is false, it is no

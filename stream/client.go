@@ -274,6 +274,10 @@ type Admin interface {
 	SetOffsets(ctx context.Context, group string, o Offsets) error
 	// ResetOffsets is like SetOffsets, but computes the offsets from to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
+	//
+	// So a consumer group is not moved in a partition in which it has never committed, such as one of a topic that was deleted and
+	// created again, unless tps names it. The logger gets a warning with the partitions that have records and are left without an
+	// offset.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed. For a queue, it
 	// removes each topic that tps names from the queue, with all its jobs, unless an open Queue value reads that topic.
@@ -374,7 +378,8 @@ type GroupInfo struct {
 	Members    []MemberInfo
 	Offsets    Offsets
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
-	// partitions that are assigned or have an offset, and omits unreadable ones. Aborted records do not count.
+	// partitions that are assigned or have an offset, and omits unreadable ones. Aborted records do not count. Once all members
+	// have left, it also covers the other partitions with records in the group's topics.
 	Lag map[TopicPartition]Lag
 	// Queue is set if the name belongs to a queue. State is then Stable while the queue is open, and there are no Members. All
 	// records below Offsets are finished, and Lag counts those that are neither finished nor dead.

@@ -96,8 +96,10 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 			}
 		}
 	}
-	if len(d.Members) == 0 && len(x.standalone) == 0 {
-		addUncommitted(ps, d.Offsets, wanted)
+	if len(x.standalone) == 0 {
+		for _, p := range a.e.b.GroupAdmin.Uncommitted(d) {
+			ps[p.TopicPartition()] = p
+		}
 	}
 	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)
 	for tp, t := range x.timeouts {
@@ -116,27 +118,6 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 		out = append(out, x.explain(tp, ps[tp])...)
 	}
 	return out, nil
-}
-
-// addUncommitted adds to ps each partition that holds records and belongs to a topic in which a stopped group has offsets. The
-// group may never have committed in some of these partitions.
-func addUncommitted(
-	ps map[TopicPartition]*broker.Partition, offsets []broker.GroupOffset, wanted func(TopicPartition) bool,
-) {
-	topics := map[*broker.Topic]bool{}
-	for _, o := range offsets {
-		topics[o.Partition.Topic()] = true
-	}
-	for t := range topics {
-		for _, p := range t.UsedPartitions() {
-			if !wanted(p.TopicPartition()) {
-				continue
-			}
-			if start, end, _, err := p.Bounds(); err != nil || start < end {
-				ps[p.TopicPartition()] = p
-			}
-		}
-	}
 }
 
 // consumerSnapshot is the state of a local consumer, as Explain needs it.
@@ -226,6 +207,8 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 			if committed < removedEnd {
 				text += client.ExplainRemoved(committed, start, x.hasStateTopic())
 			}
+		} else {
+			text += client.ExplainUncommitted
 		}
 		say("", text)
 		return out

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -73,7 +74,7 @@ func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
 // measured.
 func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMetrics, err error) {
 	g = GroupMetrics{Members: len(d.Members), Topics: map[string]LagMetrics{}}
-	for tp, offset := range groupPositions(d) {
+	for tp, offset := range e.groupPositions(d) {
 		t, deleted := e.b.Catalog.Topic(tp.Topic)
 		if deleted != nil {
 			continue
@@ -89,8 +90,13 @@ func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMe
 }
 
 // groupPositions returns the offsets from which a group's lag counts.
-func groupPositions(d broker.DescribedGroup) map[TopicPartition]int64 {
+func (e *Engine) groupPositions(d broker.DescribedGroup) map[TopicPartition]int64 {
 	positions := make(map[TopicPartition]int64, len(d.Offsets))
+	if d.ProtocolType == group.ConsumerProtocol { // a group that has only used Assign may never read the other partitions
+		for _, p := range e.b.GroupAdmin.Uncommitted(d) {
+			positions[p.TopicPartition()] = 0
+		}
+	}
 	for _, m := range d.Members {
 		for _, tp := range broker.MemberAssignment(d.Description, m) {
 			positions[tp] = 0

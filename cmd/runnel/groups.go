@@ -88,6 +88,7 @@ func groupsDescribe(a *app) *cobra.Command {
 	c := dirCommand("describe", `Show committed offsets and lag by partition
 
 It covers all partitions of the topics in which the group has a member or a committed offset.
+For a stopped group it also covers the topics with records that the group last subscribed to.
 Without an offset, lag counts from the log start. Markers of transactions and the gaps of compaction do not count.
 In a topic with more than 10000 partitions, those that were never written to are left out.`,
 		`runnel groups describe ./data --group billing

@@ -148,3 +148,32 @@ func TestGroupsResetOpensNoLogs(t *testing.T) {
 	kit.Eq(t, "moves", strings.Count(out, `"new_offset":0,"records":0,"executed":true`), 3)
 	kit.Eq(t, "used partitions", len(kit.Must(internals.Broker(f.engine).Catalog.Topic("t"))(t).UsedPartitions()), 0)
 }
+
+// The commands show a topic that was made again while its group was stopped, until a reset names it or it is removed.
+func TestGroupsWithARecreatedTopic(t *testing.T) {
+	f := newFixture(t, closed, func(t *testing.T, e *stream.Engine) {
+		ctx := t.Context()
+		for _, topic := range []string{"orders", "refunds"} {
+			kit.Check(t, e.Admin().CreateTopic(ctx, topic, stream.TopicConfig{}))
+		}
+		for _, group := range []string{"mailer", "audit"} {
+			c := kit.Must(e.NewConsumer(ctx, stream.ConsumerConfig{Group: group, Topics: []string{"orders"}}))(t)
+			kit.Check(t, c.Close(ctx))
+		}
+		kit.Check(t, e.Admin().SetOffsets(ctx, "mailer", stream.Offsets{{Topic: "refunds"}: {}}))
+		kit.Check(t, e.Admin().DeleteTopic(ctx, "orders"))
+		fillOrders(t, e)
+	})
+	for group, status := range map[string]int{"mailer": 0, "audit": 2} {
+		f.expect("groups reset $DIR --all-topics --to-latest --execute --group "+group, status,
+			"leaves out orders-0, orders-1", "--topic orders:0")
+		f.expect("groups list $DIR --json --group "+group, 0, `"state":"Empty","lag":10,`)
+		f.expect("groups explain $DIR --group "+group, 0, "orders-1", "a reset must name")
+	}
+	f.expect("groups reset $DIR --group mailer --topic orders:0 --to-latest", 0, "leaves out orders-1,")
+	f.expect("groups reset $DIR --group mailer --topic orders --to-latest --execute", 0)
+	f.expect("groups remove-topic $DIR --group audit --topic orders", 0)
+	for _, group := range []string{"mailer", "audit"} {
+		f.expect("groups list $DIR --json --group "+group, 0, `"state":"Empty","lag":0,`)
+	}
+}

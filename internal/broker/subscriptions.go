@@ -137,6 +137,7 @@ func (ss *Subscriptions) add(group string, to Selection, previous *Subscriber) (
 	dropDeleted(ss.b.Catalog, next.Old)
 	dropDeleted(ss.b.Catalog, next.Read)
 	dropDeleted(ss.b.Catalog, next.Resets)
+	dropDeleted(ss.b.Catalog, next.Removed)
 
 	// The join of a new group syncs the store anyway.
 	if wait, err = ss.store(run, next, !isNewGroup); err != nil {
@@ -199,6 +200,7 @@ func (r *groupRun) with(added Selection, replaced *Subscriber) Selection {
 }
 
 // markOld marks the existing partitions as old in each topic that added selects and that the group has not subscribed to so far.
+// No topic that added selects counts as removed any more.
 func (ss *Subscriptions) markOld(run *groupRun, sub meta.Subscription, added Selection) {
 	covered := selectionOf(run.stored)
 	isStarting := time.Since(run.began) < startTime
@@ -207,6 +209,7 @@ func (ss *Subscriptions) markOld(run *groupRun, sub meta.Subscription, added Sel
 	}
 	isCovered := covered.matcher()
 	for _, t := range ss.selectTopics(added) {
+		delete(sub.Removed, t.ID())
 		if isCovered(t.Name()) {
 			continue
 		}
@@ -301,7 +304,8 @@ func (ss *Subscriptions) update(group string, change func(meta.Subscription)) er
 }
 
 // forget marks all partitions of the topics as old for the group, so that the group will start in them by its reset policy. It also
-// drops the record of an operator's resets there. Call it before removing the group's offsets in these topics.
+// drops the record of an operator's resets there, and marks the topics as removed. Call it before removing the group's offsets in these
+// topics.
 func (ss *Subscriptions) forget(group string, topics []*Topic) error {
 	if len(topics) == 0 {
 		return nil
@@ -311,6 +315,7 @@ func (ss *Subscriptions) forget(group string, topics []*Topic) error {
 			delete(sub.Resets, t.ID())
 			if !selectionOf(sub).isEmpty() {
 				sub.Old[t.ID()] = t.PartitionCount()
+				sub.Removed[t.ID()] = true
 			}
 		}
 	})

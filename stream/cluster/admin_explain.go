@@ -50,12 +50,15 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	}
 	isProcessor := len(starts) > 0 && a.hasStateTopic(ctx, group)
 	texts := map[stream.TopicPartition]string{}
-	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
+	for _, tp := range slices.Concat(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo)), g.uncommitted) {
 		texts[tp] = g.explain(tp) + explainTransactions(txns, tp) + explainHanging(hanging, tp) + a.client.notices.Explain(group, tp)
 		if committed, ok := g.Offsets[tp]; ok {
 			texts[tp] += client.ExplainRemoved(committed.Offset, starts[tp].Offset, isProcessor)
 		}
 		texts[tp] += a.client.processors.Explain(group, tp)
+	}
+	for _, tp := range g.uncommitted {
+		texts[tp] += client.ExplainUncommitted
 	}
 
 	for _, topic := range topics {

@@ -25,6 +25,7 @@ type groupDescription struct {
 	topics       []string             // to which members subscribe by name; may repeat
 	ownership    map[string]ownership // by member id; only of a consumer group
 	protocolType string               // of a classic group; "" if it has never had members
+	subscribes   bool                 // consumers have been its members, as opposed to using Assign
 	isElection   bool                 // of a full queue on Kafka
 	offers       [][]byte             // of the members of an election
 	chosen       *stream.MemberInfo   // the keeper, among the members of an election; nil during a rebalance
@@ -73,6 +74,7 @@ func (c *conn) describeClassicGroup(ctx context.Context, name string) (info grou
 		}
 		info.GroupInfo = stream.GroupInfo{Group: name, State: g.State, Assignor: g.Protocol, Generation: -1}
 		info.protocolType = g.ProtocolType
+		info.subscribes = g.ProtocolType == group.ConsumerProtocol
 		info.isElection = g.ProtocolType == electionProtocolType
 		info.ownership = map[string]ownership{}
 		for _, m := range g.Members {
@@ -112,6 +114,7 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 		info.GroupInfo = stream.GroupInfo{
 			Group: name, State: cmp.Or(states[g.State], g.State), Assignor: g.AssignorName, Generation: g.Epoch,
 		}
+		info.subscribes = true
 		info.ownership = map[string]ownership{}
 		for _, m := range g.Members {
 			member := stream.MemberInfo{
@@ -205,6 +208,7 @@ func (a admin) groupInfo(ctx context.Context, name string) (stream.GroupInfo, er
 // groupReport is a group with its offsets and lag.
 type groupReport struct {
 	groupDescription
+	uncommitted []stream.TopicPartition // of a consumer group without members; see admin.uncommitted
 	// Of a queue:
 	settings shareSettings
 	stored   map[stream.TopicPartition]sharePosition
@@ -234,8 +238,34 @@ func (a admin) group(ctx context.Context, name string) (g groupReport, err error
 		return g, err
 	}
 	maps.DeleteFunc(positions, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return m.leader(tp) < 0 })
+	if len(g.Members) == 0 {
+		g.uncommitted = a.uncommitted(ctx, m, g.Offsets)
+	}
+	if g.subscribes { // a group that has only used Assign may never read the other partitions
+		for _, tp := range g.uncommitted {
+			positions[tp] = stream.OffsetMetadata{}
+		}
+	}
 	g.Lag, err = a.client.groupLag(ctx, positions)
 	return g, err
+}
+
+// uncommitted returns, in order, the partitions of m that have records but no offset in committed. It omits those that cannot be
+// asked, since it only adds to a report.
+func (a admin) uncommitted(ctx context.Context, m metadata, committed stream.Offsets) []stream.TopicPartition {
+	tps := slices.DeleteFunc(m.partitions(), func(tp stream.TopicPartition) bool {
+		_, isCommitted := committed[tp]
+		return isCommitted || m.lacksLeader(tp)
+	})
+	if len(tps) == 0 {
+		return nil
+	}
+	starts, ends, err := a.conn.bounds(ctx, stream.ReadUncommitted, tps)
+	if err != nil {
+		return nil
+	}
+	slices.SortFunc(tps, stream.TopicPartition.Compare)
+	return slices.DeleteFunc(tps, func(tp stream.TopicPartition) bool { return starts[tp].Offset >= ends[tp].Offset })
 }
 
 // groupPositions returns the committed offsets, and 0 for assigned partitions without one.
@@ -345,7 +375,22 @@ func (a admin) ResetOffsets(
 	if err != nil {
 		return nil, err
 	}
+	if g.Queue == nil {
+		a.warnOfLeftOut(ctx, group, old, o)
+	}
 	return o, nil
+}
+
+// warnOfLeftOut logs the partitions that a reset has left without an offset. Brokers forget the subscription of a stopped group, so it
+// finds only those in the topics of the old and the moved offsets.
+func (a admin) warnOfLeftOut(ctx context.Context, group string, old, moved stream.Offsets) {
+	committed := maps.Clone(moved)
+	maps.Copy(committed, old)
+	var leftOut []stream.TopicPartition
+	if m, err := a.conn.metadata(ctx, topicsOf(partitionsOf(committed))); err == nil {
+		leftOut = a.uncommitted(ctx, m, committed)
+	}
+	client.WarnOfLeftOut(a.client.options.Logger, group, len(moved), leftOut)
 }
 
 // resolveOffsets returns the offsets that the spec selects in tps. If tps is empty, it uses the partitions of old.

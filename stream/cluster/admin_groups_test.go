@@ -67,3 +67,46 @@ func TestAdminOfNewProtocolGroup(t *testing.T) {
 			kgo.SeedBrokers(k.ListenAddrs()...), kgo.Dialer(dial))
 	})
 }
+
+// Explain shows the partitions in which a stopped group has records but no offset. So does the lag, unless the group has never had a
+// member.
+func TestUncommittedPartitionsAreShown(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, a := t.Context(), c.Admin()
+		create(t, c, "t", 1)
+		fill(t, c, tp("t", 0), 0, 2)
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest})
+		gather(t, co, 2)
+		kit.Check(t, co.Commit(ctx))
+		kit.Check(t, co.Close(ctx))
+		kit.Check(t, a.SetOffsets(ctx, "assigned", stream.Offsets{tp("t", 0): {Offset: 2}}))
+		kit.Check(t, a.AddPartitions(ctx, "t", 3))
+		fill(t, c, tp("t", 1), 0, 5)
+		for group, lag := range map[string]int64{"g": 5, "assigned": 0} {
+			kit.Eq(t, "moved", len(kit.Must(a.ResetOffsets(ctx, group, stream.ToEnd()))(t)), 1)
+			kit.Eq(t, "lag of "+group, kit.Must(a.Groups(ctx, group))(t)[0].Lag[tp("t", 1)].Records, lag)
+			requireExplained(t, c, group, tp("t", 1), "a reset must name")
+		}
+	})
+}
+
+// A reset warns of the partitions with records that it leaves without an offset, and if it moves nothing.
+func TestResetWarnsOfWhatItLeavesOut(t *testing.T) {
+	onBothClients(t, func(t *testing.T, c stream.Client, log *kit.Log) {
+		ctx, a := t.Context(), c.Admin()
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		gather(t, co, 2)
+		kit.Check(t, co.Close(ctx))
+		create(t, c, "other", 1)
+		fill(t, c, tp("other", 0), 0, 1)
+		kit.Must(a.ResetOffsets(ctx, "g", stream.ToEnd()))(t)
+		kit.Contains(t, log.String(), either(c, "partitions=t-0\n", "the reset has moved nothing"))
+
+		kit.Check(t, a.AddPartitions(ctx, "t", 3))
+		fill(t, c, tp("t", 1), 0, 5)
+		kit.Must(a.ResetOffsets(ctx, "g", stream.ToEnd(), tp("t", 0)))(t)
+		kit.Contains(t, log.String(), "partitions=t-1\n")
+		kit.Must(a.ResetOffsets(ctx, "g", stream.ToEnd(), tp("t", 1)))(t)
+		kit.Eq(t, "warnings", log.Count("the reset has"), 2)
+	})
+}

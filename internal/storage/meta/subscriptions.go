@@ -21,6 +21,8 @@ type Subscription struct {
 	Read map[TopicID]Reading `json:"read,omitempty"`
 	// Resets has the topics in which an operator has set offsets after partitions were added.
 	Resets map[TopicID]Reset `json:"resets,omitempty"`
+	// Removed has the topics in which offsets were deleted or have expired since a member last subscribed to them.
+	Removed map[TopicID]bool `json:"removed,omitempty"`
 }
 
 // Reset says when an operator last changed a group's offsets in a topic (Time), and when the oldest commit before that change was
@@ -35,6 +37,7 @@ func (s Subscription) Clone() Subscription {
 	s.Old = maps.Collect(maps.All(s.Old))
 	s.Read = maps.Collect(maps.All(s.Read))
 	s.Resets = maps.Collect(maps.All(s.Resets))
+	s.Removed = maps.Collect(maps.All(s.Removed))
 	return s
 }
 

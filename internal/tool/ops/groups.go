@@ -143,6 +143,9 @@ func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) 
 		v.committed[o.Partition] = o.Offset.Offset
 		v.owners[o.Partition.TopicPartition()] = ""
 	}
+	for _, p := range b.GroupAdmin.Uncommitted(d) {
+		v.owners[p.TopicPartition()] = ""
+	}
 	for _, m := range d.Members {
 		assignment := broker.MemberAssignment(d.Description, m)
 		member := Member{Text(m.ID), Text(m.InstanceID), Text(m.ClientID), Text(m.Host), len(assignment)}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -77,6 +78,9 @@ func (r offsetResetter) run(ctx context.Context, b backendClient, req ResetReque
 		return fmt.Errorf("%w: close the consumers of %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
 	}
 	ps, err := req.partitions(internals.Broker(e), d.Offsets, out)
+	if err == nil || errors.Is(err, errNoOffsets) {
+		noteUncommitted(out, internals.Broker(e), d, ps)
+	}
 	if err != nil {
 		return err
 	}
@@ -114,6 +118,23 @@ func (r offsetResetter) apply(
 		err = out.Send(moves[i])
 	}
 	return err
+}
+
+// noteUncommitted names the partitions in which the group has records, and still no offset after a reset of the partitions moved.
+func noteUncommitted(o Observer, b *broker.Broker, d broker.DescribedGroup, moved []*broker.Partition) {
+	after := broker.DescribedGroup{Offsets: slices.Clone(d.Offsets)} // without stored members, which the reset removes
+	after.Group = d.Group
+	for _, p := range moved {
+		after.Offsets = append(after.Offsets, broker.GroupOffset{Partition: p})
+	}
+	var tps []stream.TopicPartition
+	for _, p := range b.GroupAdmin.Uncommitted(after) {
+		tps = append(tps, p.TopicPartition())
+	}
+	if len(tps) > 0 {
+		o.Notef("the reset leaves out %s, where the group has no offset and may read all records; to include a partition, "+
+			"name it as in --topic %s:%d", client.ListPartitions(tps), tps[0].Topic, tps[0].Partition)
+	}
 }
 
 // noteMoves says how many records a reset skips and repeats.
@@ -250,6 +271,8 @@ func noteAborted(o Observer, p *broker.Partition, from, to int64) {
 	}
 }
 
+var errNoOffsets = errors.New("the group has no committed offsets; name its topics with --topic")
+
 // ownPartitions returns the partitions that move if the request names no topic. has holds the group's offsets.
 func (req ResetRequest) ownPartitions(
 	b *broker.Broker, has []broker.GroupOffset, o Observer,
@@ -258,7 +281,7 @@ func (req ResetRequest) ownPartitions(
 		return nil, err
 	}
 	if len(has) == 0 {
-		return nil, errors.New("the group has no committed offsets; name its topics with --topic")
+		return nil, errNoOffsets
 	}
 	var withOffset []*broker.Partition
 	var names []stream.TopicPartition

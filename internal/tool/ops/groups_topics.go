@@ -75,7 +75,7 @@ func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backendClient, 
 	return []stream.TopicPartition{{Topic: req.Topic}}, nil
 }
 
-// surveyGroup sends a note on what a consumer group loses with the topic, and returns the partitions in which it has offsets there.
+// surveyGroup sends a note on what a consumer group loses with the topic, and returns the argument for DeleteOffsets.
 func (req RemoveTopicRequest) surveyGroup(
 	_ context.Context, b backendClient, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {
@@ -93,6 +93,13 @@ func (req RemoveTopicRequest) surveyGroup(
 		}
 	}
 	if len(tps) == 0 {
+		for _, p := range internals.Broker(b.engine).GroupAdmin.Uncommitted(d) {
+			if p.Topic().Name() == req.Topic {
+				out.Notef("%s has no offsets in %s, and forgets its lag there; if it reads the topic again, it starts where its reset "+
+					"policy says", kafka.Printable(name), req.Topic)
+				return []stream.TopicPartition{p.TopicPartition()}, nil
+			}
+		}
 		return nil, fmt.Errorf("group %s has no offsets in the topic %s", kafka.Printable(name), kafka.Printable(req.Topic))
 	}
 	out.Notef("%s forgets its offsets in %s; if it reads %s again, it starts where its reset policy says",

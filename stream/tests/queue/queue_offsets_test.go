@@ -52,3 +52,25 @@ func TestQueueTopicIsRemoved(t *testing.T) {
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1 1#1 2#1 3#1 4#1")
 	})
 }
+
+// The reset of a queue leaves out no partition that was added while the queue was closed.
+func TestQueueResetCoversAnAddedPartition(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
+		added := rig.TP(rig.Jobs0.Topic, 1)
+		r.ok(r.admin().AddPartitions(r.ctx, added.Topic, 2))
+		rig.Fill(t, r.direct(), added, 0, 3)
+		kit.Eq(t, "offset", kit.Must(r.admin().ResetOffsets(r.ctx, "q", stream.ToEnd()))(t)[added].Offset, 3)
+	})
+}
+
+// Nor does it leave out a topic that was made again.
+func TestQueueResetCoversARecreatedTopic(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
+		r.ok(r.admin().DeleteTopic(r.ctx, rig.Jobs0.Topic))
+		rig.Create(t, r.direct(), rig.Jobs0.Topic, 1)
+		rig.Fill(t, r.direct(), rig.Jobs0, 0, 3)
+		kit.Eq(t, "offset", kit.Must(r.admin().ResetOffsets(r.ctx, "q", stream.ToEnd()))(t)[rig.Jobs0].Offset, 3)
+	})
+}
