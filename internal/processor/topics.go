@@ -3,23 +3,31 @@ package processor
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// stateTopicConfig keeps the topic within a few times the live state. Compaction leaves out the newest segment, and keeps each tombstone
-// for DeleteRetention. A cache that has missed a tombstone is noticed by its digest, so that time can be short.
-var stateTopicConfig = stream.TopicConfig{
-	Cleanup: stream.CleanupCompact, SegmentBytes: 16 << 20, DeleteRetention: 15 * time.Minute,
-	Config: map[string]string{"segment.ms": "900000"},
+// stateTopic has settings that keep the topic within a few times the live state. Compaction leaves out the newest segment, and keeps
+// each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so that time can be short.
+func (p *Processor) stateTopic() owntopic.Topic {
+	if sabotage.On(sabotage.TombstonesPileUp) {
+		return owntopic.Compacted(p.config.StateTopic(), nil)
+	}
+	return owntopic.Compacted(p.config.StateTopic(), map[string]string{
+		"segment.bytes":             strconv.Itoa(16 << 20),
+		"segment.ms":                owntopic.Millis(15 * time.Minute),
+		owntopic.TombstoneRetention: owntopic.Millis(15 * time.Minute),
+	})
 }
 
 // prepareTopics creates the topics that are missing, and the producer of Send.
 func (r *run) prepareTopics(ctx context.Context) error {
-	if err := r.createStateTopic(ctx); err != nil {
+	if err := r.stateTopic().Create(ctx, r.client); err != nil {
 		return about("topic "+r.config.StateTopic(), err)
 	}
 	for _, topic := range []string{r.config.deadTopic(), r.config.lateTopic()} {
@@ -38,23 +46,7 @@ func (r *run) prepareTopics(ctx context.Context) error {
 	return r.openSender(ctx)
 }
 
-func (r *run) createStateTopic(ctx context.Context) error {
-	topic := r.config.StateTopic()
-	if sabotage.On(sabotage.TombstonesPileUp) {
-		return r.createIfMissing(ctx, topic, stream.TopicConfig{Cleanup: stream.CleanupCompact})
-	}
-	refusal := r.createIfMissing(ctx, topic, stateTopicConfig)
-	if !errors.Is(refusal, stream.ErrInvalidConfig) {
-		return refusal
-	}
-	if err := r.createIfMissing(ctx, topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}); err != nil {
-		return err
-	}
-	r.logger.Warn("the cluster refuses small segments, so the state topic is compacted later", "topic", topic, "error", refusal)
-	return nil
-}
-
-// createIfMissing creates a topic unless it exists. It leaves an existing topic as it is, since an operator may have tuned it.
+// createIfMissing creates a topic of the program unless it exists. It leaves an existing topic as it is.
 func (p *Processor) createIfMissing(ctx context.Context, topic string, config stream.TopicConfig) error {
 	_, err := p.admin.Topics(ctx, topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
@@ -130,49 +129,10 @@ func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfi
 	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
-	return a.createChecked(ctx, name, c, mode)
-}
-
-func (a admin) createChecked(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
-	partitions := max(c.Partitions, 1)
-	settings := maps.Clone(a.client.options.TopicDefaults)
-	maps.Copy(settings, a.namedSettings(c, settings))
-	optional := a.optionalSettings(name, settings)
-	err := a.requestTopic(ctx, name, partitions, settings, mode)
-
-	// Only the controller can tell which settings it accepts: it may have a policy, or be older than the brokers during an upgrade.
-	for isAny(err, kerr.InvalidConfig, kerr.PolicyViolation) && len(optional) > 0 {
-		i := max(slices.IndexFunc(optional, func(setting string) bool { return strings.Contains(err.Error(), setting) }), 0)
-		delete(settings, optional[i])
-		optional = slices.Delete(optional, i, i+1)
-		err = a.requestTopic(ctx, name, partitions, settings, mode)
-	}
-	if err != nil || mode == validate {
+	if err := a.negotiateTopic(ctx, name, c, mode); err != nil || mode == validate {
 		return err
 	}
-	return a.awaitPartitions(ctx, name, partitions)
-}
-
-// tuningSettings are the settings that Runnel's own topics can do without.
-var tuningSettings = []string{"segment.ms", "segment.bytes", "unclean.leader.election.enable"}
-
-// optionalSettings returns the settings of a new topic that may be dropped if the cluster refuses them, the least important first.
-// For Runnel's own topics, it also deletes from settings the tuningSettings that the program leaves to the cluster.
-func (a admin) optionalSettings(topic string, settings map[string]string) (optional []string) {
-	if settings[maxAheadSetting] == engineDefaults[maxAheadSetting] {
-		optional = append(optional, maxAheadSetting)
-	}
-	if !kafka.IsRunnelTopic(topic) {
-		return optional
-	}
-	for _, name := range tuningSettings {
-		if o := &a.client.options; o.leftToCluster[name] {
-			delete(settings, name)
-		} else if settings[name] != "" && settings[name] != o.TopicDefaults[name] {
-			optional = append(optional, name)
-		}
-	}
-	return optional
+	return a.awaitPartitions(ctx, name, max(c.Partitions, 1))
 }
 
 // requestTopic sends CreateTopics.

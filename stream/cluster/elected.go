@@ -48,11 +48,7 @@ func (c electedCluster) Topics(ctx context.Context, names []string) (map[string]
 }
 
 func (c electedCluster) CreateTopic(ctx context.Context, name string, partitions int, settings map[string]string) error {
-	return c.admin().createChecked(ctx, name, stream.TopicConfig{Partitions: partitions, Config: settings}, apply)
-}
-
-func (c electedCluster) AwaitTopic(ctx context.Context, name string) error {
-	return c.admin().awaitPartitions(ctx, name, 1)
+	return c.admin().CreateOwnTopic(ctx, name, stream.TopicConfig{Partitions: partitions, Config: settings})
 }
 
 func (c electedCluster) IsDeleted(ctx context.Context, name string, id meta.TopicID) bool {

@@ -146,7 +146,8 @@ func (m *moveTarget) CheckSequences(ctx context.Context) error {
 	s := newSequences(m.producer)
 	_, err := m.producer.conn.lookup(ctx, s.sequences.tp)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
-		return m.producer.client.admin().createSequencesTopic(ctx, validate)
+		a := m.producer.client.admin()
+		return a.createTopic(ctx, sequencesTopic, a.sequencesConfig(), validate)
 	} else if err != nil {
 		return err
 	}

@@ -99,28 +99,20 @@ func (s *sequences) load(ctx context.Context) error {
 	return nil
 }
 
-// createSequencesTopic creates sequencesTopic, or with validate only checks that it could. It asks for small segments, so that the
-// topic is compacted soon and a producer has little to read when it starts. Options.TopicDefaults and the cluster's policy override
-// that size.
-func (a admin) createSequencesTopic(ctx context.Context, mode changeMode) error {
+// sequencesConfig asks for small segments, so that sequencesTopic is compacted soon and a producer has little to read when it
+// starts. Options.TopicDefaults and the cluster's policy override that size.
+func (a admin) sequencesConfig() stream.TopicConfig {
 	c := stream.TopicConfig{Cleanup: stream.CleanupCompact}
 	if a.client.options.TopicDefaults["segment.bytes"] == "" {
 		c.SegmentBytes = 4 << 20
 	}
-	return a.createTopic(ctx, sequencesTopic, c, mode)
+	return c
 }
 
 // ensureTopic creates sequencesTopic if it is missing, and refuses one whose records would expire.
 func (s *sequences) ensureTopic(ctx context.Context) error {
 	a := s.producer.client.admin()
-	_, err := a.conn.lookup(ctx, s.sequences.tp)
-	if errors.Is(err, kafka.ErrUnknownTopic) {
-		err = a.createSequencesTopic(ctx, apply)
-	}
-	if errors.Is(err, kafka.ErrTopicExists) {
-		err = a.awaitPartitions(ctx, sequencesTopic, 1)
-	}
-	if err != nil {
+	if err := a.CreateOwnTopic(ctx, sequencesTopic, a.sequencesConfig()); err != nil {
 		return err
 	}
 

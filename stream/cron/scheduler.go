@@ -79,7 +79,7 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 		closed: make(chan struct{}), turn: make(chans.Mutex, 1), table: newTable(client, name),
 	}
 	s.drops.logger = s.logger
-	if _, err := client.Admin().EnsureTopic(ctx, s.topic(), tableConfig); err != nil {
+	if err := s.prepareTopic(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.update(ctx, func() error { return nil }); err != nil {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -111,8 +112,8 @@ func (r *runner) loadMark(ctx context.Context) (startMark, error) {
 	if !errors.Is(err, stream.ErrUnknownTopic) {
 		return startMark(sequence), err
 	}
-	err = r.client.Admin().CreateTopic(ctx, startsTopic, stream.TopicConfig{Partitions: 1})
-	if err != nil && !errors.Is(err, stream.ErrTopicExists) {
+	topic := owntopic.Topic{Name: startsTopic}
+	if err := topic.Create(ctx, r.client); err != nil {
 		return 0, err
 	}
 	sequence, err = r.producer.LastSequence(ctx, starts)

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,9 +27,25 @@ const (
 	stallTimeout = 5 * time.Second
 )
 
-// tableConfig has small segments, because compaction leaves out the newest one, and each start reads the whole topic.
-var tableConfig = stream.TopicConfig{
-	Partitions: 1, Cleanup: stream.CleanupCompact, SegmentBytes: 4 << 20, DeleteRetention: tombstoneRetention,
+// prepareTopic creates the scheduler's topic, or changes one that could lose jobs or their removals. The segments are small, because
+// compaction leaves out the newest one, and each start reads the whole topic.
+func (s *Scheduler) prepareTopic(ctx context.Context) error {
+	topic := owntopic.Compacted(s.topic(), map[string]string{
+		"segment.bytes": strconv.Itoa(4 << 20), owntopic.TombstoneRetention: owntopic.Millis(tombstoneRetention),
+	})
+	if err := topic.Create(ctx, s.client); err != nil {
+		return err
+	}
+	infos, err := s.client.Admin().Topics(ctx, topic.Name)
+	if err != nil {
+		return err
+	}
+	info := infos[0]
+	keptMillis, _ := strconv.ParseInt(info.Config[owntopic.TombstoneRetention], 10, 64)
+	if info.Partitions == 1 && info.Config["cleanup.policy"] == "compact" && keptMillis >= tombstoneRetention.Milliseconds() {
+		return nil
+	}
+	return topic.Impose(ctx, s.client)
 }
 
 var errStalled = errors.New("another instance has left a transaction open")

@@ -183,7 +183,7 @@ func (r *relay) refreshClaim(ctx context.Context) error {
 	if holder := r.membership.peers[r.membership.holder]; holder != nil && holder.sharesEngine(self) || end == r.held.end && self.session == 0 {
 		return nil
 	}
-	if self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
+	if self.engine, err = r.ensureListTopic(ctx); err != nil {
 		return err
 	}
 	if err := r.loadLists(ctx); err != nil {

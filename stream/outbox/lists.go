@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -75,13 +76,13 @@ func parseList(value []byte) (list, error) {
 
 // ensureListTopic creates listTopic if it is missing, and refuses one that would lose lists or their order. It returns the topic's
 // id, which stands for the engine.
-func ensureListTopic(ctx context.Context, admin stream.Admin) (id string, _ error) {
-	infos, err := admin.Topics(ctx, listTopic)
-	if errors.Is(err, stream.ErrUnknownTopic) {
-		if err = createListTopic(ctx, admin); err == nil {
-			infos, err = admin.Topics(ctx, listTopic)
-		}
+func (r *relay) ensureListTopic(ctx context.Context) (id string, _ error) {
+	// Each session reads the whole topic, so its segments are small, and transaction markers go soon.
+	topic := owntopic.Compacted(listTopic, map[string]string{"segment.bytes": strconv.Itoa(4 << 20), owntopic.TombstoneRetention: "60000"})
+	if err := topic.Create(ctx, r.client); err != nil {
+		return "", fmt.Errorf("topic %s: %w", listTopic, err)
 	}
+	infos, err := r.client.Admin().Topics(ctx, listTopic)
 	if err != nil {
 		return "", fmt.Errorf("topic %s: %w", listTopic, err)
 	}
@@ -91,23 +92,6 @@ func ensureListTopic(ctx context.Context, admin stream.Admin) (id string, _ erro
 			stream.ErrInvalidConfig, listTopic, infos[0].Partitions, policy)
 	}
 	return hex.EncodeToString(infos[0].ID[:]), nil
-}
-
-// createListTopic asks for small segments, and for transaction markers to go soon, because each session reads the whole topic. If a
-// cluster refuses these settings, it creates the topic without them.
-func createListTopic(ctx context.Context, admin stream.Admin) error {
-	plain := stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}
-	small := plain
-	small.SegmentBytes = 4 << 20
-	small.DeleteRetention = time.Minute
-	err := admin.CreateTopic(ctx, listTopic, small)
-	if errors.Is(err, stream.ErrInvalidConfig) || errors.Is(err, stream.ErrUnsupported) {
-		err = admin.CreateTopic(ctx, listTopic, plain)
-	}
-	if errors.Is(err, stream.ErrTopicExists) {
-		return nil
-	}
-	return err
 }
 
 func endOfLists(ctx context.Context, client stream.Client) (int64, error) {

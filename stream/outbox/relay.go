@@ -158,7 +158,7 @@ func (r *relay) serve(ctx context.Context) (err error) {
 	if err := r.checkLease(ctx); err != nil {
 		return err
 	}
-	if r.membership.self.engine, err = ensureListTopic(ctx, r.client.Admin()); err != nil {
+	if r.membership.self.engine, err = r.ensureListTopic(ctx); err != nil {
 		return err
 	}
 	if r.status.HasLease {

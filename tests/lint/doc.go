@@ -7,7 +7,7 @@
 //	5      cmd  bench  examples  tests              programs and suites; packages of one of them may import each other
 //	4      the packages below stream                but for stream/remote
 //	       internal/workers  internal/processor  internal/tool  internal/test
-//	3      internal/copies <─ internal/broker <─ stream <─ internal/internals
+//	3      internal/copies <─ internal/broker <─ stream <─ internal/internals <─ internal/owntopic
 //	       internal/backend <─ stream
 //	2      log  group  txn  internal/queue          the queue's parts import each other as queueParts says
 //	1      index  internal/client  stream/remote

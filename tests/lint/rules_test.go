@@ -49,6 +49,7 @@ var layers = map[string]int{
 	"internal/backend":   3,
 	"stream":             3,
 	"internal/internals": 3,
+	"internal/owntopic":  3,
 
 	"internal/workers/…":        4,
 	"internal/processor/…":      4,
@@ -142,6 +143,7 @@ var sameLayer = map[string][]string{
 
 	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/backend"},
 	"internal/internals":      {"stream", "internal/broker", "internal/backend"},
+	"internal/owntopic":       {"stream", "internal/internals"},
 	"internal/broker":         {"internal/copies/backup", "internal/copies/replica"},
 	"internal/copies/replica": {"internal/copies/backup"},
 	"tests/crash":             {"internal/tool/offline"},
@@ -167,7 +169,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state",
+	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox",
 }
 
 // kitUsers are the packages that only tests link, and that import internal/test/kit outside their test files.

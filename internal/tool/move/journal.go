@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -172,14 +173,14 @@ type journal struct {
 }
 
 // openJournal fences earlier runs and reads what they wrote.
-func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journal, error) {
-	if err := ensureJournal(ctx, admin, target.Limits()); err != nil {
+func openJournal(ctx context.Context, c stream.Client, target Target) (*journal, error) {
+	if err := ensureJournal(ctx, c, target.Limits()); err != nil {
 		return nil, err
 	}
 	if err := target.Fence(ctx, []stream.TopicPartition{journalPartition}); err != nil {
 		return nil, err
 	}
-	ends, err := admin.EndOffsets(ctx, journalPartition)
+	ends, err := c.Admin().EndOffsets(ctx, journalPartition)
 	if err != nil {
 		return nil, err
 	}
@@ -203,13 +204,13 @@ func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journ
 
 // ensureJournal creates the journal's topic with the right settings. Once a move has written to the topic, it leaves the settings
 // alone, since all services share the topic.
-func ensureJournal(ctx context.Context, admin stream.Admin, limits Limits) error {
-	ends, err := admin.EndOffsets(ctx, journalPartition)
+func ensureJournal(ctx context.Context, c stream.Client, limits Limits) error {
+	ends, err := c.Admin().EndOffsets(ctx, journalPartition)
 	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) || ends[journalPartition].Offset > 0 {
 		return err
 	}
-	_, err = admin.EnsureTopic(ctx, JournalTopic, stream.TopicConfig{Config: limits.stagedSettings(nil, 0)})
-	return err
+	topic := owntopic.Topic{Name: JournalTopic, Needs: stream.TopicConfig{Config: limits.stagedSettings(nil, 0)}}
+	return topic.Impose(ctx, c)
 }
 
 // replay applies a stored entry, unless it is void; see entry.At.

@@ -193,7 +193,7 @@ func (r *run) resume(ctx context.Context) (err error) {
 		}
 	}()
 
-	if r.journal, err = openJournal(ctx, r.admin, r.target); err != nil {
+	if r.journal, err = openJournal(ctx, r.client, r.target); err != nil {
 		return about("topic "+JournalTopic, err)
 	}
 	if r.options.Switch {

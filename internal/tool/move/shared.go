@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -252,19 +253,16 @@ func (r *run) planShared(ctx context.Context, shared []*sharedTopic) error {
 	return nil
 }
 
-// ensureShared creates a shared topic if it is missing. If the cluster refuses the source's settings, it keeps only cleanup.policy, as
-// the program itself does.
+// ensureShared creates a shared topic if it is missing. Of the source's settings, only cleanup.policy is needed.
 func (r *run) ensureShared(ctx context.Context, t *sharedTopic) error {
 	if t.targetID != [16]byte{} {
 		return nil
 	}
-	err := r.admin.CreateTopic(ctx, t.Name, stream.TopicConfig{Partitions: 1, Config: t.Config})
-	if errors.Is(err, stream.ErrInvalidConfig) || errors.Is(err, stream.ErrUnsupported) {
-		needed := maps.Clone(t.Config)
-		maps.DeleteFunc(needed, func(name, _ string) bool { return name != "cleanup.policy" })
-		err = r.admin.CreateTopic(ctx, t.Name, stream.TopicConfig{Partitions: 1, Config: needed})
+	own := owntopic.Topic{Name: t.Name, Tuning: t.Config}
+	if policy, ok := t.Config["cleanup.policy"]; ok {
+		own.Needs.Config = map[string]string{"cleanup.policy": policy}
 	}
-	if err != nil && !errors.Is(err, stream.ErrTopicExists) {
+	if err := own.Create(ctx, r.client); err != nil {
 		return err
 	}
 	infos, err := r.admin.Topics(ctx, t.Name)

@@ -8,10 +8,12 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -77,10 +79,24 @@ type topic struct {
 	*topicState
 	config       broker.Config
 	parts        []*partition
-	needsOrigins bool // see origin.go
+	tuning       map[string]string // see takeTuning
+	needsOrigins bool              // see origin.go
 
 	mu    sync.Mutex
 	limit int // the target accepts batches of this size
+}
+
+// takeTuning moves the settings that a processor's state topic can do without from t.Config to t.tuning. The program has not chosen
+// them, so a cluster that refuses them must not fail the move.
+func (r *run) takeTuning(t *topic) {
+	if !strings.HasPrefix(t.Name, kafka.StateTopicPrefix) {
+		return
+	}
+	isTuning := func(name, _ string) bool { return slices.Contains(owntopic.TuningSettings(), name) }
+	t.tuning = r.limits.finalSettings(t.Config)
+	maps.DeleteFunc(t.tuning, func(name, value string) bool { return !isTuning(name, value) })
+	t.Config = maps.Clone(t.Config)
+	maps.DeleteFunc(t.Config, isTuning)
 }
 
 // raiseLimit raises the target topic's size limits so that a batch of this size fits. That is needed if the source holds the batch
@@ -138,6 +154,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*shar
 		}
 		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
 		t := &topic{Topic: source, config: config, limit: limit}
+		r.takeTuning(t)
 		if r.gainsRetention(t) {
 			r.notef("topic %s: with %s, the queues delete its records after 7 days; they keep their jobs, but consumer groups lose them",
 				source.Name, broker.DeleteFinished)
@@ -253,7 +270,8 @@ func (r *run) stage(ctx context.Context, t *topic) error {
 	if err := r.target.Check(ctx); err != nil {
 		return err
 	}
-	if _, err := r.admin.EnsureTopic(ctx, t.Name, config); err != nil || t.topicState != nil {
+	target := owntopic.Topic{Name: t.Name, Needs: config, Tuning: t.tuning}
+	if err := target.Impose(ctx, r.client); err != nil || t.topicState != nil {
 		return err
 	}
 

@@ -19,10 +19,8 @@ type Cluster interface {
 
 	// Topics returns those of the topics that exist. With nil it returns all that the client may see.
 	Topics(ctx context.Context, names []string) (map[string]Topic, error)
-	// CreateTopic is Admin.CreateTopic for one of a queue's own topics. It accepts any setting that Kafka knows.
+	// CreateTopic creates one of a queue's own topics unless it exists; see owntopic.Cluster.
 	CreateTopic(ctx context.Context, name string, partitions int, settings map[string]string) error
-	// AwaitTopic waits until all brokers show a topic that another client has created.
-	AwaitTopic(ctx context.Context, name string) error
 	// IsDeleted reports whether all brokers agree that no topic has this name and id. The zero id stands for any.
 	IsDeleted(ctx context.Context, name string, id meta.TopicID) bool
 	// Settings returns the settings that are in effect for a topic.

@@ -182,12 +182,9 @@ func (s *site) ensure(ctx context.Context, fromGroup string) error {
 // keepsAll has the settings without which Kafka would remove parts of the state.
 var keepsAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 
-// createState creates the state topic, or checks the settings of an existing one. It disables unclean leader elections by
-// default, because a leader that has been out of sync would take the queue back in time.
+// createState creates the state topic, or checks the settings of an existing one.
 func (s *site) createState(ctx context.Context) error {
-	settings := s.unlessGiven(map[string]string{
-		"segment.bytes": "67108864", "segment.ms": "86400000", "unclean.leader.election.enable": "false",
-	})
+	settings := s.unlessGiven(map[string]string{"segment.bytes": "67108864", "segment.ms": "86400000"})
 	maps.Copy(settings, keepsAll)
 	if exists, _ := s.hasTopic(ctx, s.state); exists { // createTopic gets the same error
 		return s.checkSettings(ctx, kafka.ErrInvalidConfig)
@@ -221,14 +218,7 @@ func (s *site) unlessGiven(settings map[string]string) map[string]string {
 }
 
 func (s *site) createTopic(ctx context.Context, name string, partitions int, settings map[string]string) error {
-	if exists, err := s.hasTopic(ctx, name); exists || err != nil { // without the right to create, Kafka would not say so
-		return err
-	}
-	err := s.Cluster.CreateTopic(ctx, name, partitions, settings)
-	if errors.Is(err, kafka.ErrTopicExists) {
-		err = s.Cluster.AwaitTopic(ctx, name)
-	}
-	if err != nil {
+	if err := s.Cluster.CreateTopic(ctx, name, partitions, settings); err != nil {
 		return fmt.Errorf("cannot create the queue's topic: %w", err)
 	}
 	return nil

@@ -54,7 +54,7 @@ type faultyAdmin struct {
 }
 
 func (a faultyAdmin) CreateTopic(ctx context.Context, name string, config stream.TopicConfig) error {
-	if a.client.policy != nil && config.SegmentBytes != 0 {
+	if a.client.policy != nil && config.Config["segment.bytes"] != "" {
 		return a.client.policy
 	}
 	return a.Admin.CreateTopic(ctx, name, config)

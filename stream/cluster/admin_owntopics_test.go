@@ -1,0 +1,221 @@
+package cluster_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"log/slog"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/outbox"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+const (
+	processorTopic = "_runnel_state.p"
+	schedulerTopic = "_runnel_schedules.default"
+	outboxTopic    = "_runnel_outbox"
+	uncleanSetting = "unclean.leader.election.enable"
+)
+
+// topicPolicy is what a fake cluster refuses in the requests that create or change a topic.
+type topicPolicy struct {
+	code     *kerr.Error
+	refuses  func(name, value string) bool
+	isTerse  bool // a refusal does not name the setting
+	isFrozen bool // the client lacks AlterConfigs
+}
+
+func (p topicPolicy) apply(k *kfake.Cluster) {
+	judge := func(name string, value *string) (code int16, message *string) {
+		if p.refuses == nil || value == nil || !p.refuses(name, *value) {
+			return 0, nil
+		}
+		if p.isTerse {
+			return p.code.Code, nil
+		}
+		return p.code.Code, &name
+	}
+	k.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		k.KeepControl()
+		topic := req.(*kmsg.CreateTopicsRequest).Topics[0]
+		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+		for _, c := range topic.Configs {
+			if code, message := judge(c.Name, c.Value); code != 0 {
+				resp.Topics = []kmsg.CreateTopicsResponseTopic{{Topic: topic.Topic, ErrorCode: code, ErrorMessage: message}}
+			}
+		}
+		return resp, nil, resp.Topics != nil
+	})
+	k.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		k.KeepControl()
+		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+		for _, c := range req.(*kmsg.IncrementalAlterConfigsRequest).Resources[0].Configs {
+			code, message := judge(c.Name, c.Value)
+			if p.isFrozen {
+				code = kerr.TopicAuthorizationFailed.Code
+			}
+			if code != 0 {
+				resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ErrorCode: code, ErrorMessage: message}}
+			}
+		}
+		return resp, nil, resp.Resources != nil
+	})
+}
+
+// emptyDatabase is a driver of database/sql whose queries find nothing. That is enough for a relay to start.
+type emptyDatabase struct{}
+
+func (d emptyDatabase) Connect(context.Context) (driver.Conn, error) { return d, nil }
+func (d emptyDatabase) Driver() driver.Driver                        { return nil }
+func (d emptyDatabase) Prepare(string) (driver.Stmt, error)          { return d, nil }
+func (d emptyDatabase) Begin() (driver.Tx, error)                    { return nil, errors.ErrUnsupported }
+func (d emptyDatabase) Close() error                                 { return nil }
+func (d emptyDatabase) NumInput() int                                { return -1 }
+func (d emptyDatabase) Exec([]driver.Value) (driver.Result, error) {
+	return driver.RowsAffected(0), nil
+}
+func (d emptyDatabase) Query([]driver.Value) (driver.Rows, error) { return d, nil }
+func (d emptyDatabase) Columns() []string                         { return nil }
+func (d emptyDatabase) Next([]driver.Value) error                 { return io.EOF }
+
+// whileRunning calls use while run runs, which must not end by itself.
+func whileRunning(t *testing.T, run func(context.Context) error, use func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx) }()
+	defer func() {
+		cancel()
+		kit.Is(t, <-ended, context.Canceled)
+	}()
+	use()
+}
+
+// withProcessor runs a processor, which stores the key "k", and calls use.
+func withProcessor(t *testing.T, c stream.Client, name string, logger *slog.Logger, use func(*state.Processor)) {
+	p := kit.Must(state.New(c, state.Config{Name: name, Logger: logger}))(t)
+	whileRunning(t, p.Run, func() {
+		kit.Check(t, p.Update(t.Context(), func(_ context.Context, tx *state.Tx) error {
+			state.Table[int]{Name: "table"}.Put(tx, "k", 1)
+			return nil
+		}))
+		use(p)
+	})
+}
+
+// startFeatures starts and stops each feature that has a compacted topic of its own.
+func startFeatures(t *testing.T, c stream.Client, logger *slog.Logger) {
+	ctx := t.Context()
+	kit.Check(t, kit.Must(cron.Open(ctx, c, cron.SchedulerConfig{Logger: logger}))(t).Close(ctx))
+	kit.Check(t, newProducer(t, c, stream.ProducerConfig{Name: "n"}).Close(ctx))
+	withProcessor(t, c, "p", logger, func(*state.Processor) {})
+
+	db := sql.OpenDB(emptyDatabase{})
+	defer db.Close()
+	box := outbox.New(db, outbox.Config{Dialect: outbox.SQLite, Logger: logger})
+	whileRunning(t, func(ctx context.Context) error { return box.Run(ctx, c) }, func() {
+		kit.Await(t, time.Minute, "the relay", func() bool {
+			m := c.Metrics().Outboxes["runnel_outbox"]
+			kit.Check(t, m.Err)
+			return m.Leader
+		})
+	})
+}
+
+func ownSettings(t *testing.T, c stream.Client, topic string) map[string]string {
+	t.Helper()
+	return kit.Must(c.Admin().Topics(t.Context(), topic))(t)[0].Config
+}
+
+// Each feature starts again on a cluster on which it has started once, and its topics have the settings that the policy allows.
+func TestEachFeatureStartsTwiceUnderEachPolicy(t *testing.T) {
+	isTooLow := func(name, value string) bool {
+		n, _ := strconv.ParseInt(value, 10, 64)
+		least, isLimited := map[string]int64{"segment.bytes": 50 << 20, "segment.ms": 14_400_000, "max.compaction.lag.ms": 604_800_000}[name]
+		return isLimited && n < least
+	}
+	isUnclean := func(name, _ string) bool { return name == uncleanSetting }
+	isTuning := func(name, _ string) bool {
+		return strings.HasPrefix(name, "segment.") || strings.HasPrefix(name, "delete.") || strings.Contains(name, ".lag.") || name == uncleanSetting
+	}
+	for name, policy := range map[string]topicPolicy{
+		"none":           {},
+		"least values":   {code: kerr.PolicyViolation, refuses: isTooLow},
+		"terse":          {code: kerr.PolicyViolation, refuses: isTooLow, isTerse: true},
+		"elections":      {code: kerr.InvalidRequest, refuses: isUnclean, isTerse: true},
+		"no tuning":      {code: kerr.InvalidConfig, refuses: isTuning},
+		"no alterations": {code: kerr.PolicyViolation, refuses: isTooLow, isFrozen: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+				policy.apply(k)
+				ctx, logger := t.Context(), slog.New(slog.DiscardHandler)
+				c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, FullQueues: true, CacheDir: t.TempDir()})
+				compacted := []string{processorTopic, schedulerTopic, outboxTopic, sequenceStore.Topic}
+				if !policy.isFrozen { // a move needs that right
+					source := streamtest.New(t)
+					topics := []string{"_runnel_state.moved", "_runnel_schedules.moved"}
+					withProcessor(t, source, "moved", logger, func(*state.Processor) {})
+					kit.Check(t, kit.Must(cron.Open(ctx, source, cron.SchedulerConfig{Name: "moved"}))(t).Close(ctx))
+					for _, isLast := range []bool{false, true} {
+						kit.Must(cluster.Move(ctx, source, c, cluster.MoveOptions{Topics: topics, Switch: isLast}))(t)
+					}
+					compacted = append(compacted, topics...)
+				}
+
+				create(t, c, "ticks", 1)
+				ticking := cron.Config{Logger: logger, Jobs: []cron.Job{{Name: "tick", Schedule: "@every 1s", Topic: "ticks"}}}
+				ticks := func() int64 { return kit.Must(c.Admin().EndOffsets(ctx, tp("ticks", 0)))(t)[tp("ticks", 0)].Offset }
+				for range 2 {
+					startFeatures(t, c, logger)
+					kit.Check(t, kit.Must(job.Open(ctx, c, job.Config{Name: "q"}))(t).Close(ctx))
+					before := ticks()
+					whileRunning(t, func(ctx context.Context) error { return cron.Run(ctx, c, ticking) }, func() {
+						time.Sleep(3500 * time.Millisecond)
+						kit.Eq(t, "has ticked", ticks() > before, true)
+					})
+				}
+
+				want := func(topic, name, value string) {
+					if policy.refuses != nil && policy.refuses(name, value) {
+						value = ""
+					}
+					kit.Eq(t, topic+" "+name, ownSettings(t, c, topic)[name], value)
+				}
+				for _, topic := range compacted {
+					want(topic, "cleanup.policy", "compact")
+					want(topic, uncleanSetting, "false")
+				}
+				want(processorTopic, "segment.bytes", "16777216")
+			})
+		})
+	}
+}
+
+// A scheduler gives its settings to a topic that an operator has made without them, as far as the policy allows.
+func TestSchedulerAdoptsItsTopic(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		topicPolicy{code: kerr.PolicyViolation, refuses: func(name, _ string) bool { return name == "segment.bytes" }}.apply(k)
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		create(t, c, schedulerTopic, 1)
+		kit.Check(t, kit.Must(cron.Open(t.Context(), c, cron.SchedulerConfig{}))(t).Close(t.Context()))
+		got := ownSettings(t, c, schedulerTopic)
+		kit.Eq(t, "settings", []string{got["cleanup.policy"], got["delete.retention.ms"]}, []string{"compact", "86400000"})
+	})
+}
