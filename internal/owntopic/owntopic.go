@@ -24,6 +24,12 @@ type Cluster interface {
 	// CreateOwnTopic creates a topic unless it exists, without the tuning that the cluster refuses. For an existing topic it needs
 	// only the right Describe.
 	CreateOwnTopic(ctx context.Context, name string, c stream.TopicConfig) error
+	// IsKafka reports whether the cluster is anything but a Runnel server.
+	IsKafka(ctx context.Context) (bool, error)
+	// TopicSettings returns the settings that are in effect for a topic, and those of them that are its own.
+	TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error)
+	// TopicDefault returns an entry of Options.TopicDefaults. An empty value leaves the setting to the cluster.
+	TopicDefault(name string) (value string, isGiven bool)
 }
 
 // Topic describes one of Runnel's own topics.
@@ -31,7 +37,7 @@ type Topic struct {
 	Name string
 	// Needs is what the feature cannot work without.
 	Needs stream.TopicConfig
-	// Tuning has the other settings, by Kafka's names.
+	// Tuning has the other settings, by Kafka's names, as they suit an engine. On Kafka, tombstones stay for at least a day.
 	Tuning map[string]string
 }
 
@@ -43,8 +49,12 @@ func Compacted(name string, tuning map[string]string) Topic {
 // Create creates the topic unless it exists. It leaves an existing topic as it is, since an operator may have tuned it. Other
 // instances may call it at the same time.
 func (t Topic) Create(ctx context.Context, c stream.Client) error {
-	err := t.create(ctx, c.Admin(), t.with(t.Tuning))
-	if isRefusal(err) && len(t.Tuning) > 0 {
+	tuning, err := t.tuningOn(ctx, c)
+	if err != nil {
+		return err
+	}
+	err = t.create(ctx, c.Admin(), t.with(tuning))
+	if isRefusal(err) && len(tuning) > 0 {
 		return t.create(ctx, c.Admin(), t.Needs)
 	}
 	return err
@@ -66,15 +76,19 @@ func (t Topic) create(ctx context.Context, admin stream.Admin, config stream.Top
 
 // Impose is like Create, but also gives an existing topic what it needs, and the tuning that the cluster accepts.
 func (t Topic) Impose(ctx context.Context, c stream.Client) error {
-	_, err := c.Admin().EnsureTopic(ctx, t.Name, t.with(t.Tuning))
-	if !isRefusal(err) || len(t.Tuning) == 0 {
+	tuning, err := t.tuningOn(ctx, c)
+	if err != nil {
+		return err
+	}
+	_, err = c.Admin().EnsureTopic(ctx, t.Name, t.with(tuning))
+	if !isRefusal(err) || len(tuning) == 0 {
 		return err
 	}
 	if _, err := c.Admin().EnsureTopic(ctx, t.Name, t.Needs); err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.Tuning)) {
-		_, err := c.Admin().EnsureTopic(ctx, t.Name, t.with(map[string]string{name: t.Tuning[name]}))
+	for _, name := range slices.Sorted(maps.Keys(tuning)) {
+		_, err := c.Admin().EnsureTopic(ctx, t.Name, t.with(map[string]string{name: tuning[name]}))
 		if err != nil && !isRefusal(err) {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // stateTopic has settings that keep the topic within a few times the live state. Compaction leaves out the newest segment, and keeps
-// each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so that time can be short.
+// each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so in an engine that time is short.
 func (p *Processor) stateTopic() owntopic.Topic {
 	if sabotage.On(sabotage.TombstonesPileUp) {
 		return owntopic.Compacted(p.config.StateTopic(), nil)
@@ -27,7 +27,7 @@ func (p *Processor) stateTopic() owntopic.Topic {
 
 // prepareTopics creates the topics that are missing, and the producer of Send.
 func (r *run) prepareTopics(ctx context.Context) error {
-	if err := r.stateTopic().Create(ctx, r.client); err != nil {
+	if err := r.prepareStateTopic(ctx); err != nil {
 		return about("topic "+r.config.StateTopic(), err)
 	}
 	for _, topic := range []string{r.config.deadTopic(), r.config.lateTopic()} {
@@ -44,6 +44,14 @@ func (r *run) prepareTopics(ctx context.Context) error {
 		return err
 	}
 	return r.openSender(ctx)
+}
+
+func (r *run) prepareStateTopic(ctx context.Context) error {
+	topic := r.stateTopic()
+	if err := topic.Create(ctx, r.client); err != nil {
+		return err
+	}
+	return topic.Upgrade(ctx, r.client, r.logger)
 }
 
 // createIfMissing creates a topic of the program unless it exists. It leaves an existing topic as it is.

@@ -34,6 +34,23 @@ func (a admin) CreateOwnTopic(ctx context.Context, name string, c stream.TopicCo
 	return err
 }
 
+// IsKafka implements owntopic.Cluster.
+func (a admin) IsKafka(ctx context.Context) (bool, error) {
+	isRunnel, err := a.conn.isRunnel(ctx)
+	return !isRunnel, err
+}
+
+// TopicSettings implements owntopic.Cluster.
+func (a admin) TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error) {
+	return a.conn.settings(ctx, topicResource(topic))
+}
+
+// TopicDefault implements owntopic.Cluster.
+func (a admin) TopicDefault(name string) (value string, isGiven bool) {
+	value = a.client.options.TopicDefaults[name]
+	return value, value != "" || a.client.options.leftToCluster[name]
+}
+
 // newTopicSettings returns the settings of a new topic, and the names of those that it can do without, the least important first.
 func (a admin) newTopicSettings(topic string, c stream.TopicConfig) (settings map[string]string, optional []string) {
 	o := &a.client.options

@@ -201,6 +201,9 @@ func TestEachFeatureStartsTwiceUnderEachPolicy(t *testing.T) {
 				for _, topic := range compacted {
 					want(topic, "cleanup.policy", "compact")
 					want(topic, uncleanSetting, "false")
+					if topic != sequenceStore.Topic { // that one has the cluster's default
+						want(topic, "delete.retention.ms", "86400000")
+					}
 				}
 				want(processorTopic, "segment.bytes", "16777216")
 			})
@@ -217,5 +220,61 @@ func TestSchedulerAdoptsItsTopic(t *testing.T) {
 		kit.Check(t, kit.Must(cron.Open(t.Context(), c, cron.SchedulerConfig{}))(t).Close(t.Context()))
 		got := ownSettings(t, c, schedulerTopic)
 		kit.Eq(t, "settings", []string{got["cleanup.policy"], got["delete.retention.ms"]}, []string{"compact", "86400000"})
+	})
+}
+
+// On Kafka, the short retention of tombstones that release 6 has set is raised. Where that is not allowed, or an operator has chosen
+// the value, the features run and warn.
+func TestTombstonesOfExistingTopics(t *testing.T) {
+	released := map[string]string{processorTopic: "900000", outboxTopic: "60000"}
+	chosen := map[string]string{processorTopic: "3600000", outboxTopic: "3600000", sequenceStore.Topic: "3600000"}
+	long := map[string]string{processorTopic: "604800000", outboxTopic: "604800000", schedulerTopic: "604800000"}
+	for name, c := range map[string]struct {
+		before, after, defaults map[string]string
+		isFrozen                bool
+		warnings                int
+	}{
+		"raised":              {before: released, after: map[string]string{processorTopic: "86400000", outboxTopic: "86400000"}},
+		"to the default":      {before: released, after: long, defaults: map[string]string{"delete.retention.ms": "604800000"}},
+		"left to the cluster": {before: released, after: released, defaults: map[string]string{"delete.retention.ms": ""}, warnings: 2},
+		"without the right":   {before: released, after: released, isFrozen: true, warnings: 2},
+		"of a scheduler":      {before: map[string]string{schedulerTopic: "1000"}, isFrozen: true, warnings: 1},
+		"chosen":              {before: chosen, after: chosen, warnings: 3},
+		"longer":              {before: long, after: long},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+				topicPolicy{isFrozen: c.isFrozen}.apply(k)
+				operator := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+				for topic, millis := range c.before {
+					config := stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"delete.retention.ms": millis}}
+					kit.Check(t, operator.Admin().CreateTopic(t.Context(), topic, config))
+				}
+				var log kit.Log
+				options := cluster.Options{Dial: dial, Logger: log.Logger(), TopicDefaults: c.defaults}
+				startFeatures(t, connect(t, k.ListenAddrs(), options), log.Logger())
+				for topic, millis := range c.after {
+					kit.Eq(t, topic, ownSettings(t, operator, topic)["delete.retention.ms"], millis)
+				}
+				kit.Eq(t, log.String(), log.Count("raise delete.retention.ms"), c.warnings)
+			})
+		})
+	}
+}
+
+// An engine has no replicas, so it drops tombstones soon, also as a server. A move to Kafka does not take that along.
+func TestTombstonesBeforeAndAfterAMove(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		kept := func(c stream.Client) []string {
+			return []string{ownSettings(t, c, processorTopic)["delete.retention.ms"], ownSettings(t, c, outboxTopic)["delete.retention.ms"]}
+		}
+		server := streamtest.Kafka(t)
+		for _, c := range []stream.Client{connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial}), server.Engine} {
+			startFeatures(t, c, slog.New(slog.DiscardHandler))
+			kit.Eq(t, "at the source", kept(c), []string{"900000", "60000"})
+		}
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		kit.Must(cluster.Move(t.Context(), server.Engine, c, cluster.MoveOptions{Switch: true}))(t)
+		kit.Eq(t, "on Kafka", kept(c), []string{"86400000", "86400000"})
 	})
 }

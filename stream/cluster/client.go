@@ -123,6 +123,8 @@ type clusterClient struct {
 	processors client.Processors
 	notices    client.Notices
 
+	hasUpgradedSequences atomic.Bool // so that not each named producer repeats the warning
+
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings

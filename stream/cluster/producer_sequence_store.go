@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -119,6 +120,11 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 	all, _, err := a.conn.settings(ctx, topicResource(sequencesTopic))
 	if policy := all["cleanup.policy"]; err == nil && policy != "compact" {
 		return fmt.Errorf("%w: cleanup.policy is %q, so sequences would expire", kafka.ErrInvalidConfig, policy)
+	}
+	// The topic has no tombstones, but the same setting limits the life of the markers by which read decides.
+	if owntopic.DropsTombstonesEarly(all) && !a.client.hasUpgradedSequences.Load() {
+		err = owntopic.Compacted(sequencesTopic, nil).Upgrade(ctx, a.client, a.client.options.Logger)
+		a.client.hasUpgradedSequences.Store(err == nil)
 	}
 	return err
 }

@@ -45,7 +45,10 @@ func (s *Scheduler) prepareTopic(ctx context.Context) error {
 	if info.Partitions == 1 && info.Config["cleanup.policy"] == "compact" && keptMillis >= tombstoneRetention.Milliseconds() {
 		return nil
 	}
-	return topic.Impose(ctx, s.client)
+	if err := topic.Impose(ctx, s.client); err != nil {
+		return err
+	}
+	return topic.Upgrade(ctx, s.client, s.logger)
 }
 
 var errStalled = errors.New("another instance has left a transaction open")

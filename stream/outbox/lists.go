@@ -77,7 +77,7 @@ func parseList(value []byte) (list, error) {
 // ensureListTopic creates listTopic if it is missing, and refuses one that would lose lists or their order. It returns the topic's
 // id, which stands for the engine.
 func (r *relay) ensureListTopic(ctx context.Context) (id string, _ error) {
-	// Each session reads the whole topic, so its segments are small, and transaction markers go soon.
+	// Each session reads the whole topic, so its segments are small, and in an engine transaction markers go soon.
 	topic := owntopic.Compacted(listTopic, map[string]string{"segment.bytes": strconv.Itoa(4 << 20), owntopic.TombstoneRetention: "60000"})
 	if err := topic.Create(ctx, r.client); err != nil {
 		return "", fmt.Errorf("topic %s: %w", listTopic, err)
@@ -90,6 +90,12 @@ func (r *relay) ensureListTopic(ctx context.Context) (id string, _ error) {
 	if infos[0].Partitions != 1 || policy != "compact" {
 		return "", fmt.Errorf("%w: topic %s needs 1 partition and the cleanup.policy compact, but has %d and %q",
 			stream.ErrInvalidConfig, listTopic, infos[0].Partitions, policy)
+	}
+	if !r.hasUpgradedTopic {
+		if err := topic.Upgrade(ctx, r.client, r.logger); err != nil {
+			return "", fmt.Errorf("topic %s: %w", listTopic, err)
+		}
+		r.hasUpgradedTopic = true
 	}
 	return hex.EncodeToString(infos[0].ID[:]), nil
 }

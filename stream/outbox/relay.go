@@ -105,6 +105,7 @@ type relay struct {
 	isStarting       bool // it has not yet decided whether the lease is its own
 	isInDoubt        bool // the engine may have a list of the last session that held lacks
 	hasCheckedSync   bool
+	hasUpgradedTopic bool
 	hasWarnedOfLease bool
 }
 
