@@ -35,7 +35,7 @@
 // the database:
 //
 //  1. Every relay, leader or not, stores a claim with each heartbeat (beat): the lists that its engine has. The leader claims all lists
-//     of its session in advance.
+//     of its session in advance. A restart of the leader limits that claim to the lists that exist, before it takes the lease.
 //  2. A mark is lost only if no claim covers it. A claim counts while its relay beats, and for Config.Grace after that. If a new engine
 //     finds only one other engine in the database, and never sees it beat, it assumes that it replaces that engine, and does not wait for
 //     Config.Grace.

@@ -133,16 +133,34 @@ func (r *relay) tryLease(ctx context.Context) error {
 	if err := r.beat(ctx); err != nil || r.membership.holder == r.membership.self.relay {
 		return err
 	}
-	if holder := r.membership.peers[r.membership.holder]; holder != nil && holder.isAlive() {
-		if isOwn, err := r.mayBeOwn(ctx, holder); err != nil || !isOwn {
+	if holder := r.membership.peers[r.membership.holder]; holder != nil && (holder.isAlive() || holder.session != 0) {
+		isOwn, err := r.mayBeOwn(ctx, holder)
+		if err == nil && isOwn {
+			err = r.succeed(ctx, holder)
+		}
+		if err != nil || holder.isAlive() {
 			return err
 		}
-		holder.giveUp()
 	}
 	if err := r.tables.passLease(ctx, r.membership.holder, r.membership.self.relay); err != nil {
 		return fmt.Errorf("take the lease: %w", err)
 	}
 	return r.beat(ctx)
+}
+
+// succeed takes the place of a holder that mayBeOwn has accepted. It limits the holder's claim to the lists that this engine has.
+// That is stored before the lease passes, since a later start, should this one be killed, could no longer tell the holder from the
+// relay of a copy. The rows of its last round would then wait for Config.Grace, behind newer rows.
+func (r *relay) succeed(ctx context.Context, holder *peer) error {
+	if holder.session != 0 && !holder.sharesEngine(&r.membership.self) {
+		if err := r.tables.closeClaim(ctx, &holder.member, r.held.claim()); err != nil {
+			return fmt.Errorf("close the claim of the last leader: %w", err)
+		}
+	}
+	if holder.isAlive() {
+		holder.giveUp()
+	}
+	return nil
 }
 
 // mayBeOwn reports whether the holder of the lease may be this instance before its restart. Only waiting could tell a restart from a

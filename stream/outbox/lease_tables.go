@@ -60,6 +60,13 @@ func (t tables) deleteMember(ctx context.Context, m *member) error {
 	return err
 }
 
+// closeClaim replaces the claim of a relay by these lists and no session, unless the relay has sent another heartbeat.
+func (t tables) closeClaim(ctx context.Context, m *member, lists map[int64]int64) error {
+	value, _ := json.Marshal(lists) // numbers cannot fail
+	_, err := t.exec(ctx, `UPDATE {relays} SET session = 0, lists = ? WHERE relay = ? AND beat = ?`, string(value), m.relay, m.beat)
+	return err
+}
+
 // passLease gives the lease to a relay, or to 0, unless its holder has changed.
 func (t tables) passLease(ctx context.Context, from, to int64) error {
 	const query = `INSERT INTO {lease} AS l (id, relay) VALUES (1, ?) ON CONFLICT (id) DO UPDATE SET relay = excluded.relay

@@ -311,6 +311,70 @@ func TestRestartDoesNotWaitForItsLease(t *testing.T) {
 	})
 }
 
+// restartAndKill runs a relay on a new opening of the engine, and kills it after the statement that isLast picks.
+func (w *world) restartAndKill(isLast func(query string) bool) {
+	w.eng = streamtest.PowerCut(w.t, w.eng)
+	in := w.newInstance(w.eng)
+	in.hook.Store(new(hook(func(query string, run func() error) error {
+		if !isLast(query) {
+			return run()
+		}
+		in.cutOff()
+		return failAfter(run)
+	})))
+	in.relay = startRelay(in.box, in.client)
+	time.Sleep(50 * time.Millisecond)
+	in.kill()
+}
+
+// afterStatements picks the statement that comes after n others.
+func afterStatements(n int) func(string) bool {
+	return func(string) bool {
+		n--
+		return n < 0
+	}
+}
+
+// Quick kills leave rows of relays that look like copies of the engine. A round that was announced to those, and never committed,
+// must not wait for them, at whichever statement the next start is killed.
+func TestOrderAfterQuickKills(t *testing.T) {
+	for statements := range 25 {
+		onSQLite(t, func(w *world) {
+			w.add("1")
+			for range 3 {
+				w.restartAndKill(func(query string) bool { return strings.Contains(query, "ON CONFLICT (relay)") })
+			}
+			w.restartAndKill(func(query string) bool { return strings.Contains(query, announcing) })
+			kit.Eq(w.t, "announced rounds", w.countIn("runnel_outbox_lease WHERE sending IS NOT NULL"), 1)
+			if statements == 0 { // as if the relay had stopped, without learning the outcome of its round
+				w.exec("UPDATE runnel_outbox_relays SET beat = 0 WHERE session <> 0")
+			}
+			w.restartAndKill(afterStatements(statements))
+
+			last := w.join(streamtest.PowerCut(w.t, w.eng))
+			w.deliver("2")
+			last.want("1", "2")
+		})
+	}
+}
+
+// A single instance sends each row once and in order, wherever its starts are killed.
+func TestOrderAfterRandomKills(t *testing.T) {
+	random := kit.Rand(t)
+	for range kit.Rounds(5, 300) {
+		onSQLite(t, func(w *world) {
+			values := numbered("job", 12)
+			for _, value := range values {
+				w.add(value)
+				w.restartAndKill(afterStatements(random.IntN(30)))
+			}
+			last := w.join(streamtest.PowerCut(w.t, w.eng))
+			time.Sleep(2 * time.Minute)
+			last.want(values...)
+		})
+	}
+}
+
 func TestThreeInstancesOnOneServer(t *testing.T) {
 	onBoth(t, func(w *world) {
 		w.config.Poll = 50 * time.Millisecond
