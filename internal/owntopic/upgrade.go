@@ -29,9 +29,15 @@ func DropsTombstonesEarly(settings map[string]string) bool {
 	return isBelow(settings[TombstoneRetention], Millis(leastTombstoneRetention))
 }
 
-// tuningOn returns the topic's tuning for a client.
+// tuningOn returns the topic's tuning for a client. A deadline for compaction in TopicDefaults replaces its own.
 func (t Topic) tuningOn(ctx context.Context, c stream.Client) (map[string]string, error) {
 	tuning := maps.Clone(t.Tuning)
+	if lag, isGiven := topicDefault(c, CompactionLag); isGiven && tuning[CompactionLag] != "" {
+		tuning[CompactionLag] = lag
+		if lag == "" {
+			delete(tuning, CompactionLag)
+		}
+	}
 	if tuning[TombstoneRetention] == "" {
 		return tuning, nil
 	}
@@ -53,9 +59,9 @@ func tombstonesOnKafka(c stream.Client) string {
 
 var errChosen = errors.New("an operator or TopicDefaults has chosen the present value")
 
-// Upgrade corrects the unsafe settings that a compacted topic has from an earlier release, a move or the cluster's defaults. It
-// changes no value that an operator has given the topic. It warns of what it cannot correct, and fails only if it cannot read the
-// settings.
+// Upgrade corrects two settings that a compacted topic may have from an earlier release or from the cluster's defaults: tombstones
+// that go too early for Kafka, and no deadline for compaction although Tuning has one. It changes no value that an operator has given
+// the topic. It warns of what it cannot correct, and fails only if it cannot read the settings.
 func (t Topic) Upgrade(ctx context.Context, c stream.Client, logger *slog.Logger) error {
 	inEffect, own, err := t.settings(ctx, c)
 	if err != nil {
@@ -78,6 +84,17 @@ func (t Topic) Upgrade(ctx context.Context, c stream.Client, logger *slog.Logger
 		if err != nil && ctx.Err() == nil {
 			logger.Warn("the topic keeps tombstones for less than a day, so a broker that is away for longer can corrupt its state; "+
 				"raise "+TombstoneRetention, "topic", t.Name, "from", inEffect[TombstoneRetention], "to", wanted, "error", err)
+		}
+	}
+
+	tuning, err := t.tuningOn(ctx, c)
+	if err != nil {
+		return err
+	}
+	if wanted := tuning[CompactionLag]; wanted != "" && own[CompactionLag] == "" && !isBelow(inEffect[CompactionLag], wanted) {
+		if err := t.set(ctx, c, logger, CompactionLag, wanted); err != nil && ctx.Err() == nil {
+			logger.Warn("compaction has no deadline, so the topic may collect segments and keep deleted values; set "+CompactionLag,
+				"topic", t.Name, "to", wanted, "error", err)
 		}
 	}
 	return ctx.Err()

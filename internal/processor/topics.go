@@ -12,6 +12,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// compactionLag is the longest that a record of the state topic waits for compaction. Without it, compaction waits until half of the
+// topic is new, which can take months. Each pass rewrites the whole state, so it is not short.
+const compactionLag = 6 * time.Hour
+
 // stateTopic has settings that keep the topic within a few times the live state. Compaction leaves out the newest segment, and keeps
 // each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so in an engine that time is short.
 func (p *Processor) stateTopic() owntopic.Topic {
@@ -21,6 +25,7 @@ func (p *Processor) stateTopic() owntopic.Topic {
 	return owntopic.Compacted(p.config.StateTopic(), map[string]string{
 		"segment.bytes":             strconv.Itoa(16 << 20),
 		"segment.ms":                owntopic.Millis(15 * time.Minute),
+		owntopic.CompactionLag:      owntopic.Millis(compactionLag),
 		owntopic.TombstoneRetention: owntopic.Millis(15 * time.Minute),
 	})
 }
@@ -52,6 +57,24 @@ func (r *run) prepareStateTopic(ctx context.Context) error {
 		return err
 	}
 	return topic.Upgrade(ctx, r.client, r.logger)
+}
+
+// rollInterval is the time between two calls of rollStateTopic. It is above the age at which Kafka ends a segment.
+const rollInterval = compactionLag + time.Minute
+
+// rollStateTopic lets an owner on Kafka commit a checkpoint, even if it is idle. Kafka ends a segment only at a write, and does not
+// compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.
+func (r *run) rollStateTopic(ctx context.Context) {
+	if isOnKafka, err := owntopic.IsOnKafka(ctx, r.client); !isOnKafka && err == nil {
+		return
+	}
+	r.mu.Lock()
+	t := r.mu.term
+	r.mu.Unlock()
+	if t != nil && t.mu.LockWithin(ctx) == nil {
+		t.noteWork()
+		t.mu.Unlock()
+	}
 }
 
 // createIfMissing creates a topic of the program unless it exists. It leaves an existing topic as it is.

@@ -206,6 +206,7 @@ func TestEachFeatureStartsTwiceUnderEachPolicy(t *testing.T) {
 					}
 				}
 				want(processorTopic, "segment.bytes", "16777216")
+				want(processorTopic, "max.compaction.lag.ms", "21600000")
 			})
 		})
 	}
@@ -277,4 +278,40 @@ func TestTombstonesBeforeAndAfterAMove(t *testing.T) {
 		kit.Must(cluster.Move(t.Context(), server.Engine, c, cluster.MoveOptions{Switch: true}))(t)
 		kit.Eq(t, "on Kafka", kept(c), []string{"86400000", "86400000"})
 	})
+}
+
+// Kafka ends a segment only at a write, and compacts only those that have ended. So an idle processor writes there now and then,
+// but not to a server.
+func TestIdleProcessorLetsKafkaCompact(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		kit.LongOnly(t, "sends the heartbeats of 14 hours")
+		writes := func(c stream.Client) (hasWritten bool) {
+			end := func() int64 {
+				return kit.Must(c.Admin().EndOffsets(t.Context(), tp(processorTopic, 0)))(t)[tp(processorTopic, 0)].Offset
+			}
+			withProcessor(t, c, "p", slog.New(slog.DiscardHandler), func(*state.Processor) {
+				time.Sleep(time.Hour)
+				before := end()
+				time.Sleep(6 * time.Hour)
+				hasWritten = end() > before
+			})
+			return hasWritten
+		}
+		kit.Eq(t, "on Kafka", writes(connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})), true)
+		server := streamtest.Kafka(t)
+		kit.Eq(t, "on a server", writes(connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial})), false)
+	})
+}
+
+// The program's own deadline for compaction, or its wish for none, also holds for a state topic.
+func TestCompactionLagInTopicDefaults(t *testing.T) {
+	for _, lag := range []string{"60000", ""} {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+			var log kit.Log
+			c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, TopicDefaults: map[string]string{"max.compaction.lag.ms": lag}})
+			withProcessor(t, c, "p", log.Logger(), func(*state.Processor) {})
+			kit.Eq(t, "the lag", ownSettings(t, c, processorTopic)["max.compaction.lag.ms"], lag)
+			kit.Eq(t, "lines about it", log.Count("max.compaction.lag.ms"), 0)
+		})
+	}
 }
