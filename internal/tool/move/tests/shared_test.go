@@ -171,7 +171,7 @@ func TestSharedTopicWithTransactions(t *testing.T) {
 		kit.Must(tx.ProduceSync(p.ctx, &stream.Record{Topic: outboxTopic, Key: []byte("shop/7"), Value: []byte("aborted")}))(p)
 		p.put(p.dst.Engine, outboxTopic, "box/7=theirs")
 
-		kit.Contains(p, p.refusal(move.Options{}, stream.ErrTimeout), "a transaction may hang")
+		kit.Contains(p, p.refusal(move.Options{}, stream.ErrTimeout), "a transaction is open")
 		notes := p.copy().Notes // the transaction expires meanwhile
 		kit.Eq(p, "notes", len(notes), 1)
 		kit.Contains(p, notes[0], "an outbox named box too")
