@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"log/slog"
 	"time"
 )
@@ -15,6 +16,9 @@ type Cluster[QueueInfo any] interface {
 	AllQueueNames(ctx context.Context) ([]string, error)
 	// IsShareGroup reports whether the name is that of a queue whose jobs the client cannot see.
 	IsShareGroup(ctx context.Context, name string) (bool, error)
+	// AbortAbandonedTxns aborts a partition's open transactions whose producers no coordinator knows, as after their ids have expired.
+	// If the client may not do that, the error names a command for the operator.
+	AbortAbandonedTxns(ctx context.Context, tp kafka.TopicPartition) error
 	// Logger returns the client's logger.
 	Logger() *slog.Logger
 }

@@ -166,7 +166,7 @@ func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error)
 		b.isRefused = isRefusal(err)
 		return 0, err
 	}
-	txn, err := t.producer.Begin(ctx)
+	txn, err := t.producer.Begin(t.planOf(b).Mark(ctx))
 	if err != nil {
 		b.hasLostProducer = true
 		return 0, err

@@ -65,7 +65,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 	case <-o.election.assigned: // the partitions are looked up below
 	default:
 	}
-	if err := o.load(ctx); err != nil {
+	if err := o.loadPastHangingTxns(ctx); err != nil {
 		return nil, err
 	}
 	o.closeFollower() // the committer keeps the cache up to date from here on

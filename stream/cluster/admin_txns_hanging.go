@@ -123,14 +123,10 @@ func (a admin) abortAsSuccessor(ctx context.Context, owner stream.TxnInfo, tp st
 		return err
 	}
 	defer func() { err = errors.Join(err, p.Close(ctx)) }()
-	tx, err := p.Begin(ctx)
-	if err != nil {
-		return err
-	}
-	if _, err := tx.(*transaction).addPartitions(ctx, tp); err != nil {
-		return err
-	}
-	return tx.Abort(ctx)
+	s := p.(*producer).session
+	s.busy.Lock()
+	defer s.busy.Unlock()
+	return s.writeMarkers(ctx, []suspect{{txnTarget: txnTarget{tp: tp}}}, false)
 }
 
 // writeAbortMarker writes an abort marker directly, as "kafka-transactions.sh abort" does. The caller must have made sure that no
@@ -165,4 +161,38 @@ func explainHanging(hanging []elected.HangingTxn, tp stream.TopicPartition) (tex
 		}
 	}
 	return text
+}
+
+// AbortAbandonedTxns implements backend.Cluster.
+func (a admin) AbortAbandonedTxns(ctx context.Context, tp stream.TopicPartition) error {
+	open, err := a.openTxns(ctx, tp)
+	if err != nil {
+		return err
+	}
+	for _, p := range open {
+		known, err := a.listTransactions(ctx, &kmsg.ListTransactionsRequest{ProducerIDFilters: []int64{p.ProducerID}, DurationFilterMillis: -1})
+		if _, isKnown := txnOf(known, p.ProducerID); isKnown {
+			continue
+		}
+		if err == nil {
+			err = a.AbortTransaction(ctx, tp, p.ProducerID)
+		}
+		if err != nil {
+			return fmt.Errorf("%w; if the transaction hangs, end it with '%s'", err, abortCommand(tp, p.TxnStart))
+		}
+		a.client.options.Logger.Warn("a transaction whose id Kafka has forgotten is now aborted", "partition", tp, "offset", p.TxnStart)
+	}
+	return nil
+}
+
+// txnTool begins the commands of Kafka's own tool for transactions.
+const txnTool = "kafka-transactions.sh --bootstrap-server BROKER"
+
+// findHangingCommand lists a partition's hanging transactions. By default it would leave out those of the last 15 minutes.
+func findHangingCommand(tp stream.TopicPartition) string {
+	return fmt.Sprintf("%s find-hanging --topic %s --partition %d --max-transaction-timeout 0", txnTool, tp.Topic, tp.Partition)
+}
+
+func abortCommand(tp stream.TopicPartition, start int64) string {
+	return fmt.Sprintf("%s abort --topic %s --partition %d --start-offset %d", txnTool, tp.Topic, tp.Partition, start)
 }

@@ -55,7 +55,7 @@ func leaveHanging(t *testing.T, c stream.Client, name string, at stream.TopicPar
 
 	var builder batch.Builder
 	builder.Reset(nil)
-	builder.Append(time.Now().UnixMilli(), nil, []byte("hanging"), nil)
+	builder.Append(time.Now().UnixMilli(), []byte("hanging"), []byte("hanging"), nil)
 	records := builder.Seal(batch.Stamp{ProducerID: id.ProducerID, ProducerEpoch: id.Epoch, Attributes: batch.AttrTransactional})
 	req := &kmsg.ProduceRequest{TransactionID: new("any"), Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
 		Topic: at.Topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: at.Partition, Records: records}},

@@ -77,6 +77,10 @@ func (d *processDriver) close(ctx context.Context) error {
 }
 
 func (d *processDriver) Poll(ctx context.Context, max int) (_ int, err error) {
+	// The consumer would wait for ever for the offsets of a hanging transaction.
+	if err := d.producer.session.prepare(ctx, client.TxnPlan{Group: d.consumer.config.Group}); err != nil {
+		return 0, err
+	}
 	d.records, err = d.consumer.poll(ctx, pollCall{max: max, wait: forever, onTake: d.notePositions})
 	if _, evicted := errors.AsType[*stream.PollTimeoutError](err); evicted {
 		return 0, ctx.Err() // the next poll joins again

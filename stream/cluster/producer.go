@@ -92,7 +92,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 
 	p.requestRoom = c.options.requestRoom(id)
 	if id != "" {
-		p.session = &txnSession{producer: p, name: id, id: noProducerID, busy: make(chans.Mutex, 1)}
+		p.session = newTxnSession(p, id)
 	}
 	if p.conn, err = c.newConn(); err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
@@ -91,6 +92,9 @@ func (s *sequences) load(ctx context.Context) error {
 		return err
 	}
 	err := s.ensureTopic(ctx)
+	if err == nil {
+		err = s.producer.session.prepare(ctx, client.TxnPlan{Partitions: []stream.TopicPartition{s.sequences.tp}})
+	}
 	if err == nil {
 		err = s.read(ctx)
 	}

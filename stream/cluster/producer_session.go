@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -98,8 +99,17 @@ type txnSession struct {
 	// network could become part of it.
 	stale atomic.Bool
 
-	busy chans.Mutex // held during requests to the coordinator; guards id
-	id   producerID
+	busy          chans.Mutex // held during requests to the coordinator; guards the fields below
+	id            producerID
+	outcomes      txnOutcomes
+	isOnRunnel    *bool // nil until it matters
+	rightsWarning sync.Once
+}
+
+func newTxnSession(p *producer, name string) *txnSession {
+	s := &txnSession{producer: p, name: name, id: noProducerID, busy: make(chans.Mutex, 1)}
+	s.outcomes.byTarget = map[txnTarget]*txnOutcome{}
+	return s
 }
 
 // checkFenced returns ErrFenced once another producer has taken the transactional id.
@@ -156,18 +166,21 @@ func (s *txnSession) requestEpoch(ctx context.Context) error {
 }
 
 // checkHolder handles the two cases in which Kafka must not be asked for a renewal. If the transactional id has expired, it turns
-// the renewal into a takeover. If a newer instance has used the id for a transaction, it returns PRODUCER_FENCED.
+// the renewal into a takeover. If a newer instance has used the id for a transaction, it returns PRODUCER_FENCED. It also notes
+// the outcome of the id's last transaction, which the coordinator forgets with the next epoch.
 func (s *txnSession) checkHolder(ctx context.Context) error {
-	if s.id == noProducerID {
-		return nil
+	t, err := s.producer.conn.readTxnState(ctx, s.name)
+	if err == nil {
+		s.outcomes.noteState(t, s.id)
 	}
-	switch t, err := s.producer.conn.readTxnState(ctx, s.name); {
+	switch {
+	case s.id == noProducerID && !isTransient(err): // a takeover works without the answer
 	case errors.Is(err, kafka.ErrUnsupported): // the renewal itself still refuses an old epoch
 	case err != nil:
 		return err
 	case t.state == "": // Kafka would replace the expired id, but refuse a retry
 		s.id = noProducerID
-	case t.producerID != s.id && (t.state == "Ongoing" || strings.HasSuffix(t.state, "Commit")):
+	case t.producerID != s.id && (t.state == "Ongoing" || t.isCommitted()):
 		return kerr.ProducerFenced // Kafka would abort the newer instance's transaction before it checks the epoch
 	}
 	return nil

@@ -143,13 +143,14 @@ func TestCoordinatorDiesDuringEpochChange(t *testing.T) {
 // A commit that has succeeded unnoticed is not reported as aborted, even if its producer is replaced and cannot ask why.
 func TestCommitInDoubtIsFenced(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
-		var armed atomic.Bool
+		var armed, isReplaced atomic.Bool
 		c := connectLossy(t, &streamtest.KafkaBroker{Addr: k.ListenAddrs()[0], Dial: dial}, func(key int32) bool {
 			lost := key == int32(kmsg.EndTxn) && armed.Swap(false)
 			if lost {
+				isReplaced.Store(true)
 				k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Err: kerr.ProducerFenced})
 			}
-			return lost || key == int32(kmsg.DescribeTransactions)
+			return lost || (key == int32(kmsg.DescribeTransactions) && isReplaced.Load())
 		})
 		create(t, c, "t", 1)
 		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -29,11 +31,12 @@ type transaction struct {
 	failed error // why it cannot commit
 
 	// The session's lock guards these.
-	started    bool // the coordinator may know of it
-	partitions map[stream.TopicPartition]bool
-	lost       error // the coordinator has ended it
-	inDoubt    bool  // a commit got no response
-	committed  bool
+	started     bool // the coordinator may know of it
+	partitions  map[stream.TopicPartition]bool
+	lost        error       // the coordinator has ended it
+	inDoubt     bool        // a commit got no response
+	outcome     *txnOutcome // which the session keeps
+	commitBegan time.Time   // of the first attempt
 	// assigned has the offsets that it was given for consumers with Assign, by group.
 	assigned map[string]stream.Offsets
 }
@@ -41,14 +44,29 @@ type transaction struct {
 func (p *producer) newTransaction() *transaction {
 	t := &transaction{onSend: func() {}, partitions: map[stream.TopicPartition]bool{}, assigned: map[string]stream.Offsets{}}
 	t.sender = sender{p, t}
+	t.outcome = new(txnOutcome)
 	t.ctx, t.cancel = context.WithCancelCause(p.ctx)
 	return t
 }
 
-// Begin starts a transaction without sending a request. The coordinator learns of the transaction with its first partition or
-// offsets.
+// Begin starts a transaction. The coordinator learns of the transaction with its first partition or offsets, so Begin sends no
+// request unless ctx has a client.TxnPlan.
 func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {
 	ctx = usercode.OrBackground(ctx)
+	t, err := p.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if plan, ok := client.TxnPlanOf(ctx); ok {
+		if err := p.session.prepare(ctx, plan); err != nil {
+			t.close()
+			return nil, err
+		}
+	}
+	return t, nil
+}
+
+func (p *producer) begin(ctx context.Context) (*transaction, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -183,10 +201,17 @@ func (t *transaction) extend(ctx context.Context, request func() error) error {
 func (t *transaction) addPartitions(ctx context.Context, tps ...stream.TopicPartition) (id producerID, err error) {
 	err = t.coordinate(ctx, func(s *txnSession) error {
 		defer func() { id = s.id }()
-		if !slices.ContainsFunc(tps, func(tp stream.TopicPartition) bool { return !t.partitions[tp] }) {
+		added := slices.DeleteFunc(slices.Clone(tps), func(tp stream.TopicPartition) bool { return t.partitions[tp] })
+		if len(added) == 0 {
 			return t.lost
 		}
-		return t.extend(ctx, func() error { return t.requestPartitions(ctx, append(t.waiting(), tps...)) })
+		added = append(added, t.waiting()...)
+		slices.SortFunc(added, stream.TopicPartition.Compare)
+		added = slices.Compact(added)
+		if err := t.guardPartitions(ctx, added); err != nil {
+			return err
+		}
+		return t.extend(ctx, func() error { return t.requestPartitions(ctx, added) })
 	})
 	return id, err
 }
@@ -216,6 +241,9 @@ func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicP
 			for _, p := range rt.Partitions {
 				tp := partition(rt.Topic, p.Partition)
 				t.partitions[tp] = p.ErrorCode == 0
+				if t.partitions[tp] {
+					s.outcomes.noteAdded(txnTarget{tp: tp}, t.outcome)
+				}
 				if p.ErrorCode != kerr.OperationNotAttempted.Code {
 					err = cmp.Or(err, codeError(p.ErrorCode, tp, nil))
 				}
@@ -259,21 +287,14 @@ func (t *transaction) fail(err error) error {
 
 // sendOffsets adds offsets that are known to be valid.
 func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
-	return t.coordinate(ctx, func(s *txnSession) error {
+	return t.coordinate(ctx, func(*txnSession) error {
 		if err := t.locked(t.checkActive); err != nil || len(o) == 0 {
 			return err
 		}
 
 		// Offsets take two requests: one tells the transaction's coordinator of the group, and one gives the group's
 		// coordinator the offsets.
-		err := t.extend(ctx, func() error {
-			req := &kmsg.AddOffsetsToTxnRequest{
-				TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch, Group: g.Group,
-			}
-			return query(ctx, t.producer.conn, req, func(resp *kmsg.AddOffsetsToTxnResponse) error {
-				return codeError(resp.ErrorCode, g.Group, nil)
-			})
-		})
+		err := t.extend(ctx, func() error { return t.requestGroup(ctx, g.Group) })
 		if err == nil {
 			err = t.extend(ctx, func() error { return t.commitOffsets(ctx, g, o) })
 		}
@@ -287,6 +308,18 @@ func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o
 			t.assigned[g.Group] = all
 		}
 		return nil
+	})
+}
+
+// requestGroup sends AddOffsetsToTxn.
+func (t *transaction) requestGroup(ctx context.Context, group string) error {
+	s := t.producer.session
+	req := &kmsg.AddOffsetsToTxnRequest{TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch, Group: group}
+	return query(ctx, t.producer.conn, req, func(resp *kmsg.AddOffsetsToTxnResponse) error {
+		if resp.ErrorCode == 0 {
+			s.outcomes.noteAdded(txnTarget{group: group}, t.outcome)
+		}
+		return codeError(resp.ErrorCode, group, nil)
 	})
 }
 
@@ -364,10 +397,13 @@ func (t *transaction) Commit(ctx context.Context) error {
 
 // commit ends a transaction whose batches are written. The session's lock is held.
 func (t *transaction) commit(ctx context.Context) error {
+	if t.commitBegan.IsZero() {
+		t.commitBegan = time.Now()
+	}
 	err := t.requestEnd(ctx, true)
 	if err == nil && t.started {
 		// The commit is decided, but only its markers show the records. If that wait fails, a repeated Commit resumes it.
-		t.committed = true
+		t.outcome.isCommitted = true
 		t.inDoubt = true
 		for group, o := range t.assigned {
 			for _, co := range t.producer.client.consumersOf(group) {
@@ -380,6 +416,7 @@ func (t *transaction) commit(ctx context.Context) error {
 
 	switch {
 	case err == nil:
+		t.checkMarkers(ctx)
 		t.close()
 	case t.inDoubt && !errors.Is(err, kafka.ErrTxnAborted):
 		return kafka.OutcomeUnknown(kafka.Certain(err))
@@ -390,7 +427,7 @@ func (t *transaction) commit(ctx context.Context) error {
 // requestEnd sends EndTxn, unless the coordinator has nothing to end. The session's lock is held.
 func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 	s := t.producer.session
-	if t.committed {
+	if t.outcome.isCommitted {
 		return nil
 	}
 	if err := cmp.Or(s.checkFenced(), t.lost); err != nil || !t.started {
@@ -412,7 +449,7 @@ func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 
 	// The coordinator refuses to abort what it has committed, which settles the doubt.
 	if !commit && t.inDoubt && errors.Is(err, kerr.InvalidTxnState) {
-		t.committed = true
+		t.outcome.isCommitted = true
 		return nil
 	}
 	if t.inDoubt && errors.Is(err, kerr.InvalidProducerIDMapping) { // the outcome has expired with the id
@@ -455,7 +492,7 @@ func (t *transaction) abort(ctx context.Context) error {
 		_ = t.producer.conn.awaitMarkers(ctx, t.producer.session.name) // the outcome is decided
 	}
 	t.close()
-	if t.committed {
+	if t.outcome.isCommitted {
 		return fmt.Errorf("%w: an earlier Commit succeeded", kafka.ErrInvalidTxnState)
 	}
 	return nil

@@ -1,0 +1,280 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Kafka can skip a transaction's marker in a partition that has no leader. The transaction then hangs there, and the producer's next
+// marker ends it too, so a commit would publish aborted records. Therefore a producer looks for such a transaction before it first
+// writes to a partition after a takeover, an abort or an outage. It supplies the missing marker by an empty transaction, which takes
+// no right beyond its own. The marker is a commit if the transaction is known to be committed, and otherwise an abort.
+
+// slowCommit is how long a commit may take before it counts as having met an outage.
+const slowCommit = time.Second
+
+// suspect is a target in which a transaction of the producer hangs, or may hang.
+type suspect struct {
+	txnTarget
+	// isSeen says that the partition has named the producer. Otherwise a marker is a precaution, which ends no other producer's transaction.
+	isSeen       bool
+	start        int64 // the first offset, if isSeen
+	wasCommitted bool
+}
+
+// prepare ends the producer's hanging transactions wherever the next transaction plans to write. None may be open.
+func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
+	if err := s.busy.LockWithin(ctx); err != nil {
+		return err
+	}
+	defer s.busy.Unlock()
+
+	targets := targetsOf(plan.Partitions...)
+	if plan.Group != "" {
+		targets = append(targets, txnTarget{group: plan.Group})
+	}
+	if err := s.endHanging(ctx, targets); err != nil {
+		return err
+	}
+	for _, topic := range plan.Topics {
+		s.prepareTopic(ctx, topic)
+	}
+	return nil
+}
+
+// prepareTopic ends the hanging transactions in the partitions of a topic that have a leader. It ignores errors, since the transaction
+// may need only other partitions, and checks each one again that it does need.
+func (s *txnSession) prepareTopic(ctx context.Context, topic string) {
+	cached, err := s.producer.client.topicAfter(ctx, topic, nil)
+	if err != nil {
+		return
+	}
+	m := metadata{topic: cached.topicMetadata}
+	led := slices.DeleteFunc(m.partitions(), m.lacksLeader)
+	_ = s.endHanging(ctx, targetsOf(led...))
+}
+
+// endHanging ends the producer's hanging transactions in the targets. busy is held, and the coordinator has no open transaction.
+func (s *txnSession) endHanging(ctx context.Context, targets []txnTarget) error {
+	targets, err := s.unchecked(ctx, targets)
+	if len(targets) == 0 {
+		return err
+	}
+	if s.stale.Load() { // the renewal waits for the last transaction's markers, and learns its outcome
+		if err := s.renew(ctx); err != nil {
+			return err
+		}
+	}
+	suspects, err := s.findSuspects(ctx, targets)
+	if err != nil {
+		return err
+	}
+
+	for _, isCommit := range []bool{false, true} {
+		alike := slices.DeleteFunc(slices.Clone(suspects), func(h suspect) bool { return h.wasCommitted != isCommit })
+		if err := s.writeMarkers(ctx, alike, isCommit); err != nil {
+			return err
+		}
+	}
+	for _, h := range suspects {
+		if err := s.confirmEnded(ctx, h); err != nil {
+			return err
+		}
+	}
+	for _, target := range targets {
+		s.outcomes.noteClean(target)
+	}
+	return nil
+}
+
+// unchecked returns the targets in which a transaction may hang. A Runnel skips no marker.
+func (s *txnSession) unchecked(ctx context.Context, targets []txnTarget) ([]txnTarget, error) {
+	targets = slices.DeleteFunc(targets, func(target txnTarget) bool { return !s.outcomes.mayHang(target, s.id) })
+	if len(targets) == 0 {
+		return nil, nil
+	}
+	if s.isOnRunnel == nil {
+		isRunnel, err := s.producer.conn.isRunnel(ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.isOnRunnel = &isRunnel
+	}
+	if *s.isOnRunnel {
+		return nil, nil
+	}
+	return targets, nil
+}
+
+// findSuspects asks the targets for the producer's open transactions. A group cannot be asked, so each is a suspect.
+func (s *txnSession) findSuspects(ctx context.Context, targets []txnTarget) (suspects []suspect, _ error) {
+	topics := map[string][]stream.TopicPartition{}
+	for _, target := range targets {
+		if target.group != "" {
+			suspects = append(suspects, s.unseenSuspect(target))
+		} else {
+			topics[target.tp.Topic] = append(topics[target.tp.Topic], target.tp)
+		}
+	}
+	for _, tps := range topics { // each topic has its own rights
+		found, err := s.findByProducers(ctx, tps)
+		if errors.Is(err, ErrAccessDenied) {
+			found, err = s.findByOffsets(ctx, tps)
+		}
+		if err != nil && !errors.Is(err, kafka.ErrUnsupported) {
+			return nil, err
+		}
+		suspects = append(suspects, found...)
+	}
+	return suspects, nil
+}
+
+func (s *txnSession) unseenSuspect(target txnTarget) suspect {
+	return suspect{txnTarget: target, wasCommitted: s.outcomes.wasCommitted(target, s.outcomes.predecessor.epoch)}
+}
+
+// findByProducers returns the partitions in which the producer has an open transaction. It needs Read on the topic.
+func (s *txnSession) findByProducers(ctx context.Context, tps []stream.TopicPartition) (suspects []suspect, _ error) {
+	open, err := s.producer.client.admin().openTxns(ctx, tps...)
+	for _, p := range open {
+		if p.ProducerID == s.id.id && p.Epoch <= s.id.epoch { // a later epoch is a successor's
+			target := txnTarget{tp: p.TopicPartition}
+			suspects = append(suspects, suspect{target, true, p.TxnStart, s.outcomes.wasCommitted(target, p.Epoch)})
+		}
+	}
+	return suspects, err
+}
+
+// findByOffsets returns the partitions in which any producer has an open transaction. The right to write is enough for that.
+func (s *txnSession) findByOffsets(ctx context.Context, tps []stream.TopicPartition) (suspects []suspect, _ error) {
+	ends, err := s.producer.conn.listOffsets(ctx, atEnd, stream.ReadUncommitted, tps)
+	if err != nil {
+		return nil, err
+	}
+	stable, err := s.producer.conn.listOffsets(ctx, atEnd, stream.ReadCommitted, tps)
+	if err != nil {
+		return nil, err
+	}
+	for _, tp := range tps {
+		if stable[tp].Offset >= ends[tp].Offset {
+			continue
+		}
+		suspects = append(suspects, s.unseenSuspect(txnTarget{tp: tp}))
+		s.rightsWarning.Do(func() {
+			s.producer.client.options.Logger.Warn("without Read on the topic, the producer cannot tell whether an open transaction is one "+
+				"of its own that Kafka has left hanging; grant that right, or use these commands after a broker's crash",
+				"id", kafka.Printable(s.name), "partition", tp,
+				"find", findHangingCommand(tp), "abort", abortCommand(tp, stable[tp].Offset))
+		})
+	}
+	return suspects, nil
+}
+
+// writeMarkers commits or aborts an empty transaction in the suspects.
+func (s *txnSession) writeMarkers(ctx context.Context, suspects []suspect, isCommit bool) (err error) {
+	if len(suspects) == 0 {
+		return nil
+	}
+	t := s.producer.newTransaction()
+	defer t.cancel(kafka.ErrTxnDone)
+	defer func() {
+		t.outcome.isCommitted = isCommit // after a failure, the next attempt must choose the same marker
+		if err != nil {
+			s.stale.Store(true) // a new epoch ends t
+		}
+	}()
+
+	var tps []stream.TopicPartition
+	for _, h := range suspects {
+		if h.group == "" {
+			tps = append(tps, h.tp)
+		} else if err := t.extend(ctx, func() error { return t.requestGroup(ctx, h.group) }); err != nil {
+			return err
+		}
+	}
+	if len(tps) > 0 {
+		if err := t.extend(ctx, func() error { return t.requestPartitions(ctx, tps) }); err != nil {
+			return err
+		}
+	}
+	if err := t.requestEnd(ctx, isCommit); err != nil {
+		return err
+	}
+	return s.producer.conn.awaitMarkers(ctx, s.name)
+}
+
+// confirmEnded checks that Kafka has not skipped the new marker too, and logs the repair.
+func (s *txnSession) confirmEnded(ctx context.Context, h suspect) error {
+	if !h.isSeen {
+		return nil
+	}
+	left, err := s.findByProducers(ctx, []stream.TopicPartition{h.tp})
+	if err != nil {
+		return err
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("%w: the producer's transaction at offset %d of %s still hangs", kafka.ErrTimeout, h.start, h.tp)
+	}
+	s.producer.client.options.Logger.Warn("Kafka had left a transaction of the producer hanging, which is now ended",
+		"id", kafka.Printable(s.name), "partition", h.tp, "offset", h.start, "committed", h.wasCommitted)
+	return nil
+}
+
+// guardPartitions keeps the transaction from committing aborted records in the partitions that it is about to add. Once it has
+// started, the only marker to be had is its own, so it must then be aborted. The session's lock is held.
+func (t *transaction) guardPartitions(ctx context.Context, tps []stream.TopicPartition) error {
+	s := t.producer.session
+	if err := cmp.Or(t.lost, s.checkFenced()); err != nil {
+		return err
+	}
+	if !t.started {
+		return s.endHanging(ctx, targetsOf(tps...))
+	}
+
+	targets, err := s.unchecked(ctx, targetsOf(tps...))
+	if err != nil {
+		return err
+	}
+	suspects, err := s.findSuspects(ctx, targets)
+	if err != nil {
+		return err
+	}
+	var aborted []stream.TopicPartition
+	for _, h := range suspects {
+		if h.isSeen && !h.wasCommitted {
+			aborted = append(aborted, h.tp)
+		}
+	}
+	if len(aborted) == 0 {
+		return nil
+	}
+	refusal := t.fail(fmt.Errorf("%w: Kafka has left an aborted transaction of this producer hanging in %v, which a commit would "+
+		"publish; abort, and try again", kafka.ErrTxnAborted, aborted))
+	_ = t.extend(ctx, func() error { return t.requestPartitions(ctx, aborted) }) // or else the next transaction finds it again
+	return refusal
+}
+
+// checkMarkers follows a commit. If that has met an outage, it supplies the missing markers now, since a later instance may not learn
+// the outcome. The session's lock is held.
+func (t *transaction) checkMarkers(ctx context.Context) {
+	if time.Since(t.commitBegan) < slowCommit {
+		t.outcome.hasMarkers = true
+		return
+	}
+	s := t.producer.session
+	var targets []txnTarget
+	for target, outcome := range s.outcomes.byTarget {
+		if outcome == t.outcome {
+			targets = append(targets, target)
+		}
+	}
+	_ = s.endHanging(ctx, targets) // the next write to each target tries again
+}

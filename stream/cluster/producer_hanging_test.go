@@ -1,0 +1,348 @@
+package cluster_test
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// skipper keeps its own account of the markers that one transactional id gets from kfake, and can skip them as Kafka does. Each topic
+// has one partition, and "offsets" stands for those of any group.
+type skipper struct {
+	*testing.T
+	client stream.Client
+	log    kit.Log
+
+	mu        sync.Mutex
+	id        int64
+	epoch     int16
+	state     string
+	added     []string         // to the open transaction
+	written   []string         // by it
+	hanging   map[string]int16 // the epochs, by topic
+	skipped   []string         // by the next end of a transaction
+	endings   []string         // how the hanging transactions have ended
+	isDenied  bool             // DescribeProducers
+	isSlow    bool             // the next end of a transaction
+	questions int
+}
+
+func withSkipper(t *testing.T, test func(s *skipper)) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		s := &skipper{T: t, hanging: map[string]int16{}}
+		k.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
+			k.KeepControl()
+			resp, delay := s.observe(req)
+			time.Sleep(delay)
+			return resp, nil, resp != nil
+		})
+		s.client = connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, Logger: s.log.Logger()})
+		for _, topic := range []string{"in", "a", "b"} {
+			create(t, s.client, topic, 1)
+		}
+		test(s)
+	})
+}
+
+func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch r := req.(type) {
+	case *kmsg.AddPartitionsToTxnRequest:
+		for _, topic := range r.Topics {
+			s.added = append(s.added, topic.Topic)
+		}
+	case *kmsg.AddOffsetsToTxnRequest:
+		s.added = append(s.added, "offsets")
+	case *kmsg.TxnOffsetCommitRequest:
+		s.written = append(s.written, "offsets")
+	case *kmsg.ProduceRequest:
+		for _, topic := range r.Topics {
+			s.written = append(s.written, topic.Topic)
+		}
+	case *kmsg.EndTxnRequest:
+		s.end(r)
+		if s.isSlow {
+			s.isSlow = false
+			delay = 2 * time.Second
+		}
+	case *kmsg.InitProducerIDRequest:
+		if r.TransactionalID != nil {
+			s.state = ""
+		}
+	case *kmsg.DescribeTransactionsRequest:
+		if s.state != "" { // kfake forgets the outcome at once
+			return &kmsg.DescribeTransactionsResponse{TransactionStates: []kmsg.DescribeTransactionsResponseTransactionState{
+				{TransactionalID: r.TransactionalIDs[0], State: s.state, ProducerID: s.id, ProducerEpoch: s.epoch},
+			}}, 0
+		}
+	case *kmsg.DescribeProducersRequest:
+		return s.describeProducers(r.Topics[0].Topic), 0
+	case *kmsg.ListOffsetsRequest:
+		if _, hangs := s.hanging[r.Topics[0].Topic]; hangs && r.IsolationLevel == 1 {
+			return &kmsg.ListOffsetsResponse{Version: r.Version, Topics: []kmsg.ListOffsetsResponseTopic{
+				{Topic: r.Topics[0].Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, 1)},
+			}}, 0
+		}
+	}
+	return nil, delay
+}
+
+func (s *skipper) end(r *kmsg.EndTxnRequest) {
+	if len(s.added) == 0 { // the outcome is decided already
+		return
+	}
+	s.id, s.epoch, s.state = r.ProducerID, r.ProducerEpoch, "CompleteAbort"
+	if r.Commit {
+		s.state = "CompleteCommit"
+	}
+	for _, topic := range s.added {
+		_, hangs := s.hanging[topic]
+		switch {
+		case slices.Contains(s.skipped, topic):
+			s.hanging[topic] = r.ProducerEpoch
+		case hangs:
+			ending := topic + " " + strings.TrimPrefix(s.state, "Complete")
+			if slices.Contains(s.written, topic) {
+				ending += " with later records"
+			}
+			s.endings = append(s.endings, ending)
+			delete(s.hanging, topic)
+		}
+	}
+	s.added, s.written, s.skipped = nil, nil, nil
+}
+
+func (s *skipper) describeProducers(topic string) kmsg.Response {
+	s.questions++
+	var p kmsg.DescribeProducersResponseTopicPartition
+	if epoch, hangs := s.hanging[topic]; hangs {
+		p.ActiveProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{{ProducerID: s.id, ProducerEpoch: int32(epoch)}}
+	}
+	if s.isDenied {
+		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code}
+	}
+	return &kmsg.DescribeProducersResponse{Topics: []kmsg.DescribeProducersResponseTopic{
+		{Topic: topic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{p}},
+	}}
+}
+
+func (s *skipper) locked(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fn()
+}
+
+func (s *skipper) skip(topics ...string) { s.locked(func() { s.skipped = topics }) }
+
+func (s *skipper) wantEndings(want ...string) {
+	s.Helper()
+	s.locked(func() { kit.Eq(s, "endings", slices.Sorted(slices.Values(s.endings)), want) })
+}
+
+func (s *skipper) producer(id string) stream.Producer {
+	return newProducer(s, s.client, stream.ProducerConfig{TransactionalID: id})
+}
+
+// beginIn returns a transaction that has written "new" to each topic in turn.
+func beginIn(t testing.TB, p stream.Producer, topics ...string) stream.Txn {
+	t.Helper()
+	tx := kit.Must(p.Begin(t.Context()))(t)
+	for _, topic := range topics {
+		kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: topic, Key: []byte("new"), Value: []byte("new")}))(t)
+	}
+	return tx
+}
+
+// leaveAborted leaves a transaction hanging in some topics and in the offsets of the group "g".
+func (s *skipper) leaveAborted(id string, topics ...string) {
+	for _, topic := range topics {
+		kit.Must(s.client.Admin().EnsureTopic(s.Context(), topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}))(s)
+	}
+	tx := beginIn(s, s.producer(id), topics...)
+	kit.Check(s, tx.SendOffsets(s.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {}}))
+	s.skip(append(topics, "offsets")...)
+	kit.Check(s, tx.Abort(s.Context()))
+}
+
+// A transaction whose marker Kafka has skipped ends as its coordinator has decided, and not with the producer's next one. (D1)
+func TestSkippedMarker(t *testing.T) {
+	for name, test := range map[string]func(s *skipper){
+		"of an abort": func(s *skipper) {
+			p := s.producer("id")
+			s.skip("a")
+			kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+			s.wantEndings("a Abort")
+			kit.Contains(s, s.log.String(), "which is now ended")
+		},
+		"twice": func(s *skipper) {
+			s.leaveAborted("id", "a")
+			s.skip("a")
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
+			s.wantEndings("a Abort")
+		},
+		"of a slow commit": func(s *skipper) {
+			s.skip("a")
+			s.locked(func() { s.isSlow = true })
+			kit.Check(s, beginIn(s, s.producer("id"), "a", "b").Commit(s.Context()))
+			s.wantEndings("a Commit")
+		},
+		"of the last instance's commit": func(s *skipper) {
+			s.skip("a")
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Abort(s.Context()))
+			s.wantEndings("a Commit")
+		},
+		"of an abort before the last instance": func(s *skipper) {
+			s.leaveAborted("id", "a")
+			kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
+			s.wantEndings("a Abort")
+		},
+		"found by an open transaction": func(s *skipper) {
+			s.leaveAborted("id", "b")
+			p := s.producer("id")
+			tx := beginIn(s, p, "a")
+			_, err := tx.ProduceSync(s.Context(), &stream.Record{Topic: "b", Key: []byte("k")})
+			kit.Says(s, err, stream.ErrTxnAborted, "hanging in [b-0]")
+			kit.Is(s, tx.Commit(s.Context()), stream.ErrTxnAborted)
+			kit.Check(s, tx.Abort(s.Context()))
+			kit.Check(s, beginIn(s, p, "a", "b").Commit(s.Context()))
+			s.wantEndings("b Abort")
+		},
+		"of a named producer": func(s *skipper) {
+			s.leaveAborted("runnel.name.n", "a", "_runnel_sequences")
+			p := newProducer(s, s.client, stream.ProducerConfig{Name: "n"})
+			s.wantEndings("_runnel_sequences Abort")
+			kit.Must(p.ProduceSync(s.Context(), &stream.Record{Topic: "a", Key: []byte("k"), Sequence: 1}))(s)
+			s.wantEndings("_runnel_sequences Abort", "a Abort")
+		},
+		"of a named producer's commit in doubt": func(s *skipper) {
+			p := newProducer(s, s.client, stream.ProducerConfig{Name: "n", DeliveryTimeout: time.Second})
+			s.skip("a")
+			s.locked(func() { s.isSlow = true })
+			_, err := p.ProduceSync(s.Context(), &stream.Record{Topic: "a", Sequence: 1})
+			kit.Is(s, err, stream.ErrOutcomeUnknown)
+			kit.Advance(5 * time.Second)
+			kit.Must(p.ProduceSync(s.Context(), &stream.Record{Topic: "a", Sequence: 1}))(s)
+			s.wantEndings("a Commit")
+		},
+		"of Process": func(s *skipper) {
+			s.leaveAborted("id", "a", "b")
+			copyByProcess(s.T, s.client, "id")
+			s.wantEndings("a Abort", "b Abort", "offsets Abort")
+		},
+		"of a processor that may not read its outputs": func(s *skipper) {
+			s.leaveAborted("_runnel_state.g", "a", "b", "_runnel_state.g")
+			s.locked(func() { s.isDenied = true })
+			copyByProcessor(s.T, s.client, "g")
+			s.wantEndings("_runnel_state.g Abort", "a Abort", "b Abort", "offsets Abort")
+			kit.Eq(s, "warnings", s.log.Count("BROKER abort --topic"), 1)
+		},
+		"is looked for once": func(s *skipper) {
+			for instance := range 2 {
+				p := s.producer("id")
+				for range 3 {
+					kit.Check(s, beginIn(s, p, "a", "b").Commit(s.Context()))
+				}
+				s.locked(func() { kit.Eq(s, "questions", s.questions, 2*instance) })
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { withSkipper(t, test) })
+	}
+}
+
+// copyByProcess adds a record to the topic "in", for which Process writes "new" to the topics "a" and "b".
+func copyByProcess(t *testing.T, c stream.Client, id string) {
+	fill(t, c, tp("in", 0), 0, 1)
+	config := stream.ProcessConfig{
+		Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest},
+		Producer: stream.ProducerConfig{TransactionalID: id},
+	}
+	defer streamtest.Go(t, func(ctx context.Context) error {
+		return c.Process(ctx, config, func(ctx context.Context, tx stream.Txn, _ []stream.Record) error {
+			for _, topic := range []string{"a", "b"} {
+				if _, err := tx.ProduceSync(ctx, &stream.Record{Topic: topic, Key: []byte("k"), Value: []byte("new")}); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})()
+	kit.Await(t, hang, "the commit", func() bool {
+		return slices.Contains(values(drain(t, c, stream.ReadCommitted, tp("b", 0))), "new")
+	})
+}
+
+// copyByProcessor is copyByProcess with a processor.
+func copyByProcessor(t *testing.T, c stream.Client, name string) {
+	ctx, cancel := context.WithTimeout(t.Context(), hang)
+	defer cancel()
+	p := kit.Must(state.New(c, state.Config{Name: name}))(t)
+	input := state.Input[int]{Topic: "in"}
+	input.Handle(p, func(_ context.Context, tx *state.Tx, _ state.Record[int]) error {
+		for _, topic := range []string{"a", "b"} {
+			tx.Produce(stream.Record{Topic: topic, Key: []byte("k"), Value: []byte("new")})
+		}
+		return nil
+	})
+	defer streamtest.Go(t, p.Run)()
+	kit.Check(t, p.Wait(ctx, kit.Must(input.Send(ctx, p, "", 1))(t)))
+}
+
+// On a real broker, no reader gets the records of a hanging transaction that was aborted, and none waits for them. (D1)
+func TestHangingRecordsStayAborted(t *testing.T) {
+	for kind, run := range map[string]func(t *testing.T, c stream.Client, name string, leave func(id string, topics ...string)){
+		"Process": func(t *testing.T, c stream.Client, name string, leave func(string, ...string)) {
+			leave(name, "a", "b")
+			copyByProcess(t, c, name)
+		},
+		"processor": func(t *testing.T, c stream.Client, name string, leave func(string, ...string)) {
+			leave("_runnel_state."+name, "a", "b", "_runnel_state."+name)
+			copyByProcessor(t, c, name)
+		},
+		"processor whose id has expired": func(t *testing.T, c stream.Client, name string, leave func(string, ...string)) {
+			leave("", "_runnel_state."+name)
+			copyByProcessor(t, c, name)
+		},
+		"named producer": func(t *testing.T, c stream.Client, name string, leave func(string, ...string)) {
+			leave("runnel.name."+name, "a", "b")
+			p := newProducer(t, c, stream.ProducerConfig{Name: name})
+			for _, topic := range []string{"a", "b"} {
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: topic, Key: []byte("k"), Value: []byte("new"), Sequence: 1}))(t)
+			}
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+				for _, topic := range []string{"in", "a", "b", "other"} {
+					create(t, c, topic, 1)
+				}
+				run(t, c, rand.Text(), func(id string, topics ...string) {
+					for _, topic := range topics {
+						kit.Must(c.Admin().EnsureTopic(t.Context(), topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}))(t)
+						leaveHanging(t, c, id, tp(topic, 0))
+					}
+				})
+				kit.Eq(t, "output", fmt.Sprint(values(drain(t, c, stream.ReadCommitted, tp("a", 0), tp("b", 0)))), "[new new]")
+			})
+		})
+	}
+}

@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"strings"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// txnTarget is what a transaction writes to: a partition, or the offsets of a group.
+type txnTarget struct {
+	tp    stream.TopicPartition
+	group string // "" for a partition
+}
+
+func targetsOf(tps ...stream.TopicPartition) []txnTarget {
+	targets := make([]txnTarget, len(tps))
+	for i, tp := range tps {
+		targets[i].tp = tp
+	}
+	return targets
+}
+
+// txnOutcome is what a session remembers of one of its transactions.
+type txnOutcome struct {
+	isCommitted bool
+	// hasMarkers says that the commit has met no outage, so Kafka had no reason to skip a marker.
+	hasMarkers bool
+}
+
+// txnOutcomes knows where a transaction of a session's id may hang, and how its coordinator has ended it. The session's lock guards it.
+type txnOutcomes struct {
+	// predecessor is the coordinator's view of the id just before the takeover, which erases the outcome of the last transaction.
+	predecessor txnState
+	// byTarget has the last transaction of this session in each target. The value is nil once nothing is known to hang there.
+	byTarget map[txnTarget]*txnOutcome
+	latest   *txnOutcome // of the last transaction that the coordinator has learned of
+}
+
+// noteAdded notes that the coordinator has added a target to a transaction.
+func (o *txnOutcomes) noteAdded(target txnTarget, outcome *txnOutcome) {
+	o.byTarget[target] = outcome
+	o.latest = outcome
+}
+
+// noteClean notes that no transaction hangs in a target.
+func (o *txnOutcomes) noteClean(target txnTarget) { o.byTarget[target] = nil }
+
+// noteState learns from the coordinator's view, just before the holder of id asks for a new epoch.
+func (o *txnOutcomes) noteState(state txnState, id producerID) {
+	switch {
+	case id == noProducerID && (state.state != "Empty" || o.predecessor.state == ""): // a retry may see its own takeover
+		o.predecessor = state
+	case id == state.producerID && state.isCommitted() && o.latest != nil: // the response to the commit may have been lost
+		o.latest.isCommitted = true
+	}
+}
+
+// mayHang reports whether the producer with this id may have a hanging transaction in a target.
+func (o *txnOutcomes) mayHang(target txnTarget, id producerID) bool {
+	if last, isKnown := o.byTarget[target]; isKnown {
+		return last != nil && !last.hasMarkers
+	}
+	return o.predecessor.state != "" && o.predecessor.id == id.id
+}
+
+// wasCommitted reports whether the transaction that hangs in a target, with an epoch, is known to be committed.
+func (o *txnOutcomes) wasCommitted(target txnTarget, epoch int16) bool {
+	if last := o.byTarget[target]; last != nil {
+		return last.isCommitted
+	}
+	return o.predecessor.isCommitted() && o.predecessor.epoch == epoch
+}
+
+func (t txnState) isCommitted() bool { return strings.HasSuffix(t.state, "Commit") }
