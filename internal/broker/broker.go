@@ -188,6 +188,9 @@ func openForWriting(ctx context.Context, o Options) (_ *Broker, err error) {
 	}
 	backup.RemovePins(o.dataDir(), o.Logger)
 	b.epoch.Store(epoch)
+	if last, err := b.meta.Clock(); err == nil { // the cleaner reports an error
+		b.clock.note(last.Wall)
+	}
 	b.Producers.ids = b.meta.ProducerIDs()
 	if err := b.QueueAdmin.openQueues(); err != nil {
 		return nil, err

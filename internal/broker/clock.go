@@ -15,6 +15,7 @@ type clock struct {
 	wall   func() time.Time     // nil: time.Now
 	asleep func() time.Duration // nil: vfs.Asleep
 	last   atomic.Pointer[clockReading]
+	latest atomic.Int64 // the highest reading, in ms
 }
 
 type clockReading struct {
@@ -27,7 +28,7 @@ const maxMillis = 1 << 61
 
 func (c *clock) millis() int64 {
 	if c.wall != nil {
-		return min(max(kafka.Millis(c.wall()), -maxMillis), maxMillis)
+		return c.note(min(max(kafka.Millis(c.wall()), -maxMillis), maxMillis))
 	}
 	if r := c.last.Load(); r != nil {
 		if d := time.Since(r.at); d < time.Millisecond {
@@ -36,8 +37,19 @@ func (c *clock) millis() int64 {
 	}
 	now := time.Now()
 	c.last.Store(&clockReading{now, now.UnixNano()})
-	return now.UnixMilli()
+	return c.note(now.UnixMilli())
 }
+
+// note raises latest to a reading, and returns the reading. Of two concurrent readings either may stay.
+func (c *clock) note(millis int64) int64 {
+	if millis > c.latest.Load() {
+		c.latest.Store(millis)
+	}
+	return millis
+}
+
+// LatestMillis returns the latest time that the wall clock has shown since Open, or at the last check of retention before that.
+func (b *Broker) LatestMillis() int64 { return b.clock.latest.Load() }
 
 // timeAsleep returns the result of vfs.Asleep, or of its replacement in c.asleep.
 func (c *clock) timeAsleep() time.Duration {
