@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -33,6 +34,11 @@ func (l *Log) Append(b batch.Batch) (Appended, error) { return l.AppendAfterLoss
 // AppendAfterLoss appends like Append, to a log that has lost acknowledged records from offset lostFrom on. A producer that has
 // appended nothing since the loss may skip the sequence numbers of its lost batches.
 func (l *Log) AppendAfterLoss(b batch.Batch, lostFrom int64) (Appended, error) {
+	return l.AppendInReserve(b, lostFrom, 0)
+}
+
+// AppendInReserve appends like AppendAfterLoss, but leaves only keep bytes of the file system free. With 0 the Options decide.
+func (l *Log) AppendInReserve(b batch.Batch, lostFrom, keep int64) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.writable(); err != nil {
@@ -51,7 +57,7 @@ func (l *Log) AppendAfterLoss(b batch.Batch, lostFrom int64) (Appended, error) {
 			return Appended{}, err
 		}
 	}
-	return l.write(p, b)
+	return l.write(p, b, keep)
 }
 
 // writable returns an error if the log accepts no appends. mu is held.
@@ -66,9 +72,9 @@ func (l *Log) writable() error {
 }
 
 // write appends a batch that has passed Append's checks. p is its producer, if known. mu is held.
-func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
+func (l *Log) write(p *producer, b batch.Batch, keep int64) (Appended, error) {
 	at := l.appendTime(b)
-	s, err := l.prepare(b)
+	s, err := l.prepare(b, keep)
 	if err != nil {
 		return Appended{}, err
 	}
@@ -151,8 +157,8 @@ func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 	s.unindexed += int64(len(b))
 }
 
-// prepare returns the active segment with room for b.
-func (l *Log) prepare(b batch.Batch) (*segment, error) {
+// prepare returns the active segment with room for b. See AppendInReserve for keep.
+func (l *Log) prepare(b batch.Batch, keep int64) (*segment, error) {
 	if !l.mu.marked {
 		if err := l.markDirty(); err != nil {
 			return nil, err
@@ -174,13 +180,14 @@ func (l *Log) prepare(b batch.Batch) (*segment, error) {
 	if size <= s.reserved {
 		return s, nil
 	}
-	keep := l.o.MinFree
-	if b.Control() { // markers unblock readers, so they may use more of the disk
-		keep /= 4
-	} else if l.o.Reserve != nil {
-		keep = l.o.Reserve()
+	usual := l.o.MinFree
+	if l.o.Reserve != nil {
+		usual = l.o.Reserve()
 	}
-	return s, l.reserve(s, size, keep)
+	if b.Control() { // markers unblock readers, so they may use more of the disk
+		keep = l.o.MinFree / 4
+	}
+	return s, l.reserve(s, size, usual, cmp.Or(keep, usual))
 }
 
 // full reports whether b needs a new segment.
@@ -277,18 +284,18 @@ const (
 	reserveMax = 64 << 20
 )
 
-// reserve allocates blocks for size bytes of the segment's file, and leaves the given number of bytes free on the file
-// system.
-func (l *Log) reserve(s *segment, size, keep int64) error {
+// reserve allocates blocks for size bytes of the segment's file, and leaves keep bytes free on the file system. It allocates ahead
+// only if that leaves the usual number of bytes free.
+func (l *Log) reserve(s *segment, size, usual, keep int64) error {
 	if size <= s.reserved {
 		return nil
 	}
 	step := min(max(s.reserved, reserveMin), reserveMax)
 	want := min(s.reserved+step, max(l.settings.Load().SegmentBytes, size))
 	want = max(want, size)
-	if err := l.reserveTo(s, want, keep); err != nil {
+	if err := l.reserveTo(s, want, usual); err != nil {
 		// The batch alone may fit where the full step did not.
-		if want == size || !errors.Is(err, kafka.ErrDiskFull) {
+		if (want == size && keep == usual) || !errors.Is(err, kafka.ErrDiskFull) {
 			return err
 		}
 		return l.reserveTo(s, size, keep)

@@ -145,7 +145,7 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 				kafka.ErrConcurrentTxns, p.id, p.epoch, e.Epoch)
 		}
 	}
-	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()))
+	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()), 0)
 }
 
 // now is the wall clock in ms; 0 without Options.Now.

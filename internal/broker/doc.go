@@ -81,6 +81,7 @@
 //	  Engine.mu → producer.topicsMu → partitionProducer.mu
 //	  partitionProducer.mu → NamedProducerState → Log.mu
 //	  partitionProducer.mu → callbacks.mu, bufferPool.mu, workerPool.mu, syncCall.mu
+//	  partitionProducer.mu → group.mu, Catalog.topics             a processor's append on a full disk
 //	  consumer.mu → Broker.lifecycle
 //
 //	queue

@@ -49,6 +49,10 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 	}
 	n := int64(len(bt))
 	a, err := f.l.AppendAfterLoss(bt, lostFrom)
+	if errors.Is(err, kafka.ErrDiskFull) && p.b.freesInput(bt) {
+		p.b.hurryGC()
+		a, err = f.l.AppendInReserve(bt, lostFrom, p.b.keptFromProcessors())
+	}
 	if err != nil {
 		if errors.Is(err, kafka.ErrDiskFull) {
 			p.refusedBytes.Store(n)

@@ -27,6 +27,7 @@ type jobReserve struct {
 	mu         sync.Mutex // held to change partitions
 	partitions atomic.Pointer[[]*Partition]
 	nextGC     atomic.Int64 // when a full disk next wakes the cleaner, in ns
+	added      atomic.Int64 // see AddToReserve
 }
 
 // NoteJobs says that the partition has records with an id or a due time.
@@ -47,8 +48,12 @@ func (p *Partition) NoteJobs() {
 // reserve returns the bytes that appends leave free. It takes no lock.
 func (b *Broker) reserve() int64 {
 	partitions := b.jobReserve.partitions.Load()
-	if b.o.MinFree <= 0 || partitions == nil {
+	if b.o.MinFree <= 0 {
 		return b.o.MinFree
+	}
+	least := b.o.MinFree + b.jobReserve.added.Load()
+	if partitions == nil {
+		return least
 	}
 	var collected, kept int64
 	for _, p := range *partitions {
@@ -64,14 +69,22 @@ func (b *Broker) reserve() int64 {
 			kept += untilGC // most of its jobs are long finished
 		}
 	}
-	return b.o.MinFree + collected + min(kept, maxUntilGC)
+	return least + collected + min(kept, maxUntilGC)
 }
 
 // exhaustedBelow returns the number of free bytes below which the disk counts as ledger.SpaceExhausted.
 func (b *Broker) exhaustedBelow() int64 { return min(b.o.MinFree/4, storeRoom) }
 
-// Space tells the queues how full the disk is. While the disk is full it also wakes the cleaner once a second to collect garbage, since
-// the queue is using up the reserve.
+// hurryGC wakes the cleaner, at most once a second, for a reader that is using up the reserve.
+func (b *Broker) hurryGC() {
+	now := time.Now()
+	if next := &b.jobReserve.nextGC; now.UnixNano() >= next.Load() {
+		next.Store(now.Add(time.Second).UnixNano())
+		b.cleaner.wake()
+	}
+}
+
+// Space tells the queues how full the disk is. While the disk is full it also hurries GC.
 func (h queueHost) Space() ledger.Space {
 	b := h.b
 	if b.o.MinFree <= 0 || b.o.ReadOnly {
@@ -82,11 +95,7 @@ func (h queueHost) Space() ledger.Space {
 		return ledger.SpaceAmple
 	}
 
-	now := time.Now()
-	if next := &b.jobReserve.nextGC; now.UnixNano() >= next.Load() {
-		next.Store(now.Add(time.Second).UnixNano())
-		b.cleaner.wake()
-	}
+	b.hurryGC()
 	if free < b.exhaustedBelow() {
 		b.cleaner.room.ask() // notes are refused now
 		return ledger.SpaceExhausted

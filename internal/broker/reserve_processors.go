@@ -1,0 +1,70 @@
+package broker
+
+import (
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/txn"
+)
+
+// A processor must write to finish its input, so an input with DeleteFinished that has filled the disk can be worked off only in the
+// reserve. The transactions of such a processor may use half of Options.MinFree. Caches may use a little more, so that they can follow.
+// The last quarter stays for markers, the store and GC.
+
+func (b *Broker) keptFromProcessors() int64 { return b.o.MinFree / 2 }
+
+// KeptFromCaches returns the bytes that a processor's cache must leave free on the engine's disk.
+func (b *Broker) KeptFromCaches() int64 { return b.o.MinFree * 3 / 8 }
+
+// SharesDisk reports whether a directory seems to be on the engine's file system. It compares their sizes.
+func (b *Broker) SharesDisk(fsys vfs.FS, dir string) bool {
+	_, own, ownErr := b.o.FS.Free(b.o.Dir)
+	_, other, err := fsys.Free(dir)
+	return ownErr == nil && err == nil && own == other
+}
+
+// AddToReserve makes appends leave more bytes free, until a negative call takes them back.
+func (b *Broker) AddToReserve(bytes int64) { b.jobReserve.added.Add(bytes) }
+
+// freesInput reports whether a batch is in the transaction of a processor that reads a topic with DeleteFinished.
+func (b *Broker) freesInput(bt batch.Batch) bool {
+	if !b.makesRoom() || !bt.Transactional() {
+		return false
+	}
+	id := b.Transactions.coordinator.Owner(txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()})
+	name, isProcessor := strings.CutPrefix(id, kafka.StateTopicPrefix)
+	if !isProcessor {
+		return false
+	}
+	group, err := b.groups.Describe(name)
+	if err != nil {
+		return false
+	}
+	for topic := range subscribedTopics(group) {
+		if t, err := b.Catalog.Topic(topic); err == nil && t.DeletesFinished() {
+			return true
+		}
+	}
+	return false
+}
+
+// On a small disk, a segment of a state topic has at most a quarter of the default reserve, but is not lowered below leastStateSegment.
+const (
+	stateSegmentsPerDisk = 80
+	leastStateSegment    = 256 << 10
+)
+
+// fitStateSegment lowers the segment size of a processor's state topic on a small disk. Compaction leaves out the newest segment, whose
+// old values must not use up the reserve.
+func (b *Broker) fitStateSegment(topic string, bytes int64) int64 {
+	if b.o.MinFree <= 0 || !strings.HasPrefix(topic, kafka.StateTopicPrefix) {
+		return bytes
+	}
+	_, total, err := b.o.FS.Free(b.o.Dir)
+	if err != nil {
+		return bytes
+	}
+	return min(bytes, max(total/stateSegmentsPerDisk, leastStateSegment))
+}
