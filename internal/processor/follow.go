@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -20,9 +21,12 @@ var errStale = errors.New("the cache is out of date")
 func stale(reason string) error { return fmt.Errorf("%w: %s", errStale, reason) }
 
 // maxBuilds is how often an owner builds its cache from nothing before a wrong result counts as damage. The first build may have
-// lost a race with the removal of tombstones. A standby's builds do not count: each can lose that race, since the owner keeps
-// writing.
-const maxBuilds = 2
+// lost a race with the removal of tombstones. Each build of a standby can lose that race, since the owner keeps writing. So a
+// standby only reports the failure, and pauses for buildPause before each further build.
+const (
+	maxBuilds  = 2
+	buildPause = time.Minute
+)
 
 // load brings the cache up to the end of the state topic.
 func (r *run) load(ctx context.Context) error {
@@ -46,7 +50,7 @@ func (r *run) standBy(outer context.Context) error {
 // withFollower calls read with the follower. Whenever read finds the cache stale, it rebuilds the cache and calls read again. A
 // follower outlives ctx, so that an instance that is elected in the middle of a load continues that load.
 func (r *run) withFollower(ctx context.Context, read func(*follower) error) error {
-	for {
+	for standbyBuilds := 0; ; {
 		if r.follower == nil || r.store.cache.Context().Err() != nil {
 			if err := r.openFollower(ctx); err != nil {
 				return err
@@ -66,17 +70,39 @@ func (r *run) withFollower(ctx context.Context, read func(*follower) error) erro
 		}
 
 		r.closeFollower()
-		if f.isBuilding && r.IsOwner() {
+		switch {
+		case !f.isBuilding:
+			standbyBuilds = 0
+		case r.IsOwner():
 			r.failedBuilds++
+		default:
+			standbyBuilds++
 		}
 		if r.failedBuilds >= maxBuilds {
-			return fmt.Errorf("%w: the records of %s do not add up to its last checkpoint, so some are lost, or another program has "+
-				"written there; restore a backup, or give the processor a new Name to compute all anew", stream.ErrCorrupt, r.config.StateTopic())
+			return r.errWrongDigest()
 		}
 		if err := r.store.rebuild(r.store.mark.TopicID, err); err != nil {
 			return err
 		}
+		if standbyBuilds >= maxBuilds {
+			r.logger.Error("this standby cannot load the state, and will try again", "in", buildPause, "error", r.errWrongDigest())
+			r.publish(func(s *status) { s.failure = r.errWrongDigest() })
+			if !chans.Sleep(ctx, buildPause) {
+				return context.Cause(ctx)
+			}
+		}
 	}
+}
+
+// errWrongDigest says what to do about a state topic from which no cache can be built.
+func (p *Processor) errWrongDigest() error {
+	advice := "restore a backup, or give the processor a new Name to compute everything again"
+	if p.isRemote {
+		advice = "if the topic has other replicas, make one of them its leader, for example by stopping the present one, since a " +
+			"broker that was away for longer than delete.retention.ms keeps deleted keys; otherwise " + advice
+	}
+	return fmt.Errorf("%w: the records of %s do not add up to its last checkpoint, so some are lost, or another program has "+
+		"written there; %s", stream.ErrCorrupt, p.config.StateTopic(), advice)
 }
 
 // follower reads the state topic into the cache.
