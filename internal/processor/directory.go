@@ -31,22 +31,28 @@ const (
 
 // directory is where an instance keeps its caches: Config.Dir, or memory.
 type directory struct {
-	fs   vfs.FS
-	base string // the paths, without their suffixes
-	lock io.Closer
+	fs    vfs.FS
+	base  string // the paths, without their suffixes
+	lock  io.Closer
+	space space
 }
 
-func openDirectory(ctx context.Context, config *Config) (*directory, error) {
+func (p *Processor) openDirectory(ctx context.Context) (*directory, error) {
+	config := &p.config
 	if config.Dir == "" {
 		return &directory{fs: vfs.NewMemory(), base: "/" + config.Name}, nil
 	}
 	dir := vfs.NameOf(config.Dir)
-	d := &directory{fs: vfs.NewDisk(), base: path.Join(dir, config.Name)}
+	d := &directory{fs: p.Disk, base: path.Join(dir, config.Name)}
+	if d.fs == nil {
+		d.fs = vfs.NewDisk()
+	}
 	err := datadir.MkdirAll(d.fs, dir)
 	if err == nil {
 		err = d.awaitLock(ctx)
 	}
 	if err == nil {
+		d.space = newSpace(d.fs, dir, p.client)
 		return d, nil
 	}
 	d.close()
@@ -75,7 +81,7 @@ func (d *directory) open(suffix string) (cache.Cache, error) {
 		return nil, cache.Failure(err)
 	}
 	_ = vfs.Restrict(d.fs, name, vfs.OwnerOnly) // some file systems have no permissions
-	return cache.Open(d.fs, name)
+	return cache.Open(d.fs, name, d.space.keep)
 }
 
 // remove removes a cache that is not open.
@@ -87,6 +93,7 @@ func (d *directory) remove(suffix string) error {
 }
 
 func (d *directory) close() {
+	d.space.hold(0)
 	if d.lock != nil {
 		_ = d.lock.Close()
 	}

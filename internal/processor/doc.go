@@ -16,6 +16,8 @@
 // listing is a record whose key sorts a window, a timer or an expiry by its time.
 //
 // There is one way to recover. Any failed commit ends the term and drops all that is not committed, and the next term begins at the log.
+// Some faults are waited out without blaming a record: a codec's outage (postpone.go), a topic that is unknown for a moment
+// (absence.go), and a wall clock that has gone back (wallclock.go).
 //
 // # Invariants
 //

@@ -130,6 +130,9 @@ func (o *owner) conclude(t *term, cause error) error {
 		o.logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
 	case isPermanent(b.err):
 		return b.err
+	case errors.Is(b.err, stream.ErrDiskFull):
+		o.batchLimit = max(b.calls/4, 1) // a smaller batch may fit
+		o.noteFailedCommit(b.err)
 	default:
 		o.noteFailedCommit(b.err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,6 +29,8 @@ type Processor struct {
 	isRemote bool
 	// wall returns the wall clock in ms. On an engine it is the one that stamps the records.
 	wall func() int64
+	// Disk, if a test sets it before Run, replaces the file system of Config.Dir.
+	Disk vfs.FS
 
 	mu struct {
 		sync.Mutex
@@ -151,7 +154,7 @@ func (p *Processor) endRun(err error) {
 }
 
 func (r *run) run(outer context.Context) (err error) {
-	if r.dir, err = openDirectory(outer, &r.config); err != nil {
+	if r.dir, err = r.openDirectory(outer); err != nil {
 		return err
 	}
 	defer r.dir.close()

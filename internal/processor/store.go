@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // markKey is the one key of the cache that is not in the state topic.
@@ -42,6 +43,9 @@ func (s *store) open(topicID string) error {
 			s.wasUnreadable = false
 			return s.rebuild(topicID, cause)
 		}
+		if s.isOutgrown(cause) {
+			return s.rebuild(topicID, cause)
+		}
 		s.wasUnreadable = s.wasUnreadable || isUnreadable
 		s.close()
 	}
@@ -53,10 +57,15 @@ func (s *store) open(topicID string) error {
 	if err == nil {
 		err = s.readMark(topicID)
 	}
-	if errors.Is(err, cache.ErrDamaged) || errors.Is(err, errStale) {
+	if isAny(err, cache.ErrDamaged, errStale) || s.isOutgrown(err) {
 		return s.rebuild(topicID, err)
 	}
 	return err
+}
+
+// isOutgrown notes an error of the cache, and reports whether the cache keeps failing for lack of space.
+func (s *store) isOutgrown(err error) bool {
+	return errors.Is(err, stream.ErrDiskFull) && s.run.dir.noteShortage()
 }
 
 func (s *store) readMark(topicID string) error {
@@ -134,6 +143,7 @@ func (s *store) digest(ctx context.Context) (d form.Digest, _ error) {
 
 // show lets views read the cache.
 func (s *store) show() {
+	s.run.dir.noteLoaded(s.cache)
 	s.run.publish(func(shown *status) {
 		shown.state = s.cache
 		shown.checkpoint = s.mark.Checkpoint

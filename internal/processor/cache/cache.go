@@ -55,6 +55,8 @@ type Cache interface {
 	// Apply makes all changes at once, in their order. It is fastest if they are sorted.
 	Apply(changes []Pair) error
 	Snapshot() (Snapshot, error)
+	// Flush writes what is only in memory.
+	Flush() error
 	// Purge returns when no file has a value that was replaced or deleted before the call. It waits for older snapshots.
 	Purge() error
 	// Context ends when the cache has failed or is closed. Its cause matches ErrEnded.
@@ -77,7 +79,9 @@ const (
 
 type pebbleCache struct {
 	db          *pebble.DB
+	fs          vfs.FS
 	dir         string
+	keep        int64
 	guard       *guard.FS
 	compactions *guard.Scheduler
 	ctx         context.Context
@@ -85,6 +89,11 @@ type pebbleCache struct {
 	// flusher runs flushInterval after the first change that it has not covered. isDirty says that it is set.
 	flusher *time.Timer
 	isDirty atomic.Bool
+	// shrinker and mayShrink are the same for shrink.
+	shrinker  *time.Timer
+	mayShrink atomic.Bool
+	// forced counts the running calls of compactAll.
+	forced atomic.Int32
 
 	// inUse is held for reading during each use of db, since pebble panics once it is closed.
 	inUse sync.RWMutex
@@ -94,11 +103,13 @@ type pebbleCache struct {
 	}
 }
 
-// Open opens the cache in a directory, or creates it. Errors: ErrDamaged; those of Failure.
-func Open(fsys vfs.FS, dir string) (_ Cache, err error) {
-	c := &pebbleCache{dir: dir, compactions: guard.NewScheduler(func() bool { return true })}
+// Open opens the cache in a directory, or creates it. Its tables leave keep bytes of the disk free. Errors: ErrDamaged; those of Failure.
+func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
+	c := &pebbleCache{fs: fsys, dir: dir, keep: keep}
+	c.compactions = guard.NewScheduler(c.mayCompact)
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(Failure(c.guard.Err())) }}
+	c.guard.Wrap = c.limitTable
 	c.mu.snapshots = map[*snapshot]struct{}{}
 	defer func() {
 		if v := recover(); v != nil { // pebble.Open may panic on a damaged file
@@ -136,7 +147,8 @@ func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pe
 		MemTableSize:                memTableBytes,
 		MemTableStopWritesThreshold: maxMemTables,
 		L0StopWritesThreshold:       1000, // a stall would never end once a failure has paused the compactions
-		L0CompactionThreshold:       8,
+		L0CompactionThreshold:       c.flushesPerCompaction(),
+		MaxManifestFileSize:         maxManifestBytes,
 		LBaseMaxBytes:               32 << 20,
 		EventListener: &pebble.EventListener{
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { c.failReading(info.Details) },
@@ -208,14 +220,19 @@ func (c *pebbleCache) Apply(changes []Pair) error {
 		if !c.isDirty.Swap(true) {
 			c.flusher = time.AfterFunc(flushInterval, c.flushInBackground)
 		}
+		if !c.mayShrink.Swap(true) {
+			c.shrinker = time.AfterFunc(c.shrinkDelay(), c.shrink)
+		}
 		return err
 	})
 }
 
 func (c *pebbleCache) flushInBackground() {
 	c.isDirty.Store(false)
-	_ = c.use(c.flush) // an error ends the cache
+	_ = c.Flush() // an error ends the cache
 }
+
+func (c *pebbleCache) Flush() error { return c.use(c.flush) }
 
 // flush writes the memtables, unless the cache ends first.
 func (c *pebbleCache) flush() error {
@@ -231,7 +248,7 @@ func (c *pebbleCache) flush() error {
 }
 
 func (c *pebbleCache) Close() {
-	_ = c.use(c.flush) // the log has what is lost
+	_ = c.Flush() // the log has what is lost
 	c.fail(errClosed)
 
 	c.inUse.Lock()
@@ -241,6 +258,7 @@ func (c *pebbleCache) Close() {
 	}
 	if c.flusher != nil {
 		c.flusher.Stop()
+		c.shrinker.Stop()
 	}
 	for s := range c.mu.snapshots { // inUse keeps all others from the map
 		_ = s.iterator.Close()

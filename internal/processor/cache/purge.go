@@ -41,6 +41,8 @@ func (c *pebbleCache) compactAll() error {
 	if err := c.flush(); err != nil {
 		return err
 	}
+	c.forced.Add(1)
+	defer c.forced.Add(-1)
 	done := make(chan error, 1)
 	go func() { done <- c.db.Compact(c.ctx, []byte{0}, []byte{0xff}, false) }()
 	for {

@@ -1,0 +1,77 @@
+package processor
+
+import (
+	"path"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A cache needs free space to drop its old values, so one that has filled its disk fails at each reopening. It is rebuilt when it has
+// lacked space maxShortages times, each within shortageMemory of the last.
+const (
+	maxShortages   = 3
+	shortageMemory = 10 * time.Minute
+)
+
+// space is what a directory knows of the room on its disk.
+type space struct {
+	engine       *broker.Broker // nil unless it is on the same disk
+	keep         int64          // bytes that the caches leave free for the engine
+	held         int64          // bytes that the engine leaves free for the cache, from its first rebuild until Run returns
+	isRebuilding bool
+
+	shortages    int
+	lastShortage time.Time
+}
+
+func newSpace(fsys vfs.FS, dir string, c stream.Client) space {
+	engine := internals.EngineOf(c)
+	if engine == nil || !internals.Broker(engine).SharesDisk(fsys, dir) {
+		return space{}
+	}
+	b := internals.Broker(engine)
+	return space{engine: b, keep: b.KeptFromCaches()}
+}
+
+// noteShortage counts that the state's cache has lacked space, and reports whether to rebuild it. If so, the engine's producers do not
+// get the space of the old cache, or the new one might never fit.
+func (d *directory) noteShortage() (needsRebuild bool) {
+	s := &d.space
+	if time.Since(s.lastShortage) > shortageMemory {
+		s.shortages = 0
+	}
+	s.shortages++
+	s.lastShortage = time.Now()
+
+	size := cache.Size(d.fs, d.base+stateSuffix)
+	free, _, err := d.fs.Free(path.Dir(d.base))
+	mayHelp := err == nil && free > s.keep-size
+	if s.shortages < maxShortages || !mayHelp {
+		return false
+	}
+	s.shortages = 0
+	s.isRebuilding = true
+	s.hold(max(s.held, size))
+	return true
+}
+
+// noteLoaded ends a rebuild. The producers get the space back, except for what the new cache needs to drop its old values.
+func (d *directory) noteLoaded(c cache.Cache) {
+	if !d.space.isRebuilding || c.Flush() != nil { // an error ends the cache
+		return
+	}
+	d.space.isRebuilding = false
+	d.space.hold(cache.RoomToCompact(d.fs, d.base+stateSuffix))
+}
+
+func (s *space) hold(bytes int64) {
+	if s.engine != nil {
+		s.engine.AddToReserve(bytes - s.held)
+		s.held = bytes
+	}
+}

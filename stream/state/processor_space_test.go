@@ -1,0 +1,229 @@
+package state_test
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/state"
+)
+
+var blobs = state.Table[[]byte]{Name: "blobs", Codec: stream.BytesCodec()}
+
+const blobBytes = 100_000
+
+// putBlobs gives so many keys new values that do not compress.
+func (in *instance) putBlobs(count int) error {
+	return in.update(func(tx *state.Tx) {
+		blob := make([]byte, blobBytes)
+		for i := range count {
+			_, _ = rand.Read(blob)
+			blobs.Put(tx, fmt.Sprint(i), blob)
+		}
+	})
+}
+
+// startOn runs a summing processor whose cache is on a simulated disk.
+func (r *rig) startOn(disk *vfs.Sim) *instance {
+	r.config.Dir = "/cache"
+	return r.start(func(p *state.Processor) {
+		p.UseDisk(disk)
+		summing(p)
+	})
+}
+
+// openOn replaces the rig's engine by one on a simulated disk.
+func (r *rig) openOn(disk *vfs.Sim, o stream.Options) {
+	internals.SetFS(&o, disk)
+	eng := kit.Must(stream.Open("/data", &o))(r)
+	r.Cleanup(func() { _ = eng.Close() })
+	r.eng, r.client = eng, eng
+}
+
+func freeOn(disk *vfs.Sim) int64 {
+	free, _, _ := disk.Free("/")
+	return free
+}
+
+// A cache gives back the space of replaced values without further writes.
+func TestQuietCacheShrinks(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		in := r.startOn(disk)
+		kit.Check(r, in.putBlobs(10))
+		kit.Advance(2 * time.Minute)
+		in.mustUpdate(func(tx *state.Tx) {
+			for i := range 10 {
+				blobs.Put(tx, fmt.Sprint(i), []byte("small"))
+			}
+		})
+		kit.Advance(time.Hour)
+		if size := cache.Size(disk, "/cache/p.state"); size == 0 || size > blobBytes {
+			r.Errorf("the cache has %d bytes", size)
+		}
+	})
+}
+
+// A cache whose old values have filled its disk is rebuilt.
+func TestCacheThatHasFilledItsDisk(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(25 * blobBytes)
+		in := r.startOn(disk)
+		for range 6 {
+			kit.Check(r, in.putBlobs(10))
+			r.send("ann", 1)
+			kit.Advance(15 * time.Minute)
+		}
+		r.log.Reset()
+		kit.Advance(time.Hour)
+		kit.Eq(r, "the log of the last hour", r.log.String(), "")
+		kit.Check(r, r.metrics().Err)
+		in.wantSums("ann:6")
+	})
+}
+
+// A cache on the engine's disk leaves the engine room for its markers, its store and its compactions.
+func TestCacheSparesTheReserve(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const minFree = 16 * blobBytes
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: minFree})
+		in := r.startOn(disk)
+		kit.Check(r, in.putBlobs(15))
+		disk.SetFree(minFree)
+		for range 300 {
+			kit.Advance(time.Second)
+			if free := freeOn(disk); free < minFree/4 {
+				r.Fatalf("%d bytes are free", free)
+			}
+		}
+		kit.Contains(r, r.log.String(), "are kept for the engine")
+
+		disk.SetFree(-1)
+		kit.Advance(time.Minute)
+		kit.Check(r, in.Wait(r.Context(), r.send("ann", 1)))
+	})
+}
+
+// fillInput sends events of 1 until the disk is full, and returns their number.
+func (r *rig) fillInput(keys, padding int) (sent int64) {
+	p := kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{}))(r)
+	defer p.Close(r.Context())
+	value := append([]byte(`{"N":1}`), bytes.Repeat([]byte(" "), padding)...)
+	for size := 256; size > 0; {
+		records := make([]stream.Record, size)
+		for i := range records {
+			records[i] = stream.Record{Topic: events.Topic, Key: fmt.Append(nil, (int(sent)+i)%keys), Value: value}
+		}
+		results, err := p.ProduceAll(r.Context(), records, nil)
+		if errors.Is(err, stream.ErrDiskFull) {
+			size /= 4
+		} else {
+			kit.Check(r, err)
+		}
+		for _, result := range results {
+			if result.Err == nil {
+				sent++
+			}
+		}
+	}
+	return sent
+}
+
+// An input with DeleteFinished that has filled the disk is worked off in the reserve.
+func TestInputThatHasFilledTheDisk(t *testing.T) {
+	for name, c := range map[string]struct{ partitions, keys, padding int }{
+		"few keys": {1, 10, 2000}, "many keys and partitions": {8, 5000, kit.Size(500, 50)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				const diskBytes = 32 << 20
+				disk := vfs.NewSim(1)
+				disk.SetFree(diskBytes)
+				r.openOn(disk, stream.Options{})
+				r.ensure(events.Topic, stream.TopicConfig{Partitions: c.partitions, DeleteFinished: true})
+				sent := r.fillInput(c.keys, c.padding)
+
+				in := r.startOn(disk)
+				kit.Advance(20 * time.Minute)
+				var total int64
+				in.view(func(v *state.View) {
+					for _, n := range sums.Scan(v, state.Range{}) {
+						total += n
+					}
+				})
+				kit.Eq(r, "total", total, sent)
+				kit.Eq(r, "half of the disk is free", freeOn(disk) > diskBytes/2, true)
+			})
+		})
+	}
+}
+
+// A processor that frees no input leaves the reserve to those that do.
+func TestReserveNeedsDeleteFinished(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 16 * blobBytes})
+		in := r.start(summing)
+		r.settle()
+		disk.SetFree(16 * blobBytes)
+		kit.Is(r, in.putBlobs(2), stream.ErrDiskFull)
+	})
+}
+
+// Producers do not take the space that a rebuilt cache needs.
+func TestRebuiltCacheKeepsItsSpace(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const minFree = 8 * blobBytes
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: minFree})
+		r.ensure("other", stream.TopicConfig{})
+		producer := kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{}))(r)
+		produce := func() error {
+			_, err := producer.ProduceSync(r.Context(), &stream.Record{Topic: "other", Value: make([]byte, blobBytes)})
+			return err
+		}
+		in := r.startOn(disk)
+		for range 3 {
+			kit.Advance(2 * time.Minute)
+			kit.Check(r, in.putBlobs(10))
+		}
+		disk.SetFree(minFree)
+		for range 600 {
+			kit.Advance(time.Second)
+			_ = produce()
+		}
+		kit.Eq(r, "rebuilds", r.log.Count("rebuilds its cache"), 1)
+		kit.Eq(r, "the cache is written", cache.Size(disk, "/cache/p.state") >= 10*blobBytes, true)
+		kit.Eq(r, "it has room for a compaction", freeOn(disk) >= 15*blobBytes, true)
+
+		in.stop()
+		kit.Check(r, produce())
+	})
+}
+
+// A cache without room for a compaction keeps working, and Erase does not wait for that room.
+func TestCacheWithoutRoomToCompact(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(15 * blobBytes)
+		in := r.startOn(disk)
+		kit.Check(r, in.putBlobs(10))
+		for range 20 {
+			r.send("ann", 1)
+			kit.Advance(2 * time.Minute)
+		}
+		in.wantSums("ann:20")
+		kit.Eq(r, "warnings", r.log.Count("WARN"), 0)
+		kit.Check(r, in.Erase(r.Context(), "0", "1", "2", "3", "4", "5", "6", "7", "8"))
+	})
+}
