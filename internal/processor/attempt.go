@@ -59,7 +59,8 @@ func (t *term) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 
 // isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
 func isFaultOfState(err error) bool {
-	return isAny(err, ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) && !sabotage.On(sabotage.InputBlamed)
+	isElsewhere := isAny(err, ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) || isPostponed(err)
+	return isElsewhere && !sabotage.On(sabotage.InputBlamed)
 }
 
 var errPanic = errors.New("panic")

@@ -97,7 +97,8 @@ func (c *Call) Scratch() []byte {
 
 // FailEncoding notes the error of a codec. noun and name say what the value was for.
 func (c *Call) FailEncoding(noun, name string, err error) {
-	c.Reading.Fail(fmt.Errorf("%w: a value of %s %s does not encode: %w", stream.ErrInvalidRecord, noun, kafka.Printable(name), err))
+	c.Reading.Fail(fmt.Errorf("%w: a value of %s %s does not encode: %w", stream.ErrInvalidRecord, noun, kafka.Printable(name),
+		codecFailure(err)))
 }
 
 // canWrite reports whether a key is valid. A handler's key comes from its subject, so one that is too long is bad input.

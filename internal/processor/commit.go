@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -39,10 +40,11 @@ type batch struct {
 	subject      subject // of the last handler
 	hasCopy      bool    // that call has copied its subject, as late or dead
 
-	sealed     chan struct{} // closed when it takes no more calls
-	changes    []cache.Pair
-	offsets    stream.Offsets
-	checkpoint form.Checkpoint
+	sealed       chan struct{} // closed when it takes no more calls
+	changes      []cache.Pair
+	outputTopics []string
+	offsets      stream.Offsets
+	checkpoint   form.Checkpoint
 
 	done            chan struct{} // closed when the fields below are set
 	outcome         stream.TxnOutcome
@@ -134,6 +136,7 @@ func (t *term) dropOpenBatch() {
 func (t *term) commit(ctx context.Context, b *batch) error {
 	changes := b.changes
 	sortPairs(changes) // the cache takes them faster then
+	b.outputTopics = topicsOf(b.output)
 	offset, err := t.transact(ctx, b)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
@@ -145,6 +148,7 @@ func (t *term) commit(ctx context.Context, b *batch) error {
 
 	// The callers continue while the cache applies the changes. A view waits until they are applied.
 	t.hasCommitted = true
+	t.noteOutputs(b)
 	t.publish(func(s *status) {
 		s.committed = b.checkpoint.Number
 		s.fired += b.fired
@@ -152,6 +156,15 @@ func (t *term) commit(ctx context.Context, b *batch) error {
 	})
 	t.releaseCallers(b)
 	return t.store.advance(changes, offset, b.checkpoint)
+}
+
+func topicsOf(records []stream.Record) (topics []string) {
+	for i := range records {
+		if !slices.Contains(topics, records[i].Topic) {
+			topics = append(topics, records[i].Topic)
+		}
+	}
+	return topics
 }
 
 func (t *term) releaseCallers(b *batch) {
@@ -163,10 +176,10 @@ func (t *term) releaseCallers(b *batch) {
 // transact runs a batch's transaction, and sets the batch's outcome. It returns the offset of the batch's checkpoint.
 func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error) {
 	if err := t.createTopics(ctx, b); err != nil {
-		b.isRefused = isRefusal(err)
+		b.isRefused = t.isRefusal(ctx, b, err)
 		return 0, err
 	}
-	txn, err := t.producer.Begin(t.planOf(b).Mark(ctx))
+	txn, err := t.producer.Begin(client.TxnPlan{Topics: b.outputTopics}.Mark(ctx))
 	if err != nil {
 		b.hasLostProducer = true
 		return 0, err
@@ -180,7 +193,7 @@ func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error)
 
 	abortErr := txn.Abort(ctx)
 	b.outcome = client.AfterAbort(b.outcome, abortErr)
-	b.isRefused = b.outcome == stream.TxnAborted && isRefusal(err)
+	b.isRefused = b.outcome == stream.TxnAborted && t.isRefusal(ctx, b, err)
 	if b.isRefused && errors.Is(err, stream.ErrUnknownTopic) {
 		err = fmt.Errorf("%w; Tx.Produce needs a topic that exists", err)
 	}
@@ -192,8 +205,11 @@ func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error)
 }
 
 // isRefusal reports whether an error is about one record or its topic, so that other calls would succeed without it.
-func isRefusal(err error) bool {
-	return isAny(err, stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrUnknownTopic, stream.ErrInvalidTopic,
+func (t *term) isRefusal(ctx context.Context, b *batch, err error) bool {
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return t.lacksOutput(ctx, b)
+	}
+	return isAny(err, stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrInvalidTopic,
 		stream.ErrTopicExists, stream.ErrInvalidPartitions, stream.ErrInvalidConfig, stream.ErrUnsupported, kafka.ErrAccessDenied)
 }
 

@@ -33,6 +33,9 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	case isLoading && s.isOwner:
 		add("the processor is loading its state or its lookups")
 	}
+	if err := errClockAhead(s.checkpoint.Clock, p.wall()); err != nil {
+		add("%v", err)
+	}
 	if st := s.stuck; st.name != "" {
 		add("the processor has been stuck on %s for %v: %s", st.name, time.Since(st.since).Round(time.Millisecond), printable(st.cause))
 	}

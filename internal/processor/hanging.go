@@ -2,7 +2,6 @@ package processor
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -44,17 +43,4 @@ func (o *owner) abortAbandonedTxns(ctx context.Context) {
 			o.logger.Warn("processor cannot rule out a hanging transaction in its state topic", "error", err)
 		}
 	}
-}
-
-// planOf names the topics of a batch's output, so that the producer ends its hanging transactions there first.
-func (t *term) planOf(b *batch) (plan client.TxnPlan) {
-	if !t.isRemote {
-		return plan
-	}
-	for i := range b.output {
-		if topic := b.output[i].Topic; !slices.Contains(plan.Topics, topic) {
-			plan.Topics = append(plan.Topics, topic)
-		}
-	}
-	return plan
 }

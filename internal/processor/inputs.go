@@ -146,7 +146,12 @@ func (in *inputs) take(wall int64) {
 		in.countEmpty(p)
 		return
 	}
-	p.first.decode(wall)
+	in.decodeEarliest(wall)
+}
+
+// decodeEarliest decodes the first record of the partition that was next, and sorts the partition by that record's time.
+func (in *inputs) decodeEarliest(wall int64) {
+	in.earliest().decode(wall)
 	heap.Fix(&in.waiting, 0)
 }
 

@@ -26,6 +26,8 @@ type lookups struct {
 	run   *run
 	waker interrupter
 	asked atomic.Int64 // calls of ask
+	// absence is nil until the first load has ended. Only the goroutine of follow uses it.
+	absence *absence
 }
 
 // lookupKey returns the key under which the cache of the lookups stores a topic's key.
@@ -71,15 +73,18 @@ func (l *lookups) follow(outer context.Context) error {
 	}
 	defer closeClient(consumer)
 
-	reader := &lookupReader{lookups: l, topics: config.Topics, cache: c, consumer: consumer, next: map[stream.TopicPartition]int64{}}
+	reader := &lookupReader{
+		lookups: l, topics: config.Topics, cache: c, consumer: consumer, next: map[stream.TopicPartition]int64{}, ids: map[string][16]byte{},
+	}
 	for {
 		err := reader.step(ctx)
+		isUnknown := errors.Is(err, stream.ErrUnknownTopic)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, stream.ErrUnknownTopic):
+		case isUnknown && (l.absence == nil || l.absence.isFinal()):
 			return fmt.Errorf("%w: %w", errNoLookup, err)
-		case stream.IsRetriable(err): // what is loaded stays right meanwhile
+		case isUnknown, stream.IsRetriable(err): // what is loaded stays right meanwhile
 			r.logger.Warn("processor cannot read a lookup for now", "error", err)
 			r.publish(func(s *status) { s.lookupsFailure = err })
 			chans.Sleep(ctx, longestCheck)
@@ -98,6 +103,7 @@ type lookupReader struct {
 	cache     cache.Cache
 	consumer  stream.Consumer
 	next      map[stream.TopicPartition]int64 // has all partitions that are known
+	ids       map[string][16]byte             // of the topics
 	served    int64
 	isCurrent bool // it has caught up, and nothing has failed since
 }
@@ -116,6 +122,7 @@ func (l *lookupReader) step(ctx context.Context) error {
 		return err
 	}
 	l.isCurrent = true
+	l.absence = new(absence)
 	l.served = asked
 	l.run.publish(func(s *status) {
 		s.lookups = l.cache
@@ -198,6 +205,10 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 			return err
 		}
 		for _, info := range infos {
+			if id, isKnown := l.ids[info.Name]; isKnown && id != info.ID { // it was deleted and created again
+				return errRewound
+			}
+			l.ids[info.Name] = info.ID
 			tps = append(tps, partitionsOf(info.Name, info.Partitions)...)
 		}
 	}

@@ -48,6 +48,7 @@ func (t *term) runLoop() error {
 	}
 	t.mu.Unlock()
 
+	t.awaitWallClock(ctx)
 	calling := t.markAsCall(ctx)
 	for ctx.Err() == nil {
 		if t.stuck != nil && time.Now().Before(t.stuck.retryAt) {
@@ -106,6 +107,9 @@ func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 	}
 
 	began := t.wall()
+	if t.mustAwait(began) {
+		return nil, errWallWentBack
+	}
 	t.clock.LastRecord = min(t.clock.LastRecord, began) // the wall clock may have been set back
 	t.clock.watching = min(t.clock.watching, began)
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
@@ -124,7 +128,7 @@ func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
 	head := t.inputs.earliest()
 	if head != nil && head.fault != nil {
-		return nil, t.handleRecord(ctx, head)
+		return nil, t.handleFault(ctx, head, wall)
 	}
 	round := t.inputs.lastRound
 	if head != nil {

@@ -39,7 +39,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
 		Holding: slices.Concat(s.heldInputs, s.heldLookups), Unhandled: slices.Clone(s.unhandled),
-		Err: cmp.Or(ended, s.failure, s.lookupsFailure),
+		Err: cmp.Or(ended, s.failure, s.lookupsFailure, errClockAhead(s.checkpoint.Clock, p.wall())),
 	}
 	if s.state == nil {
 		m.LoadLeft += s.stateLeft

@@ -115,7 +115,7 @@ func (o *owner) conclude(t *term, cause error) error {
 	b := t.failed
 	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && t.clock.hasInputs
 	switch {
-	case b == nil && errors.Is(cause, errNewPartitions):
+	case b == nil && isAny(cause, errNewPartitions, errWallWentBack):
 	case b == nil:
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):

@@ -29,6 +29,8 @@ type Processor struct {
 	isRemote bool
 	// wall returns the wall clock in ms. On an engine it is the one that stamps the records.
 	wall func() int64
+	// latestWall returns the latest time that the engine's wall clock is known to have shown. On a cluster it returns form.None.
+	latestWall func() int64
 	// Disk, if a test sets it before Run, replaces the file system of Config.Dir.
 	Disk vfs.FS
 
@@ -70,11 +72,13 @@ type status struct {
 func New(c stream.Client, config Config) *Processor {
 	p := &Processor{
 		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil,
-		logger: client.RateLimitedLogger(config.Logger).With("processor", config.Name),
-		wall:   func() int64 { return time.Now().UnixMilli() },
+		logger:     client.RateLimitedLogger(config.Logger).With("processor", config.Name),
+		wall:       func() int64 { return time.Now().UnixMilli() },
+		latestWall: func() int64 { return form.None },
 	}
 	if engine := internals.EngineOf(c); engine != nil {
 		p.wall = internals.Broker(engine).NowMillis
+		p.latestWall = internals.Broker(engine).LatestMillis
 	}
 	p.mu.handlers = handlers{inputs: map[string]Decoder{}, lookups: map[string]bool{}}
 	p.mu.checkpoint = form.Empty()
@@ -89,7 +93,7 @@ func (p *Processor) publish(change func(s *status)) {
 	p.mu.changed.Broadcast()
 }
 
-// run is one call of Run. Only that goroutine uses the fields after the blank line.
+// run is one call of Run. Only that goroutine, or the committer in its place, uses the fields after the blank line.
 type run struct {
 	*Processor
 	handlers handlers
@@ -98,8 +102,13 @@ type run struct {
 	erased   chan struct{} // signals the purger
 
 	store        *store
-	follower     *follower // nil: the next load makes one
-	failedBuilds int       // of the cache from an empty one, in a row
+	follower     *follower           // nil: the next load makes one
+	failedBuilds int                 // of the cache from an empty one, in a row
+	outputs      map[string]*absence // by the topics that a commit has written to
+	awaitedWall  struct {            // see blameWallClock
+		latest int64
+		since  time.Time
+	}
 }
 
 var errExited = errors.New("a handler has ended the goroutine of Run")
@@ -136,7 +145,7 @@ func (p *Processor) beginRun() (*run, error) {
 	if p.mu.ended = errors.Join(p.mu.mistakes...); p.mu.ended != nil {
 		return nil, p.mu.ended
 	}
-	r := &run{Processor: p, handlers: p.mu.handlers.clone(), erased: make(chan struct{}, 1)}
+	r := &run{Processor: p, handlers: p.mu.handlers.clone(), erased: make(chan struct{}, 1), outputs: map[string]*absence{}}
 	if len(r.handlers.lookups) > 0 {
 		r.lookups = &lookups{run: r}
 	}

@@ -35,6 +35,10 @@ func (r *Reading) Fail(err error) {
 
 // FailDecoding notes the error of a codec. noun and name say where the value is from.
 func (r *Reading) FailDecoding(noun, name, key string, err error) {
+	if err := codecFailure(err); isPostponed(err) {
+		r.Fail(fmt.Errorf("%w for now: %s %s, key %.200q: %w", ErrUndecodable, noun, kafka.Printable(name), key, err))
+		return
+	}
 	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; deploy a type that fits it, or replace or delete the value",
 		ErrUndecodable, noun, kafka.Printable(name), key, err))
 }

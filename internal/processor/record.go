@@ -2,6 +2,7 @@ package processor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -14,6 +15,8 @@ import (
 // maxAhead is how far a record's time may be after its Timestamp, and after the wall clock.
 const maxAhead = time.Hour
 
+var errAfterWall = errors.New("over an hour after the wall clock")
+
 // record is a record of an input that waits for its handler.
 type record struct {
 	*stream.Record
@@ -23,8 +26,10 @@ type record struct {
 
 	// decode sets these when the record becomes the first of its partition.
 	decoded  Decoded // nil after an attempt, which may have changed the value
-	countsAt int64   // form.None for bad input, which is set aside at once
+	countsAt int64   // form.None for bad input, which comes before all other records
 	fault    error   // why it is bad input
+
+	hasWaited bool // for its fault to pass
 }
 
 func (r *record) size() int {
@@ -38,16 +43,17 @@ func (r *record) size() int {
 
 func (r *record) decode(wall int64) {
 	r.countsAt = form.None
+	r.fault = nil
 	at, err := r.callDecoder()
 	if err != nil {
-		r.fault = fmt.Errorf("it does not decode: %w", usercode.SafeError(err))
+		r.fault = fmt.Errorf("it does not decode: %w", err)
 		return
 	}
 
 	own, arrival := millisOf(at), millisOf(r.Timestamp)
 	switch {
 	case own > wall+maxAhead.Milliseconds():
-		r.fault = fmt.Errorf("its time, %s, is over an hour after the wall clock, %s", formatTime(own), formatTime(wall))
+		r.fault = fmt.Errorf("its time, %s, is %w, %s", formatTime(own), errAfterWall, formatTime(wall))
 	case own > arrival+maxAhead.Milliseconds():
 		r.fault = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", formatTime(own), formatTime(arrival))
 	default:
@@ -63,7 +69,10 @@ func (r *record) callDecoder() (at time.Time, err error) {
 		}
 	}()
 	r.decoded, at, err = r.partition.decode(r.Record)
-	return at, err
+	if err != nil {
+		return at, codecFailure(usercode.SafeError(err))
+	}
+	return at, nil
 }
 
 func formatTime(millis int64) string { return timeOf(millis).Format(time.RFC3339Nano) }

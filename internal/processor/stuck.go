@@ -2,6 +2,7 @@ package processor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -67,6 +68,10 @@ func (o *owner) getStuckOn(s subject) *stuck {
 
 // noteFailure counts a failed attempt, and plans the next.
 func (o *owner) noteFailure(s subject, cause error) {
+	if p, ok := errors.AsType[*postponed](cause); ok {
+		o.postpone(s, cause, p.pause)
+		return
+	}
 	st := o.getStuckOn(s)
 	wasGivenUp := st.isGivenUp // so it is the dead letter that has failed
 	st.attempts++
