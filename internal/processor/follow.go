@@ -10,6 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -182,7 +184,7 @@ func (f *follower) keepUp(ctx context.Context) error {
 				f.store.show()
 				isShown = true
 			}
-			if _, err := f.poll(ctx, longestWait); err != nil {
+			if err := f.poll(ctx); err != nil {
 				return err
 			}
 		}
@@ -224,44 +226,52 @@ func (f *follower) readToEnd(ctx context.Context, progress *progress) error {
 		return stale("it is ahead of the log")
 	}
 
-	for wait := firstWait; end > 0; {
-		position, err := f.consumer.Position(r.statePartition())
-		switch {
-		case err != nil:
-			return err
-		case f.isProved && f.lastOffset+1 >= end && !f.hasSpilled, position >= end && f.records == 0:
-			return nil
-		case position >= end: // in the middle of a transaction, whose checkpoint must exist by now
-			if end, err = r.stateEnd(ctx); err != nil {
-				return err
-			}
-			if position >= end {
-				return stale("the log ends in records without a checkpoint")
-			}
+	read := internals.CatchUp{Admin: r.admin, Consumer: f.consumer, IsTailing: true, Visit: f.takeAll}
+	read.Watch = func(at client.CatchUpProgress) error {
+		f.report(progress, end-at.Left, at.Left)
+		return nil
+	}
+	for {
+		if err := read.To(ctx, stream.Offsets{r.statePartition(): {Offset: end}}); err != nil {
+			return staleIfOutOfRange(err)
 		}
-		progress.note(end - position)
-		r.publish(func(s *status) {
-			s.stateLeft = end - position
-			if progress.isStalled {
-				s.failure = fmt.Errorf("its load does not get past offset %d of %s, which may be offline or behind an open transaction",
-					position, r.config.StateTopic())
-			}
-		})
+		hasPassedEnd := f.isProved && f.lastOffset+1 >= end && !f.hasSpilled
+		if f.records == 0 || hasPassedEnd {
+			return nil
+		}
 
-		count, err := f.poll(ctx, wait)
+		// The end was in the middle of a transaction, whose checkpoint must exist by now.
+		position, err := f.consumer.Position(r.statePartition())
 		if err != nil {
 			return err
 		}
-		if count == 0 && wait == longestCheck { // the log may have lost records that were not synced, and then end earlier
-			newEnd, err := r.stateEnd(ctx)
-			if err != nil {
-				return err
-			}
-			end = min(end, newEnd)
+		if end, err = r.stateEnd(ctx); err != nil {
+			return err
 		}
-		wait = nextWait(wait, count)
+		if position >= end {
+			return stale("the log ends in records without a checkpoint")
+		}
 	}
-	return nil
+}
+
+// report shows how far a load has come.
+func (f *follower) report(progress *progress, position, left int64) {
+	r := f.store.run
+	progress.note(left)
+	r.publish(func(s *status) {
+		s.stateLeft = left
+		if progress.isStalled {
+			s.failure = fmt.Errorf("its load does not get past offset %d of %s, which may be offline or behind an open transaction",
+				position, r.config.StateTopic())
+		}
+	})
+}
+
+func staleIfOutOfRange(err error) error {
+	if errors.Is(err, stream.ErrOffsetOutOfRange) {
+		return stale("the log does not have its offset")
+	}
+	return err
 }
 
 func (f *follower) compareDigests(ctx context.Context) error {
@@ -276,21 +286,22 @@ func (f *follower) compareDigests(ctx context.Context) error {
 	return f.store.advance(nil, f.lastOffset, f.last)
 }
 
-// poll reads some records, and returns their number.
-func (f *follower) poll(ctx context.Context, wait time.Duration) (int, error) {
-	records, err := pollFor(ctx, f.consumer, maxPoll, wait)
-	if errors.Is(err, stream.ErrOffsetOutOfRange) {
-		return 0, stale("the log does not have its offset")
-	}
+// poll waits for some records, and takes them.
+func (f *follower) poll(ctx context.Context) error {
+	records, err := pollFor(ctx, f.consumer, maxPoll, longestWait)
 	if err != nil {
-		return 0, err
+		return staleIfOutOfRange(err)
 	}
+	return f.takeAll(records)
+}
+
+func (f *follower) takeAll(records []stream.Record) error {
 	for i := range records {
 		if err := f.take(&records[i]); err != nil {
-			return 0, err
+			return err
 		}
 	}
-	return len(records), f.apply()
+	return f.apply()
 }
 
 func (f *follower) take(r *stream.Record) error {

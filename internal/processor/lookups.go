@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -113,8 +115,11 @@ func (l *lookupReader) step(ctx context.Context) error {
 	asked := l.asked.Load()
 	if l.isCurrent && asked == l.served {
 		return l.waker.during(ctx, func(ctx context.Context) error {
-			_, err := l.poll(ctx, longestWait)
-			return err
+			records, err := pollFor(ctx, l.consumer, maxPoll, longestWait)
+			if len(records) == 0 {
+				return err
+			}
+			return l.apply(records)
 		})
 	}
 
@@ -148,44 +153,22 @@ func (l *lookupReader) catchUp(ctx context.Context) error {
 	}
 
 	progress := newProgress(l.run.logger, "lookups")
-	lastRecord := time.Now()
-	for wait := firstWait; ; {
-		left := l.dropReached(ends)
-		if len(ends) == 0 {
-			progress.finish()
-			return nil
-		}
-		progress.note(left)
+	read := internals.CatchUp{Admin: l.run.admin, Consumer: l.consumer, IsTailing: true, Visit: l.apply}
+	read.Watch = func(at client.CatchUpProgress) error {
+		progress.note(at.Left)
 		if !l.isCurrent {
-			l.run.publish(func(s *status) { s.lookupsLeft = left })
+			l.run.publish(func(s *status) { s.lookupsLeft = at.Left })
 		}
-		if time.Since(lastRecord) >= patience {
-			l.noteHeld(slices.SortedFunc(maps.Keys(ends), stream.TopicPartition.Compare), time.Since(lastRecord))
-			if err := l.lowerEnds(ctx, ends); err != nil {
-				return err
-			}
+		if at.Idle >= patience {
+			l.noteHeld(at.Behind, at.Idle)
 		}
-
-		count, err := l.poll(ctx, wait)
-		if err != nil {
-			return err
-		}
-		if count > 0 {
-			lastRecord = time.Now()
-		}
-		wait = nextWait(wait, count)
+		return nil
 	}
-}
-
-// lowerEnds lowers the ends of the partitions that have lost unsynced records, and so end earlier now.
-func (l *lookupReader) lowerEnds(ctx context.Context, ends stream.Offsets) error {
-	present, err := l.run.admin.EndOffsets(ctx, slices.Collect(maps.Keys(ends))...)
-	for tp, end := range present {
-		if end.Offset < ends[tp].Offset {
-			ends[tp] = end
-		}
+	if err := read.To(ctx, ends); err != nil {
+		return err
 	}
-	return err
+	progress.finish()
+	return nil
 }
 
 func (l *lookupReader) noteHeld(tps []stream.TopicPartition, held time.Duration) {
@@ -218,40 +201,19 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 	return nil
 }
 
-// dropReached deletes the ends that have been reached, and returns the number of offsets before the others.
-func (l *lookupReader) dropReached(ends stream.Offsets) (left int64) {
-	for tp, end := range ends {
-		reached := l.next[tp]
-		if reached < end.Offset {
-			position, _ := l.consumer.Position(tp) // a partition that is not assigned yet has none
-			reached = max(reached, position)
-		}
-		if reached >= end.Offset {
-			delete(ends, tp)
-		} else {
-			left += end.Offset - reached
-		}
-	}
-	return left
-}
-
-// poll applies some records, and returns their number.
-func (l *lookupReader) poll(ctx context.Context, wait time.Duration) (int, error) {
-	records, err := pollFor(ctx, l.consumer, maxPoll, wait)
-	if len(records) == 0 {
-		return 0, err
-	}
+// apply writes some records to the cache.
+func (l *lookupReader) apply(records []stream.Record) error {
 	changes := make([]cache.Pair, 0, len(records))
 	for i := range records {
 		r := &records[i]
 		tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
 		if r.Offset < l.next[tp] {
-			return 0, errRewound
+			return errRewound
 		}
 		l.next[tp] = r.Offset + 1
 		if r.Key != nil {
 			changes = append(changes, cache.Pair{Key: lookupKey(r.Topic, string(r.Key)), Value: r.Value})
 		}
 	}
-	return len(records), l.cache.Apply(changes)
+	return l.cache.Apply(changes)
 }

@@ -44,14 +44,6 @@ func pollFor(ctx context.Context, c stream.Consumer, max int, wait time.Duration
 	return records, err
 }
 
-// nextWait returns the wait of the next poll of a reader that wants to reach some offset.
-func nextWait(last time.Duration, records int) time.Duration {
-	if records > 0 {
-		return firstWait
-	}
-	return min(2*last, longestCheck)
-}
-
 // interrupter lets other goroutines end the wait of one goroutine. An interrupt between two waits ends the second. The zero value
 // is ready.
 type interrupter struct {
