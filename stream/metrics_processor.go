@@ -41,7 +41,8 @@ type ProcessorMetrics struct {
 	// Unhandled lists the names of the windows and timers that are due, and have no handler.
 	Unhandled []string
 
-	// Err says why the instance cannot work for now, or why Run has returned. It is nil otherwise.
+	// Err says why the instance cannot work for now, or why Run has returned. It is also set while Clock is over a minute
+	// ahead of the wall clock. It is nil otherwise.
 	Err error
 }
 

@@ -17,7 +17,8 @@ type Input[V any] struct {
 	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp, which also
 	// replaces a zero result. A record whose time is over an hour after its Timestamp, or after the wall clock, is a dead letter.
 	Time func(value V) time.Time
-	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter.
+	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter. But if this or any other
+	// codec of a processor returns an error of stream.RetryAfter, all input waits for that delay, at least 100 ms, and no attempt is used.
 	Codec stream.Codec[V]
 }
 
