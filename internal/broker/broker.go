@@ -103,6 +103,7 @@ type Broker struct {
 
 	cleanup    cleanup
 	jobReserve jobReserve
+	savedClock savedClock
 	logCounts  logCounts
 	groups     *group.Coordinator
 	queues     *queue.Coordinator
@@ -188,9 +189,7 @@ func openForWriting(ctx context.Context, o Options) (_ *Broker, err error) {
 	}
 	backup.RemovePins(o.dataDir(), o.Logger)
 	b.epoch.Store(epoch)
-	if last, err := b.meta.Clock(); err == nil { // the cleaner reports an error
-		b.clock.note(last.Wall)
-	}
+	b.loadLatestClock()
 	b.Producers.ids = b.meta.ProducerIDs()
 	if err := b.QueueAdmin.openQueues(); err != nil {
 		return nil, err
@@ -317,6 +316,9 @@ func (b *Broker) closeLogs() error {
 			clean[p.id] = end
 		}
 	})
+	if len(clean) > 0 {
+		b.saveLatestClock()
+	}
 	return errors.Join(append(errs, b.meta.MarkClean(clean, all))...)
 }
 

@@ -48,9 +48,6 @@ func (c *clock) note(millis int64) int64 {
 	return millis
 }
 
-// LatestMillis returns the latest time that the wall clock has shown since Open, or at the last check of retention before that.
-func (b *Broker) LatestMillis() int64 { return b.clock.latest.Load() }
-
 // timeAsleep returns the result of vfs.Asleep, or of its replacement in c.asleep.
 func (c *clock) timeAsleep() time.Duration {
 	if c.asleep != nil {

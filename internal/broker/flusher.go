@@ -207,6 +207,9 @@ func (f *flusher) flushAll(queue []*Partition) {
 			moved.Store(true)
 		}
 	})
+	if moved.Load() {
+		f.b.saveLatestClock()
+	}
 	// One sync covers all recovery points of the round. Unsynced, they would stay in the store's buffer and be lost with
 	// the process, and recovery would reread data that has long been durable.
 	if moved.Load() || f.b.meta.Journalled() {

@@ -66,6 +66,36 @@ func TestStartWithTheClockBehind(t *testing.T) {
 	}
 }
 
+// That also holds for a processor's first start, after a close or a kill, and after a further restart with the wrong clock.
+func TestFirstStartWithTheClockBehind(t *testing.T) {
+	for _, isKilled := range []bool{false, true} {
+		t.Run(fmt.Sprint("killed: ", isKilled), func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				disk := vfs.NewSim(1)
+				r.openOn(disk, stream.Options{})
+				r.sendMany(10, 1)
+				if isKilled {
+					kit.Advance(time.Minute)
+					disk = disk.Snapshot().Crash()
+				}
+				var clock wrongClock
+				clock.set(-2 * time.Hour)
+				for range 2 {
+					kit.Check(r, r.eng.Close())
+					r.openOn(disk, stream.Options{WallClock: clock.now})
+					r.send("k0", 1)
+				}
+
+				in := r.start(summing)
+				kit.Advance(2 * time.Minute)
+				clock.set(0)
+				r.settle()
+				in.wantSums("k0:12")
+			})
+		})
+	}
+}
+
 // Without a correction, the whole backlog waits only once.
 func TestWaitForTheClockIsBounded(t *testing.T) {
 	onEngine(t, func(r *rig) {

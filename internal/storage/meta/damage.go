@@ -121,7 +121,7 @@ func partitionKind(k []byte) byte {
 func essential(k []byte) bool {
 	switch k[0] {
 	case spaceEngine:
-		optional := [][]byte{keyClean, keyClockJump, keyCacheID, keyDueEpoch, keyLineage, keyAcknowledged, keyUnknownProducers}
+		optional := [][]byte{keyClean, keyClockJump, keyLatestClock, keyCacheID, keyDueEpoch, keyLineage, keyAcknowledged, keyUnknownProducers}
 		return !slices.ContainsFunc(optional, func(o []byte) bool { return bytes.Equal(k, o) })
 	case spaceTopic, spaceName, spaceDirty, spaceTxn, spaceJobs:
 		return true

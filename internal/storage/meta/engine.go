@@ -26,6 +26,7 @@ var (
 	keyProducerID  = []byte("\x00producer-id")
 	keyClock       = []byte("\x00clock")
 	keyClockJump   = []byte("\x00clock-jump")
+	keyLatestClock = []byte("\x00clock-latest")
 	keyCacheID     = []byte("\x00cache-id")
 	keyDueEpoch    = []byte("\x00due-epoch")
 )
@@ -172,20 +173,37 @@ func (s *Store) SetClock(c Clock) error {
 }
 
 // ClockJump returns what SetClockJump has recorded, or 0.
-func (s *Store) ClockJump() (j clockguard.SeenJump, err error) {
-	_, err = s.get(keyClockJump, func(v []byte) error {
-		if len(v) != 8 {
-			return corrupt("clock jump", v)
-		}
-		j = clockguard.SeenJump(binary.BigEndian.Uint64(v))
-		return nil
-	})
-	return j, err
+func (s *Store) ClockJump() (clockguard.SeenJump, error) {
+	millis, err := s.getMillis(keyClockJump)
+	return clockguard.SeenJump(millis), err
 }
 
 // SetClockJump records j durably.
 func (s *Store) SetClockJump(j clockguard.SeenJump) error {
 	return s.set(keyClockJump, putInt64(int64(j)), true)
+}
+
+// LatestClock returns what SetLatestClock has recorded, or 0.
+func (s *Store) LatestClock() (int64, error) { return s.getMillis(keyLatestClock) }
+
+// SetLatestClock records a reading of the wall clock in ms, not synced.
+func (s *Store) SetLatestClock(millis int64) error {
+	b := s.NewBatch()
+	b.recording = recordedAsMinor
+	b.set(keyLatestClock, putInt64(millis))
+	return b.Commit(false)
+}
+
+// getMillis returns a stored reading of the wall clock, or 0.
+func (s *Store) getMillis(key []byte) (millis int64, err error) {
+	_, err = s.get(key, func(v []byte) error {
+		if len(v) != 8 {
+			return corrupt("clock reading", v)
+		}
+		millis = int64(binary.BigEndian.Uint64(v))
+		return nil
+	})
+	return millis, err
 }
 
 func encodeClock(c Clock) []byte {
