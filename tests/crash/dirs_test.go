@@ -139,6 +139,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithProcessor {
 			t.Run(version+"/"+oldProcessor, func(t *testing.T) { openOldProcessor(t, filepath.Join(home, oldProcessor)) })
 		}
+		if numberOfArchive(t, version) >= firstWithHeld {
+			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -317,6 +320,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldSubscriptionsDir(t, filepath.Join(home, oldSubscriptions))
 	makeOldSagasDir(t, filepath.Join(home, oldSagas))
 	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
+	makeOldHeldDir(t, filepath.Join(home, oldHeld))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
