@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/internals"
@@ -138,18 +137,12 @@ func isUnder(key string, keys map[string]bool) bool {
 	return true
 }
 
-// purgeAfterErasures removes old values from the caches' files after each erasure, on the owner and on the standbys alike. It also
-// sees to it that Kafka can remove them from the state topic.
+// purgeAfterErasures removes old values from the caches' files after each erasure, on the owner and on the standbys alike.
 func (r *run) purgeAfterErasures(ctx context.Context) {
-	rolls := time.NewTicker(rollInterval)
-	defer rolls.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-rolls.C:
-			r.rollStateTopic(ctx)
-			continue
 		case <-r.erased:
 		}
 		r.mu.Lock()

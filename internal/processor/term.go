@@ -128,6 +128,7 @@ func (t *term) serve() error {
 	helpers.Go(func() { t.commitAll(committing) })
 	helpers.Go(t.endAtChanges)
 	helpers.Go(t.admitUpdates)
+	helpers.Go(t.rollStateTopic)
 
 	t.end(t.runLoop())
 	return context.Cause(t.ctx)

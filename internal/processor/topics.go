@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
@@ -59,19 +60,17 @@ func (r *run) prepareStateTopic(ctx context.Context) error {
 	return topic.Upgrade(ctx, r.client, r.logger)
 }
 
-// rollInterval is the time between two calls of rollStateTopic. It is above the age at which Kafka ends a segment.
+// rollInterval is the time between two checkpoints of rollStateTopic. It is above the age at which Kafka ends a segment.
 const rollInterval = compactionLag + time.Minute
 
-// rollStateTopic lets an owner on Kafka commit a checkpoint, even if it is idle. Kafka ends a segment only at a write, and does not
+// rollStateTopic lets an owner on Kafka commit checkpoints, even if it is idle. Kafka ends a segment only at a write, and does not
 // compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.
-func (r *run) rollStateTopic(ctx context.Context) {
-	if isOnKafka, err := owntopic.IsOnKafka(ctx, r.client); !isOnKafka && err == nil {
-		return
-	}
-	r.mu.Lock()
-	t := r.mu.term
-	r.mu.Unlock()
-	if t != nil && t.mu.LockWithin(ctx) == nil {
+func (t *term) rollStateTopic() {
+	for chans.Sleep(t.ctx, rollInterval) {
+		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.client); !isOnKafka && err == nil {
+			return
+		}
+		t.mu.Lock()
 		t.noteWork()
 		t.mu.Unlock()
 	}
