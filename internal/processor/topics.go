@@ -42,7 +42,7 @@ func (r *run) prepareTopics(ctx context.Context) error {
 		}
 	}
 	for topic := range r.handlers.inputs {
-		if _, err := r.admin.EnsureTopic(ctx, topic, r.config.Topic); err != nil {
+		if err := r.ensureInput(ctx, topic); err != nil {
 			return about("topic "+topic, err)
 		}
 	}
@@ -50,6 +50,16 @@ func (r *run) prepareTopics(ctx context.Context) error {
 		return err
 	}
 	return r.openSender(ctx)
+}
+
+// ensureInput gives an input the settings of Config.Topic, and accepts the partitions that an operator has added.
+func (r *run) ensureInput(ctx context.Context, topic string) error {
+	config := r.config.Topic
+	if infos, err := r.admin.Topics(ctx, topic); err == nil && config.Partitions > 0 { // EnsureTopic reports any error
+		config.Partitions = max(config.Partitions, infos[0].Partitions)
+	}
+	_, err := r.admin.EnsureTopic(ctx, topic, config)
+	return err
 }
 
 func (r *run) prepareStateTopic(ctx context.Context) error {

@@ -38,7 +38,7 @@ type Config struct {
 	// Address tells other instances where to reach this one while it is the owner; see NotOwnerError (application.server). It is any
 	// text of up to 1024 bytes.
 	Address string
-	// Topic is passed to Admin.EnsureTopic for each Input.
+	// Topic is passed to Admin.EnsureTopic for each Input. An input that has more partitions keeps them.
 	Topic stream.TopicConfig
 	// Producer configures the producers of the output and of Input.Send. It must have no Name, no TransactionalID, and not AcksNone.
 	// Its interceptors do not see the records of the state.

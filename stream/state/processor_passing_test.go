@@ -228,3 +228,23 @@ func TestLookupIsDeleted(t *testing.T) {
 		kit.Is(r, in.wait(), stream.ErrUnknownTopic)
 	})
 }
+
+// An input may have more partitions than Config.Topic asks for, and still gets the other settings.
+func TestInputWithAddedPartitions(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Topic = stream.TopicConfig{Partitions: 2}
+		in := r.start(summing)
+		r.settle()
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 3})
+		if r.broker == nil {
+			streamtest.Evict(r, r.eng, "p")
+		}
+		kit.Advance(time.Minute)
+		kit.Check(r, in.Wait(r.Context(), r.sendTo(nil, 2, eventRecord("ann", 1, time.Time{}))))
+		in.stop()
+
+		r.config.Topic.Retention = time.Hour
+		r.start(summing).wantSums("ann:1")
+		kit.Eq(r, "retention.ms", kit.Must(r.eng.Admin().Topics(r.Context(), events.Topic))(r)[0].Config["retention.ms"], "3600000")
+	})
+}
