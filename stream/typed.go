@@ -13,7 +13,8 @@ import (
 // Codec turns values into bytes and back. It is used by several goroutines.
 //
 // For an error that will pass, such as that of a schema registry that is away, return RetryAfter. TypedHandler and package job then try
-// the job again, which uses one of its attempts; Snooze uses none. TypedProducer and TypedConsumer pass the error to their caller.
+// the job again, which uses one of its attempts; Snooze uses none. A processor of package state waits.
+// TypedProducer and TypedConsumer pass the error to their caller.
 type Codec[T any] interface {
 	// Append appends the encoded v to dst.
 	Append(dst []byte, v T) ([]byte, error)
