@@ -178,21 +178,18 @@ func (a admin) AbortAbandonedTxns(ctx context.Context, tp stream.TopicPartition)
 			err = a.AbortTransaction(ctx, tp, p.ProducerID)
 		}
 		if err != nil {
-			return fmt.Errorf("%w; if the transaction hangs, end it with '%s'", err, abortCommand(tp, p.TxnStart))
+			return fmt.Errorf("%w; %s", err, hangingAdvice(tp))
 		}
 		a.client.options.Logger.Warn("a transaction whose id Kafka has forgotten is now aborted", "partition", tp, "offset", p.TxnStart)
 	}
 	return nil
 }
 
-// txnTool begins the commands of Kafka's own tool for transactions.
-const txnTool = "kafka-transactions.sh --bootstrap-server BROKER"
-
-// findHangingCommand lists a partition's hanging transactions. By default it would leave out those of the last 15 minutes.
-func findHangingCommand(tp stream.TopicPartition) string {
-	return fmt.Sprintf("%s find-hanging --topic %s --partition %d --max-transaction-timeout 0", txnTool, tp.Topic, tp.Partition)
-}
-
-func abortCommand(tp stream.TopicPartition, start int64) string {
-	return fmt.Sprintf("%s abort --topic %s --partition %d --start-offset %d", txnTool, tp.Topic, tp.Partition, start)
+// hangingAdvice says how to end a partition's hanging transactions with Kafka's own tool. By default, its search would leave out those
+// of the last 15 minutes.
+func hangingAdvice(tp stream.TopicPartition) string {
+	const tool = "kafka-transactions.sh --bootstrap-server BROKER"
+	where := fmt.Sprintf("--topic %s --partition %d", tp.Topic, tp.Partition)
+	return fmt.Sprintf("run '%s find-hanging %s --max-transaction-timeout 0', and for each StartOffset that it lists, "+
+		"'%s abort %s --start-offset OFFSET'", tool, where, tool, where)
 }

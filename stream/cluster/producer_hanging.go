@@ -21,6 +21,9 @@ import (
 // slowCommit is how long a commit may take before it counts as having met an outage.
 const slowCommit = time.Second
 
+// topicPatience is how long a transaction waits for the answers of partitions that it may not need.
+const topicPatience = 3 * time.Second
+
 // suspect is a target in which a transaction of the producer hangs, or may hang.
 type suspect struct {
 	txnTarget
@@ -28,6 +31,7 @@ type suspect struct {
 	isSeen       bool
 	start        int64 // the first offset, if isSeen
 	wasCommitted bool
+	isForgotten  bool // see txnOutcomes.isForgotten
 }
 
 // prepare ends the producer's hanging transactions wherever the next transaction plans to write. None may be open.
@@ -59,11 +63,16 @@ func (s *txnSession) prepareTopic(ctx context.Context, topic string) {
 	}
 	m := metadata{topic: cached.topicMetadata}
 	led := slices.DeleteFunc(m.partitions(), m.lacksLeader)
-	_ = s.endHanging(ctx, targetsOf(led...))
+	_ = s.endHangingWithin(ctx, topicPatience, targetsOf(led...))
 }
 
 // endHanging ends the producer's hanging transactions in the targets. busy is held, and the coordinator has no open transaction.
 func (s *txnSession) endHanging(ctx context.Context, targets []txnTarget) error {
+	return s.endHangingWithin(ctx, forever, targets)
+}
+
+// endHangingWithin is endHanging with a limit for the search. The markers have none, since an interrupted commit could become an abort.
+func (s *txnSession) endHangingWithin(ctx context.Context, limit time.Duration, targets []txnTarget) error {
 	targets, err := s.unchecked(ctx, targets)
 	if len(targets) == 0 {
 		return err
@@ -73,7 +82,9 @@ func (s *txnSession) endHanging(ctx context.Context, targets []txnTarget) error 
 			return err
 		}
 	}
-	suspects, err := s.findSuspects(ctx, targets)
+	search, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	suspects, err := s.findSuspects(search, targets)
 	if err != nil {
 		return err
 	}
@@ -95,23 +106,28 @@ func (s *txnSession) endHanging(ctx context.Context, targets []txnTarget) error 
 	return nil
 }
 
-// unchecked returns the targets in which a transaction may hang. A Runnel skips no marker.
+// unchecked returns the targets in which a transaction may hang.
 func (s *txnSession) unchecked(ctx context.Context, targets []txnTarget) ([]txnTarget, error) {
 	targets = slices.DeleteFunc(targets, func(target txnTarget) bool { return !s.outcomes.mayHang(target, s.id) })
 	if len(targets) == 0 {
 		return nil, nil
 	}
+	if maySkip, err := s.maySkipMarkers(ctx); !maySkip || err != nil {
+		return nil, err
+	}
+	return targets, nil
+}
+
+// maySkipMarkers reports false only if the server is known to be a Runnel.
+func (s *txnSession) maySkipMarkers(ctx context.Context) (bool, error) {
 	if s.isOnRunnel == nil {
 		isRunnel, err := s.producer.conn.isRunnel(ctx)
 		if err != nil {
-			return nil, err
+			return true, err
 		}
 		s.isOnRunnel = &isRunnel
 	}
-	if *s.isOnRunnel {
-		return nil, nil
-	}
-	return targets, nil
+	return !*s.isOnRunnel, nil
 }
 
 // findSuspects asks the targets for the producer's open transactions. A group cannot be asked, so each is a suspect.
@@ -147,7 +163,10 @@ func (s *txnSession) findByProducers(ctx context.Context, tps []stream.TopicPart
 	for _, p := range open {
 		if p.ProducerID == s.id.id && p.Epoch <= s.id.epoch { // a later epoch is a successor's
 			target := txnTarget{tp: p.TopicPartition}
-			suspects = append(suspects, suspect{target, true, p.TxnStart, s.outcomes.wasCommitted(target, p.Epoch)})
+			suspects = append(suspects, suspect{
+				txnTarget: target, isSeen: true, start: p.TxnStart,
+				wasCommitted: s.outcomes.wasCommitted(target, p.Epoch), isForgotten: s.outcomes.isForgotten(target, p.Epoch),
+			})
 		}
 	}
 	return suspects, err
@@ -168,14 +187,20 @@ func (s *txnSession) findByOffsets(ctx context.Context, tps []stream.TopicPartit
 			continue
 		}
 		suspects = append(suspects, s.unseenSuspect(txnTarget{tp: tp}))
-		s.rightsWarning.Do(func() {
-			s.producer.client.options.Logger.Warn("without Read on the topic, the producer cannot tell whether an open transaction is one "+
-				"of its own that Kafka has left hanging; grant that right, or use these commands after a broker's crash",
-				"id", kafka.Printable(s.name), "partition", tp,
-				"find", findHangingCommand(tp), "abort", abortCommand(tp, stable[tp].Offset))
-		})
+		s.warnOfRights(tp)
 	}
 	return suspects, nil
+}
+
+// warnOfRights warns once for each topic. It names no offset, since the open transaction may be a healthy one of another producer.
+func (s *txnSession) warnOfRights(tp stream.TopicPartition) {
+	if slices.Contains(s.warnedTopics, tp.Topic) {
+		return
+	}
+	s.warnedTopics = append(s.warnedTopics, tp.Topic)
+	s.producer.client.options.Logger.Warn("without Read on the topic, the producer cannot tell whether an open transaction is one of "+
+		"its own that Kafka has left hanging; grant that right, or after a broker's crash "+hangingAdvice(tp),
+		"id", kafka.Printable(s.name), "partition", tp)
 }
 
 // writeMarkers commits or aborts an empty transaction in the suspects.
@@ -223,8 +248,13 @@ func (s *txnSession) confirmEnded(ctx context.Context, h suspect) error {
 	if len(left) > 0 {
 		return fmt.Errorf("%w: the producer's transaction at offset %d of %s still hangs", kafka.ErrTimeout, h.start, h.tp)
 	}
-	s.producer.client.options.Logger.Warn("Kafka had left a transaction of the producer hanging, which is now ended",
-		"id", kafka.Printable(s.name), "partition", h.tp, "offset", h.start, "committed", h.wasCommitted)
+	logger := s.producer.client.options.Logger.With("id", kafka.Printable(s.name), "partition", h.tp, "offset", h.start)
+	if h.isForgotten {
+		logger.Error("Kafka had left a transaction of the producer hanging, and has forgotten its outcome; it is now aborted, so if it " +
+			"had been committed, read its records with ReadUncommitted and send them again")
+	} else {
+		logger.Warn("Kafka had left a transaction of the producer hanging, which is now ended", "committed", h.wasCommitted)
+	}
 	return nil
 }
 

@@ -214,6 +214,15 @@ func TestSkippedMarker(t *testing.T) {
 			kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
 			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
 			s.wantEndings("a Abort")
+			kit.Contains(s, s.log.String(), "has forgotten its outcome")
+		},
+		"of an abort before the last instance's commit": func(s *skipper) {
+			p := s.producer("id")
+			s.skip("a")
+			kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
+			kit.Check(s, beginIn(s, p, "b").Commit(s.Context()))
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
+			s.wantEndings("a Abort")
 		},
 		"found by an open transaction": func(s *skipper) {
 			s.leaveAborted("id", "b")
@@ -253,7 +262,7 @@ func TestSkippedMarker(t *testing.T) {
 			s.locked(func() { s.isDenied = true })
 			copyByProcessor(s.T, s.client, "g")
 			s.wantEndings("_runnel_state.g Abort", "a Abort", "b Abort", "offsets Abort")
-			kit.Eq(s, "warnings", s.log.Count("BROKER abort --topic"), 1)
+			kit.Eq(s, "warnings", s.log.Count("BROKER abort --topic"), 3)
 		},
 		"is looked for once": func(s *skipper) {
 			for instance := range 2 {

@@ -71,4 +71,13 @@ func (o *txnOutcomes) wasCommitted(target txnTarget, epoch int16) bool {
 	return o.predecessor.isCommitted() && o.predecessor.epoch == epoch
 }
 
+// isForgotten reports whether the transaction that hangs in a target, with an epoch, is older than the last one that the coordinator
+// could tell of. The abort after a timeout raises the epoch by one.
+func (o *txnOutcomes) isForgotten(target txnTarget, epoch int16) bool {
+	if o.byTarget[target] != nil || o.predecessor.epoch == epoch {
+		return false
+	}
+	return o.predecessor.epoch != epoch+1 || !strings.HasSuffix(o.predecessor.state, "Abort")
+}
+
 func (t txnState) isCommitted() bool { return strings.HasSuffix(t.state, "Commit") }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -99,11 +98,11 @@ type txnSession struct {
 	// network could become part of it.
 	stale atomic.Bool
 
-	busy          chans.Mutex // held during requests to the coordinator; guards the fields below
-	id            producerID
-	outcomes      txnOutcomes
-	isOnRunnel    *bool // nil until it matters
-	rightsWarning sync.Once
+	busy         chans.Mutex // held during requests to the coordinator; guards the fields below
+	id           producerID
+	outcomes     txnOutcomes
+	isOnRunnel   *bool    // nil until it matters
+	warnedTopics []string // see warnOfRights
 }
 
 func newTxnSession(p *producer, name string) *txnSession {

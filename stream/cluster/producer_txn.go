@@ -489,7 +489,12 @@ func (t *transaction) abort(ctx context.Context) error {
 	}
 
 	if t.started {
-		_ = t.producer.conn.awaitMarkers(ctx, t.producer.session.name) // the outcome is decided
+		s := t.producer.session
+		_ = t.producer.conn.awaitMarkers(ctx, s.name) // the outcome is decided
+		// An abort ends its epoch, so that an epoch whose last transaction has committed has no aborted one.
+		if maySkip, _ := s.maySkipMarkers(ctx); maySkip && t.lost == nil {
+			s.stale.Store(true)
+		}
 	}
 	t.close()
 	if t.outcome.isCommitted {
