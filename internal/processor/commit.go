@@ -106,12 +106,13 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		return nil, err
 	}
 	b.changes = t.work.seal()
+	b.outputTopics = topicsOf(b.output)
 
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
 		Format: form.Format, Number: last.Number + 1, ID: rand.Uint64() | 1, Previous: last.ID, Records: len(b.changes),
 		Digest: t.work.digest, Clock: t.clock.Clock, Owner: t.config.Address,
-		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures,
+		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
 	}
 	if b.isErasure {
 		b.checkpoint.Erasures++
@@ -136,7 +137,6 @@ func (t *term) dropOpenBatch() {
 func (t *term) commit(ctx context.Context, b *batch) error {
 	changes := b.changes
 	sortPairs(changes) // the cache takes them faster then
-	b.outputTopics = topicsOf(b.output)
 	offset, err := t.transact(ctx, b)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
@@ -179,7 +179,7 @@ func (t *term) transact(ctx context.Context, b *batch) (offset int64, err error)
 		b.isRefused = t.isRefusal(ctx, b, err)
 		return 0, err
 	}
-	txn, err := t.producer.Begin(client.TxnPlan{Topics: b.outputTopics}.Mark(ctx))
+	txn, err := t.producer.Begin(t.planOf(b).Mark(ctx))
 	if err != nil {
 		b.hasLostProducer = true
 		return 0, err

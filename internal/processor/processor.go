@@ -27,6 +27,8 @@ type Processor struct {
 	logger *slog.Logger
 	// isRemote says that each question to admin costs a request.
 	isRemote bool
+	// isEmbedded says that the client is an engine. Both are false for a client that hides what it is.
+	isEmbedded bool
 	// wall returns the wall clock in ms. On an engine it is the one that stamps the records.
 	wall func() int64
 	// latestWall returns the latest time that the engine's wall clock is known to have shown. On a cluster it returns form.None.
@@ -77,6 +79,7 @@ func New(c stream.Client, config Config) *Processor {
 		latestWall: func() int64 { return form.None },
 	}
 	if engine := internals.EngineOf(c); engine != nil {
+		p.isEmbedded = true
 		p.wall = internals.Broker(engine).NowMillis
 		p.latestWall = internals.Broker(engine).LatestMillis
 	}

@@ -264,6 +264,14 @@ func TestSkippedMarker(t *testing.T) {
 			s.wantEndings("_runnel_state.g Abort", "a Abort", "b Abort", "offsets Abort")
 			kit.Eq(s, "warnings", s.log.Count("BROKER abort --topic"), 3)
 		},
+		"of a processor's output that the next owner does not write to": func(s *skipper) {
+			copyByProcessor(s.T, s.client, "g")
+			s.locked(func() { s.hanging["a"] = s.epoch })
+			p := kit.Must(state.New(hiddenClient{s.client}, state.Config{Name: "g"}))(s)
+			defer streamtest.Go(s, p.Run)()
+			kit.Advance(time.Minute)
+			s.wantEndings("a Commit")
+		},
 		"is looked for once": func(s *skipper) {
 			for instance := range 2 {
 				p := s.producer("id")
@@ -277,6 +285,11 @@ func TestSkippedMarker(t *testing.T) {
 		t.Run(name, func(t *testing.T) { withSkipper(t, test) })
 	}
 }
+
+// hiddenClient wraps its Admin, as a user's decorator may.
+type hiddenClient struct{ stream.Client }
+
+func (c hiddenClient) Admin() stream.Admin { return struct{ stream.Admin }{c.Client.Admin()} }
 
 // copyByProcess adds a record to the topic "in", for which Process writes "new" to the topics "a" and "b".
 func copyByProcess(t *testing.T, c stream.Client, id string) {

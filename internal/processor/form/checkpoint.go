@@ -32,6 +32,8 @@ type Checkpoint struct {
 	Late     int64 `json:"late,omitzero"`
 	Dead     int64 `json:"dead,omitzero"`
 	Erasures int64 `json:"erasures,omitzero"`
+	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
+	Outputs []string `json:"outputs,omitempty"`
 }
 
 // Empty returns what stands for the checkpoint of a processor that has written none.
