@@ -61,7 +61,9 @@ func (t *term) handleFault(ctx context.Context, r *record, wall int64) error {
 	if !isPostponed(fault) {
 		return t.handleRecord(ctx, r)
 	}
-	r.hasWaited = true
+	for _, p := range t.inputs.waiting { // the others may have met the same fault
+		p.first.hasWaited = true
+	}
 	t.noteFailure(r, fault)
 	return nil
 }

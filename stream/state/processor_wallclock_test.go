@@ -31,11 +31,14 @@ func countingMinutes(p *state.Processor) {
 func (r *rig) startBehind(clock *wrongClock, program func(*state.Processor), downtime time.Duration) *instance {
 	disk := vfs.NewSim(1)
 	r.openOn(disk, stream.Options{})
+	r.config.Topic.Partitions = 5
 	in := r.start(program)
 	kit.Check(r, in.Wait(r.Context(), r.send("k0", 0)))
 	in.stop()
 	kit.Advance(downtime)
-	r.sendMany(10, 1)
+	for i := range int32(10) {
+		r.sendTo(nil, i%5, eventRecord("k0", 1, time.Time{}))
+	}
 	kit.Check(r, r.eng.Close())
 
 	clock.set(-2 * time.Hour)
