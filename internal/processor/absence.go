@@ -30,26 +30,48 @@ func (t *term) noteOutputs(b *batch) {
 	}
 }
 
-// lacksOutput reports whether a batch that has failed with stream.ErrUnknownTopic writes to a partition that does not exist. The error
-// may as well be about an input or the state topic, for which no call is to blame.
+// expectOutputs notes that topics have existed, or are created if they are missing.
+func (r *run) expectOutputs(topics ...string) {
+	for _, topic := range topics {
+		if r.outputs[topic] == nil {
+			r.outputs[topic] = new(absence)
+		}
+	}
+}
+
+// outputCallback returns the callback for the output of a batch, which lacksOutput needs only for a single call.
+func (b *batch) outputCallback() func(stream.Receipt, error) {
+	if b.calls > 1 {
+		return nil
+	}
+	return func(_ stream.Receipt, err error) {
+		if errors.Is(err, stream.ErrUnknownTopic) {
+			b.hasUnknownOutput.Store(true)
+		}
+	}
+}
+
+// lacksOutput reports whether a call may be to blame for a batch's stream.ErrUnknownTopic. The error may as well be about an input, the
+// state topic, or an output that is unknown for a moment.
 func (t *term) lacksOutput(ctx context.Context, b *batch) bool {
-	if _, err := t.stateEnd(ctx); err != nil {
+	switch {
+	case len(b.output) == 0:
+		return false
+	case b.calls > 1 || b.hasUpdates: // neither a split nor an Update's error makes a dead letter
+		return true
+	}
+	if _, err := t.stateEnd(ctx); err != nil { // the failure of a record there also fails the output
 		return false
 	}
-	asked := map[stream.TopicPartition]bool{}
-	for i := range b.output {
-		tp := stream.TopicPartition{Topic: b.output[i].Topic, Partition: b.output[i].Partition}
-		if asked[tp] {
+	for _, topic := range b.outputTopics {
+		used := t.outputs[topic]
+		if used == nil {
 			continue
 		}
-		asked[tp] = true
-		if _, err := t.admin.EndOffsets(ctx, tp); !errors.Is(err, stream.ErrUnknownTopic) {
-			continue
-		}
-		// Only a whole topic is unknown for a moment. A wrong partition is the call's own choice.
-		if used := t.outputs[tp.Topic]; used == nil || tp.Partition != 0 || used.isFinal() {
-			return true
+		if _, err := t.admin.EndOffsets(ctx, stream.TopicPartition{Topic: topic}); errors.Is(err, stream.ErrUnknownTopic) {
+			return used.isFinal()
 		}
 	}
-	return false
+	_ = t.producer.Flush(ctx) // it waits for the callbacks
+	return b.hasUnknownOutput.Load()
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -51,6 +52,8 @@ type batch struct {
 	err             error // nil for a batch that was dropped because of the one before
 	isRefused       bool  // a record of one of its calls will never be accepted
 	hasLostProducer bool
+
+	hasUnknownOutput atomic.Bool // see outputCallback
 }
 
 func newBatch(limit int) *batch {
@@ -218,6 +221,7 @@ func (t *term) createTopics(ctx context.Context, b *batch) error {
 		if t.knownTopics[topic] {
 			continue
 		}
+		t.expectOutputs(topic)
 		if err := t.createIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
 			return about("topic "+kafka.Printable(topic), err)
 		}
@@ -232,8 +236,9 @@ func (t *term) send(ctx context.Context, txn stream.Txn, b *batch) (int64, error
 	if sabotage.On(sabotage.OutputOutsideTxn) {
 		output = t.sender()
 	}
+	callback := b.outputCallback()
 	for i := range b.output {
-		output.Produce(ctx, &b.output[i], nil)
+		output.Produce(ctx, &b.output[i], callback)
 	}
 	record := stream.Record{Topic: t.config.StateTopic()}
 	for _, change := range b.changes {

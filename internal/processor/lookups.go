@@ -84,6 +84,8 @@ func (l *lookups) follow(outer context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
+		case errors.Is(err, errNoLookup):
+			return err
 		case isUnknown && (l.absence == nil || l.absence.isFinal()):
 			return fmt.Errorf("%w: %w", errNoLookup, err)
 		case isUnknown, stream.IsRetriable(err): // what is loaded stays right meanwhile
@@ -188,8 +190,9 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 			return err
 		}
 		for _, info := range infos {
-			if id, isKnown := l.ids[info.Name]; isKnown && id != info.ID { // it was deleted and created again
-				return errRewound
+			wasUnknown := l.absence != nil && !l.absence.since.IsZero()
+			if id, isKnown := l.ids[info.Name]; isKnown && id != info.ID && wasUnknown { // the new topic may not be filled yet
+				return fmt.Errorf("%w: %w: %s was deleted, and has been created again", errNoLookup, stream.ErrUnknownTopic, info.Name)
 			}
 			l.ids[info.Name] = info.ID
 			tps = append(tps, partitionsOf(info.Name, info.Partitions)...)

@@ -107,7 +107,7 @@ type run struct {
 	store        *store
 	follower     *follower           // nil: the next load makes one
 	failedBuilds int                 // of the cache from an empty one, in a row
-	outputs      map[string]*absence // by the topics that a commit has written to
+	outputs      map[string]*absence // by the topics that are expected to exist
 	awaitedWall  struct {            // see blameWallClock
 		latest int64
 		since  time.Time

@@ -75,6 +75,7 @@ func (o *owner) beginTerm(ctx context.Context) (*term, error) {
 		return nil, err
 	}
 	last := o.store.mark.Checkpoint
+	o.expectOutputs(last.Outputs...)
 	t := &term{
 		owner: o, turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1),
 		work: newWorkspace(o.store.cache, last.Digest), inputs: newInputs(partitions), open: newBatch(o.batchLimit), checkpoint: last,

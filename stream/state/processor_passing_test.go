@@ -197,35 +197,44 @@ func TestOutputStaysUnknown(t *testing.T) {
 	})
 }
 
-// A lookup that is created again has only its new keys. One that stays away ends Run.
+// A record for a partition that does not exist is the call's fault at once, although its topic exists.
+func TestOutputToAMissingPartition(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.MaxAttempts = 1
+		r.config.Producer.Partitioner = stream.ManualPartitioner()
+		r.ensure(out.Topic, stream.TopicConfig{})
+		r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, r record) error {
+				tx.Produce(stream.Record{Topic: out.Topic, Partition: int32(r.Value.N), Value: []byte(r.Key)})
+				return nil
+			})
+		})
+		r.send("ann", 0)
+		r.send("bob", 7)
+		r.send("cay", 0)
+		kit.Advance(10 * time.Second)
+		r.wantOut("ann", "cay")
+	})
+}
+
+// A lookup that is deleted ends Run, even if it is created again, so that no record is handled against an empty table.
 func TestLookupIsDeleted(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		names := state.Lookup[int]{Topic: "names"}
-		fill := func(key string) stream.Receipt {
-			r.ensure(names.Topic, stream.TopicConfig{Cleanup: stream.CleanupCompact})
-			return streamtest.ProduceRecords(r, r.eng, names.Topic, stream.Record{Key: []byte(key), Value: []byte("1")})[0]
-		}
-		remove := func() {
-			kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), names.Topic))
+		for _, comesBack := range []bool{false, true} {
+			r.ensure("names", stream.TopicConfig{Cleanup: stream.CleanupCompact})
+			in := r.start(func(p *state.Processor) {
+				state.Lookup[int]{Topic: "names"}.Follow(p)
+				summing(p)
+			})
+			r.settle()
+			kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), "names"))
 			r.send("ann", 1)
 			kit.Advance(10 * time.Second)
+			if comesBack {
+				r.ensure("names", stream.TopicConfig{Cleanup: stream.CleanupCompact})
+			}
+			kit.Is(r, in.wait(), stream.ErrUnknownTopic)
 		}
-		fill("old")
-		in := r.start(func(p *state.Processor) {
-			names.Follow(p)
-			summing(p)
-		})
-		r.settle()
-
-		remove()
-		kit.Check(r, in.Wait(r.Context(), fill("new")))
-		in.view(func(v *state.View) {
-			_, hasOld := names.Get(v, "old")
-			_, hasNew := names.Get(v, "new")
-			kit.Eq(r, "has the old and the new key", []bool{hasOld, hasNew}, []bool{false, true})
-		})
-		remove()
-		kit.Is(r, in.wait(), stream.ErrUnknownTopic)
 	})
 }
 
