@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -28,7 +29,7 @@ func (b *Broker) SharesDisk(fsys vfs.FS, dir string) bool {
 // AddToReserve makes appends leave more bytes free, until a negative call takes them back.
 func (b *Broker) AddToReserve(bytes int64) { b.jobReserve.added.Add(bytes) }
 
-// freesInput reports whether a batch is in the transaction of a processor that reads a topic with DeleteFinished.
+// freesInput reports whether a batch is in the transaction of a processor that reads a topic with DeleteFinished, which is not empty.
 func (b *Broker) freesInput(bt batch.Batch) bool {
 	if !b.makesRoom() || !bt.Transactional() {
 		return false
@@ -43,11 +44,17 @@ func (b *Broker) freesInput(bt batch.Batch) bool {
 		return false
 	}
 	for topic := range subscribedTopics(group) {
-		if t, err := b.Catalog.Topic(topic); err == nil && t.DeletesFinished() {
+		if t, err := b.Catalog.Topic(topic); err == nil && t.DeletesFinished() && slices.ContainsFunc(t.UsedPartitions(), mayHaveRecords) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayHaveRecords opens no log.
+func mayHaveRecords(p *Partition) bool {
+	f := p.handle.Load()
+	return f == nil || f.l.StartOffset() < f.l.EndOffset()
 }
 
 // On a small disk, a segment of a state topic has at most a quarter of the default reserve, but is not lowered below leastStateSegment.

@@ -169,15 +169,19 @@ func TestInputThatHasFilledTheDisk(t *testing.T) {
 }
 
 // A processor that frees no input leaves the reserve to those that do.
-func TestReserveNeedsDeleteFinished(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		disk := vfs.NewSim(1)
-		r.openOn(disk, stream.Options{MinFree: 16 * blobBytes})
-		in := r.start(summing)
-		r.settle()
-		disk.SetFree(16 * blobBytes)
-		kit.Is(r, in.putBlobs(2), stream.ErrDiskFull)
-	})
+func TestReserveIsOnlyForFreeingInput(t *testing.T) {
+	for _, deletesFinished := range []bool{false, true} {
+		inBubble(t, false, func(r *rig) {
+			disk := vfs.NewSim(1)
+			r.openOn(disk, stream.Options{MinFree: 16 * blobBytes})
+			r.config.Topic.DeleteFinished = deletesFinished
+			in := r.start(summing)
+			r.send("ann", 1)
+			kit.Advance(5 * time.Minute)
+			disk.SetFree(16 * blobBytes)
+			kit.Is(r, in.putBlobs(2), stream.ErrDiskFull)
+		})
+	}
 }
 
 // Producers do not take the space that a rebuilt cache needs.
