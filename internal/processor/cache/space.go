@@ -16,6 +16,8 @@ const (
 	// rewritten after a delay that holds the cost to shrinkRate bytes a second, but is at least leastShrinkDelay.
 	shrinkRate       = 100_000
 	leastShrinkDelay = 10 * time.Minute
+	// leastShrinkBytes is the size below which a rewrite gains too little.
+	leastShrinkBytes = 256 << 10
 	// maxManifestBytes bounds pebble's log of its own files, which grows with each flush.
 	maxManifestBytes = 64 << 10
 	// maxFlushes is how many flushes wait for a compaction, if the disk has room for them.
@@ -74,7 +76,7 @@ func (c *pebbleCache) shrinkDelay() time.Duration {
 func (c *pebbleCache) shrink() {
 	c.mayShrink.Store(false)
 	_ = c.use(func() error { // an error ends the cache
-		if c.room() < Size(c.fs, c.dir) {
+		if size := Size(c.fs, c.dir); size < leastShrinkBytes || c.room() < size {
 			return nil
 		}
 		return c.compactAll()
