@@ -361,7 +361,7 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 //   - It does run again if the later job has succeeded and QueueConfig.DedupWindow is over.
 //
 // The jobs that RunNow finishes are logged, and not counted. job.Undo says which of their undos run. An undo that
-// QueueConfig.HoldLateUndos has held is left out, unless the filter has an Offset, an Error or an ErrorKind.
+// QueueConfig.HoldLateUndos has held is left out, unless the filter has an Offset, an ErrorKind, or the Error "late undo is held".
 //
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {

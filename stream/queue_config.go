@@ -117,7 +117,8 @@ type QueueConfig struct {
 	// Set this option unless each undo finds its effect by a token.
 	//
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
-	// the filter has its Offset, Error or ErrorKind, so retrying all dead jobs does not. Jobs.Cancel and KeepDead dismiss it.
+	// the filter has its Offset, its ErrorKind or that text as Error, so retrying all dead jobs does not.
+	// Jobs.Cancel and KeepDead dismiss it.
 	HoldLateUndos bool
 }
 

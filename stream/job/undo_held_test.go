@@ -58,6 +58,7 @@ func TestHeldUndosBlockNothingAndWaitForTheOperator(t *testing.T) {
 		r.run(r.order)
 		r.retryAll(0)
 		r.runNow(stream.JobFilter{Kind: "refund"}, 0)
+		r.runNow(stream.JobFilter{Error: "cancel"}, 0) // which the reason of a held undo happens to contain
 		r.wantUndone()
 		kit.Eq(r, "held undos", strings.Count(r.undosOf(first), "held late undo is held"), 4)
 

@@ -47,7 +47,7 @@ func (f *Filter) Wants(state jobtable.State) bool {
 
 // ReleasesHeldUndos reports whether RunNow with this filter is meant for held undos too. A retry of all dead jobs, or of a kind, is not.
 func (f *Filter) ReleasesHeldUndos() bool {
-	return f.Offset != nil || f.Error != "" || f.ErrorKind != ""
+	return f.Offset != nil || rules.IsHeldUndo(f.Error) || f.ErrorKind != ""
 }
 
 func (f *Filter) wantsPartition(p *ledger.Partition) bool {
