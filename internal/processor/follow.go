@@ -141,6 +141,9 @@ func (r *run) openFollower(ctx context.Context) error {
 	if err := r.store.open(form.TopicID(info.ID)); err != nil {
 		return err
 	}
+	if err := r.compactForRebuild(ctx); err != nil {
+		return err
+	}
 	consumer, err := r.newReader(ctx, readerConfig())
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"context"
 	"path"
 	"time"
 
@@ -20,10 +21,11 @@ const (
 
 // space is what a directory knows of the room on its disk.
 type space struct {
-	engine       *broker.Broker // nil unless it is on the same disk
-	keep         int64          // bytes that the caches leave free for the engine
-	held         int64          // bytes that the engine leaves free for the cache, from its first rebuild until Run returns
-	isRebuilding bool
+	engine          *broker.Broker // nil unless it is on the same disk
+	keep            int64          // bytes that the caches leave free for the engine
+	held            int64          // bytes that the engine leaves free for the cache, from its first rebuild until Run returns
+	isRebuilding    bool
+	needsCompaction bool // see compactForRebuild
 
 	shortages    int
 	lastShortage time.Time
@@ -56,8 +58,20 @@ func (d *directory) noteShortage() (needsRebuild bool) {
 	}
 	s.shortages = 0
 	s.isRebuilding = true
+	s.needsCompaction = true
 	s.hold(max(s.held, size))
 	return true
+}
+
+// compactForRebuild compacts an engine's state topic before a rebuild for lack of space. Its old values would fill the cache again.
+// It returns only the error of ctx.
+func (r *run) compactForRebuild(ctx context.Context) error {
+	if !r.isEmbedded || !r.dir.space.needsCompaction {
+		return nil
+	}
+	_, err := internals.EngineOf(r.client).Compact(ctx, r.config.StateTopic())
+	r.dir.space.needsCompaction = err != nil // the rebuild may fit anyway
+	return ctx.Err()
 }
 
 // noteLoaded ends a rebuild. The producers get the space back, except for what the new cache needs to drop its old values.
@@ -66,6 +80,7 @@ func (d *directory) noteLoaded(c cache.Cache) {
 		return
 	}
 	d.space.isRebuilding = false
+	d.space.needsCompaction = false
 	d.space.hold(cache.RoomToCompact(d.fs, d.base+stateSuffix))
 }
 

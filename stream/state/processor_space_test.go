@@ -91,6 +91,25 @@ func TestCacheThatHasFilledItsDisk(t *testing.T) {
 	})
 }
 
+// The rebuild also fits if the state topic has more old values than the cache's disk can hold.
+func TestRebuildFromATopicWithOldValues(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.ensure(stateTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact}) // whose one segment is not compacted by itself
+		in := r.start(summing)
+		for range 30 {
+			kit.Check(r, in.putBlobs(20))
+		}
+		in.stop()
+
+		disk := vfs.NewSim(1)
+		disk.SetFree(45 * blobBytes)
+		r.startOn(disk)
+		kit.Advance(5 * time.Minute)
+		kit.Check(r, r.metrics().Err)
+		kit.Eq(r, "rebuilds", r.log.Count("rebuilds its cache"), 1)
+	})
+}
+
 // A cache on the engine's disk leaves the engine room for its markers, its store and its compactions.
 func TestCacheSparesTheReserve(t *testing.T) {
 	onEngine(t, func(r *rig) {
