@@ -27,6 +27,8 @@ type loopState struct {
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
+
+	hasLoggedClock bool // see logClockAhead
 }
 
 // runLoop handles records and what is due, until the term ends or cannot continue.
@@ -110,6 +112,7 @@ func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
 	if t.mustAwait(began) {
 		return nil, errWallWentBack
 	}
+	t.logClockAhead(began)
 	t.clock.LastRecord = min(t.clock.LastRecord, began) // the wall clock may have been set back
 	t.clock.watching = min(t.clock.watching, began)
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {

@@ -46,8 +46,20 @@ func errClockAhead(c form.Clock, wall int64) error {
 	if c.Now <= wall+wallTolerance.Milliseconds() {
 		return nil
 	}
-	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records would be late and timers early; correct "+
-		"the wall clock, or if it is right now, give the processor a new Name", formatTime(c.Now), formatTime(wall))
+	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records can be late and timers early; correct "+
+		"the wall clock, or if it is right now, give the processor a new Name, which starts without state, from the input "+
+		"that is left", formatTime(c.Now), formatTime(wall))
+}
+
+// logClockAhead logs errClockAhead once in a term. It needs mu.
+func (t *term) logClockAhead(wall int64) {
+	if t.loop.hasLoggedClock {
+		return
+	}
+	if err := errClockAhead(t.clock.Clock, wall); err != nil {
+		t.loop.hasLoggedClock = true
+		t.logger.Error("the wall clock has gone back", "processor_waits", t.mustAwait(wall), "error", err)
+	}
 }
 
 // mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs mu.
@@ -63,15 +75,12 @@ func (t *term) awaitWallClock(ctx context.Context) {
 		t.mu.Lock()
 		wall := t.wall()
 		mustWait := t.mustAwait(wall)
-		err := errClockAhead(t.clock.Clock, wall)
+		t.logClockAhead(wall)
 		if hasWaited {
 			t.clock.watching = wall // the wait was no idle time
 		}
 		t.mu.Unlock()
 
-		if err != nil && !hasWaited {
-			t.logger.Error("the wall clock has gone back", "processor_waits", mustWait, "error", err)
-		}
 		if !mustWait || !chans.Sleep(ctx, wallInterval) {
 			return
 		}

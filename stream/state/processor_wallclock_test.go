@@ -123,6 +123,7 @@ func TestClockInTheFuture(t *testing.T) {
 					r.send("ann", 1)
 					kit.Advance(2 * time.Minute)
 				}
+				kit.Eq(r, "errors in the log", r.log.Count("the wall clock has gone back"), 1)
 				for range 2 {
 					in.wantSums(want)
 					in.mustUpdate(func(tx *state.Tx) { blobs.Put(tx, "update", nil) })
