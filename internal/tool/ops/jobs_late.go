@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -14,7 +15,7 @@ import (
 // fateOfLateUndos returns a sentence on what a queue does with late undos. It follows a sentence that names the later job.
 func fateOfLateUndos(info *stream.QueueInfo) string {
 	if info.HoldLateUndos {
-		return "An undo that could reverse the work of that job does not run, but is held as a dead job for you to run or cancel."
+		return "However, an undo that could reverse the work of that job does not run, but is held as a dead job for you to run or cancel."
 	}
 	return "An undo that goes by the id, and not by a token, reverses the work of that job."
 }
@@ -26,6 +27,7 @@ func lateUndosWarning(ctx context.Context, b backendClient, queue Text, f stream
 	defer cancel()
 	f.States = onlyDead
 	jobs := b.jobs(queue)
+	isUncertain := false
 	for job, err := range jobs.List(ctx, f) {
 		if ctx.Err() != nil {
 			break
@@ -36,11 +38,17 @@ func lateUndosWarning(ctx context.Context, b backendClient, queue Text, f stream
 		if holder, err := jobs.Get(ctx, job.ID); err == nil && placeOf(&holder) != placeOf(&job) {
 			return "A later job has had the id of one of these dead jobs, which may have undos. " + fateOfLateUndos(&info)
 		}
+		isUncertain = isUncertain || isOlderThanHistory(&job, &info)
 	}
-	if ctx.Err() != nil {
+	if isUncertain || ctx.Err() != nil {
 		return "Not all dead jobs could be checked for a later job of their id. " + fateOfLateUndos(&info)
 	}
 	return ""
+}
+
+// isOlderThanHistory reports whether a later job of a dead job's id may have succeeded, and have left the history since.
+func isOlderThanHistory(dead *stream.Job, info *stream.QueueInfo) bool {
+	return time.Since(dead.Ended) >= info.KeepFinished
 }
 
 // lateUndosTime limits the time of lateUndosWarning, which makes a lookup for each dead workflow with an id.
@@ -58,6 +66,9 @@ func (r *repair) warnOfLateUndosAfterRun(ctx context.Context) {
 	case rules.IsHeldUndo(string(r.job.lastError())):
 		r.effectf("It is a held undo. Unless it finds its effect by a token, it reverses the work of a later job with its workflow's id.")
 	case len(r.job.undosLeft()) > 0:
+		if r.job.ID != "" && r.info.DedupWindow > 0 {
+			r.effectf("But if a later job with its id has succeeded within DedupWindow, this job is dropped, and its undos with a token run.")
+		}
 		r.warnOfLaterJob(ctx)
 	}
 }
@@ -67,6 +78,12 @@ func (r *repair) warnOfLaterJob(ctx context.Context) {
 	if r.job.State == stream.JobDead && r.hasLaterJob(ctx, r.job) {
 		r.effectf("A later job has had its id. %s", fateOfLateUndos(&r.info))
 		return
+	}
+	if r.job.State == stream.JobDead && r.job.ID != "" {
+		if self, err := r.jobs(r.queue).Get(ctx, string(r.job.ID)); err != nil || isOlderThanHistory(&self, &r.info) {
+			r.effectf("A later job may have had its id, and have left the history. %s", fateOfLateUndos(&r.info))
+			return
+		}
 	}
 	link := r.job.last(jobtable.EventParent)
 	if link == nil {

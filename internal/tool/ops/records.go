@@ -2,6 +2,7 @@ package ops
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -85,8 +86,8 @@ func (c recordCounter) shift(at, n int64) (int64, error) {
 
 // count returns a number with its noun, such as "1,200 records".
 func count[N int | int64](n N, noun string) string {
-	if noun == "undo" {
-		return english.Plural(int(n), noun, "undos") // and not "undoes"
+	if strings.HasSuffix(noun, "undo") {
+		return english.Plural(int(n), noun, noun+"s") // and not "undoes"
 	}
 	return english.Plural(int(n), noun, "")
 }

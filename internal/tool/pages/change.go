@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -163,7 +165,8 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		s.Sequel += " A dead job that gives way to a later job of its id is finished instead, and its undos may run."
 	}
 	if sums.HeldUndos > 0 {
-		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.", formatCount(sums.HeldUndos, "held undo"))
+		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.",
+			english.Plural(sums.HeldUndos, "held undo", "held undos"))
 	}
 	s.IsDestructive = name == "cancel"
 	s.Warning = strings.TrimSpace(repeatsWarning(sums) + " " + sums.LateUndos)

@@ -365,3 +365,14 @@ func TestQuestionsWarnOfLateUndos(t *testing.T) {
 		})
 	}
 }
+
+// A later job may have left the history, so the questions warn of each dead workflow that is older than that.
+func TestQuestionsWarnOfAForgottenJob(t *testing.T) {
+	eachShop(t, stream.QueueConfig{KeepFinished: time.Minute}, func(s *shop) {
+		first := s.start("order", "undo:refund step:broken")
+		kit.Advance(2 * time.Minute)
+		for _, question := range []string{s.linkTo("?queue=q&state=dead", "Cancel all"), first + "&change=cancel"} {
+			s.sees(question, "reverses the work of that job")
+		}
+	})
+}
