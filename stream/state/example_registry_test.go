@@ -21,7 +21,7 @@ type schemaCodec struct {
 
 func (c schemaCodec) Decode(value []byte) (string, error) {
 	if err := c.fetchSchema(); err != nil {
-		return "", stream.RetryAfter(time.Second, err) // the value is not to blame
+		return "", stream.RetryAfter(30*time.Second, err) // the value is not to blame
 	}
 	return c.Codec.Decode(value)
 }
