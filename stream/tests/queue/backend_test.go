@@ -153,6 +153,7 @@ func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 	kit.Eq(t, "all names", kit.Must(cluster.AllQueueNames(ctx))(t), []string{"q"})
 	kit.Eq(t, "share group", kit.Must(cluster.IsShareGroup(ctx, "q"))(t), false)
 	kit.Eq(t, "has a logger", cluster.Logger() != nil, true)
+	r.ok(cluster.AbortAbandonedTxns(ctx, stream.TopicPartition{Topic: "jobs"}))
 	s := kit.Must(cluster.SurveyQueues(ctx))(t)[0]
 	kit.Eq(t, "survey", fmt.Sprintln(s.Name, s.Err, s.Info.Ready, s.Pace.Accepted), "q <nil> 2 1\n")
 }
