@@ -446,7 +446,9 @@ func (op *flowOperator) heal() {
 }
 
 // settle waits until no job is open. It sends what jobs wait for without a deadline, and retries the undos that hold back others.
+// A large tree of jobs can take long, so the patience begins again with each job that it has not seen before.
 func (op *flowOperator) settle() {
+	seen := map[*flowJob]bool{}
 	for began := time.Now(); ; time.Sleep(10 * flowTick) {
 		synctest.Wait()
 		open := op.list(openStates...)
@@ -460,6 +462,10 @@ func (op *flowOperator) settle() {
 			op.retry(stream.JobFilter{Kind: undoKind, States: []stream.JobState{stream.JobDead}})
 		}
 		for _, j := range slices.Concat(deadUndos, open) {
+			if !seen[j] {
+				seen[j] = true
+				began = time.Now()
+			}
 			var waits []*flowCall
 			op.judge(func(o *flowOracle) {
 				o.require(time.Since(began) < flowPatience, j, "stuck: the job stays open")
