@@ -22,6 +22,10 @@ type ProcessorMetrics struct {
 	Lag int64
 	// Clock is the processor's clock at its last commit. It is zero before the first record.
 	Clock time.Time
+	// IsDrained says that the processor has been drained. Its Clock may then be in the future.
+	IsDrained bool
+	// Inputs says how far each input has come in event time, by topic. It is nil while the instance is loading.
+	Inputs map[string]InputMetrics
 	// Keys counts the live records of the state topic. Each window, timer and expiring key has two records.
 	Keys int64
 	// Late counts the late records, and Dead the dead letters, since the processor's first start.
@@ -36,14 +40,27 @@ type ProcessorMetrics struct {
 	// StuckIn and StuckOffset are the partition and offset of the record that Stuck names. They are zero for a window or a timer.
 	StuckIn     TopicPartition
 	StuckOffset int64
-	// Holding lists the partitions that hold back the clock or the input, because they are offline or behind an open transaction.
+	// Holding lists the partitions that hold back the clock or the input, because they are offline, behind an open transaction
+	// or awaited.
 	Holding []TopicPartition
+	// Awaited is the part of Holding that a due window or timer waits for only because of Input.MaxDelay. That is normal, and no outage.
+	Awaited []TopicPartition
 	// Unhandled lists the names of the windows and timers that are due, and have no handler.
 	Unhandled []string
 
 	// Err says why the instance cannot work for now, or why Run has returned. It is also set while Clock is over a minute
 	// ahead of the wall clock. It is nil otherwise.
 	Err error
+}
+
+// InputMetrics says how far one input of a processor has come in event time.
+type InputMetrics struct {
+	// Newest is the latest event time that was handled from any partition of the input. It is zero if none is known.
+	Newest time.Time
+	// Behind is the processor's Clock minus the latest event time of the partition Slowest.
+	Behind time.Duration
+	// Slowest is the partition whose latest event time is the oldest, among those that have had an event.
+	Slowest int32
 }
 
 // Processors returns the registry of the processors that run with this engine. Package internals calls it.
