@@ -1,19 +1,24 @@
 // Package processor runs the processors of package state. It knows keys and values only as bytes, and reaches the log only through
-// a stream.Client.
+// a stream.Client. This package is the life of an instance, and those below it know nothing of that life:
 //
-//	inputs ----> loop ----> workspace ----> batch ----> one transaction: output, state, offsets, checkpoint
-//	Update ---------------^     |                                |
-//	View ---------------------> cache <--------------------------+  (or the follower, while another instance is the owner)
+//	watermark   the merge of the partitions, and the clock
+//	tables      tables, windows and timers, as calls and views see them
+//	follower    from the state topic and the lookups to their caches
+//	cache       a cache, in pebble
+//	form        the stored form
+//	poll        how readers wait
+//	fault       the errors that all parts share
 //
-// Run joins an election (election.go). Until it wins, a follower reads the state topic into the cache (follow.go, store.go). The
-// winner becomes the owner: it fences the last owner, reads the topic to its end, and begins a term (term.go). A term finds the
-// offsets at which the inputs continue (positions.go). Its loop (loop.go) then takes the earliest record (inputs.go) or whatever
-// is due before that record (duelist.go, clock.go), and calls the handler (attempt.go). Calls change the workspace, one at a time
-// (call.go, window.go, workspace.go). The committer seals their changes as a batch, and commits that batch while the next one
-// fills (commit.go).
+// Changes take this way:
 //
-// A checkpoint is the last record of each transaction. A mark is the key in a cache that says which checkpoint the cache holds. A
-// listing is a record whose key sorts a window, a timer or an expiry by its time.
+//	fetcher --> loop --> tables.State --> batch --> committer: one transaction of output, state, offsets and checkpoint
+//	Update --------------^    |                         |
+//	View ------------------> cache <--------------------+  (or the follower, while another instance is the owner)
+//
+// A run joins an election (run.go, election.go), and is a standby until it wins. The owner then fences the last one, loads the state,
+// finds the offsets at which the inputs continue, and begins a term (owner.go, positions.go, serve.go). The loop asks the merge what
+// is next, and calls the handler (loop.go, attempt.go) or lets the fetcher read (fetch.go, ends.go). The committer seals the calls as a
+// batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait (status.go).
 //
 // There is one way to recover. Any failed commit ends the term and drops all that is not committed, and the next term begins at the log.
 // Some faults are waited out without blaming a record: a codec's outage (postpone.go), a topic that is unknown for a moment
@@ -21,13 +26,8 @@
 //
 // # Invariants
 //
-//   - A cache that has a mark holds exactly the state at the mark's checkpoint. Views read only such a cache, and only once the log
-//     is known to have that checkpoint or a successor.
-//   - The cache gets a batch after its commit, and before the next is sealed. A view waits for the batches that were committed before it.
-//   - At most one batch is sealed and not applied. The workspace keeps the changes of that one and of the open one.
-//   - An entry with a due time has exactly one listing, at that time or earlier.
-//   - The clock's Closed passes a time only when each partition has a later record waiting, or has been read up to an end that
-//     was fetched after that time had come.
+//   - The cache gets a batch after its commit, and before the next is sealed. So at most one batch is sealed and not applied.
+//   - A view waits for the batches that were committed before it.
 //
-// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, a cache's locks.
+// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, the board's, a cache's.
 package processor

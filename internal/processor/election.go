@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,7 +23,7 @@ var errNotOwner = errors.New("this instance is no longer the owner")
 // election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
 type election struct {
-	run      *run
+	host     *host
 	consumer stream.Consumer
 
 	ctx  context.Context // ends with the membership
@@ -35,15 +36,15 @@ type election struct {
 }
 
 // joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
-func (r *run) joinElection(ctx context.Context) (*election, error) {
-	topics := slices.Sorted(maps.Keys(r.handlers.inputs))
+func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
+	topics := slices.Sorted(maps.Keys(p.inputs))
 	if len(topics) == 0 {
-		topics = []string{r.config.lateTopic()} // which stays empty then, so the group has no lag
+		topics = []string{h.config.lateTopic()} // which stays empty then, so the group has no lag
 	}
-	e := &election{run: r, done: make(chan struct{}), assigned: make(chan struct{}, 1)}
+	e := &election{host: h, done: make(chan struct{}), assigned: make(chan struct{}, 1)}
 	var err error
-	e.consumer, err = r.client.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: r.config.Name, Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
+	e.consumer, err = h.client.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: h.config.Name, Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
 		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{oneOwner{}}, Listener: e,
 	})
 	if err != nil {
@@ -60,19 +61,19 @@ func (r *run) joinElection(ctx context.Context) (*election, error) {
 
 func (e *election) explain(err error) error {
 	if errors.Is(err, stream.ErrInconsistentProtocol) {
-		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", e.run.config.Name, err)
+		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", e.host.config.Name, err)
 	}
 	return err
 }
 
 func (e *election) poll() error {
 	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
-	for wait := firstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, longestCheck) {
-		if _, err := pollFor(e.ctx, e.consumer, 1, wait); err != nil && !e.backOff(err) {
+	for wait := poll.FirstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, poll.LongestCheck) {
+		if _, err := poll.For(e.ctx, e.consumer, 1, wait); err != nil && !e.backOff(err) {
 			return err
 		}
 	}
-	e.run.publish(func(s *status) { s.isStandby = !s.isOwner })
+	e.host.board.publish(func(s *status) { s.isStandby = !s.isOwner })
 
 	for _, err := range e.consumer.Records(e.ctx) {
 		if err != nil && !e.backOff(err) {
@@ -92,7 +93,7 @@ func (e *election) hasOtherOwner() bool {
 	if own.Generation < 0 {
 		return false
 	}
-	groups, err := e.run.admin.Groups(e.ctx, own.Group)
+	groups, err := e.host.admin.Groups(e.ctx, own.Group)
 	return err == nil && slices.ContainsFunc(groups[0].Members, func(m stream.MemberInfo) bool {
 		return m.MemberID != own.MemberID && len(m.Assignment) > 0
 	})
@@ -100,7 +101,7 @@ func (e *election) hasOtherOwner() bool {
 
 func (e *election) Assigned(tps []stream.TopicPartition) {
 	e.consumer.Pause(tps...)
-	e.run.publish(func(s *status) {
+	e.host.board.publish(func(s *status) {
 		s.isOwner = true
 		s.isStandby = false
 	})
@@ -114,9 +115,9 @@ func (e *election) Lost([]stream.TopicPartition)    { e.end(errNotOwner) }
 func (e *election) leave() {
 	e.end(errNotOwner)
 	<-e.done
-	closeClient(e.consumer)
+	poll.Close(e.consumer)
 	e.win()
-	e.run.publish(func(s *status) {
+	e.host.board.publish(func(s *status) {
 		s.isOwner = false
 		s.isStandby = false
 	})
@@ -140,7 +141,7 @@ func (oneOwner) Assign(members []stream.GroupMember, partitions map[string]int32
 	}
 	var all []stream.TopicPartition
 	for _, topic := range owner.Topics {
-		all = append(all, partitionsOf(topic, int(partitions[topic]))...)
+		all = append(all, poll.Partitions(topic, int(partitions[topic]))...)
 	}
 	return map[string][]stream.TopicPartition{owner.ID: all}
 }

@@ -13,27 +13,22 @@ import (
 
 // Explain implements client.Processor.
 func (p *Processor) Explain(tp stream.TopicPartition) string {
-	p.mu.Lock()
-	s := p.mu.status
-	isLoading := p.isLoading()
-	ended := p.mu.ended
-	p.mu.Unlock()
-
+	s := p.host.board.read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
 	subject := "the processor"
 	if !s.isOwner {
 		subject = "the processor's instance in this program"
 	}
-	switch failure := cmp.Or(s.failure, s.lookupsFailure); {
-	case ended != nil:
-		add("%s has stopped: %s", subject, printable(ended))
+	switch failure := cmp.Or(s.Failure, s.LookupsFailure); {
+	case s.ended != nil:
+		add("%s has stopped: %s", subject, printable(s.ended))
 	case failure != nil:
 		add("%s cannot work for now: %s", subject, printable(failure))
-	case isLoading && s.isOwner:
+	case s.isLoading() && s.isOwner:
 		add("the processor is loading its state or its lookups")
 	}
-	if err := errClockAhead(s.checkpoint.Clock, p.wall()); err != nil {
+	if err := errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.stuck; st.name != "" {
@@ -42,8 +37,8 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 
 	const cause = "is offline or behind an open transaction"
 	switch {
-	case len(s.heldLookups) > 0:
-		add("the processor waits for its lookup %s, which %s", s.heldLookups[0], cause)
+	case len(s.HeldLookups) > 0:
+		add("the processor waits for its lookup %s, which %s", s.HeldLookups[0], cause)
 	case slices.Contains(s.heldInputs, tp):
 		add("this partition holds the processor's clock, since it %s", cause)
 	case len(s.heldInputs) > 0:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
@@ -16,10 +17,10 @@ import (
 
 // loadPastHangingTxns ends the hanging transactions of earlier terms, and loads the state.
 func (o *owner) loadPastHangingTxns(ctx context.Context) error {
-	if o.isEmbedded {
-		return o.load(ctx)
+	if o.host.isEmbedded {
+		return o.follower.Load(ctx)
 	}
-	plan := client.TxnPlan{Partitions: []stream.TopicPartition{o.statePartition()}, Group: o.config.Name}
+	plan := client.TxnPlan{Partitions: []stream.TopicPartition{o.host.source.Partition()}, Group: o.host.config.Name}
 	empty, err := o.producer.Begin(plan.Mark(ctx))
 	if err != nil {
 		return err
@@ -33,40 +34,26 @@ func (o *owner) loadPastHangingTxns(ctx context.Context) error {
 	loading, stop := context.WithCancel(ctx)
 	defer stop()
 	watching.Go(func() { o.abortAbandonedTxns(loading) })
-	return o.load(ctx)
+	return o.follower.Load(ctx)
 }
+
+// abandonedInterval is how often a load looks for abandoned transactions.
+const abandonedInterval = 10 * time.Second
 
 // abortAbandonedTxns frees a long load from the transactions that the producer cannot end, because its id has expired since then.
 func (o *owner) abortAbandonedTxns(ctx context.Context) {
-	for o.isRemote && chans.Sleep(ctx, progressInterval) {
-		err := internals.ClusterOf(o.client).AbortAbandonedTxns(ctx, o.statePartition())
+	for o.host.isRemote && chans.Sleep(ctx, abandonedInterval) {
+		err := internals.ClusterOf(o.host.client).AbortAbandonedTxns(ctx, o.host.source.Partition())
 		if err != nil && ctx.Err() == nil {
-			o.logger.Warn("processor cannot rule out a hanging transaction in its state topic", "error", err)
+			o.host.logger.Warn("processor cannot rule out a hanging transaction in its state topic", "error", err)
 		}
 	}
-}
-
-// maxOutputs is how many topics a checkpoint lists.
-const maxOutputs = 16
-
-// recentOutputs returns the Outputs of a batch's checkpoint, given those of the last.
-func (t *term) recentOutputs(b *batch, last []string) []string {
-	if t.isEmbedded {
-		return nil
-	}
-	recent := slices.Clone(b.outputTopics)
-	for _, topic := range last {
-		if !slices.Contains(recent, topic) {
-			recent = append(recent, topic)
-		}
-	}
-	return recent[:min(len(recent), maxOutputs)]
 }
 
 // planOf names the topics in which the producer ends its hanging transactions before a batch. A term's first batch also covers the
 // earlier outputs, because Kafka tells only the next owner how a transaction has ended.
-func (t *term) planOf(b *batch) client.TxnPlan {
-	if t.hasCommitted {
+func (c *committer) planOf(b *batch) client.TxnPlan {
+	if c.hasCommitted {
 		return client.TxnPlan{Topics: b.outputTopics}
 	}
 	return client.TxnPlan{Topics: slices.Concat(b.outputTopics, b.checkpoint.Outputs)}

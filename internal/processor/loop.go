@@ -3,11 +3,11 @@ package processor
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/internal/processor/watermark"
 )
 
 // The loop lets Update and the committer take a turn after turnSteps steps, or after turnMillis ms.
@@ -16,14 +16,19 @@ const (
 	turnMillis = 2
 )
 
-// loopState is what only the loop uses.
-type loopState struct {
-	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last
-	// waited for the commit of such a batch in order to fetch ends. It is nil if there is none. floor is the first round after
-	// that commit.
+// loop calls the handlers of a term, for records and for what is due, in the order that the merge gives.
+type loop struct {
+	host     *host
+	term     *term
+	merge    *watermark.Merge
+	fetcher  *fetcher
+	failures *failures
+	wallWait *wallWait
+
+	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last waited for
+	// the commit of such a batch. It is nil if there is none.
 	feedback  *batch
-	floor     int64
-	lastFired listing
+	lastFired tables.Listing
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
@@ -31,39 +36,35 @@ type loopState struct {
 	hasLoggedClock bool // see logClockAhead
 }
 
-// runLoop handles records and what is due, until the term ends or cannot continue.
-func (t *term) runLoop() error {
-	ctx := t.ctx
-	if !chans.Sleep(ctx, time.Until(t.resumeAt)) {
-		return nil
-	}
-	f, err := t.newFetcher(ctx)
-	if err != nil {
+// run returns when ctx ends, or the term cannot continue. With needsCheckpoint, it causes a commit even if there is no work.
+func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
+	t := l.term
+	if l.fetcher, err = newFetcher(ctx, t); err != nil {
 		return err
 	}
-	defer f.close()
-	defer t.publish(func(s *status) { s.unhandled = nil })
+	defer l.fetcher.close()
+	defer l.host.board.publish(func(s *status) { s.unhandled = nil })
 
 	t.mu.Lock()
-	if t.needsCheckpoint || len(t.inputs.moved) > 0 {
+	if needsCheckpoint || len(t.inputs.moved) > 0 {
 		t.noteWork()
 	}
 	t.mu.Unlock()
 
-	t.awaitWallClock(ctx)
-	calling := t.markAsCall(ctx)
+	l.awaitWallClock(ctx)
+	calling := l.host.markAsCall(ctx)
 	for ctx.Err() == nil {
-		if t.stuck != nil && time.Now().Before(t.stuck.retryAt) {
+		if pause := l.failures.pause(); pause > 0 {
 			t.requestCommit()
-			chans.Sleep(ctx, time.Until(t.stuck.retryAt))
+			chans.Sleep(ctx, pause)
 			continue
 		}
-		need, err := t.takeTurn(calling)
+		need, err := l.takeTurn(calling)
 		if err == nil {
-			err = t.awaitTrial(ctx)
+			err = l.awaitTrial(ctx)
 		}
 		if err == nil && need != nil {
-			err = t.satisfy(ctx, f, *need)
+			err = l.satisfy(ctx, *need)
 		}
 		if err != nil {
 			return err
@@ -72,162 +73,147 @@ func (t *term) runLoop() error {
 	return nil
 }
 
-// satisfy fetches for a demand. Ends count only if they cover what the handlers have sent to their own inputs.
-func (t *term) satisfy(ctx context.Context, f *fetcher, need demand) error {
-	if need.needsEnds && t.loop.feedback != nil {
-		t.mu.Lock()
-		b := t.newestBatch()
-		t.mu.Unlock()
-		if err := t.awaitBatch(ctx, b); err != nil {
-			return err
-		}
-		t.inputs.round++
-		t.loop.floor = t.inputs.round
-		t.loop.feedback = nil
-		if t.inputs.whole.round >= t.loop.floor { // each partition has a record waiting
-			return nil
-		}
+// satisfy does one thing towards a step of FetchEnds or Wait. Ends count only if they cover what the handlers have sent to their
+// own inputs.
+func (l *loop) satisfy(ctx context.Context, need watermark.Step) error {
+	if need.Action != watermark.FetchEnds || l.feedback == nil {
+		return l.fetcher.fetch(ctx, need)
 	}
-	need.ends.round = max(need.ends.round, t.loop.floor)
-	return f.fetch(ctx, need)
+	l.term.mu.Lock()
+	b := l.term.newestBatch()
+	l.term.mu.Unlock()
+	if err := l.term.awaitBatch(ctx, b); err != nil {
+		return err
+	}
+	l.feedback = nil
+	l.merge.HasFeedback = false
+	l.merge.ForgetEnds()
+	if l.merge.IsWhole() { // each partition has a record waiting
+		return nil
+	}
+	need.Ends.Round = l.merge.Round
+	return l.fetcher.fetch(ctx, need)
 }
 
-// takeTurn holds the turn and makes a limited number of steps. It returns what the next step needs, or nil.
-func (t *term) takeTurn(ctx context.Context) (need *demand, err error) {
-	if err := t.acquire(ctx, t.stuck != nil && t.stuck.isAlone); err != nil {
+// takeTurn holds the turn and makes a limited number of steps. It returns the step that cannot be made during a turn, or nil.
+func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
+	t := l.term
+	if err := t.acquire(ctx, l.failures.needsOwnBatch()); err != nil {
 		return nil, err
 	}
 	defer t.release()
-	t.watch.start(t.Processor)
+	t.watch.start()
 	defer t.watch.stop()
-	if err := t.forgetVanished(); err != nil {
+	if err := l.failures.forgetVanished(t.state); err != nil {
 		return nil, err
 	}
 
-	if t.clock.LastTimer != 0 && !t.dueList.mayHaveTimers() {
+	if t.clock.LastTimer != 0 && !t.state.MayHaveTimers() {
 		t.clock.LastTimer = 0
 	}
 
-	began := t.wall()
-	if t.mustAwait(began) {
+	began := l.host.wall()
+	if l.mustAwait(began) {
 		return nil, errWallWentBack
 	}
-	t.logClockAhead(began)
-	t.clock.LastRecord = min(t.clock.LastRecord, began) // the wall clock may have been set back
-	t.clock.watching = min(t.clock.watching, began)
+	l.logClockAhead(began)
+	t.clock.NoteWall(began)
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
-		if need, err = t.step(ctx, wall); need != nil || err != nil || t.stuck != nil || t.isBatchFull() {
+		if need, err = l.step(ctx, wall); need != nil || err != nil || l.failures.stuck != nil || t.isBatchFull() {
 			break
 		}
-		wall = t.wall()
+		wall = l.host.wall()
 	}
 	if err == nil {
-		err = t.planWake(need)
+		err = l.planWake(need)
 	}
 	return need, err
 }
 
 // step handles the next record, or one thing that is due before it. If it can do neither, it returns what it needs.
-func (t *term) step(ctx context.Context, wall int64) (*demand, error) {
-	head := t.inputs.earliest()
-	if head != nil && head.fault != nil {
-		return nil, t.handleFault(ctx, head, wall)
-	}
-	round := t.inputs.lastRound
-	if head != nil {
-		round = head.round
-	}
-	if head != nil && t.inputs.ordered < round { // another partition may have an earlier record
-		return t.demandEnds(round), nil
-	}
-
-	isWhole := t.inputs.whole.round >= max(round, t.loop.floor) && t.loop.feedback == nil
-	reach := t.clock.Closed
-	if isWhole || sabotage.On(sabotage.ClockNotHeld) {
-		reach = max(reach, t.reach(head, wall))
-	}
-	beforeFirstRecord := head == nil && t.clock.awaitsFirstRecord()
-	nextCall, first, err := t.dueList.next(!beforeFirstRecord)
+func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
+	first, due, err := l.findDue()
 	if err != nil {
 		return nil, err
 	}
-	// Once a time has come for a name, it has come for all its keys, whatever their handlers send to the inputs.
-	hasBegun := first.list != nil && first.list == t.loop.lastFired.list && first.at == t.loop.lastFired.at
-	if first.at <= reach || hasBegun {
-		return nil, t.fire(ctx, first, wall, beforeFirstRecord)
+	switch next := l.merge.Next(wall, due); next.Action {
+	case watermark.Handle:
+		return nil, l.handleEarliest(ctx, next.Now, wall)
+	case watermark.Fire:
+		return nil, l.fire(ctx, first, next.Now)
+	default:
+		l.term.awaited = first.At
+		return new(next), nil
 	}
-	if !beforeFirstRecord {
-		t.clock.closeThrough(reach)
-	}
-
-	// Keys may expire late while the clock is held. With feedback the clock could be held for a whole backlog, so in that case
-	// expiries wait for only one batch.
-	if t.loop.feedback != nil && t.loop.feedback != t.open {
-		nextCall = first
-	}
-	switch {
-	case head != nil && nextCall.at <= head.countsAt: // the clock is held, and that must come first
-		return t.demandEnds(round), nil
-	case head != nil:
-		return nil, t.handleRecord(ctx, head)
-	}
-	need := &demand{ends: stamp{round, form.None}, needsEnds: t.clock.Closed < t.clock.Now, wakeAt: t.clock.wallWhen(first.at)}
-	if need.wakeAt <= wall {
-		need.ends.wall = need.wakeAt
-		need.needsEnds = true
-	}
-	t.awaited = first.at
-	return need, nil
 }
 
-func (t *term) demandEnds(round int64) *demand {
-	t.awaited = form.None
-	return &demand{ends: stamp{round, form.None}, needsEnds: true, wakeAt: form.Never}
+// findDue returns the first listing, and what the merge needs to know of it.
+func (l *loop) findDue() (tables.Listing, watermark.Due, error) {
+	call, first, err := l.term.state.Next(!l.merge.WallStandsIn())
+	due := watermark.Due{First: first.At, Blocking: call.At, HasBegun: first.IsWith(l.lastFired)}
+	// With feedback the clock could be held for a whole backlog, so expiries wait for only one batch.
+	if l.feedback != nil && l.feedback != l.term.open {
+		due.Blocking = first.At
+	}
+	return first, due, err
 }
 
-// reach returns how far the clock may go, given that no partition has a record before head, which may be nil.
-func (t *term) reach(head *record, wall int64) int64 {
-	switch {
-	case head == nil:
-		return max(t.clock.Now, t.clock.byWall(min(t.inputs.whole.wall, wall)))
-	case t.clock.followsWall() || t.clock.byWall(wall) == form.None:
-		return head.countsAt
+func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
+	t := l.term
+	r := t.inputs.earliest()
+	if r.flaw != nil && l.mayPass(r, wall) {
+		return nil
 	}
-	return max(head.countsAt, t.clock.byWall(min(t.inputs.earliestArrival(), wall))) // it has advanced by itself until a record came
-}
-
-// planWake reports the names that are due without a handler, and makes the loop wake when the next such name is due.
-func (t *term) planWake(need *demand) error {
-	now := t.clock.Now
-	if t.inputs.earliest() == nil {
-		now = max(now, t.clock.byWall(t.wall()))
+	dead := t.open.dead
+	isDone, err := l.attempt(ctx, r, now, t.clock.Closed)
+	if isDone {
+		t.inputs.take(l.host.wall(), t.open.dead > dead)
 	}
-	names, next, err := t.dueList.findUnhandled(now, func(name string) {
-		t.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
-	})
-	if !slices.Equal(names, t.loop.unhandled) {
-		t.loop.unhandled = names
-		t.publish(func(s *status) { s.unhandled = names })
-	}
-	if need != nil {
-		need.wakeAt = min(need.wakeAt, t.clock.wallWhen(next))
-		t.awaited = min(t.awaited, next)
-	}
-	t.dueList.earliestAdded = form.Never
 	return err
 }
 
-func (t *term) handleRecord(ctx context.Context, r *record) error {
-	t.clock.Now = max(t.clock.Now, r.countsAt)
-	dead := t.open.dead
-	isDone, err := t.attempt(ctx, r, t.clock.Now, t.clock.Closed)
-	if !isDone {
+// fire acts on a listing whose time has come.
+func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) error {
+	t := l.term
+	l.lastFired = listing
+	entry, err := t.state.Take(listing)
+	if err != nil {
 		return err
 	}
-	wall := t.wall()
-	if t.open.dead == dead { // bad input does not keep the last windows open
-		t.clock.noteRecord(r.countsAt, wall)
+	if entry == nil {
+		t.open.calls++
+		t.noteWork()
+		return nil
 	}
-	t.inputs.take(wall)
-	return nil
+
+	// A lower Grace can make windows overdue. The handler of each then still finds the windows open that close after its own.
+	closed := t.clock.Closed
+	if entry.Handled.Kind == form.KindWindow {
+		closed = min(closed, listing.At-1)
+	}
+	handler := t.program.due[dueName{entry.Handled.Kind, entry.Handled.Name}]
+	_, err = l.attempt(ctx, &dueEntry{entry, handler}, now, closed)
+	return err
+}
+
+// planWake reports the names that are due without a handler, and makes the loop wake when the next such name is due.
+func (l *loop) planWake(need *watermark.Step) error {
+	t := l.term
+	now := t.clock.Now
+	if t.inputs.earliest() == nil {
+		now = t.clock.Unheld(l.host.wall())
+	}
+	names, next, err := t.state.FindUnhandled(now, func(name string) {
+		l.host.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
+	})
+	if !slices.Equal(names, l.unhandled) {
+		l.unhandled = names
+		l.host.board.publish(func(s *status) { s.unhandled = names })
+	}
+	if need != nil {
+		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))
+		t.awaited = min(t.awaited, next)
+	}
+	t.state.ForgetAdded()
+	return err
 }

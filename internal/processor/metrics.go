@@ -9,65 +9,47 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // This file implements client.Processor, for the client's metrics and for the test kit.
 
-func (p *Processor) IsOwner() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.mu.isOwner
-}
+func (p *Processor) IsOwner() bool { return p.host.board.read().isOwner }
 
-func (p *Processor) HasEnded() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.mu.ended != nil
-}
+func (p *Processor) HasEnded() bool { return p.host.board.read().ended != nil }
 
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	p.mu.Lock()
-	s := p.mu.status
-	isLoading := p.isLoading()
-	ended := p.mu.ended
-	p.mu.Unlock()
-
+	s := p.host.board.read()
 	m := stream.ProcessorMetrics{
-		IsOwner: s.isOwner, Owner: s.checkpoint.Owner, IsLoading: isLoading, Lag: p.lag(ctx, &s),
-		Keys: s.checkpoint.Digest.Keys, Late: s.checkpoint.Late, Dead: s.checkpoint.Dead,
+		IsOwner: s.isOwner, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: p.lag(ctx, &s),
+		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead,
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
-		Holding: slices.Concat(s.heldInputs, s.heldLookups), Unhandled: slices.Clone(s.unhandled),
-		Err: cmp.Or(ended, s.failure, s.lookupsFailure, errClockAhead(s.checkpoint.Clock, p.wall())),
+		Holding: slices.Concat(s.heldInputs, s.HeldLookups), Unhandled: slices.Clone(s.unhandled),
+		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, errClockAhead(s.Checkpoint.Clock, p.host.wall())),
 	}
-	if s.state == nil {
-		m.LoadLeft += s.stateLeft
+	if s.State == nil {
+		m.LoadLeft += s.StateLeft
 	}
-	if s.lookups == nil {
-		m.LoadLeft += s.lookupsLeft
+	if s.Lookups == nil {
+		m.LoadLeft += s.LookupsLeft
 	}
-	if now := s.checkpoint.Clock.Now; now != form.None {
-		m.Clock = timeOf(now)
+	if now := s.Checkpoint.Clock.Now; now != form.None {
+		m.Clock = form.Time(now)
 	}
 	return m
 }
 
-// isLoading reports whether Run is still loading the state or the lookups. The caller holds mu.
-func (p *Processor) isLoading() bool {
-	r := p.mu.run
-	return r != nil && (p.mu.state == nil || r.lookups != nil && p.mu.lookups == nil)
-}
-
 // lag returns the number of offsets between the positions that views see and the ends of the inputs, or -1 if it is not known.
 func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
-	if s.state == nil {
+	if s.State == nil {
 		return -1
 	}
 	positions := map[stream.TopicPartition]int64{}
 	var tps []stream.TopicPartition
 	for _, topic := range s.inputs {
-		for _, tp := range partitionsOf(topic.Name, topic.Partitions) {
+		for _, tp := range poll.Partitions(topic.Name, topic.Partitions) {
 			offset, isKnown := s.position(tp)
 			if !isKnown {
 				return -1
@@ -80,7 +62,7 @@ func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
 		return 0
 	}
 
-	ends, err := p.admin.EndOffsets(ctx, tps...)
+	ends, err := p.host.admin.EndOffsets(ctx, tps...)
 	if err != nil {
 		return -1
 	}
@@ -91,28 +73,23 @@ func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
 }
 
 func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
-	p.mu.Lock()
-	s := p.mu.status
-	isLoading := p.isLoading()
-	ended := p.mu.ended
-	p.mu.Unlock()
-
+	s := p.host.board.read()
 	switch {
-	case ended != nil:
-		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", ended)
+	case s.ended != nil:
+		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.ended)
 	case s.stuck.name != "":
 		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.stuck.name, s.stuck.cause)
-	case isLoading || s.term == nil && !s.isStandby:
-		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v", cmp.Or(s.failure, s.lookupsFailure))
+	case s.isLoading() || (s.term == nil && !s.isStandby):
+		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v", cmp.Or(s.Failure, s.LookupsFailure))
 	case s.term != nil:
 		if err := s.term.settle(ctx); err != nil {
 			return client.Settlement{}, err
 		}
 	}
 	var settled client.Settlement
-	err := p.await(ctx, func(s *status) bool {
-		settled = client.Settlement{Checkpoint: s.checkpoint.Number, Fired: s.fired}
-		return s.checkpoint.Number >= s.committed
+	err := p.host.board.await(ctx, func(s *status) bool {
+		settled = client.Settlement{Checkpoint: s.Checkpoint.Number, Fired: s.fired}
+		return s.Checkpoint.Number >= s.Committed
 	})
 	if err != nil {
 		err = fmt.Errorf("it has not applied its last commit: %v", err)
@@ -128,16 +105,16 @@ func (t *term) settle(ctx context.Context) error {
 		return err
 	}
 	c := t.clock
-	c.watching = form.None
-	_, first, err := t.dueList.next(!c.awaitsFirstRecord())
-	isUnannounced := t.checkpoint.Number == 0 || len(t.inputs.moved) > 0 && !t.open.hasWork
+	c.Watching = form.None
+	_, first, err := t.state.Next(!c.AwaitsFirstRecord())
+	isUnannounced := t.checkpoint.Number == 0 || (len(t.inputs.moved) > 0 && !t.open.hasWork)
 	b := t.newestBatch()
 	t.unlock()
 
 	switch {
 	case err != nil:
 		return err
-	case first.at <= max(c.Now, c.byWall(t.wall())):
+	case first.At <= c.Unheld(t.host.wall()):
 		return errSomethingDue
 	case isUnannounced && b == nil:
 		return errors.New("it has not committed yet")

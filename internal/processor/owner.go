@@ -8,21 +8,25 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// commitBackoff delays the input after a commit has failed through no fault of a call. Calls of Update continue meanwhile.
-var commitBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 5 * time.Second}
-
 // owner is an instance that has won an election. It holds what lasts from one term to the next. Only the goroutine of Run changes it.
 type owner struct {
-	*run
+	host     *host
+	program  *program
+	store    *follower.Store
+	follower *follower.Follower
+	outputs  expectedOutputs
+	wallWait *wallWait
 	election *election
 	producer stream.Producer
 
-	watching int64  // see clock; 0: it begins with the next term
-	stuck    *stuck // nil: no handler has failed
+	watching int64 // see watermark.Clock; 0: it begins with the next term
+	failures failures
 	// batchLimit is the number of calls in the next term's first batch. After a refused record it is low, to find the call that made it.
 	batchLimit int
 	// defersUpdates gives the loop of the next term a head start, or updates that are refused again and again would starve the input.
@@ -34,23 +38,19 @@ type owner struct {
 	resumeAt        time.Time
 }
 
-// own runs terms until the instance should leave the election.
-func (r *run) own(ctx context.Context, e *election) error {
-	producer, err := r.client.NewProducer(ctx, r.transactionalConfig())
+// runTerms runs terms until the instance should leave the election.
+func (o *owner) runTerms(ctx context.Context) (err error) {
+	o.producer, err = o.host.client.NewProducer(ctx, o.transactionalConfig())
 	if err != nil {
 		return err
 	}
-	defer closeClient(producer)
-	r.logger.Info("this instance is the processor's owner")
+	defer poll.Close(o.producer)
+	o.host.logger.Info("this instance is the processor's owner")
 
-	o := &owner{run: r, election: e, producer: producer, batchLimit: maxBatchCalls, needsCheckpoint: true}
-	defer o.clearStuck()
+	defer o.failures.clear()
 	for ctx.Err() == nil {
-		t, err := o.beginTerm(ctx)
-		if err == nil {
-			err = o.conclude(t, t.serve())
-		}
-		if errors.Is(err, ErrPosition) {
+		err := o.runTerm(ctx)
+		if errors.Is(err, fault.ErrPosition) {
 			return o.confirmRefusal(ctx, err)
 		}
 		if err != nil {
@@ -60,30 +60,30 @@ func (r *run) own(ctx context.Context, e *election) error {
 	return ctx.Err()
 }
 
-// confirmRefusal reloads the state after an ErrPosition, and returns that error only if this instance had the latest state.
+// confirmRefusal reloads the state after an fault.ErrPosition, and returns that error only if this instance had the latest state.
 // Otherwise it returns errNotOwner: an instance that was replaced without noticing has compared an old state with the next
 // owner's offsets, or has looked for input that the next owner has finished.
 func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
-	known := o.store.mark.Checkpoint.ID
-	if err := o.load(ctx); err != nil {
+	known := o.store.Mark().Checkpoint.ID
+	if err := o.follower.Load(ctx); err != nil {
 		return err
 	}
-	if o.store.mark.Checkpoint.ID != known {
+	if o.store.Mark().Checkpoint.ID != known {
 		return errNotOwner
 	}
 	return refusal
 }
 
-func (r *run) transactionalConfig() stream.ProducerConfig {
-	config := r.config.Producer
-	config.TransactionalID = r.config.StateTopic()
+func (o *owner) transactionalConfig() stream.ProducerConfig {
+	config := o.host.config.Producer
+	config.TransactionalID = o.host.config.StateTopic()
 	if sabotage.On(sabotage.OwnerNotFenced) {
-		config.TransactionalID += r.config.Address
+		config.TransactionalID += o.host.config.Address
 	}
 	config.Acks = stream.AcksDefault // the commit makes all records durable
 	config.Interceptors = slices.Clone(config.Interceptors)
 	for i, interceptor := range config.Interceptors {
-		config.Interceptors[i] = outputInterceptor{interceptor, r.config.StateTopic()}
+		config.Interceptors[i] = outputInterceptor{interceptor, o.host.config.StateTopic()}
 	}
 	return config
 }
@@ -107,15 +107,15 @@ func (i outputInterceptor) OnAcknowledgement(r stream.Receipt, err error) {
 }
 
 // conclude prepares the next term after one has ended for a cause. It returns an error if there should be none.
-func (o *owner) conclude(t *term, cause error) error {
-	o.watching = t.clock.watching
-	o.needsCheckpoint = o.needsCheckpoint && !t.hasCommitted
+func (o *owner) conclude(t *term, c *committer, cause error) error {
+	o.watching = t.clock.Watching
+	o.needsCheckpoint = o.needsCheckpoint && !c.hasCommitted
 	o.batchLimit = maxBatchCalls
 
-	b := t.failed
-	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && t.clock.hasInputs
+	b := c.failed
+	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && t.clock.HasInputs
 	switch {
-	case b == nil && isAny(cause, errNewPartitions, errWallWentBack):
+	case b == nil && fault.IsAny(cause, errNewPartitions, errWallWentBack):
 	case b == nil:
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
@@ -125,10 +125,10 @@ func (o *owner) conclude(t *term, cause error) error {
 	case b.isRefused && b.calls > 1:
 		o.batchLimit = max(b.calls/4, 1)
 	case b.isRefused && b.subject != nil:
-		o.noteRefusal(b)
+		o.failures.noteRefusal(b)
 	case b.isRefused && b.hasUpdates:
-		o.logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
-	case isPermanent(b.err):
+		o.host.logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
+	case fault.IsPermanent(b.err):
 		return b.err
 	case errors.Is(b.err, stream.ErrDiskFull):
 		o.batchLimit = max(b.calls/4, 1) // a smaller batch may fit
@@ -147,6 +147,6 @@ func (o *owner) noteFailedCommit(err error) {
 	o.resumeAt = time.Now().Add(commitBackoff.After(o.failedCommits))
 	o.needsCheckpoint = true
 	o.watching = 0 // producers may have had the same failure
-	o.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
-	o.publish(func(s *status) { s.failure = err })
+	o.host.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
+	o.host.board.publish(func(s *status) { s.Failure = err })
 }

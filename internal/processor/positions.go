@@ -2,34 +2,21 @@ package processor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ErrPosition is state.ErrPosition.
-var ErrPosition = errors.New("the processor cannot tell where its input goes on")
-
-// storedPosition returns the position that the state has for a partition, or nil.
-func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Position, error) {
-	stored, err := state.Get(form.PositionKey(tp.Topic, tp.Partition))
-	if stored == nil {
-		return nil, err
-	}
-	position, err := form.ParsePosition(stored)
-	return &position, err
-}
-
 // findPositions returns the partitions of all inputs, with the offsets at which reading continues.
 func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ error) {
-	topics, err := o.describeInputs(ctx)
+	topics, err := o.host.describeInputs(ctx, o.program)
 	if err != nil {
 		return nil, err
 	}
@@ -44,21 +31,21 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 }
 
 func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
-	tps := partitionsOf(topic.Name, topic.Partitions)
+	tps := poll.Partitions(topic.Name, topic.Partitions)
 	committed, err := o.election.consumer.Committed(ctx, tps...)
 	if err != nil {
 		return nil, err
 	}
-	if len(committed) > 0 && o.store.mark.Offset < 0 {
+	if len(committed) > 0 && o.store.Mark().Offset < 0 {
 		return nil, fmt.Errorf("%w: group %s has offsets in %s, but %s has no state; restore that topic, or delete the group to "+
-			"compute all anew, or choose another Name", ErrPosition, o.config.Name, topic.Name, o.config.StateTopic())
+			"compute all anew, or choose another Name", fault.ErrPosition, o.host.config.Name, topic.Name, o.host.config.StateTopic())
 	}
 
 	topicID := form.TopicID(topic.ID)
 	wasRead := false // this very topic, before a partition was added
 	for _, tp := range tps {
-		s := start{owner: o, tp: tp, topicID: topicID, isAdded: wasRead}
-		if s.stored, err = storedPosition(o.store.cache, tp); err != nil {
+		s := start{host: o.host, tp: tp, topicID: topicID, isAdded: wasRead}
+		if s.stored, err = storedPosition(o.store.Cache(), tp); err != nil {
 			return nil, err
 		}
 		if offset, ok := committed[tp]; ok {
@@ -73,7 +60,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		position := form.Position{Offset: offset, TopicID: topicID}
 		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
 			s.committed.Offset == offset
-		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, decode: o.handlers.inputs[tp.Topic]})
+		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, decode: o.program.inputs[tp.Topic]})
 	}
 	return partitions, nil
 }
@@ -82,7 +69,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 // two are written together, and the state's position is authoritative. The group's offset counts only if an operator or a move
 // has changed it.
 type start struct {
-	*owner
+	host      *host
 	tp        stream.TopicPartition
 	topicID   string
 	isAdded   bool                   // if it has no position, it is new in a topic that the processor has read
@@ -99,11 +86,11 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 		return s.stored.Offset, nil
 	case s.committed == nil && s.stored != nil:
 		return 0, s.refuse("has been moved or created again, and the group has no offset in it; to go on at offset N, " +
-			s.resetAdvice(s.tp, "--to-offset N"))
+			s.host.resetAdvice(s.tp, "--to-offset N"))
 	case s.committed == nil && s.isAdded:
 		return 0, nil
 	case s.committed == nil:
-		starts, err := s.admin.StartOffsets(ctx, s.tp)
+		starts, err := s.host.admin.StartOffsets(ctx, s.tp)
 		return starts[s.tp].Offset, err
 	case isSameTopic:
 		return s.compare(ctx)
@@ -111,7 +98,7 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 		return s.committed.Offset, nil
 	case strings.HasPrefix(s.committed.Metadata, form.MetadataPrefix):
 		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or to go " +
-			"on at offset N, " + s.resetAdvice(s.tp, "--to-offset N"))
+			"on at offset N, " + s.host.resetAdvice(s.tp, "--to-offset N"))
 	}
 	return s.adoptCommitted(), nil
 }
@@ -125,12 +112,12 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return stored, nil
 	case isUntouched:
 		return 0, s.refuse(fmt.Sprintf("was read up to offset %d, but the state has lost all after offset %d; to read those records "+
-			"again, %s", committed, stored, s.resetAdvice(s.tp, fmt.Sprint("--to-offset ", stored))))
+			"again, %s", committed, stored, s.host.resetAdvice(s.tp, fmt.Sprint("--to-offset ", stored))))
 	case committed > stored:
 		return s.adoptCommitted(), nil
 	}
 
-	ends, err := s.admin.EndOffsets(ctx, s.tp)
+	ends, err := s.host.admin.EndOffsets(ctx, s.tp)
 	if err != nil {
 		return 0, err
 	}
@@ -138,7 +125,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return s.adoptCommitted(), nil
 	}
 	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to go on where the state is, "+
-		"stop all instances and delete the group %s, or choose another Name to compute all anew", stored, committed, s.config.Name))
+		"stop all instances and delete the group %s, or choose another Name to compute all anew", stored, committed, s.host.config.Name))
 }
 
 func (s *start) adoptCommitted() int64 {
@@ -146,39 +133,41 @@ func (s *start) adoptCommitted() int64 {
 	if s.stored != nil {
 		from = fmt.Sprint(s.stored.Offset)
 	}
-	s.logger.Warn("processor goes on where its group's offset was set", "partition", s.tp, "from", from, "to", s.committed.Offset)
+	s.host.logger.Warn("processor goes on where its group's offset was set", "partition", s.tp, "from", from, "to", s.committed.Offset)
 	return s.committed.Offset
 }
 
-func (s *start) refuse(text string) error { return fmt.Errorf("%w: %s %s", ErrPosition, s.tp, text) }
+func (s *start) refuse(text string) error {
+	return fmt.Errorf("%w: %s %s", fault.ErrPosition, s.tp, text)
+}
 
 // resetAdvice says how to move the offset of one partition, since a reset of the others would skip or repeat their records. to is a flag.
-func (p *Processor) resetAdvice(tp stream.TopicPartition, to string) string {
+func (h *host) resetAdvice(tp stream.TopicPartition, to string) string {
 	tool := "runnel groups reset DIR"
-	if p.isRemote {
+	if h.isRemote {
 		tool = "kafka-consumer-groups.sh --bootstrap-server BROKER --reset-offsets"
 	}
 	return fmt.Sprintf("stop all instances and run '%s --group %s --topic %s:%d %s --execute', or do the same with Admin.ResetOffsets",
-		tool, p.config.Name, tp.Topic, tp.Partition, to)
+		tool, h.config.Name, tp.Topic, tp.Partition, to)
 }
 
 // errOutOfRange explains why a partition does not have the offset at which reading should continue.
-func (p *Processor) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offset int64) error {
-	starts, err := p.admin.StartOffsets(ctx, tp)
+func (h *host) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offset int64) error {
+	starts, err := h.admin.StartOffsets(ctx, tp)
 	if err != nil {
 		return err
 	}
 	if first := starts[tp].Offset; offset < first {
 		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to go on without them, %s",
-			ErrPosition, offset, first-1, tp, p.resetAdvice(tp, "--to-earliest"))
+			fault.ErrPosition, offset, first-1, tp, h.resetAdvice(tp, "--to-earliest"))
 	}
-	ends, err := p.admin.EndOffsets(ctx, tp)
+	ends, err := h.admin.EndOffsets(ctx, tp)
 	if err != nil {
 		return err
 	}
 	if end := ends[tp].Offset; offset > end {
 		return fmt.Errorf("%w: %s was read up to offset %d, and now ends at %d; to go on without the lost records, %s",
-			ErrPosition, tp, offset, end, p.resetAdvice(tp, "--to-latest"))
+			fault.ErrPosition, tp, offset, end, h.resetAdvice(tp, "--to-latest"))
 	}
 	return fmt.Errorf("%s has lost records that were not committed yet: %w", tp, stream.ErrOffsetOutOfRange)
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,14 +24,13 @@ type record struct {
 	*stream.Record
 	partition *partition
 	next      *record // in the partition
-	round     int64   // see inputs
+	merged    watermark.Record
 
-	// decode sets these when the record becomes the first of its partition.
-	decoded  Decoded // nil after an attempt, which may have changed the value
-	countsAt int64   // form.None for bad input, which comes before all other records
-	fault    error   // why it is bad input
+	// decode sets these, and merged.At, when the record becomes the first of its partition.
+	decoded Decoded // nil after an attempt, which may have changed the value
+	flaw    error   // why it is bad input
 
-	hasWaited bool // for its fault to pass
+	hasWaited bool // for its flaw to pass
 }
 
 func (r *record) size() int {
@@ -42,22 +43,22 @@ func (r *record) size() int {
 }
 
 func (r *record) decode(wall int64) {
-	r.countsAt = form.None
-	r.fault = nil
+	r.merged.At = form.None
+	r.flaw = nil
 	at, err := r.callDecoder()
 	if err != nil {
-		r.fault = fmt.Errorf("it does not decode: %w", err)
+		r.flaw = fmt.Errorf("it does not decode: %w", err)
 		return
 	}
 
-	own, arrival := millisOf(at), millisOf(r.Timestamp)
+	own, arrival := form.Millis(at), r.merged.Timestamp
 	switch {
 	case own > wall+maxAhead.Milliseconds():
-		r.fault = fmt.Errorf("its time, %s, is %w, %s", formatTime(own), errAfterWall, formatTime(wall))
+		r.flaw = fmt.Errorf("its time, %s, is %w, %s", form.FormatTime(own), errAfterWall, form.FormatTime(wall))
 	case own > arrival+maxAhead.Milliseconds():
-		r.fault = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", formatTime(own), formatTime(arrival))
+		r.flaw = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", form.FormatTime(own), form.FormatTime(arrival))
 	default:
-		r.countsAt = min(own, arrival, wall) // a producer whose clock is fast has both wrong
+		r.merged.At = min(own, arrival, wall) // a producer whose clock is fast has both wrong
 	}
 }
 
@@ -70,20 +71,18 @@ func (r *record) callDecoder() (at time.Time, err error) {
 	}()
 	r.decoded, at, err = r.partition.decode(r.Record)
 	if err != nil {
-		return at, codecFailure(usercode.SafeError(err))
+		return at, fault.OfCodec(usercode.SafeError(err))
 	}
 	return at, nil
 }
-
-func formatTime(millis int64) string { return timeOf(millis).Format(time.RFC3339Nano) }
 
 func (r *record) String() string { return fmt.Sprintf("%s offset %d", r.partition.tp, r.Offset) }
 
 func (r *record) remove(*Call) {}
 
 func (r *record) handle(ctx context.Context, c *Call) error {
-	if r.fault != nil {
-		return stream.Reject(r.fault)
+	if r.flaw != nil {
+		return stream.Reject(r.flaw)
 	}
 	if r.decoded == nil {
 		if _, err := r.callDecoder(); err != nil {
@@ -92,7 +91,7 @@ func (r *record) handle(ctx context.Context, c *Call) error {
 	}
 	decoded := r.decoded
 	r.decoded = nil
-	c.isInput = true
+	c.IsInput = true
 	return decoded.Handle(ctx, c)
 }
 
@@ -105,6 +104,6 @@ func (r *record) place() []stream.Header {
 		errorHeader("topic", r.Topic),
 		errorHeader("partition", strconv.Itoa(int(r.Partition))),
 		errorHeader("offset", strconv.FormatInt(r.Offset, 10)),
-		errorHeader("timestamp", formatTime(millisOf(r.Timestamp))),
+		errorHeader("timestamp", form.FormatTime(form.Millis(r.Timestamp))),
 	}
 }

@@ -1,16 +1,19 @@
 package processor
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var handlerBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
+var handlerBackoff = kafka.Backoff{First: fault.ShortestPause, Longest: 30 * time.Second}
 
 // stuck is a subject whose handler has failed. No other subject is handled until it is done.
 type stuck struct {
@@ -27,19 +30,21 @@ type stuck struct {
 	omitsContent bool // the refused record may have been its late or dead copy
 }
 
-// stuckReport is what the metrics show.
-type stuckReport struct {
-	name   string
-	record recordPlace
-	since  time.Time
-	cause  error
+// failures tracks the subject that the handlers are stuck on, from one term to the next. Only the goroutine of Run uses it.
+type failures struct {
+	host  *host
+	stuck *stuck // nil: no handler has failed
 }
 
-// recordPlace locates an input record. It is zero for a window or a timer.
-type recordPlace struct {
-	tp     stream.TopicPartition
-	offset int64
+// pause returns the time until the next attempt.
+func (f *failures) pause() time.Duration {
+	if f.stuck == nil {
+		return 0
+	}
+	return time.Until(f.stuck.retryAt)
 }
+
+func (f *failures) needsOwnBatch() bool { return f.stuck != nil && f.stuck.isAlone }
 
 func recordPlaceOf(s fmt.Stringer) recordPlace {
 	if r, ok := s.(*record); ok {
@@ -49,105 +54,92 @@ func recordPlaceOf(s fmt.Stringer) recordPlace {
 }
 
 // stuckOn returns the failures of a subject, or nil.
-func (o *owner) stuckOn(s subject) *stuck {
-	if o.stuck == nil || o.stuck.name != s.String() {
+func (f *failures) stuckOn(s subject) *stuck {
+	if f.stuck == nil || f.stuck.name != s.String() {
 		return nil
 	}
-	return o.stuck
+	return f.stuck
 }
 
-func (o *owner) getStuckOn(s subject) *stuck {
-	if o.stuckOn(s) == nil {
-		o.stuck = &stuck{name: s.String(), record: recordPlaceOf(s), since: time.Now()}
+func (f *failures) getStuckOn(s subject) *stuck {
+	if f.stuckOn(s) == nil {
+		f.stuck = &stuck{name: s.String(), record: recordPlaceOf(s), since: time.Now()}
 		if due, ok := s.(*dueEntry); ok {
-			o.stuck.listing = due.listing
+			f.stuck.listing = due.Listing
 		}
 	}
-	return o.stuck
+	return f.stuck
 }
 
 // noteFailure counts a failed attempt, and plans the next.
-func (o *owner) noteFailure(s subject, cause error) {
-	if p, ok := errors.AsType[*postponed](cause); ok {
-		o.postpone(s, cause, p.pause)
+func (f *failures) noteFailure(s subject, cause error) {
+	if p, ok := errors.AsType[*fault.Postponed](cause); ok {
+		f.postpone(s, cause, p.Pause)
 		return
 	}
-	st := o.getStuckOn(s)
+	st := f.getStuckOn(s)
 	wasGivenUp := st.isGivenUp // so it is the dead letter that has failed
 	st.attempts++
 	st.cause = cause
 	st.omitsContent = false
-	st.isGivenUp = o.config.MaxAttempts > 0 && st.attempts >= o.config.MaxAttempts && !isFaultOfState(cause)
+	st.isGivenUp = f.host.config.MaxAttempts > 0 && st.attempts >= f.host.config.MaxAttempts && !isFaultOfState(cause)
 	if st.isGivenUp && !wasGivenUp {
 		return
 	}
 
 	pause := handlerBackoff.After(st.attempts)
 	st.retryAt = time.Now().Add(pause)
-	o.logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
-	o.publishStuck()
+	f.host.logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
+	f.publishStuck()
 }
 
 // noteRefusal blames the one call of a batch for the record that was refused.
-func (o *owner) noteRefusal(b *batch) {
-	st := o.getStuckOn(b.subject)
+func (f *failures) noteRefusal(b *batch) {
+	st := f.getStuckOn(b.subject)
 	st.isAlone = true
-	if b.hasCopy && isAny(b.err, stream.ErrRecordTooLarge, stream.ErrInvalidRecord) { // no other refusal is about the copy's content
+	if b.hasCopy && fault.IsAny(b.err, stream.ErrRecordTooLarge, stream.ErrInvalidRecord) { // no other refusal is about the copy's content
 		st.omitsContent = true
 		return
 	}
-	o.noteFailure(b.subject, b.err)
+	f.noteFailure(b.subject, b.err)
 }
 
-// noteHandled clears the stuck state after a subject has been handled. If it was the subject's commit that had failed, the state
-// is cleared only after the next commit succeeds; see awaitTrial.
-func (t *term) noteHandled(s subject) {
-	if _, isDue := s.(*dueEntry); isDue {
-		t.open.fired++
-	}
-	switch {
-	case t.stuck == nil:
-	case t.stuck.isAlone:
-		t.loop.trial = t.open
-	default:
-		t.clearStuck()
-	}
-}
-
-func (t *term) awaitTrial(ctx context.Context) error {
-	b := t.loop.trial
-	if b == nil {
+// forgetVanished forgets a stuck window or timer that an Update has removed. It needs term.mu.
+func (f *failures) forgetVanished(state *tables.State) error {
+	if f.stuck == nil || f.stuck.listing == "" {
 		return nil
 	}
-	t.loop.trial = nil
-	err := t.awaitBatch(ctx, b)
-	if err == nil {
-		t.clearStuck()
+	isListed, err := state.Has(f.stuck.listing)
+	if !isListed && err == nil {
+		f.clear()
 	}
 	return err
 }
 
-// forgetVanished forgets a stuck window or timer that an Update has removed. It needs mu.
-func (t *term) forgetVanished() error {
-	if t.stuck == nil || t.stuck.listing == "" {
-		return nil
-	}
-	listed, err := t.work.peek(t.stuck.listing)
-	if listed == nil && err == nil {
-		t.clearStuck()
-	}
-	return err
+func (f *failures) clear() {
+	f.stuck = nil
+	f.publishStuck()
 }
 
-func (o *owner) clearStuck() {
-	o.stuck = nil
-	o.publishStuck()
-}
-
-func (o *owner) publishStuck() {
+func (f *failures) publishStuck() {
 	var report stuckReport
-	if st := o.stuck; st != nil && st.cause != nil {
+	if st := f.stuck; st != nil && st.cause != nil {
 		report = stuckReport{st.name, st.record, st.since, st.cause}
 	}
-	o.publish(func(s *status) { s.stuck = report })
+	f.host.board.publish(func(s *status) { s.stuck = report })
+}
+
+// postpone lets all input wait for a subject.
+func (f *failures) postpone(s subject, cause error, pause time.Duration) {
+	st := f.getStuckOn(s)
+	st.cause = cause
+	st.retryAt = time.Now().Add(pause)
+	f.host.logger.Warn("processor waits, and will try again", "on", st.name, "in", pause, "error", cause)
+	f.publishStuck()
+}
+
+// isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
+func isFaultOfState(err error) bool {
+	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) || fault.IsPostponed(err)
+	return isElsewhere && !sabotage.On(sabotage.InputBlamed)
 }

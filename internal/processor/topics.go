@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/owntopic"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,11 +19,11 @@ const compactionLag = 6 * time.Hour
 
 // stateTopic has settings that keep the topic within a few times the live state. Compaction leaves out the newest segment, and keeps
 // each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so in an engine that time is short.
-func (p *Processor) stateTopic() owntopic.Topic {
+func (h *host) stateTopic() owntopic.Topic {
 	if sabotage.On(sabotage.TombstonesPileUp) {
-		return owntopic.Compacted(p.config.StateTopic(), nil)
+		return owntopic.Compacted(h.config.StateTopic(), nil)
 	}
-	return owntopic.Compacted(p.config.StateTopic(), map[string]string{
+	return owntopic.Compacted(h.config.StateTopic(), map[string]string{
 		"segment.bytes":             strconv.Itoa(16 << 20),
 		"segment.ms":                owntopic.Millis(15 * time.Minute),
 		owntopic.CompactionLag:      owntopic.Millis(compactionLag),
@@ -32,140 +32,85 @@ func (p *Processor) stateTopic() owntopic.Topic {
 }
 
 // prepareTopics creates the topics that are missing, and the producer of Send.
-func (r *run) prepareTopics(ctx context.Context) error {
-	if err := r.prepareStateTopic(ctx); err != nil {
-		return about("topic "+r.config.StateTopic(), err)
+func (h *host) prepareTopics(ctx context.Context, p *program) error {
+	if err := h.prepareStateTopic(ctx); err != nil {
+		return fault.About("topic "+h.config.StateTopic(), err)
 	}
-	for _, topic := range []string{r.config.deadTopic(), r.config.lateTopic()} {
-		if err := r.createIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
-			return about("topic "+topic, err)
+	for _, topic := range []string{h.config.deadTopic(), h.config.lateTopic()} {
+		if err := h.createIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
+			return fault.About("topic "+topic, err)
 		}
 	}
-	for topic := range r.handlers.inputs {
-		if err := r.ensureInput(ctx, topic); err != nil {
-			return about("topic "+topic, err)
+	for topic := range p.inputs {
+		if err := h.ensureInput(ctx, topic); err != nil {
+			return fault.About("topic "+topic, err)
 		}
 	}
-	if _, err := r.describeInputs(ctx); err != nil {
+	if _, err := h.describeInputs(ctx, p); err != nil {
 		return err
 	}
-	return r.openSender(ctx)
+	return h.openSender(ctx)
 }
 
 // ensureInput gives an input the settings of Config.Topic, and accepts the partitions that an operator has added.
-func (r *run) ensureInput(ctx context.Context, topic string) error {
-	config := r.config.Topic
-	if infos, err := r.admin.Topics(ctx, topic); err == nil && config.Partitions > 0 { // EnsureTopic reports any error
+func (h *host) ensureInput(ctx context.Context, topic string) error {
+	config := h.config.Topic
+	if infos, err := h.admin.Topics(ctx, topic); err == nil && config.Partitions > 0 { // EnsureTopic reports any error
 		config.Partitions = max(config.Partitions, infos[0].Partitions)
 	}
-	_, err := r.admin.EnsureTopic(ctx, topic, config)
+	_, err := h.admin.EnsureTopic(ctx, topic, config)
 	return err
 }
 
-func (r *run) prepareStateTopic(ctx context.Context) error {
-	topic := r.stateTopic()
-	if err := topic.Create(ctx, r.client); err != nil {
+func (h *host) prepareStateTopic(ctx context.Context) error {
+	topic := h.stateTopic()
+	if err := topic.Create(ctx, h.client); err != nil {
 		return err
 	}
-	return topic.Upgrade(ctx, r.client, r.logger)
-}
-
-// rollInterval is the time between two checkpoints of rollStateTopic. It is above the age at which Kafka ends a segment.
-const rollInterval = compactionLag + time.Minute
-
-// rollStateTopic lets an owner on Kafka commit checkpoints, even if it is idle. Kafka ends a segment only at a write, and does not
-// compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.
-func (t *term) rollStateTopic() {
-	for chans.Sleep(t.ctx, rollInterval) {
-		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.client); !isOnKafka && err == nil {
-			return
-		}
-		t.mu.Lock()
-		t.noteWork()
-		t.mu.Unlock()
-	}
+	return topic.Upgrade(ctx, h.client, h.logger)
 }
 
 // createIfMissing creates a topic of the program unless it exists. It leaves an existing topic as it is.
-func (p *Processor) createIfMissing(ctx context.Context, topic string, config stream.TopicConfig) error {
-	_, err := p.admin.Topics(ctx, topic)
+func (h *host) createIfMissing(ctx context.Context, topic string, config stream.TopicConfig) error {
+	_, err := h.admin.Topics(ctx, topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
-		_, err = p.admin.EnsureTopic(ctx, topic, config)
+		_, err = h.admin.EnsureTopic(ctx, topic, config)
 	}
 	return err
 }
 
-// describeStateTopic describes the state topic, and refuses one whose settings could lose state.
-func (r *run) describeStateTopic(ctx context.Context) (stream.TopicInfo, error) {
-	infos, err := r.admin.Topics(ctx, r.config.StateTopic())
-	if err != nil {
-		return stream.TopicInfo{}, err
-	}
-	info := infos[0]
-	switch {
-	case info.Partitions != 1:
-		return info, Invalid("the state topic %s has %d partitions, and must have one", info.Name, info.Partitions)
-	case strings.TrimSpace(info.Config["cleanup.policy"]) != "compact", info.Config["runnel.delete.finished"] == "true":
-		return info, Invalid("the state topic %s could lose state to retention; set its cleanup.policy to compact alone, "+
-			"without DeleteFinished", info.Name)
-	}
-	return info, nil
-}
-
-func (p *Processor) statePartition() stream.TopicPartition {
-	return stream.TopicPartition{Topic: p.config.StateTopic()}
-}
-
-// stateEnd returns the end offset of the state topic.
-func (p *Processor) stateEnd(ctx context.Context) (int64, error) {
-	ends, err := p.admin.EndOffsets(ctx, p.statePartition())
-	return ends[p.statePartition()].Offset, err
-}
-
 // describeInputs returns the inputs by name, and shows them in the status.
-func (r *run) describeInputs(ctx context.Context) (map[string]stream.TopicInfo, error) {
+func (h *host) describeInputs(ctx context.Context, p *program) (map[string]stream.TopicInfo, error) {
 	byName := map[string]stream.TopicInfo{}
-	for topic := range r.handlers.inputs {
-		infos, err := r.admin.Topics(ctx, topic)
+	for topic := range p.inputs {
+		infos, err := h.admin.Topics(ctx, topic)
 		if err != nil {
 			return nil, err
 		}
 		byName[topic] = infos[0]
 	}
-	r.publish(func(s *status) { s.inputs = byName })
+	h.board.publish(func(s *status) { s.inputs = byName })
 	return byName, nil
 }
 
-func partitionsOf(topic string, count int) []stream.TopicPartition {
-	tps := make([]stream.TopicPartition, count)
-	for i := range tps {
-		tps[i] = stream.TopicPartition{Topic: topic, Partition: int32(i)}
-	}
-	return tps
-}
-
-func (r *run) openSender(ctx context.Context) error {
-	if r.sender() != nil {
+func (h *host) openSender(ctx context.Context) error {
+	if h.sender() != nil {
 		return nil
 	}
-	config := r.config.Producer
+	config := h.config.Producer
 	config.TransactionTimeout = 0
-	sender, err := r.client.NewProducer(ctx, config)
+	sender, err := h.client.NewProducer(ctx, config)
 	if err == nil {
-		r.publish(func(s *status) { s.sender = sender })
+		h.board.publish(func(s *status) { s.sender = sender })
 	}
 	return err
 }
 
-func (r *run) sender() stream.Producer {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.sender
-}
+func (h *host) sender() stream.Producer { return h.board.read().sender }
 
-func (r *run) closeSender() {
-	if sender := r.sender(); sender != nil {
-		r.publish(func(s *status) { s.sender = nil })
-		closeClient(sender)
+func (h *host) closeSender() {
+	if sender := h.sender(); sender != nil {
+		h.board.publish(func(s *status) { s.sender = nil })
+		poll.Close(sender)
 	}
 }

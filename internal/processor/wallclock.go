@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
@@ -24,21 +25,28 @@ const (
 
 var errWallWentBack = errors.New("the wall clock has gone back")
 
-// blameWallClock postpones the fault of a record whose time is far after the wall clock, if that clock has gone back. It needs mu.
-func (t *term) blameWallClock(fault error, wall int64) error {
-	latest := max(t.latestWall(), t.clock.Now)
+// wallWait says since when records have waited for the wall clock to get back to the latest time that it has shown.
+type wallWait struct {
+	latest int64
+	since  time.Time
+}
+
+// blameWallClock postpones the flaw of a record whose time is far after the wall clock, if that clock has gone back. It needs term.mu.
+func (l *loop) blameWallClock(flaw error, wall int64) error {
+	latest := max(l.host.latestWall(), l.term.clock.Now)
 	if latest <= wall+wallTolerance.Milliseconds() {
-		return fault
+		return flaw
 	}
-	if latest != t.awaitedWall.latest {
-		t.awaitedWall.latest = latest
-		t.awaitedWall.since = time.Now()
+	if latest != l.wallWait.latest {
+		l.wallWait.latest = latest
+		l.wallWait.since = time.Now()
 	}
-	if time.Since(t.awaitedWall.since) >= wallPatience {
-		return fault
+	if time.Since(l.wallWait.since) >= wallPatience {
+		return flaw
 	}
-	return &postponed{fmt.Errorf("%w; the wall clock has shown %s before, so the record waits up to %v for a correction",
-		fault, formatTime(latest), wallPatience), wallInterval}
+	cause := fmt.Errorf("%w; the wall clock has shown %s before, so the record waits up to %v for a correction",
+		flaw, form.FormatTime(latest), wallPatience)
+	return &fault.Postponed{Cause: cause, Pause: wallInterval}
 }
 
 // errClockAhead returns an error if the processor's clock is after the wall clock. No record can cause that.
@@ -48,38 +56,37 @@ func errClockAhead(c form.Clock, wall int64) error {
 	}
 	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records can be late and timers early; correct "+
 		"the wall clock, or if it is right now, give the processor a new Name, which starts without state, from the input "+
-		"that is left", formatTime(c.Now), formatTime(wall))
+		"that is left", form.FormatTime(c.Now), form.FormatTime(wall))
 }
 
-// logClockAhead logs errClockAhead once in a term. It needs mu.
-func (t *term) logClockAhead(wall int64) {
-	if t.loop.hasLoggedClock {
+// logClockAhead logs errClockAhead once in a term. It needs term.mu.
+func (l *loop) logClockAhead(wall int64) {
+	if l.hasLoggedClock {
 		return
 	}
-	if err := errClockAhead(t.clock.Clock, wall); err != nil {
-		t.loop.hasLoggedClock = true
-		t.logger.Error("the wall clock has gone back", "processor_waits", t.mustAwait(wall), "error", err)
+	if err := errClockAhead(l.term.clock.Clock, wall); err != nil {
+		l.hasLoggedClock = true
+		l.host.logger.Error("the wall clock has gone back", "processor_waits", l.mustAwait(wall), "error", err)
 	}
 }
 
-// mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs mu.
-func (t *term) mustAwait(wall int64) bool {
-	usesTime := len(t.handlers.due) > 0 || len(t.windows) > 0
-	return usesTime && t.clock.Now > wall+maxAhead.Milliseconds()
+// mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs term.mu.
+func (l *loop) mustAwait(wall int64) bool {
+	return l.term.state.UsesTime() && l.term.clock.Now > wall+maxAhead.Milliseconds()
 }
 
 // awaitWallClock holds the loop at the start of a term for as long as mustAwait says. Calls of Update continue. If the wall clock goes
 // back during a term, the loop ends that term first, because the committed clock may not be ahead.
-func (t *term) awaitWallClock(ctx context.Context) {
+func (l *loop) awaitWallClock(ctx context.Context) {
 	for hasWaited := false; ; hasWaited = true {
-		t.mu.Lock()
-		wall := t.wall()
-		mustWait := t.mustAwait(wall)
-		t.logClockAhead(wall)
+		l.term.mu.Lock()
+		wall := l.host.wall()
+		mustWait := l.mustAwait(wall)
+		l.logClockAhead(wall)
 		if hasWaited {
-			t.clock.watching = wall // the wait was no idle time
+			l.term.clock.Watching = wall // the wait was no idle time
 		}
-		t.mu.Unlock()
+		l.term.mu.Unlock()
 
 		if !mustWait || !chans.Sleep(ctx, wallInterval) {
 			return

@@ -19,6 +19,7 @@ func (anUpdate) String() string { return "an Update" }
 
 // watchdog reports a call that does not return. It times each hold of term.turn, which ends after a slow call.
 type watchdog struct {
+	host  *host
 	timer *time.Timer
 	mu    sync.Mutex
 	// subject is the subject of the running call, or nil.
@@ -27,9 +28,9 @@ type watchdog struct {
 	replaced *stuckReport
 }
 
-func (w *watchdog) start(p *Processor) {
+func (w *watchdog) start() {
 	if w.timer == nil {
-		w.timer = time.AfterFunc(slowCall, func() { w.report(p) })
+		w.timer = time.AfterFunc(slowCall, w.report)
 	} else {
 		w.timer.Reset(slowCall)
 	}
@@ -37,15 +38,15 @@ func (w *watchdog) start(p *Processor) {
 
 func (w *watchdog) stop() { w.timer.Stop() }
 
-func (w *watchdog) report(p *Processor) {
+func (w *watchdog) report() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.subject == nil || w.replaced != nil {
 		return
 	}
 	report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
-	p.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
-	p.publish(func(s *status) {
+	w.host.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
+	w.host.board.publish(func(s *status) {
 		w.replaced = new(s.stuck)
 		s.stuck = report
 	})
@@ -57,14 +58,14 @@ func (w *watchdog) enter(subject fmt.Stringer) {
 	w.subject = subject
 }
 
-func (w *watchdog) leave(p *Processor) {
+func (w *watchdog) leave() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.subject = nil
 	if w.replaced == nil {
 		return
 	}
-	p.publish(func(s *status) {
+	w.host.board.publish(func(s *status) {
 		if s.stuck.cause == errSlowCall {
 			s.stuck = *w.replaced
 		}

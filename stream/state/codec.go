@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -49,7 +50,7 @@ func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
 }
 
 // decode returns a stored value. If the value does not decode, it fails the view or the call, and returns false.
-func (s store[V]) decode(r *processor.Reading, key string, encoded []byte) (V, bool) {
+func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool) {
 	defer r.FailIfDecodingPanics(s.noun, s.name, key)
 	value, err := unmarshal(s.codec, encoded)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 )
 
 var (
@@ -12,15 +13,15 @@ var (
 	ErrNotOwner = errors.New("another instance is the processor's owner")
 	// ErrPosition means that Run cannot continue without counting a record twice or not at all: input was removed before it was read, the
 	// group's offsets were moved back, or the offsets and the state do not belong together. The message says how to recover.
-	ErrPosition error = processor.ErrPosition
+	ErrPosition error = fault.ErrPosition
 	// ErrUndecodable means that a stored value, or one of a Lookup, does not fit the program's type. It fails the call that has read it,
 	// and never makes a dead letter. Deploy a type that fits, or delete the key.
-	ErrUndecodable error = processor.ErrUndecodable
+	ErrUndecodable error = fault.ErrUndecodable
 	// ErrLate means that Window.Add has found its window closed outside the handler of an Input, where there is no record to keep.
-	ErrLate error = processor.ErrLate
+	ErrLate error = fault.ErrLate
 )
 
-var errNilFunction = processor.Invalid("the function is nil")
+var errNilFunction = fault.Invalid("the function is nil")
 
 // NotOwnerError says where to send an Update instead. It matches ErrNotOwner.
 type NotOwnerError struct {

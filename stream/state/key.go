@@ -5,9 +5,9 @@ import (
 	"math"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 )
 
 // Key joins parts, which may hold any bytes, to one key. Such keys sort by their first part, then by the second, and so on, and different
@@ -54,7 +54,7 @@ func Under(parts ...string) Range {
 	if len(parts) == 0 {
 		return Range{}
 	}
-	keys := processor.Under(Key(parts...))
+	keys := tables.Under(Key(parts...))
 	return Range{From: keys.From, To: keys.To}
 }
 

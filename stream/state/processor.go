@@ -10,6 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -53,16 +55,16 @@ func (c *Config) Validate() error {
 	producer.TransactionalID = cmp.Or(producer.TransactionalID, "set by the processor")
 	errs := []error{c.Topic.Validate(), producer.Validate()}
 	if err := cmp.Or(kafka.CheckTopicName(c.Name), kafka.CheckTopicName(kafka.StateTopicPrefix+c.Name)); err != nil {
-		errs = append(errs, processor.Invalid("Name must be valid in the name of a topic: %v", err))
+		errs = append(errs, fault.Invalid("Name must be valid in the name of a topic: %v", err))
 	}
 	if c.MaxAttempts < 0 {
-		errs = append(errs, processor.Invalid("MaxAttempts is %d", c.MaxAttempts))
+		errs = append(errs, fault.Invalid("MaxAttempts is %d", c.MaxAttempts))
 	}
 	if len(c.Address) > maxAddress {
-		errs = append(errs, processor.Invalid("Address has %d bytes, and at most %d are allowed", len(c.Address), maxAddress))
+		errs = append(errs, fault.Invalid("Address has %d bytes, and at most %d are allowed", len(c.Address), maxAddress))
 	}
 	if p := &c.Producer; p.Name != "" || p.TransactionalID != "" || p.Acks == stream.AcksNone {
-		errs = append(errs, processor.Invalid("Producer has a Name, a TransactionalID or AcksNone"))
+		errs = append(errs, fault.Invalid("Producer has a Name, a TransactionalID or AcksNone"))
 	}
 	return errors.Join(errs...)
 }
@@ -77,7 +79,7 @@ type Processor struct{ inner *processor.Processor }
 // New returns a processor. Give it its handlers, and then call Run. Errors: stream.ErrInvalidConfig.
 func New(c stream.Client, config Config) (*Processor, error) {
 	if c == nil {
-		return nil, processor.Invalid("the client is nil")
+		return nil, fault.Invalid("the client is nil")
 	}
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -108,7 +110,7 @@ func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 	if fn == nil {
 		return errNilFunction
 	}
-	return p.inner.View(usercode.OrBackground(ctx), func(r *processor.Reading) error { return fn(&View{r}) })
+	return p.inner.View(usercode.OrBackground(ctx), func(r *tables.Reading) error { return fn(&View{r}) })
 }
 
 // Update calls fn between two handlers, on the caller's goroutine, and commits what it has written and produced unless it returns an

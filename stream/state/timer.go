@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -54,10 +56,11 @@ func (t Timer[V]) Get(r Reader, key string) (due Due[V], ok bool) {
 // Timers whose name has no handler are kept until a handler is registered.
 func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due Due[V]) error) {
 	if fn == nil {
-		p.inner.Refuse(processor.Invalid("the handler of timer %q is nil", t.Name))
+		p.inner.Refuse(fault.Invalid("the handler of timer %q is nil", t.Name))
 		return
 	}
-	p.inner.HandleTimer(t.Name, func(ctx context.Context, c *processor.Call, due processor.Due) error {
+	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name}
+	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)
 		if !ok {
 			return nil // the call has failed

@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -42,7 +43,7 @@ type Record[V any] struct {
 // longer the owner.
 func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r Record[V]) error) {
 	if fn == nil {
-		p.inner.Refuse(processor.Invalid("the handler of input %q is nil", in.Topic))
+		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
 		return
 	}
 	p.inner.HandleInput(in.Topic, func(raw *stream.Record) (processor.Decoded, time.Time, error) {

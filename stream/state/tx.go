@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,19 +20,19 @@ const (
 
 // Reader is a *Tx or a *View.
 type Reader interface {
-	reading() *processor.Reading
+	reading() *tables.Reading
 }
 
 // View reads the state at one committed instant. It is valid until its function returns, and is not for concurrent use.
-type View struct{ inner *processor.Reading }
+type View struct{ inner *tables.Reading }
 
-func (v *View) reading() *processor.Reading { return v.inner }
+func (v *View) reading() *tables.Reading { return v.inner }
 
 // Tx is one call of a handler or of Update. It sees its own changes and those of all earlier calls. It is valid until its function
 // returns, and is not for concurrent use.
 type Tx struct{ call *processor.Call }
 
-func (tx *Tx) reading() *processor.Reading { return &tx.call.Reading }
+func (tx *Tx) reading() *tables.Reading { return &tx.call.Reading }
 
 // Now returns the processor's clock, in UTC (Kafka's stream time). It returns the wall clock instead in Update, in a
 // processor without inputs, and before the first record.

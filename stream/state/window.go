@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -46,8 +48,8 @@ type Windowed[V any] struct {
 
 func (w Window[V]) store() store[V] { return store[V]{"window", w.Name, w.Codec} }
 
-func (w Window[V]) inner() processor.Window {
-	return processor.Window{
+func (w Window[V]) inner() tables.Window {
+	return tables.Window{
 		Name: w.Name, Size: w.Size, Step: w.Step, Gap: w.Gap, Grace: w.Grace, Location: w.Location, CanMerge: w.Merge != nil,
 	}
 }
@@ -78,7 +80,7 @@ func (w Window[V]) Add(tx *Tx, key string, at time.Time, update func(value *V)) 
 	return result, isLate
 }
 
-func (w Window[V]) merge(r *processor.Reading, key string, all [][]byte) (merged V, ok bool) {
+func (w Window[V]) merge(r *tables.Reading, key string, all [][]byte) (merged V, ok bool) {
 	for i, encoded := range all {
 		value, ok := w.store().decode(r, key, encoded)
 		switch {
@@ -99,7 +101,7 @@ func (w Window[V]) Delete(tx *Tx, key string) { tx.call.DeleteWindows(w.Name, ke
 // Get returns the oldest open window of a key that contains a time, and whether there is one.
 func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], ok bool) {
 	only := Range{From: key, To: key + "\x00"}
-	r.reading().EachWindow(w.inner(), only.span(), func(open processor.Due) bool {
+	r.reading().EachWindow(w.inner(), only.span(), func(open tables.Due) bool {
 		if open.End.After(at) && !open.Start.After(at) {
 			window, ok = w.decode(r.reading(), open)
 		}
@@ -111,14 +113,14 @@ func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], 
 // Scan yields the open windows of a range of keys, by key and start. For the windows of one key, pass Under with its parts.
 func (w Window[V]) Scan(r Reader, keys Range) iter.Seq[Windowed[V]] {
 	return func(yield func(Windowed[V]) bool) {
-		r.reading().EachWindow(w.inner(), keys.span(), func(open processor.Due) bool {
+		r.reading().EachWindow(w.inner(), keys.span(), func(open tables.Due) bool {
 			window, ok := w.decode(r.reading(), open)
 			return ok && yield(window)
 		})
 	}
 }
 
-func (w Window[V]) decode(r *processor.Reading, due processor.Due) (Windowed[V], bool) {
+func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool) {
 	value, ok := w.store().decode(r, due.Key, due.Value)
 	if !ok {
 		return Windowed[V]{}, false
@@ -132,7 +134,8 @@ func (w Window[V]) decode(r *processor.Reading, due processor.Due) (Windowed[V],
 // Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
 // one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
-	p.inner.HandleWindow(w.inner(), func(ctx context.Context, c *processor.Call, due processor.Due) error {
+	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Window: w.inner()}
+	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		if fn == nil {
 			return nil
 		}

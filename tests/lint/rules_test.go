@@ -124,6 +124,13 @@ func isQueueImport(from, to string) bool {
 	return from == "internal/queue" || slices.Contains(queueParts[strings.TrimPrefix(from, "internal/queue/")], part)
 }
 
+func processorParts(names ...string) (paths []string) {
+	for _, name := range names {
+		paths = append(paths, "internal/processor/"+name)
+	}
+	return paths
+}
+
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
 	"internal/base/chans":      {"internal/kafka"},
@@ -148,10 +155,15 @@ var sameLayer = map[string][]string{
 	"internal/copies/replica": {"internal/copies/backup"},
 	"tests/crash":             {"internal/tool/offline"},
 
+	"internal/processor":           processorParts("watermark", "tables", "follower", "cache", "form", "poll", "fault"),
+	"internal/processor/watermark": processorParts("form"),
+	"internal/processor/tables":    processorParts("cache", "form", "fault"),
+	"internal/processor/follower":  processorParts("cache", "form", "poll", "fault"),
+	"internal/processor/poll":      processorParts("fault"),
+
 	"stream/streamtest":        {"stream/wire", "internal/test/history"},
 	"stream/outbox":            {"stream/job"},
-	"stream/state":             {"internal/processor", "internal/processor/cache", "internal/processor/form"},
-	"internal/processor":       {"internal/processor/cache", "internal/processor/form"},
+	"stream/state":             append(processorParts("tables", "cache", "form", "fault"), "internal/processor"),
 	"stream/inspect":           {"internal/tool/ops"},
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},

@@ -1,9 +1,25 @@
 package cache
 
+import (
+	"slices"
+	"strings"
+)
+
 // Pair is a key with its value. Among changes, a nil value deletes the key.
 type Pair struct {
 	Key   string
 	Value []byte
+}
+
+// PairSize returns about how many bytes of memory a key with its value takes.
+func PairSize(key string, value []byte) int {
+	const overhead = 96
+	return len(key) + len(value) + overhead
+}
+
+// Sort sorts pairs by their keys.
+func Sort(pairs []Pair) {
+	slices.SortFunc(pairs, func(a, b Pair) int { return strings.Compare(a.Key, b.Key) })
 }
 
 // Span is the keys from From up to, but without, To, and the order in which to visit them. The zero value is empty.

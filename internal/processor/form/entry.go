@@ -3,13 +3,6 @@ package form
 import (
 	"encoding/binary"
 	"errors"
-	"math"
-)
-
-// Two times that no clock shows.
-const (
-	None  int64 = math.MinInt64 // earlier than any
-	Never int64 = math.MaxInt64 // later than any
 )
 
 // Entry is the stored value of a table's key, a window or a timer.

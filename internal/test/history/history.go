@@ -209,7 +209,9 @@ func (c call) isInProcessor() bool {
 	frames := runtime.CallersFrames(c.stack[:])
 	for more := true; more; {
 		var f runtime.Frame
-		if f, more = frames.Next(); strings.HasPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.(*term).") {
+		f, more = frames.Next()
+		name := strings.TrimPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.")
+		if name == "(*loop).callHandler" || name == "(*term).update" {
 			return true
 		}
 	}
@@ -217,7 +219,8 @@ func (c call) isInProcessor() bool {
 }
 
 var libraryPackages = []string{
-	"stream", "stream/job", "stream/state", "stream/streamtest", "internal/processor", "internal/test/history", "runtime", "sync",
+	"stream", "stream/job", "stream/state", "stream/streamtest", "internal/test/history", "runtime", "sync",
+	"internal/processor", "internal/processor/follower", "internal/processor/poll", "internal/processor/tables",
 }
 
 // inLibrary reports whether a function is Runnel's or the runtime's, and so not the program's.

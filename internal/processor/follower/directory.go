@@ -1,4 +1,4 @@
-package processor
+package follower
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
@@ -25,25 +26,25 @@ const (
 
 // A new process waits up to lockTimeout for the previous process to release the directory.
 const (
-	lockTimeout  = 3 * stopTimeout
+	lockTimeout  = 3 * poll.StopTimeout
 	lockInterval = 10 * time.Millisecond
 )
 
-// directory is where an instance keeps its caches: Config.Dir, or memory.
-type directory struct {
+// Directory is where an instance keeps its caches: Config.Dir, or memory.
+type Directory struct {
 	fs    vfs.FS
 	base  string // the paths, without their suffixes
 	lock  io.Closer
 	space space
 }
 
-func (p *Processor) openDirectory(ctx context.Context) (*directory, error) {
-	config := &p.config
-	if config.Dir == "" {
-		return &directory{fs: vfs.NewMemory(), base: "/" + config.Name}, nil
+// OpenDirectory locks a processor's files in the directory configured, which is "" for memory. disk is nil except in tests.
+func OpenDirectory(ctx context.Context, source *Source, configured string, disk vfs.FS) (*Directory, error) {
+	if configured == "" {
+		return &Directory{fs: vfs.NewMemory(), base: "/" + source.Name}, nil
 	}
-	dir := vfs.NameOf(config.Dir)
-	d := &directory{fs: p.Disk, base: path.Join(dir, config.Name)}
+	dir := vfs.NameOf(configured)
+	d := &Directory{fs: disk, base: path.Join(dir, source.Name)}
 	if d.fs == nil {
 		d.fs = vfs.NewDisk()
 	}
@@ -52,17 +53,17 @@ func (p *Processor) openDirectory(ctx context.Context) (*directory, error) {
 		err = d.awaitLock(ctx)
 	}
 	if err == nil {
-		d.space = newSpace(d.fs, dir, p.client)
+		d.space = newSpace(d.fs, dir, source.Client)
 		return d, nil
 	}
-	d.close()
+	d.Close()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	return nil, fmt.Errorf("cannot keep the cache of processor %s in %s (Config.Dir): %w", config.Name, config.Dir, kafka.Storage(err))
+	return nil, fmt.Errorf("cannot keep the cache of processor %s in %s (Config.Dir): %w", source.Name, configured, kafka.Storage(err))
 }
 
-func (d *directory) awaitLock(ctx context.Context) (err error) {
+func (d *Directory) awaitLock(ctx context.Context) (err error) {
 	for began := time.Now(); ; {
 		d.lock, err = d.fs.Lock(d.base + lockSuffix)
 		if _, isHeld := errors.AsType[*vfs.LockedError](err); !isHeld {
@@ -75,7 +76,7 @@ func (d *directory) awaitLock(ctx context.Context) (err error) {
 }
 
 // open opens the cache with a suffix. None of its errors is permanent.
-func (d *directory) open(suffix string) (cache.Cache, error) {
+func (d *Directory) open(suffix string) (cache.Cache, error) {
 	name := d.base + suffix
 	if err := datadir.MkdirAll(d.fs, name); err != nil {
 		return nil, cache.Failure(err)
@@ -85,14 +86,15 @@ func (d *directory) open(suffix string) (cache.Cache, error) {
 }
 
 // remove removes a cache that is not open.
-func (d *directory) remove(suffix string) error {
+func (d *Directory) remove(suffix string) error {
 	if err := vfs.RemoveTree(d.fs, d.base+suffix); err != nil {
 		return cache.Failure(err)
 	}
 	return nil
 }
 
-func (d *directory) close() {
+// Close releases the directory. Its caches must be closed.
+func (d *Directory) Close() {
 	d.space.hold(0)
 	if d.lock != nil {
 		_ = d.lock.Close()

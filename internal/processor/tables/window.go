@@ -1,17 +1,14 @@
-package processor
+package tables
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
-
-// ErrLate is state.ErrLate.
-var ErrLate = errors.New("the window has closed")
 
 // windowKind is a valid Window, with what each Add needs of it.
 type windowKind struct {
@@ -20,8 +17,8 @@ type windowKind struct {
 }
 
 // windowKind validates a window, and returns its cached windowKind. If the window is not valid, it fails the call and returns nil.
-func (c *Call) windowKind(w Window) *windowKind {
-	if known := c.term.windows[w.Name]; known != nil && known.Window == w {
+func (c *Writing) windowKind(w Window) *windowKind {
+	if known := c.state.windows[w.Name]; known != nil && known.Window == w {
 		return known
 	}
 	if err := w.Validate(); err != nil {
@@ -29,17 +26,17 @@ func (c *Call) windowKind(w Window) *windowKind {
 		return nil
 	}
 	k := &windowKind{w, form.ShapeKey(w.Name), w.shape()}
-	c.term.windows[w.Name] = k
+	c.state.windows[w.Name] = k
 	return k
 }
 
 // checkShapes refuses a program whose handlers would get windows of another shape than they expect.
-func (t *term) checkShapes() error {
-	c := t.beginCall(form.None, form.None)
-	defer c.end()
-	for _, h := range t.handlers.due {
-		if h.kind == form.KindWindow {
-			c.latestClosed(c.windowKind(h.window))
+func (s *State) checkShapes() error {
+	c := s.Begin(form.None, form.None)
+	defer c.RollBack()
+	for _, h := range s.schema.Handled {
+		if h.Kind == form.KindWindow {
+			c.latestClosed(c.windowKind(h.Window))
 		}
 	}
 	return c.Reading.err
@@ -47,35 +44,35 @@ func (t *term) checkShapes() error {
 
 // latestClosed returns the latest end of a closed window of this name (form.Shape.Closed). It also stores the window's shape if
 // that has changed, and fails the call if windows of the old shape are still open.
-func (c *Call) latestClosed(k *windowKind) int64 {
-	stored, err := c.term.work.Get(k.shapeKey)
+func (c *Writing) latestClosed(k *windowKind) int64 {
+	stored, err := c.state.work.Get(k.shapeKey)
 	c.Reading.Fail(err)
 	shape := form.Shape{Closed: form.None}
 	if stored != nil {
 		if shape, err = form.ParseShape(stored); err != nil {
-			c.Reading.FailDecoding("topic", c.term.config.StateTopic(), k.shapeKey, err)
+			c.Reading.FailDecoding("topic", c.state.schema.StateTopic, k.shapeKey, err)
 		}
 	}
 	if shape.Text == k.shape || c.Reading.err != nil {
 		return shape.Closed
 	}
 
-	open, err := cache.First(c.term.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
+	open, err := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
 	c.Reading.Fail(err)
 	if open != "" {
-		c.Reading.Fail(Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it",
+		c.Reading.Fail(fault.Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it",
 			describe(form.KindWindow, k.Name), k.shape, shape.Text))
 	}
 	c.storeShape(k, shape.Closed)
 	return shape.Closed
 }
 
-func (c *Call) storeShape(k *windowKind, latestClosed int64) {
-	c.Reading.Fail(c.term.work.set(k.shapeKey, form.Shape{Closed: latestClosed, Text: k.shape}.Encode()))
+func (c *Writing) storeShape(k *windowKind, latestClosed int64) {
+	c.Reading.Fail(c.state.work.set(k.shapeKey, form.Shape{Closed: latestClosed, Text: k.shape}.Encode()))
 }
 
 // noteClosed keeps the windows up to an end from being opened again.
-func (c *Call) noteClosed(w Window, end int64) {
+func (c *Writing) noteClosed(w Window, end int64) {
 	k := c.windowKind(w)
 	if end > c.latestClosed(k) {
 		c.storeShape(k, end)
@@ -87,7 +84,7 @@ func (c *Call) noteClosed(w Window, end int64) {
 type Updater func(old [][]byte) ([]byte, bool)
 
 // Add updates the open windows of a key that contain a time, from the oldest on. It reports whether one of them has closed.
-func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate bool) {
+func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLate bool) {
 	if !c.canWrite(form.KindWindow, w.Name, key) {
 		return false
 	}
@@ -95,10 +92,10 @@ func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate b
 	if k == nil {
 		return false
 	}
-	if from := c.closing; from != nil && millisOf(at) < from.end && w.Grace < from.handler.window.Grace {
+	if from := c.closing; from != nil && form.Millis(at) < from.end && w.Grace < from.Handled.Window.Grace {
 		// Otherwise all would go well until the last window of a day, whose total would be wrong by then.
-		c.Reading.Fail(Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
-			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.handler.name), from.handler.window.Grace))
+		c.Reading.Fail(fault.Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
+			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.Handled.Name), from.Handled.Window.Grace))
 		return false
 	}
 
@@ -109,21 +106,21 @@ func (c *Call) Add(w Window, key string, at time.Time, update Updater) (isLate b
 	}
 
 	if w.Gap > 0 {
-		isLate = c.addToSession(w, key, millisOf(at), latestClosed, update)
+		isLate = c.addToSession(w, key, form.Millis(at), latestClosed, update)
 	} else {
-		isLate = c.addToWindows(w, key, millisOf(at), latestClosed, update)
+		isLate = c.addToWindows(w, key, form.Millis(at), latestClosed, update)
 	}
 	switch {
-	case isLate && !c.isInput: // there is no record that could be kept
+	case isLate && !c.IsInput: // there is no record that could be kept
 		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to go on without it, return stream.Reject(tx.Err())",
-			ErrLate, describe(form.KindWindow, w.Name), key, formatTime(millisOf(at))))
-	case isLate && c.lateFor == "":
-		c.lateFor = describe(form.KindWindow, w.Name)
+			fault.ErrLate, describe(form.KindWindow, w.Name), key, form.FormatTime(form.Millis(at))))
+	case isLate && c.LateFor == "":
+		c.LateFor = describe(form.KindWindow, w.Name)
 	}
 	return isLate
 }
 
-func (c *Call) addToWindows(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
+func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
 	var old [1][]byte
 	for start, end := range w.containing(at) {
 		if end <= latestClosed {
@@ -143,7 +140,7 @@ func (c *Call) addToWindows(w Window, key string, at, latestClosed int64, update
 }
 
 // addToSession merges a time with the sessions that are less than Gap away from it.
-func (c *Call) addToSession(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
+func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
 	start, end := at, at+w.Gap.Milliseconds()
 	var keys []string
 	var values [][]byte
@@ -180,7 +177,7 @@ func startOf(stateKey string) int64 {
 }
 
 // putWindow computes a window's new value with update, and stores it. It reports false if the call has failed.
-func (c *Call) putWindow(stateKey string, end int64, old [][]byte, update Updater) bool {
+func (c *Writing) putWindow(stateKey string, end int64, old [][]byte, update Updater) bool {
 	if c.Reading.err != nil {
 		return false
 	}
@@ -192,7 +189,7 @@ func (c *Call) putWindow(stateKey string, end int64, old [][]byte, update Update
 }
 
 // DeleteWindows deletes the open windows of a key.
-func (c *Call) DeleteWindows(name, key string) {
+func (c *Writing) DeleteWindows(name, key string) {
 	if !c.Reading.canUse(form.KindWindow, name) {
 		return
 	}
@@ -216,7 +213,7 @@ func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
 // describeEntry converts a stored window to a Due. rest is the part of its key that form.SplitKey returns as rest.
 func (w Window) describeEntry(rest string, e form.Entry) Due {
 	key, start, _ := form.SplitWindowKey(rest)
-	due := Due{Key: key, Start: timeOf(start), End: timeOf(e.Due), Value: e.Value}
+	due := Due{Key: key, Start: form.Time(start), End: form.Time(e.Due), Value: e.Value}
 	if w.Location != nil {
 		due.Start, due.End = due.Start.In(w.Location), due.End.In(w.Location)
 	}

@@ -1,4 +1,4 @@
-package processor
+package tables
 
 import (
 	"cmp"
@@ -19,8 +19,8 @@ const listAhead = 256
 // list yields the listings of one name of windows or timers, or of all tables, in the order of their times.
 type list struct {
 	prefix  string
-	handler *dueHandler // nil for the tables, and for a name without one
-	grace   int64       // by which its entries are due later than they are listed, in ms
+	handler *Handled // nil for the tables, and for a name without one
+	grace   int64    // by which its entries are due later than they are listed, in ms
 
 	// ahead is sorted, and has every listing that sorts before rest. It may also have listings that have been removed.
 	ahead []string
@@ -29,30 +29,30 @@ type list struct {
 	isReported bool // as being due without a handler
 }
 
-func newList(prefix string, handler *dueHandler) *list {
+func newList(prefix string, handler *Handled) *list {
 	l := &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
 	if handler != nil {
-		l.grace = handler.window.Grace.Milliseconds()
+		l.grace = handler.Window.Grace.Milliseconds()
 	}
 	return l
 }
 
 // first returns the earliest listing. Its time is form.Never if there is none.
-func (l *list) first(w *workspace) (listing, error) {
+func (l *list) first(w *workspace) (Listing, error) {
 	for len(l.ahead) > 0 || !l.rest.IsEmpty() {
 		if len(l.ahead) == 0 {
 			if err := l.readAhead(w); err != nil {
-				return listing{}, err
+				return Listing{}, err
 			}
 			continue
 		}
 		key := l.ahead[0]
 		if value, err := w.peek(key); value != nil || err != nil {
-			return listing{l, key, form.TimeOfListing(l.prefix, key) + l.grace}, err
+			return Listing{l, key, form.TimeOfListing(l.prefix, key) + l.grace}, err
 		}
 		l.ahead = l.ahead[1:]
 	}
-	return listing{at: form.Never}, nil
+	return Listing{At: form.Never}, nil
 }
 
 func (l *list) readAhead(w *workspace) error {
@@ -90,31 +90,36 @@ func (l *list) add(key string) {
 	}
 }
 
-// listing says that an entry may be due at a time.
-type listing struct {
+// Listing says that an entry may be due at a time.
+type Listing struct {
 	list *list
 	key  string
-	at   int64 // with the grace of its list
+	At   int64 // with the grace of its list
 }
 
-// dueList knows what falls due next. term.mu guards it.
+// IsWith reports whether two listings have the same name and time.
+func (l Listing) IsWith(other Listing) bool {
+	return l.list != nil && l.list == other.list && l.At == other.At
+}
+
+// dueList knows what falls due next.
 type dueList struct {
 	work      *workspace
 	byPrefix  map[string]*list
 	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
 	expiries  *list   // they come last, so that the other handlers still find the keys
 	unhandled []*list
-	// earliestAdded is the earliest time of the listings that have been added since the loop last reset it.
+
 	earliestAdded int64
 }
 
 func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, "")) }
 
-func newDueList(w *workspace, handlers []dueHandler) (*dueList, error) {
+func newDueList(w *workspace, handlers []Handled) (*dueList, error) {
 	a := &dueList{work: w, expiries: newList(listOf(form.KindTable, ""), nil)}
 	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries}
 	for i := range handlers {
-		l := newList(listOf(handlers[i].kind, handlers[i].name), &handlers[i])
+		l := newList(listOf(handlers[i].Kind, handlers[i].Name), &handlers[i])
 		a.byPrefix[l.prefix] = l
 		a.handled = append(a.handled, l)
 	}
@@ -135,14 +140,14 @@ func newDueList(w *workspace, handlers []dueHandler) (*dueList, error) {
 	}
 }
 
-func (h *dueHandler) length() time.Duration {
-	if h.kind == form.KindTimer {
+func (h *Handled) length() time.Duration {
+	if h.Kind == form.KindTimer {
 		return math.MaxInt64
 	}
 	if sabotage.On(sabotage.LongerWindowFirst) {
-		return -h.window.Size
+		return -h.Window.Size
 	}
-	return cmp.Or(h.window.Size, h.window.Gap)
+	return cmp.Or(h.Window.Size, h.Window.Gap)
 }
 
 func (a *dueList) list(prefix string) *list {
@@ -172,51 +177,51 @@ func (a *dueList) relist(entryKey string, from, to int64) {
 	}
 }
 
-// next returns the earliest listing that has a handler as call, and the earliest listing including the tables' expiries as first.
+// Next returns the earliest listing that has a handler as call, and the earliest listing including the tables' expiries as first.
 // Windows count only if withWindows is set.
-func (a *dueList) next(withWindows bool) (call, first listing, _ error) {
-	call.at = form.Never
-	for _, l := range a.handled {
-		if l.handler.kind == form.KindWindow && !withWindows {
+func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
+	call.At = form.Never
+	for _, l := range s.due.handled {
+		if l.handler.Kind == form.KindWindow && !withWindows {
 			continue
 		}
-		own, err := l.first(a.work)
+		own, err := l.first(s.work)
 		if err != nil {
 			return call, first, err
 		}
-		if own.at < call.at {
+		if own.At < call.At {
 			call = own
 		}
 	}
-	first, err := a.expiries.first(a.work)
-	if call.at <= first.at {
+	first, err := s.due.expiries.first(s.work)
+	if call.At <= first.At {
 		first = call
 	}
 	return call, first, err
 }
 
-// mayHaveTimers reports false if no timer that has a handler is set.
-func (a *dueList) mayHaveTimers() bool {
-	return slices.ContainsFunc(a.handled, func(l *list) bool {
-		if l.handler.kind != form.KindTimer {
+// MayHaveTimers reports false if no timer that has a handler is set.
+func (s *State) MayHaveTimers() bool {
+	return slices.ContainsFunc(s.due.handled, func(l *list) bool {
+		if l.handler.Kind != form.KindTimer {
 			return false
 		}
-		first, err := l.first(a.work)
-		return err != nil || first.at != form.Never
+		first, err := l.first(s.work)
+		return err != nil || first.At != form.Never
 	})
 }
 
-// findUnhandled returns the names without a handler that have something due by now, and the next time at which another such name
+// FindUnhandled returns the names without a handler that have something due by now, and the next time at which another such name
 // will. It calls report once for each name.
-func (a *dueList) findUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
+func (s *State) FindUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {
 	next = form.Never
-	for _, l := range a.unhandled {
-		first, err := l.first(a.work)
+	for _, l := range s.due.unhandled {
+		first, err := l.first(s.work)
 		if err != nil {
 			return nil, 0, err
 		}
-		if first.at > now {
-			next = min(next, first.at)
+		if first.At > now {
+			next = min(next, first.At)
 			continue
 		}
 		collection := l.prefix[len(form.KindListing.Prefix()):]
@@ -229,3 +234,9 @@ func (a *dueList) findUnhandled(now int64, report func(name string)) (names []st
 	}
 	return names, next, nil
 }
+
+// EarliestAdded returns the earliest time of the listings that have been added since the last call of ForgetAdded.
+func (s *State) EarliestAdded() int64 { return s.due.earliestAdded }
+
+// ForgetAdded resets EarliestAdded.
+func (s *State) ForgetAdded() { s.due.earliestAdded = form.Never }

@@ -1,4 +1,4 @@
-package processor
+package tables
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
@@ -49,7 +50,7 @@ func (w Window) Validate() error {
 	default:
 		return nil
 	}
-	return Invalid("%s has %s", describe(form.KindWindow, w.Name), mistake)
+	return fault.Invalid("%s has %s", describe(form.KindWindow, w.Name), mistake)
 }
 
 // shape returns form.Shape.Text. It is stored, so it must stay the same in later releases.

@@ -1,9 +1,8 @@
-package processor
+package tables
 
 import (
 	"bytes"
 	"slices"
-	"strings"
 
 	"github.com/google/btree"
 
@@ -12,14 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-const (
-	// slotBytes bounds the slots, apart from those with changes that the cache does not have yet.
-	slotBytes = 24 << 20
-	// pairOverhead is about the memory that a key with its value takes besides their bytes.
-	pairOverhead = 96
-)
-
-func sizeOf(key string, value []byte) int { return len(key) + len(value) + pairOverhead }
+// slotBytes bounds the slots, apart from those with changes that the cache does not have yet.
+const slotBytes = 24 << 20
 
 // slot is the present value of a key.
 type slot struct {
@@ -32,7 +25,7 @@ type slot struct {
 }
 
 // workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, so
-// that busy keys avoid the cache's slower reads. term.mu guards it.
+// that busy keys avoid the cache's slower reads.
 type workspace struct {
 	cache cache.Cache
 	// snapshot serves the reads of the cache until rest is called, which is cheaper than starting each read anew. It may be nil.
@@ -126,8 +119,7 @@ func (w *workspace) takeSnapshot() (err error) {
 	return err
 }
 
-// rest closes the snapshot. It must be called before term.mu is released, because the snapshot would miss the next batch, and
-// keep the cache's old files.
+// rest closes the snapshot. Otherwise it would miss the next batch, and keep the cache's old files.
 func (w *workspace) rest() {
 	if w.snapshot != nil {
 		w.snapshot.Close()
@@ -147,7 +139,7 @@ func (w *workspace) newSlot(key string, value []byte) *slot {
 	w.evictIfFull()
 	s := &slot{key: key, value: value}
 	w.slots[key] = s
-	w.bytes += sizeOf(key, value)
+	w.bytes += cache.PairSize(key, value)
 	w.coolDown(s)
 	return s
 }
@@ -186,7 +178,7 @@ func (w *workspace) evict(s *slot) bool {
 		return false
 	}
 	delete(w.slots, s.key)
-	w.bytes -= sizeOf(s.key, s.value)
+	w.bytes -= cache.PairSize(s.key, s.value)
 	return true
 }
 
@@ -210,7 +202,7 @@ func (w *workspace) change(s *slot, value []byte) {
 		s.batch = w.batch
 		s.wasAbsent = s.value == nil
 		w.changed = append(w.changed, s)
-		w.changedBytes += sizeOf(s.key, value)
+		w.changedBytes += cache.PairSize(s.key, value)
 	}
 
 	if s.value != nil {
@@ -338,7 +330,7 @@ func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest c
 			pairs = append(pairs, p)
 		}
 	}
-	sortPairs(pairs)
+	cache.Sort(pairs)
 	if span.IsBackward {
 		slices.Reverse(pairs)
 	}
@@ -351,8 +343,4 @@ func (w *workspace) latest(p cache.Pair) []byte {
 		return s.value
 	}
 	return p.Value
-}
-
-func sortPairs(pairs []cache.Pair) {
-	slices.SortFunc(pairs, func(a, b cache.Pair) int { return strings.Compare(a.Key, b.Key) })
 }

@@ -1,4 +1,4 @@
-package processor
+package tables
 
 import (
 	"errors"
@@ -6,22 +6,28 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
-
-// ErrUndecodable is state.ErrUndecodable.
-var ErrUndecodable = errors.New("a stored value does not decode")
 
 // Reading is what a view or a call reads through. Its methods return no errors. It keeps the first error, which fails the view or
 // the call, and from then on it finds nothing and changes nothing. The values that it returns must not be changed.
 type Reading struct {
-	run     *run
+	schema  *Schema
 	state   cache.Reader
 	lookups cache.Reader
 	work    *workspace // nil in a view
 	err     error
 	isEnded bool
 }
+
+// NewReading returns the Reading of a view. lookups is not used if the schema has none.
+func NewReading(schema *Schema, state, lookups cache.Reader) Reading {
+	return Reading{schema: schema, state: state, lookups: lookups}
+}
+
+// End says that the function of the view or the call has returned.
+func (r *Reading) End() { r.isEnded = true }
 
 // Err returns the first error.
 func (r *Reading) Err() error { return r.err }
@@ -35,12 +41,12 @@ func (r *Reading) Fail(err error) {
 
 // FailDecoding notes the error of a codec. noun and name say where the value is from.
 func (r *Reading) FailDecoding(noun, name, key string, err error) {
-	if err := codecFailure(err); isPostponed(err) {
-		r.Fail(fmt.Errorf("%w for now: %s %s, key %.200q: %w", ErrUndecodable, noun, kafka.Printable(name), key, err))
+	if err := fault.OfCodec(err); fault.IsPostponed(err) {
+		r.Fail(fmt.Errorf("%w for now: %s %s, key %.200q: %w", fault.ErrUndecodable, noun, kafka.Printable(name), key, err))
 		return
 	}
 	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; deploy a type that fits it, or replace or delete the value",
-		ErrUndecodable, noun, kafka.Printable(name), key, err))
+		fault.ErrUndecodable, noun, kafka.Printable(name), key, err))
 }
 
 // FailIfDecodingPanics must be deferred. It is FailDecoding for a codec that panics.
@@ -50,9 +56,10 @@ func (r *Reading) FailIfDecodingPanics(noun, name, key string) {
 	}
 }
 
-func (r *Reading) isUsable() bool {
+// IsUsable reports whether the view or the call is running, and has not failed.
+func (r *Reading) IsUsable() bool {
 	if r.isEnded {
-		r.run.logger.Error("a Tx or a View was used after its function had returned, which has no effect")
+		r.schema.Logger.Error("a Tx or a View was used after its function had returned, which has no effect")
 		return false
 	}
 	return r.err == nil
@@ -60,16 +67,16 @@ func (r *Reading) isUsable() bool {
 
 // canUse reports whether a collection can be read or written.
 func (r *Reading) canUse(kind form.Kind, name string) bool {
-	if !r.isUsable() {
+	if !r.IsUsable() {
 		return false
 	}
 	r.Fail(checkName(kind, name))
 	return r.err == nil
 }
 
-// outcome returns the error of a view or a call whose function has returned err. After a failed read the function may have
+// Outcome returns the error of a view or a call whose function has returned err. After a failed read the function may have
 // continued as if the key were missing, so its own error counts only if it wraps the Reading's first error.
-func (r *Reading) outcome(err error) error {
+func (r *Reading) Outcome(err error) error {
 	if r.err != nil && !errors.Is(err, r.err) {
 		return r.err
 	}
@@ -78,7 +85,7 @@ func (r *Reading) outcome(err error) error {
 
 // Get returns the entry of a table's key or of a timer.
 func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
-	if !r.canUse(kind, name) || len(key) > MaxKey {
+	if !r.canUse(kind, name) || len(key) > form.MaxKey {
 		return form.Entry{}, false
 	}
 	return r.entry(form.Key(kind, name, key))
@@ -97,7 +104,7 @@ func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
 		if err == nil {
 			return entry, true
 		}
-		r.FailDecoding("topic", r.run.config.StateTopic(), key, err)
+		r.FailDecoding("topic", r.schema.StateTopic, key, err)
 	}
 	return form.Entry{Due: form.Never, Listed: form.Never}, false
 }
@@ -129,37 +136,6 @@ func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry
 			p.Value = r.work.latest(p)
 		}
 		entry, ok := r.parse(p.Key, p.Value)
-		return (!ok || visit(p.Key, entry)) && r.isUsable()
-	}))
-}
-
-func (r *Reading) canLookUp(topic string) bool {
-	if !r.isUsable() {
-		return false
-	}
-	if !r.run.handlers.lookups[topic] {
-		r.Fail(Invalid("the processor does not follow the lookup of topic %.255q; call Follow before Run", topic))
-	}
-	return r.err == nil
-}
-
-// LookUp returns the last value of a key in a lookup's topic, or nil.
-func (r *Reading) LookUp(topic, key string) []byte {
-	if !r.canLookUp(topic) {
-		return nil
-	}
-	value, err := r.lookups.Get(lookupKey(topic, key))
-	r.Fail(err)
-	return value
-}
-
-// EachLookedUp is Each for a lookup.
-func (r *Reading) EachLookedUp(topic string, keys cache.Span, visit func(key string, value []byte) bool) {
-	if !r.canLookUp(topic) {
-		return
-	}
-	prefix := lookupKey(topic, "")
-	r.Fail(cache.Each(r.lookups, spanOf(prefix, keys), func(p cache.Pair) bool {
-		return visit(p.Key[len(prefix):], p.Value) && r.isUsable()
+		return (!ok || visit(p.Key, entry)) && r.IsUsable()
 	}))
 }

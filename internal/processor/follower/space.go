@@ -1,4 +1,4 @@
-package processor
+package follower
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func newSpace(fsys vfs.FS, dir string, c stream.Client) space {
 
 // noteShortage counts that the state's cache has lacked space, and reports whether to rebuild it. If so, the engine's producers do not
 // get the space of the old cache, or the new one might never fit.
-func (d *directory) noteShortage() (needsRebuild bool) {
+func (d *Directory) noteShortage() (needsRebuild bool) {
 	s := &d.space
 	if time.Since(s.lastShortage) > shortageMemory {
 		s.shortages = 0
@@ -65,17 +65,18 @@ func (d *directory) noteShortage() (needsRebuild bool) {
 
 // compactForRebuild compacts an engine's state topic before a rebuild for lack of space. Its old values would fill the cache again.
 // It returns only the error of ctx.
-func (r *run) compactForRebuild(ctx context.Context) error {
-	if !r.isEmbedded || !r.dir.space.needsCompaction {
+func (d *Directory) compactForRebuild(ctx context.Context, source *Source) error {
+	engine := internals.EngineOf(source.Client)
+	if engine == nil || !d.space.needsCompaction {
 		return nil
 	}
-	_, err := internals.EngineOf(r.client).Compact(ctx, r.config.StateTopic())
-	r.dir.space.needsCompaction = err != nil // the rebuild may fit anyway
+	_, err := engine.Compact(ctx, source.topic())
+	d.space.needsCompaction = err != nil // the rebuild may fit anyway
 	return ctx.Err()
 }
 
 // noteLoaded ends a rebuild. The producers get the space back, except for what the new cache needs to drop its old values.
-func (d *directory) noteLoaded(c cache.Cache) {
+func (d *Directory) noteLoaded(c cache.Cache) {
 	if !d.space.isRebuilding || c.Flush() != nil { // an error ends the cache
 		return
 	}

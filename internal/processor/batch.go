@@ -1,0 +1,121 @@
+package processor
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A batch takes no further call once it has reached one of these, or form.MaxBatchBytes.
+const (
+	maxBatchCalls = 10_000
+	// maxBatchAge bounds the delay of the output behind a backlog.
+	maxBatchAge = 100 * time.Millisecond
+)
+
+// batch is the calls that share a transaction.
+type batch struct {
+	// term.mu guards these until the batch is sealed.
+	hasWork      bool
+	calls, limit int
+	output       []stream.Record
+	outputBytes  int
+	topics       map[string]bool // of output, and to be created if they are missing
+	late, dead   int64
+	fired        int64
+	isErasure    bool
+	hasUpdates   bool
+	subject      subject // of the last handler
+	hasCopy      bool    // that call has copied its subject, as late or dead
+
+	sealed       chan struct{} // closed when it takes no more calls
+	changes      []cache.Pair
+	outputTopics []string
+	offsets      stream.Offsets
+	checkpoint   form.Checkpoint
+
+	done            chan struct{} // closed when the fields below are set
+	outcome         stream.TxnOutcome
+	err             error // nil for a batch that was dropped because of the one before
+	isRefused       bool  // a record of one of its calls will never be accepted
+	hasLostProducer bool
+
+	hasUnknownOutput atomic.Bool // see outputCallback
+}
+
+func newBatch(limit int) *batch {
+	return &batch{limit: limit, sealed: make(chan struct{}), done: make(chan struct{})}
+}
+
+// seal completes the open batch with all that its transaction needs, returns it, and opens a new batch of at most limit calls. It
+// returns nil if there is no work.
+func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
+	t.mu.Lock()
+	defer t.unlock()
+	t.isClosed = isLast
+	b := t.open
+	if !b.hasWork {
+		return nil, nil
+	}
+	if b.offsets, err = t.inputs.storePositions(t.state); err != nil {
+		return nil, err
+	}
+	var digest form.Digest
+	b.changes, digest = t.state.Seal()
+	b.outputTopics = topicsOf(b.output)
+
+	last := t.checkpoint
+	b.checkpoint = form.Checkpoint{
+		Format: form.Format, Number: last.Number + 1, ID: rand.Uint64() | 1, Previous: last.ID, Records: len(b.changes),
+		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address,
+		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
+	}
+	if b.isErasure {
+		b.checkpoint.Erasures++
+	}
+	t.checkpoint = b.checkpoint
+	t.sealed, t.open = b, newBatch(limit)
+	t.callers.noteSeal()
+	close(b.sealed)
+	return b, nil
+}
+
+func topicsOf(records []stream.Record) (topics []string) {
+	for i := range records {
+		if !slices.Contains(topics, records[i].Topic) {
+			topics = append(topics, records[i].Topic)
+		}
+	}
+	return topics
+}
+
+// maxOutputs is how many topics a checkpoint lists.
+const maxOutputs = 16
+
+// recentOutputs returns the Outputs of a batch's checkpoint, given those of the last.
+func (t *term) recentOutputs(b *batch, last []string) []string {
+	if t.host.isEmbedded {
+		return nil
+	}
+	recent := slices.Clone(b.outputTopics)
+	for _, topic := range last {
+		if !slices.Contains(recent, topic) {
+			recent = append(recent, topic)
+		}
+	}
+	return recent[:min(len(recent), maxOutputs)]
+}
+
+// dropOpenBatch ends the calls that no transaction will have.
+func (t *term) dropOpenBatch() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isClosed = true
+	close(t.open.sealed)
+	close(t.open.done)
+}

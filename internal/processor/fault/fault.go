@@ -1,0 +1,74 @@
+// Package fault has the errors that the parts of a processor share, and says which of them pass by themselves.
+package fault
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Package state exports these errors, and explains them.
+var (
+	ErrPosition    = errors.New("the processor cannot tell where its input goes on")
+	ErrUndecodable = errors.New("a stored value does not decode")
+	ErrLate        = errors.New("the window has closed")
+)
+
+// ErrNoLookup means that the topic of a lookup is missing.
+var ErrNoLookup = errors.New("a processor does not create the topic of a lookup")
+
+// Invalid returns an error that matches stream.ErrInvalidConfig.
+func Invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", stream.ErrInvalidConfig, fmt.Sprintf(format, args...))
+}
+
+// About puts a subject before an error. It returns nil for nil.
+func About(subject string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", subject, err)
+}
+
+// IsAny reports whether an error matches one of several.
+func IsAny(err error, kinds ...error) bool {
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+}
+
+// IsPermanent reports whether an error needs an operator or another program.
+func IsPermanent(err error) bool {
+	return IsAny(err,
+		ErrPosition, stream.ErrClosed, stream.ErrReadOnly, stream.ErrCorrupt, stream.ErrUnsupported, stream.ErrInvalidConfig,
+		stream.ErrInvalidTopic, stream.ErrInvalidPartitions, stream.ErrTopicExists, stream.ErrInconsistentProtocol,
+		kafka.ErrAccessDenied, kafka.ErrTxnTimeout, ErrNoLookup)
+}
+
+// ShortestPause is the least time between two tries of one call.
+const ShortestPause = 100 * time.Millisecond
+
+// Postponed is a failure that says nothing about its subject, so it uses no attempt and makes no dead letter.
+type Postponed struct {
+	Cause error
+	Pause time.Duration // until the next try
+}
+
+func (p *Postponed) Error() string { return p.Cause.Error() }
+func (p *Postponed) Unwrap() error { return p.Cause }
+
+// IsPostponed reports whether an error is or wraps a Postponed.
+func IsPostponed(err error) bool {
+	_, ok := errors.AsType[*Postponed](err)
+	return ok
+}
+
+// OfCodec marks a codec's error as Postponed if it is from stream.RetryAfter.
+func OfCodec(err error) error {
+	if delay, ok := stream.DelayOf(err); ok && !kafka.IsRejection(err) {
+		return &Postponed{err, max(delay, ShortestPause)}
+	}
+	return err
+}

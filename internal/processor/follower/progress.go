@@ -1,0 +1,43 @@
+package follower
+
+import (
+	"log/slog"
+	"time"
+)
+
+// progressInterval is the time between two lines about a load.
+const progressInterval = 10 * time.Second
+
+// progress logs the progress of a long load.
+type progress struct {
+	logger        *slog.Logger
+	began, logged time.Time
+	left          int64 // at the last line; -1: there was none
+	isStalled     bool  // left was the same at the last two lines
+}
+
+func newProgress(logger *slog.Logger, what string) *progress {
+	now := time.Now()
+	return &progress{logger: logger.With("loading", what), began: now, logged: now, left: -1}
+}
+
+func (p *progress) note(left int64) {
+	if time.Since(p.logged) < progressInterval {
+		return
+	}
+	logger := p.logger.With("offsets_left", left, "elapsed", time.Since(p.began).Round(time.Second))
+	p.isStalled = left == p.left
+	if p.isStalled {
+		logger.Warn("processor's load does not advance; the topic may be offline or behind an open transaction")
+	} else {
+		logger.Info("processor is loading")
+	}
+	p.logged = time.Now()
+	p.left = left
+}
+
+func (p *progress) finish() {
+	if p.logged != p.began {
+		p.logger.Info("processor has loaded", "elapsed", time.Since(p.began).Round(time.Second))
+	}
+}

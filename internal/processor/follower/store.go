@@ -1,0 +1,211 @@
+package follower
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// markKey is the one key of the cache that is not in the state topic.
+const markKey = "\xf0"
+
+// stateKeys spans all other keys.
+var stateKeys = cache.Span{From: form.KindCheckpoint.Prefix(), To: form.Kinds.Prefix()}
+
+// Mark says which state a cache holds. It is stored with each change, in JSON.
+type Mark struct {
+	TopicID    string
+	Offset     int64 // of the checkpoint, or -1 before the first
+	Checkpoint form.Checkpoint
+	Purged     int64 // see Status
+}
+
+// Store is the cache of the state, with its mark. The follower and the committer of a term use it in turn.
+type Store struct {
+	source *Source
+	dir    *Directory
+	erased chan struct{} // signals PurgeAfterErasures
+
+	cache cache.Cache // nil: it is closed
+	mark  Mark        // the last one that was stored
+	// wasUnreadable says that a read of these files has failed before. A second failure counts as damage.
+	wasUnreadable bool
+}
+
+// NewStore returns a Store whose cache is closed. A Follower opens it.
+func NewStore(source *Source, dir *Directory) *Store {
+	return &Store{source: source, dir: dir, erased: make(chan struct{}, 1)}
+}
+
+// Cache returns the cache, or nil if it is closed.
+func (s *Store) Cache() cache.Cache { return s.cache }
+
+// Mark returns the mark that was stored last.
+func (s *Store) Mark() Mark { return s.mark }
+
+// open makes the cache usable for a topic. If it cannot say what it holds of that topic, it is emptied.
+func (s *Store) open(topicID string) error {
+	if s.cache != nil && s.cache.Context().Err() != nil {
+		cause := context.Cause(s.cache.Context())
+		isUnreadable := errors.Is(cause, cache.ErrUnreadable)
+		if errors.Is(cause, cache.ErrDamaged) || isUnreadable && s.wasUnreadable {
+			s.wasUnreadable = false
+			return s.rebuild(topicID, cause)
+		}
+		if s.isOutgrown(cause) {
+			return s.rebuild(topicID, cause)
+		}
+		s.wasUnreadable = s.wasUnreadable || isUnreadable
+		s.Close()
+	}
+
+	var err error
+	if s.cache == nil {
+		s.cache, err = s.dir.open(stateSuffix)
+	}
+	if err == nil {
+		err = s.readMark(topicID)
+	}
+	if fault.IsAny(err, cache.ErrDamaged, errStale) || s.isOutgrown(err) {
+		return s.rebuild(topicID, err)
+	}
+	return err
+}
+
+// isOutgrown notes an error of the cache, and reports whether the cache keeps failing for lack of space.
+func (s *Store) isOutgrown(err error) bool {
+	return errors.Is(err, stream.ErrDiskFull) && s.dir.noteShortage()
+}
+
+func (s *Store) readMark(topicID string) error {
+	s.mark = Mark{TopicID: topicID, Offset: -1, Checkpoint: form.Empty()}
+	stored, err := s.cache.Get(markKey)
+	if err != nil {
+		return err
+	}
+	if stored == nil {
+		first, err := cache.First(s.cache, stateKeys)
+		if first != "" {
+			return stale("its last load did not end")
+		}
+		return err
+	}
+
+	switch err := json.Unmarshal(stored, &s.mark); {
+	case err != nil, s.mark.Checkpoint.Format > form.Format:
+		return stale("another release has written it")
+	case s.mark.TopicID != topicID:
+		return stale("it belongs to another topic of that name")
+	}
+	s.source.Publish(func(shown *Status) { shown.Purged = s.mark.Purged })
+	return nil
+}
+
+// rebuild replaces the cache by an empty one.
+func (s *Store) rebuild(topicID string, reason error) (err error) {
+	s.source.Logger.Warn("processor rebuilds its cache from the state topic", "reason", reason)
+	s.Close()
+	s.source.Publish(func(shown *Status) { shown.Purged = 0 })
+	if err := s.dir.remove(stateSuffix); err != nil {
+		return err
+	}
+	if s.cache, err = s.dir.open(stateSuffix); err != nil {
+		return err
+	}
+	return s.readMark(topicID)
+}
+
+// Advance applies changes that lead exactly to a checkpoint. It may append to them.
+func (s *Store) Advance(changes []cache.Pair, offset int64, c form.Checkpoint) error {
+	next := Mark{TopicID: s.mark.TopicID, Offset: offset, Checkpoint: c}
+	next.Purged = s.source.Status().Purged
+	encoded, _ := json.Marshal(next) // it has only numbers and strings
+	if err := s.cache.Apply(append(changes, cache.Pair{Key: markKey, Value: encoded})); err != nil {
+		s.hide()
+		return err
+	}
+
+	s.mark = next
+	s.source.Publish(func(shown *Status) { shown.Checkpoint = c })
+	if c.Erasures != next.Purged {
+		chans.Signal(s.erased)
+	}
+	return nil
+}
+
+// spill applies changes that lead to no known state, so it takes the mark away. It may append to them.
+func (s *Store) spill(changes []cache.Pair) error {
+	s.hide()
+	return s.cache.Apply(append(changes, cache.Pair{Key: markKey}))
+}
+
+// digest computes the digest of the state by reading the whole cache.
+func (s *Store) digest(ctx context.Context) (d form.Digest, _ error) {
+	err := cache.Each(s.cache, stateKeys, func(p cache.Pair) bool {
+		d.Add(p.Key, p.Value)
+		return ctx.Err() == nil
+	})
+	return d, errors.Join(err, ctx.Err())
+}
+
+// Show lets views read the cache.
+func (s *Store) Show() {
+	s.dir.noteLoaded(s.cache)
+	s.source.Publish(func(shown *Status) {
+		shown.State = s.cache
+		shown.Checkpoint = s.mark.Checkpoint
+		shown.StateLeft = 0
+	})
+	chans.Signal(s.erased)
+}
+
+// hide makes new views wait. Those that have begun keep their snapshots.
+func (s *Store) hide() {
+	s.source.Publish(func(shown *Status) {
+		shown.State = nil
+		shown.Committed = 0 // a cache is shown only when it has caught up
+	})
+}
+
+// Close hides the cache, and closes it.
+func (s *Store) Close() {
+	if s.cache != nil {
+		s.hide()
+		s.cache.Close()
+		s.cache = nil
+	}
+}
+
+// PurgeAfterErasures removes old values from the caches' files after each erasure, on the owner and on the standbys alike. It
+// runs beside the other methods until ctx ends.
+func (s *Store) PurgeAfterErasures(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.erased:
+		}
+		shown := s.source.Status()
+		if shown.State == nil || shown.Purged == shown.Checkpoint.Erasures {
+			continue
+		}
+
+		if shown.Lookups != nil {
+			_ = shown.Lookups.Purge() // one that has failed is removed
+		}
+		if shown.State.Purge() != nil {
+			continue // the next cache is purged when it is shown
+		}
+		s.source.Publish(func(present *Status) {
+			if present.State == shown.State {
+				present.Purged = shown.Checkpoint.Erasures
+			}
+		})
+	}
+}

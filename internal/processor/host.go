@@ -1,0 +1,76 @@
+package processor
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// host is what all parts of an instance use: its client, its settings, the wall clock, and the board on which they report. Its fields
+// never change.
+type host struct {
+	client stream.Client
+	admin  stream.Admin
+	config Config
+	logger *slog.Logger
+	// isRemote says that each question to admin costs a request.
+	isRemote bool
+	// isEmbedded says that the client is an engine. Both are false for a client that hides what it is.
+	isEmbedded bool
+	// wall returns the wall clock in ms. On an engine it is the one that stamps the records.
+	wall func() int64
+	// latestWall returns the latest time that the engine's wall clock is known to have shown. On a cluster it returns form.None.
+	latestWall func() int64
+
+	board  *board
+	source *follower.Source
+}
+
+func newHost(c stream.Client, config Config) *host {
+	h := &host{
+		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, board: newBoard(config.Name),
+		logger:     client.RateLimitedLogger(config.Logger).With("processor", config.Name),
+		wall:       func() int64 { return time.Now().UnixMilli() },
+		latestWall: func() int64 { return form.None },
+	}
+	if engine := internals.EngineOf(c); engine != nil {
+		h.isEmbedded = true
+		h.wall = internals.Broker(engine).NowMillis
+		h.latestWall = internals.Broker(engine).LatestMillis
+	}
+	h.source = &follower.Source{
+		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger,
+		Publish: func(change func(*follower.Status)) { h.board.publish(func(s *status) { change(&s.Status) }) },
+		Status:  func() follower.Status { return h.board.read().Status },
+	}
+	return h
+}
+
+// callKey marks the context of a call of one processor.
+type callKey struct{ h *host }
+
+func (h *host) markAsCall(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callKey{h}, true)
+}
+
+// checkCaller refuses a call from inside a handler or an Update, which would wait for its own commit, or see the state without
+// its own changes.
+func (h *host) checkCaller(ctx context.Context, method string) error {
+	if ctx.Value(callKey{h}) != nil {
+		return fmt.Errorf("%w: a handler or an Update cannot call %s; use its Tx", stream.ErrUnsupported, method)
+	}
+	return ctx.Err()
+}
+
+var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}
+
+// failureMemory is how long work must go well before its earlier failures no longer lengthen a backoff.
+const failureMemory = time.Minute

@@ -1,0 +1,52 @@
+package processor
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Decoder decodes a record of an input. It also returns the record's own time.
+type Decoder func(r *stream.Record) (Decoded, time.Time, error)
+
+// Decoded is a record together with its handler.
+type Decoded interface {
+	Handle(ctx context.Context, c *Call) error
+}
+
+// DueHandler handles the windows or the timers of one name.
+type DueHandler func(ctx context.Context, c *Call, due tables.Due) error
+
+// program is what the application has registered. The copy that a call of Run has never changes.
+type program struct {
+	schema tables.Schema
+	inputs map[string]Decoder // by topic
+	due    map[dueName]DueHandler
+}
+
+type dueName struct {
+	kind form.Kind
+	name string
+}
+
+func newProgram(stateTopic string, logger *slog.Logger) *program {
+	return &program{
+		schema: tables.Schema{StateTopic: stateTopic, Logger: logger, Lookups: map[string]bool{}},
+		inputs: map[string]Decoder{}, due: map[dueName]DueHandler{},
+	}
+}
+
+func (p *program) clone() *program {
+	schema := p.schema
+	schema.Lookups = maps.Clone(schema.Lookups)
+	schema.Handled = slices.Clone(schema.Handled)
+	return &program{schema, maps.Clone(p.inputs), maps.Clone(p.due)}
+}
+
+func (p *program) hasLookups() bool { return len(p.schema.Lookups) > 0 }

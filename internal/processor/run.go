@@ -1,0 +1,114 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+)
+
+// run is one call of Run. Only that goroutine, or the committer in its place, uses it.
+type run struct {
+	host     *host
+	program  *program
+	store    *follower.Store
+	follower *follower.Follower
+	outputs  expectedOutputs
+	wallWait wallWait
+}
+
+// serve opens the caches, and takes part in elections until outer ends or an error is permanent.
+func (r *run) serve(outer context.Context, disk vfs.FS) error {
+	dir, err := follower.OpenDirectory(outer, r.host.source, r.host.config.Dir, disk)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	r.store = follower.NewStore(r.host.source, dir)
+	r.follower = follower.New(r.store)
+
+	ctx, stop := context.WithCancelCause(outer)
+	var background sync.WaitGroup
+	defer func() {
+		stop(nil)
+		r.follower.Close()
+		r.store.Close() // which ends a purge
+		background.Wait()
+		r.host.closeSender()
+	}()
+	background.Go(func() { r.store.PurgeAfterErasures(ctx) })
+	if r.program.hasLookups() {
+		lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
+		r.host.board.publish(func(s *status) { s.lookups = lookups })
+		background.Go(func() { stop(r.retry(ctx, showLookupsFailure, lookups.Follow)) })
+	}
+
+	stop(r.retry(ctx, showFailure, r.runElection))
+	if outer.Err() != nil {
+		return outer.Err()
+	}
+	return context.Cause(ctx)
+}
+
+// runElection takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
+func (r *run) runElection(outer context.Context) error {
+	if err := r.host.prepareTopics(outer, r.program); err != nil {
+		return err
+	}
+	e, err := joinElection(outer, r.host, r.program)
+	if err != nil {
+		return err
+	}
+	defer e.leave()
+	ctx, stop := poll.EndingWith(outer, e.ctx)
+	defer stop()
+
+	untilWon, stopStanding := poll.EndingWith(ctx, e.won)
+	defer stopStanding()
+	err = r.retry(untilWon, showFailure, r.follower.StandBy)
+	if ctx.Err() == nil && e.won.Err() != nil {
+		o := &owner{
+			host: r.host, program: r.program, store: r.store, follower: r.follower, election: e, outputs: r.outputs, wallWait: &r.wallWait,
+			failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
+		}
+		err = o.runTerms(ctx)
+	}
+	if e.ctx.Err() != nil {
+		return context.Cause(e.ctx)
+	}
+	return err
+}
+
+// retry calls work again and again, until ctx ends or an error is permanent. show puts the last error into the status.
+func (r *run) retry(ctx context.Context, show func(*status, error), work func(context.Context) error) error {
+	for failures := 1; ; failures++ {
+		began := time.Now()
+		err := work(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case fault.IsPermanent(err):
+			return err
+		case errors.Is(err, errNotOwner):
+			r.host.logger.Info("processor joins the election again", "cause", err)
+		default:
+			r.host.logger.Warn("processor cannot work for now, and will try again", "error", err)
+			r.host.board.publish(func(s *status) { show(s, err) })
+		}
+		if time.Since(began) > failureMemory {
+			failures = 1
+		}
+		chans.Sleep(ctx, retryBackoff.After(failures))
+	}
+}
+
+func showFailure(s *status, err error)        { s.Failure = err }
+func showLookupsFailure(s *status, err error) { s.LookupsFailure = err }

@@ -1,0 +1,156 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gather"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/owntopic"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/internal/processor/watermark"
+)
+
+// This file has how an owner begins a term, and runs its parts.
+
+var (
+	errNewPartitions = errors.New("an input has new partitions")
+	errExited        = errors.New("a handler has ended the goroutine of Run")
+)
+
+// runTerm runs one term. It returns an error if there should be no other.
+func (o *owner) runTerm(ctx context.Context) error {
+	t, err := o.loadTerm(ctx)
+	if err != nil {
+		return err
+	}
+	t.ctx, t.end = context.WithCancelCause(ctx)
+	defer t.end(nil)
+	defer t.endWith(o.store.Cache())()
+	if o.program.hasLookups() {
+		var lookups cache.Cache
+		if err := o.host.board.await(ctx, func(s *status) bool {
+			lookups = s.Lookups
+			return lookups != nil
+		}); err != nil {
+			return err
+		}
+		t.state.Lookups = lookups
+		defer t.endWith(lookups)()
+	}
+	if o.watching == 0 {
+		o.watching = o.host.wall()
+	}
+	t.clock.Watching = o.watching
+
+	c := &committer{
+		host: o.host, term: t, producer: o.producer, member: o.election.consumer, store: o.store, outputs: o.outputs,
+		knownTopics: map[string]bool{},
+	}
+	cause := o.serve(t, c)
+	return o.conclude(t, c, cause)
+}
+
+// endWith makes the term end if a cache does, until stop is called.
+func (t *term) endWith(c cache.Cache) (stop func() bool) {
+	return context.AfterFunc(c.Context(), func() { t.end(context.Cause(c.Context())) })
+}
+
+// loadTerm loads the state, and checks it against the program.
+func (o *owner) loadTerm(ctx context.Context) (*term, error) {
+	select {
+	case <-o.election.assigned: // the partitions are looked up below
+	default:
+	}
+	if err := o.loadPastHangingTxns(ctx); err != nil {
+		return nil, err
+	}
+	o.follower.Close() // the committer keeps the cache up to date from here on
+
+	partitions, err := o.findPositions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	last := o.store.Mark().Checkpoint
+	o.outputs.expect(last.Outputs...)
+	t := &term{
+		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.config.Name, Term: rand.Uint64() | 1},
+		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: newBatch(o.batchLimit), checkpoint: last,
+		hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
+		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
+	}
+	t.clock = watermark.Clock{Clock: last.Clock, HasInputs: len(partitions) > 0, Idle: idleMillis(o.host.config.Idle)}
+	t.inputs = newInputs(&t.clock, partitions)
+	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest); err != nil {
+		return nil, err
+	}
+	o.store.Show()
+	return t, nil
+}
+
+func idleMillis(idle time.Duration) int64 {
+	if idle < 0 {
+		return -1
+	}
+	return idle.Milliseconds()
+}
+
+// serve runs a term, and returns why it has ended. What the calls have done by then is committed, unless a commit has failed.
+func (o *owner) serve(t *term, c *committer) error {
+	committing, giveUp := context.WithCancel(context.WithoutCancel(t.ctx))
+	defer giveUp()
+	var background sync.WaitGroup
+	defer func() { // also if a handler ends the goroutine
+		t.end(errExited)
+		defer time.AfterFunc(poll.StopTimeout, giveUp).Stop()
+		background.Wait()
+		o.host.board.publish(func(s *status) { s.term = nil })
+	}()
+	background.Go(func() { c.commitAll(committing, o.batchLimit) })
+	background.Go(func() { o.endAtNewPartitions(t) })
+	background.Go(func() { o.admitUpdates(t) })
+	background.Go(t.rollStateTopic)
+
+	if chans.Sleep(t.ctx, time.Until(o.resumeAt)) {
+		l := &loop{host: o.host, term: t, merge: t.inputs.merge, failures: &o.failures, wallWait: o.wallWait}
+		t.end(l.run(t.ctx, o.needsCheckpoint))
+	}
+	return context.Cause(t.ctx)
+}
+
+func (o *owner) admitUpdates(t *term) {
+	if o.defersUpdates {
+		chans.Sleep(t.ctx, 2*maxBatchAge)
+	}
+	o.host.board.publish(func(s *status) { s.term = t })
+}
+
+func (o *owner) endAtNewPartitions(t *term) {
+	select {
+	case <-t.ctx.Done():
+	case <-o.election.assigned:
+		t.end(errNewPartitions)
+	}
+}
+
+// rollInterval is the time between two checkpoints of rollStateTopic. It is above the age at which Kafka ends a segment.
+const rollInterval = compactionLag + time.Minute
+
+// rollStateTopic lets an owner on Kafka commit checkpoints, even if it is idle. Kafka ends a segment only at a write, and does not
+// compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.
+func (t *term) rollStateTopic() {
+	for chans.Sleep(t.ctx, rollInterval) {
+		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.host.client); !isOnKafka && err == nil {
+			return
+		}
+		t.mu.Lock()
+		t.noteWork()
+		t.mu.Unlock()
+	}
+}

@@ -1,0 +1,17 @@
+// Package tables is a processor's state as its calls and views see it: tables, windows and timers, and the list of what falls due.
+// It knows no topics and no handlers, and is given the time.
+//
+// A view reads a cache's snapshot through a Reading. The owner has a State, which is a cache together with the changes that are not
+// committed yet (workspace.go). One call at a time changes the State through a Writing, and can be rolled back.
+//
+// A listing is a record whose key sorts a window, a timer or an expiry by its time. State.Next returns the earliest (duelist.go), and
+// State.Take acts on it (due.go).
+//
+// # Invariants
+//
+//   - An entry with a due time has exactly one listing, at that time or earlier.
+//   - The workspace keeps the changes of the open batch and of the one before, which the cache may not have yet.
+//   - A window that has closed is never opened again, whatever its Grace becomes.
+//
+// Nothing here is safe for concurrent use.
+package tables

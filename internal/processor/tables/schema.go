@@ -1,0 +1,54 @@
+package tables
+
+import (
+	"log/slog"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/form"
+)
+
+// Schema is what a program has declared. It does not change while the processor runs.
+type Schema struct {
+	StateTopic string // for messages
+	Logger     *slog.Logger
+	Lookups    map[string]bool // by topic
+	Handled    []Handled       // in the order of their registration
+}
+
+// Handled is a name of windows or of timers that has a handler.
+type Handled struct {
+	Kind   form.Kind
+	Name   string
+	Window Window // zero for a timer
+}
+
+func (h *Handled) String() string { return describe(h.Kind, h.Name) }
+
+// Validate returns an error that matches stream.ErrInvalidConfig.
+func (h *Handled) Validate() error {
+	if h.Kind == form.KindWindow {
+		return h.Window.Validate()
+	}
+	return checkName(h.Kind, h.Name)
+}
+
+func checkName(kind form.Kind, name string) error {
+	if name == "" || len(name) > form.MaxName {
+		return fault.Invalid("the Name of a %s must have 1 to %d bytes, and has %d", nounOf(kind), form.MaxName, len(name))
+	}
+	return nil
+}
+
+func nounOf(kind form.Kind) string {
+	switch kind {
+	case form.KindWindow:
+		return "window"
+	case form.KindTimer:
+		return "timer"
+	}
+	return "table"
+}
+
+// describe names a collection in messages.
+func describe(kind form.Kind, name string) string { return nounOf(kind) + " " + kafka.Printable(name) }

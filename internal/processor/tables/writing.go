@@ -1,0 +1,162 @@
+package tables
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// expiryStep rounds the expiry of keys up, so that a processor without input commits at most so often.
+const expiryStep = 1000 // ms
+
+// Writing is what one call reads and changes the State through. A failure goes to its Reading.
+type Writing struct {
+	Reading Reading
+	// IsInput says that the call is for a record. It may then be late without failing.
+	IsInput bool
+	// LateFor names the first window that the record was late for, or is "".
+	LateFor     string
+	HasSetTimer bool
+
+	state   *State
+	now     int64
+	closed  int64     // windows that close by then are late
+	closing *DueEntry // the window that the call is for, or nil
+	charged int       // bytes
+}
+
+// Begin begins a call at the time now. Windows that close by the time closed take no more values.
+func (s *State) Begin(now, closed int64) Writing {
+	s.work.begin()
+	return Writing{Reading: Reading{schema: s.schema, state: s.work, lookups: s.Lookups, work: s.work}, state: s, now: now, closed: closed}
+}
+
+// HasChanged reports whether the call has changed anything.
+func (c *Writing) HasChanged() bool { return c.state.work.hasChanged() }
+
+// RollBack undoes the call's changes.
+func (c *Writing) RollBack() { c.state.work.rollBack() }
+
+// Now is state.Tx.Now.
+func (c *Writing) Now() time.Time { return form.Time(c.now) }
+
+// Scratch returns an empty buffer for a codec. It is the same buffer each time.
+func (c *Writing) Scratch() []byte {
+	if c.Reading.isEnded {
+		return nil
+	}
+	return c.state.scratch
+}
+
+// FailEncoding notes the error of a codec. noun and name say what the value was for.
+func (c *Writing) FailEncoding(noun, name string, err error) {
+	c.Reading.Fail(fmt.Errorf("%w: a value of %s %s does not encode: %w", stream.ErrInvalidRecord, noun, kafka.Printable(name),
+		fault.OfCodec(err)))
+}
+
+// canWrite reports whether a key is valid. A handler's key comes from its subject, so one that is too long is bad input.
+func (c *Writing) canWrite(kind form.Kind, name, key string) bool {
+	if !c.Reading.canUse(kind, name) {
+		return false
+	}
+	if len(key) > form.MaxKey {
+		c.Reading.Fail(stream.Reject(fmt.Errorf("%w: a key of %s has %d bytes, and state.MaxKey is %d; it begins with %.40q",
+			stream.ErrRecordTooLarge, describe(kind, name), len(key), form.MaxKey, key)))
+	}
+	return c.Reading.err == nil
+}
+
+// Put sets a table's key, which expires after keep unless that is 0.
+func (c *Writing) Put(name, key string, keep time.Duration, value []byte) {
+	if keep < 0 {
+		c.Reading.Fail(fault.Invalid("Keep of %s is %v", describe(form.KindTable, name), keep))
+	}
+	if !c.canWrite(form.KindTable, name, key) {
+		return
+	}
+	entry := form.Entry{Due: form.Never, Value: value}
+	if keep > 0 {
+		entry.Due = floorTo(c.now+keep.Milliseconds()+expiryStep-1, expiryStep)
+	}
+	c.put(form.Key(form.KindTable, name, key), entry)
+}
+
+// Set sets a timer.
+func (c *Writing) Set(name, key string, at time.Time, value []byte) {
+	if c.canWrite(form.KindTimer, name, key) {
+		c.put(form.Key(form.KindTimer, name, key), form.Entry{Due: form.MillisUp(at), Value: value})
+		c.HasSetTimer = true
+	}
+}
+
+// Delete deletes a table's key or a timer.
+func (c *Writing) Delete(kind form.Kind, name, key string) {
+	if c.Reading.canUse(kind, name) && len(key) <= form.MaxKey {
+		c.delete(form.Key(kind, name, key))
+	}
+}
+
+// put stores an entry, and updates its listing.
+func (c *Writing) put(key string, entry form.Entry) {
+	if len(entry.Value) > form.MaxValue {
+		name, _, _ := form.SplitKey(key)
+		userKey, _ := form.UserKey(key)
+		c.Reading.Fail(fmt.Errorf("%w: the value of %s, key %.200q, has %d bytes, and state.MaxValue is %d",
+			stream.ErrRecordTooLarge, describe(form.KindOf(key), name), userKey, len(entry.Value), form.MaxValue))
+		return
+	}
+	s, old := c.find(key)
+	if s == nil {
+		return
+	}
+	entry.Listed = entry.Due
+	if entry.Due != form.Never {
+		entry.Listed = min(old.Listed, entry.Due)
+	}
+	c.state.work.change(s, entry.Encode())
+	c.state.due.relist(key, old.Listed, entry.Listed)
+	c.checkSize()
+}
+
+func (c *Writing) delete(key string) {
+	s, old := c.find(key)
+	if s == nil {
+		return
+	}
+	c.state.work.change(s, nil)
+	c.state.due.relist(key, old.Listed, form.Never)
+	c.checkSize()
+}
+
+// find returns the slot of an entry, or nil if the call has failed.
+func (c *Writing) find(key string) (*slot, form.Entry) {
+	s, err := c.state.work.find(key)
+	if err != nil {
+		c.Reading.Fail(err)
+		return nil, form.Entry{}
+	}
+	old, _ := c.Reading.parse(key, s.value)
+	if c.Reading.err != nil {
+		return nil, form.Entry{}
+	}
+	return s, old
+}
+
+func (c *Writing) size() int { return c.state.work.growth() + c.charged }
+
+func (c *Writing) checkSize() {
+	if c.size() > form.MaxWrites {
+		c.Reading.Fail(fmt.Errorf("%w: the writes and the output of one call exceed state.MaxWrites, which is %d bytes",
+			stream.ErrRecordTooLarge, form.MaxWrites))
+	}
+}
+
+// Charge counts the bytes of an output towards the limit of the call.
+func (c *Writing) Charge(bytes int) {
+	c.charged += bytes
+	c.checkSize()
+}

@@ -1,0 +1,131 @@
+package processor
+
+import (
+	"context"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// NotOwner is the error of an Update on a standby. It holds the owner's address.
+type NotOwner string
+
+func (NotOwner) Error() string { return "another instance is the processor's owner" }
+
+// maxUpdateTries is how many commits of an Update may fail before it returns their error.
+const maxUpdateTries = 5
+
+// Update is state.Processor.Update.
+func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) error) error {
+	if err := p.host.checkCaller(ctx, "Update"); err != nil {
+		return err
+	}
+	isAlone := false
+	for failures := 0; ; {
+		t, err := p.awaitTerm(ctx)
+		if err != nil {
+			return err
+		}
+		u, err := t.update(ctx, fn, isAlone)
+		if errors.Is(err, errTermEnded) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if u.batch == nil || sabotage.On(sabotage.UpdateReturnsEarly) {
+			return u.result
+		}
+
+		b := u.batch
+		if err := t.awaitOutcome(ctx, b); err != nil && u.hasEffect {
+			return kafka.OutcomeUnknown(err)
+		} else if err != nil {
+			return err
+		}
+		switch {
+		case b.outcome == stream.TxnCommitted:
+			return u.result
+		case b.err == nil || !u.hasEffect: // it has seen changes that are undone
+		case b.outcome == stream.TxnUnknown:
+			return kafka.OutcomeUnknown(b.err)
+		case b.isRefused && b.calls > 1:
+			isAlone = true
+		case b.isRefused, errors.Is(b.err, stream.ErrDiskFull), failures+1 >= maxUpdateTries:
+			return withoutEffect(b.err)
+		default:
+			failures++
+			chans.Sleep(ctx, commitBackoff.After(failures))
+		}
+	}
+}
+
+// awaitTerm returns the term that takes calls. Errors: NotOwner; those of Run and of ctx.
+func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
+	var refusal error
+	err := p.host.board.awaitLoaded(ctx, func(s *status) bool {
+		if t = s.term; t != nil && t.ctx.Err() == nil {
+			return true
+		}
+		if !s.isStandby || s.State == nil {
+			return false
+		}
+		refusal = NotOwner(s.Checkpoint.Owner)
+		if s.Checkpoint.Owner == p.host.config.Address { // this instance before a restart, so the new owner has not committed yet
+			refusal = NotOwner("")
+		}
+		return true
+	})
+	if err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return t, refusal
+}
+
+// update is one run of an Update's function.
+type update struct {
+	result    error
+	hasEffect bool
+	batch     *batch // holds its changes, or the last changes that it has seen; nil: all is committed
+}
+
+// update calls fn on the caller's goroutine, so a panic is the caller's too.
+func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error, isAlone bool) (u update, _ error) {
+	if err := t.acquire(ctx, isAlone); err != nil {
+		return u, err
+	}
+	defer t.release()
+	now, closed := t.clock.ForUpdate(t.host.wall())
+	c := t.beginCall(now, closed)
+	defer c.end()
+	t.watch.start()
+	defer t.watch.stop()
+	t.watch.enter(anUpdate{})
+	defer t.watch.leave()
+
+	u.result = c.Reading.Outcome(fn(t.host.markAsCall(ctx), c))
+	if errors.Is(c.Reading.Err(), cache.ErrEnded) {
+		t.end(c.Reading.Err())
+		return u, errTermEnded
+	}
+	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
+		c.keep(nil)
+		isSooner := t.clock.NoteUpdate(now, c.HasSetTimer)
+		if isSooner || t.state.EarliestAdded() < t.awaited {
+			t.awaited = form.None
+			t.waker.Interrupt()
+		}
+	}
+	if u.batch = t.newestBatch(); u.batch == t.open {
+		t.callers.arrive()
+	}
+	return u, nil
+}

@@ -1,0 +1,61 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Send is state.Input.Send for a record that is encoded.
+func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
+	if err := p.host.checkCaller(ctx, "Send"); err != nil {
+		return stream.Receipt{}, err
+	}
+	var sender stream.Producer
+	if err := p.host.board.await(ctx, func(s *status) bool {
+		sender = s.sender
+		return sender != nil
+	}); err != nil {
+		return stream.Receipt{}, err
+	}
+	receipt, err := sender.ProduceSync(ctx, r)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		err = fmt.Errorf("%w; Run creates only the topics of inputs that have a call of Handle", err)
+	}
+	return receipt, err
+}
+
+// Wait is state.Processor.Wait.
+func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
+	if err := p.host.checkCaller(ctx, "Wait"); err != nil {
+		return err
+	}
+	if receipt.Offset < 0 {
+		return fault.Invalid("the receipt has no offset, as after AcksNone")
+	}
+	var running *program
+	if err := p.host.board.await(ctx, func(s *status) bool {
+		running = s.program
+		return true
+	}); err != nil {
+		return err
+	}
+
+	isInput, isLookup := running.inputs[receipt.Topic] != nil, running.schema.Lookups[receipt.Topic]
+	if !isInput && !isLookup {
+		return fault.Invalid("topic %.255q is neither an input nor a lookup of processor %s", receipt.Topic, p.host.config.Name)
+	}
+	if isLookup {
+		if err := p.host.board.awaitLookups(ctx); err != nil || !isInput {
+			return err
+		}
+	}
+	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
+	return p.host.board.await(ctx, func(s *status) bool {
+		offset, isKnown := s.position(tp)
+		return isKnown && offset > receipt.Offset
+	})
+}

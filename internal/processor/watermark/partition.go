@@ -1,0 +1,60 @@
+package watermark
+
+// Stamp says when the end of a partition was fetched.
+type Stamp struct {
+	Round int64 // the records of this round of polls, and of earlier ones, were there by then
+	Wall  int64
+}
+
+// Record is what the merge knows of a record.
+type Record struct {
+	// At is the time to which it moves the clock. It is form.None for bad input, which comes before all other records.
+	At        int64
+	Timestamp int64
+	Round     int64 // of its poll
+}
+
+// Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
+type Partition struct {
+	// Checked is the last end up to which the partition has been read.
+	Checked Stamp
+	// IsHolding says that it cannot be read to its end for now. It then holds the clock, but not the records of the others.
+	IsHolding bool
+
+	index int    // among the partitions of the Merge
+	first Record // valid while it is in the heap
+	place int    // in the heap, or -1
+}
+
+func (p *Partition) isEmpty() bool { return p.place < 0 }
+
+// byTime is a heap of the partitions that have records, by the times of their first records.
+type byTime []*Partition
+
+func (h byTime) Len() int { return len(h) }
+
+func (h byTime) Less(i, j int) bool {
+	a, b := h[i], h[j]
+	if a.first.At != b.first.At {
+		return a.first.At < b.first.At
+	}
+	return a.index < b.index
+}
+
+func (h byTime) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].place, h[j].place = i, j
+}
+
+func (h *byTime) Push(added any) {
+	p := added.(*Partition)
+	p.place = len(*h)
+	*h = append(*h, p)
+}
+
+func (h *byTime) Pop() any {
+	last := (*h)[len(*h)-1]
+	last.place = -1
+	*h = (*h)[:len(*h)-1]
+	return last
+}
