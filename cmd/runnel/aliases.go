@@ -45,7 +45,7 @@ const kcatHint = "kcat's -C, -P and -L are 'runnel consume', 'runnel produce' an
 // flagSynonyms are other tools' names for the flags of a command.
 var flagSynonyms = map[string]map[string]string{
 	"runnel consume":       {"num": "max-messages"},
-	"runnel produce":       {"compression": "compression-codec"},
+	"runnel produce":       {"compression": "compression-codec", "timestamp-column": "timestamp-field"},
 	"runnel topics create": {"topic-config": "config", "replicas": "replication-factor"},
 	"runnel topics alter":  {"add-config": "config", "set": "config"},
 	"runnel move":          {"bootstrap-server": "to", "brokers": "to"},
@@ -72,6 +72,7 @@ var meantFlags = map[string][]string{
 	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},
 	"K": {"key-separator"}, "z": {"compression-codec"}, "J": {"json"},
 	"group": {"from-group"}, "queue": {"group"}, "entity-name": {"topic"},
+	"time-field": {"timestamp-field"}, "time-column": {"timestamp-field"}, "time-zone": {"timezone"}, "tz": {"timezone"},
 	"remote-key": {"remote-key-file"}, "key-file": {"remote-key-file"},
 	"reason": {"error"}, "error": {"reason"}, "limit": {"max-jobs", "max-messages"}, "max-messages": {"max-jobs"},
 }

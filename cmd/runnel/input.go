@@ -46,6 +46,8 @@ type inputFormat struct {
 	id       bool // a line begins with a job's id and the separator
 	csv      csvOptions
 	encoding *charmap.Charmap // nil: UTF-8, or what a byte order mark says
+	keyField string           // "": none
+	times    timeOptions
 
 	maxRecordBytes int // the topic's max.message.bytes
 }
@@ -90,14 +92,14 @@ type inputRecord struct {
 // records yields each record as soon as its line is complete, and ends after the first error.
 func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[inputRecord] {
 	return func(yield func(inputRecord) bool) {
-		notes := &inputNotes{notef: notef, given: map[string]bool{}}
+		notes := newInputNotes(notef)
 		if f.encoding != nil {
 			r = transform.NewReader(&utf8Watcher{r: r, notes: notes}, unicode.BOMOverride(f.encoding.NewDecoder()))
 		}
 		lines := &lineReader{r: bufio.NewReaderSize(r, 64<<10), raw: f.raw, limit: f.lineLimit(), notef: notef}
 		next := (&lineRecords{format: f, lines: lines, notes: notes}).next
 		if f.syntax == csvSyntax {
-			next = newCSVTable(f.csv, lines, notes).next
+			next = newCSVTable(f, lines, notes).next
 		}
 		for {
 			record := next()
@@ -141,7 +143,7 @@ func (l *lineRecords) nextWithText() inputRecord {
 	for {
 		line, err := l.lines.next()
 		l.number++
-		needsText := f.syntax == jsonSyntax || (f.key || f.id) && !bytes.Contains(line, []byte(f.separator))
+		needsText := f.syntax == jsonSyntax || f.takesFields() || ((f.key || f.id) && !bytes.Contains(line, []byte(f.separator)))
 		switch {
 		case err != nil:
 			return inputRecord{line: l.number, err: err}
@@ -150,6 +152,9 @@ func (l *lineRecords) nextWithText() inputRecord {
 			l.empty++
 		default:
 			record, err := l.parse(line)
+			if err == nil {
+				err = f.takeFields(l.notes, l.number, &record)
+			}
 			return inputRecord{record, l.number, err}
 		}
 	}
@@ -164,7 +169,7 @@ func (l *lineRecords) parse(line []byte) (ops.Record, error) {
 		}
 		return record, err
 	}
-	if l.number == 1 {
+	if l.number == 1 && !f.takesFields() {
 		l.notes.noteFirstLine(line)
 	}
 	id, line, err := f.cutID(line)

@@ -20,6 +20,10 @@ type inputNotes struct {
 	given map[string]bool // by format
 }
 
+func newInputNotes(notef func(string, ...any)) *inputNotes {
+	return &inputNotes{notef: notef, given: map[string]bool{}}
+}
+
 func (n *inputNotes) once(format string, args ...any) {
 	if !n.given[format] {
 		n.given[format] = true

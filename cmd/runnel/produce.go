@@ -27,6 +27,7 @@ type consoleProducer struct {
 	format    inputFormat
 	partition *int32 // overrides that of the records
 	job       jobOptions
+	guard     timestampGuard
 
 	req      ops.ProduceRequest // holds the records that wait
 	lines    []int              // their line numbers
@@ -43,6 +44,7 @@ func produceCommand(a *app) *cobra.Command {
 		`echo hello | runnel produce ./data --topic orders
 runnel produce ./data --topic prices --parse-key --key-separator : < prices.txt
 runnel produce ./data --topic customers --format csv --key-column id < customers.csv
+runnel produce ./data --topic events --key-field user.id --timestamp-field created_at < events.jsonl
 echo ann@example.com | runnel produce ./data --topic mail --id welcome-17 --delay 2h
 runnel consume ./old --topic orders --json | runnel produce ./data --topic orders --json`,
 		func(dir string) error {
@@ -66,6 +68,8 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	p.job.addFlags(c)
 	c.MarkFlagsMutuallyExclusive("id", "parse-id", "id-column")
 	p.format.separatorFlag(c)
+	nameFlag(c, &p.format.keyField, "key-field", "the `name` of the JSON field or CSV column that is also the key")
+	p.format.times.addFlags(c)
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
 	compressionFlag(c, &p.req.Compression, "compression-codec")
 	propertyFlag(c, "reader-property", "parse.key", "key.separator")
@@ -86,6 +90,10 @@ func (p *consoleProducer) checkFormat(c *cobra.Command) error {
 		return usageError(c, "--key-column, --id-column, --delimiter, --header-line and --columns are for --format csv")
 	case f.raw && f.encoding != nil:
 		return usageError(c, "--raw keeps all bytes, so it takes no --encoding")
+	case f.keyField != "" && (f.key || f.csv.keyColumn != ""):
+		return usageError(c, "--key-field gives the key, so it takes no --parse-key, --key-separator or --key-column")
+	case slices.ContainsFunc(timeReaderFlags, c.Flags().Changed) && f.times.field == "":
+		return usageError(c, "--timestamp-format, --timezone and --repeated-hour are for --timestamp-field")
 	}
 	return nil
 }
@@ -101,6 +109,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	// This also checks the topic, before any input is taken.
 	err := ops.ListTopics.Run(p.a.ctx, t, ops.TopicsRequest{Topics: []string{p.req.Topic}}, func(topic ops.Topic) error {
 		p.format.maxRecordBytes = topic.MaxMessageBytes()
+		p.guard = timestampGuard{topic: topic, now: p.a.now, notes: newInputNotes(p.a.out.Notef), isImport: p.format.times.field != ""}
 		return nil
 	})
 	if errors.Is(err, stream.ErrUnknownTopic) && !t.IsCluster() {
@@ -186,6 +195,9 @@ func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 				r.err = p.job.applyTo(&r.Record, earlier, p.a.now)
 			}
 			earlier++
+			if r.err == nil {
+				r.err = p.guard.check(r.line, r.Timestamp)
+			}
 			if r.err == nil {
 				r.err = r.CheckSize(p.req.Topic, p.format.maxRecordBytes) // so that no oversized ones queue up
 			}

@@ -36,6 +36,19 @@ CSV (--format csv):
   Too many or too few cells, a name twice, an open quote, and text that is neither UTF-8 nor UTF-16 with a byte order
   mark are errors; --encoding converts such text.
 
+Fields (--key-field, --timestamp-field):
+  They name a column of CSV, or else a field of each value, which must be a JSON object. user.id is a nested field.
+  A file of your own JSON objects needs no --json. The value is stored unchanged, and a missing field is an error.
+  A key is a string, or a number as it is written; null and "" give no key. MongoDB's {"$oid": …}, {"$date": …} and
+  {"$numberLong": …} stand for their content. A time is cut to milliseconds, and is written like one of these:
+    2026-03-01T03:00:00.5Z   2026-03-01 04:00:00+01   2026-03-01 03:00:00 UTC   2026/03/01   20260301T030000Z
+    01/Mar/2026:04:00:00 +0100   Sun, 01 Mar 2026 03:00:00 GMT   Sun Mar 1 03:00:00 2026   March 1, 2026 3:00 AM
+    1772334000.5, a Unix time in s, ms or us after 1973, or in ns after 2001
+  Other numbers, and dates like 01/03/2026, need --timestamp-format; excel and julian count days. A time without a
+  zone is in --timezone, which a name like CST needs too. A year of two digits is from 1969 to 2068.
+  These are errors: an empty time, one before 1970, one that the zone skips, one that it repeats unless you give
+  --repeated-hour, one that is older than the topic's retention, and a topic with LogAppendTime.
+
 Jobs:
   An id of up to 255 bytes, a due time, a kind and --replace are the headers runnel.id, runnel.due, runnel.kind and
   runnel.replace, on which only queues act. The flags override the input, and an empty id in the input is none.

@@ -44,12 +44,10 @@ func (o *csvOptions) addFlags(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("header-line", "columns")
 }
 
-// namedColumn returns the name of a column that the flags say the header has, or "".
-func (o *csvOptions) namedColumn() string { return cmp.Or(o.keyColumn, o.idColumn) }
-
 // csvTable reads the rows of a CSV file as records. Each value is a JSON object with a string for each column.
 type csvTable struct {
 	csvOptions
+	times timeOptions
 	rows  rowReader
 	notes *inputNotes
 
@@ -57,20 +55,24 @@ type csvTable struct {
 	afterRow *csvRow   // with afterErr, what has ended the sample early
 	afterErr error
 
-	dialect csvDialect
-	columns []string // nil until the header is read
-	key, id int      // indexes in columns; -1: none
+	dialect            csvDialect
+	columns            []string // nil until the header is read
+	key, id, timestamp int      // indexes in columns; -1: none
 
 	warnings rowWarnings
 }
 
-func newCSVTable(o csvOptions, lines *lineReader, notes *inputNotes) *csvTable {
-	t := &csvTable{csvOptions: o, rows: rowReader{lines: lines, delimiters: csvDelimiters}, notes: notes}
-	if o.delimiter != 0 {
-		t.rows.delimiters = string(o.delimiter)
+func newCSVTable(f *inputFormat, lines *lineReader, notes *inputNotes) *csvTable {
+	t := &csvTable{csvOptions: f.csv, times: f.times, rows: rowReader{lines: lines, delimiters: csvDelimiters}, notes: notes}
+	t.keyColumn = cmp.Or(t.keyColumn, f.keyField)
+	if t.delimiter != 0 {
+		t.rows.delimiters = string(t.delimiter)
 	}
 	return t
 }
+
+// namedColumn returns the name of a column that the flags say the header has, or "".
+func (t *csvTable) namedColumn() string { return cmp.Or(t.keyColumn, t.idColumn, t.times.field) }
 
 // next returns the record of the next row that is not empty, or an error, which is io.EOF at the end.
 func (t *csvTable) next() inputRecord {
@@ -96,6 +98,9 @@ func (t *csvTable) next() inputRecord {
 		default:
 			t.warnings.add(t.notes, newTableRow(row, cells), t.columns)
 			record, err := t.record(cells)
+			if err == nil && t.timestamp >= 0 {
+				record.Timestamp, err = t.times.read(t.notes, row.line, fieldValue{text: []byte(cells[t.timestamp])})
+			}
 			return inputRecord{record, row.line, err}
 		}
 	}
@@ -204,6 +209,9 @@ func (t *csvTable) setColumns(header []string) (err error) {
 		return err
 	}
 	if t.key, err = t.findColumn(t.keyColumn); err != nil {
+		return err
+	}
+	if t.timestamp, err = t.findColumn(t.times.field); err != nil {
 		return err
 	}
 	t.id, err = t.findColumn(t.idColumn)

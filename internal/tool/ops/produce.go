@@ -99,7 +99,7 @@ func validRecords(t Topic, records []Record) ([]stream.Record, error) {
 		}
 		switch {
 		case r.Key == nil && strings.Contains(t.Config["cleanup.policy"], "compact"):
-			return rs, fmt.Errorf("%w: a compacted topic requires a key; see --parse-key or --key-column",
+			return rs, fmt.Errorf("%w: a compacted topic requires a key; see --parse-key, --key-field or --key-column",
 				stream.ErrInvalidRecord)
 		case int(r.Partition) >= t.Partitions:
 			return rs, fmt.Errorf("topic %s has no partition %d; --partition -1 lets the key decide", t.Topic, r.Partition)
