@@ -76,6 +76,7 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 	lags := newMetricTable(prefix, ProcessorMetrics.lagRows, label)
 	states := newMetricTable(prefix, ProcessorMetrics.stateRows, label)
 	clocks := newMetricTable(prefix, ProcessorMetrics.clockRows, label)
+	inputs := newMetricTable(prefix+"input_", InputMetrics.rows, label, "topic")
 	for _, name := range slices.Sorted(maps.Keys(processors)) {
 		m := processors[name]
 		if m.Lag >= 0 {
@@ -87,8 +88,15 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 		if m.knowsState() && !m.Clock.IsZero() {
 			clocks.add(m, labelValue(name))
 		}
+		for _, topic := range slices.Sorted(maps.Keys(m.Inputs)) {
+			if input := m.Inputs[topic]; !input.Newest.IsZero() {
+				// A drain moves the clock past all input, which is no lag.
+				isKnown := func(row string) bool { return row == "newest_seconds" || !m.IsDrained }
+				inputs.addSome(input, isKnown, labelValue(name), labelValue(topic))
+			}
+		}
 	}
-	return slices.Concat(instances.families, lags.families, states.families, clocks.families)
+	return slices.Concat(instances.families, lags.families, states.families, clocks.families, inputs.families)
 }
 
 // knowsState reports whether the figures about the state are valid. They are not while the instance loads, or if it failed before
@@ -106,7 +114,9 @@ func (m ProcessorMetrics) instanceRows(now time.Time) []metricRow {
 		gauge("load_left_offsets", "Offsets that the load has still to read.", float64(m.LoadLeft)),
 		gauge("stuck", "1 while a handler fails or does not return, else 0.", oneIf(m.Stuck != "")),
 		gauge("stuck_seconds", "Time for which the processor has been stuck on one record, window or timer.", stuckFor.Seconds()),
-		gauge("holding_partitions", "Partitions that hold the clock or the input.", float64(len(m.Holding))),
+		gauge("holding_partitions", "Partitions that hold the clock or the input, except the awaited ones.",
+			float64(len(m.Holding)-len(m.Awaited))),
+		gauge("awaited_partitions", "Partitions that something due waits for within their input's MaxDelay.", float64(len(m.Awaited))),
 		gauge("unhandled_names", "Names of windows and timers that are due and have no handler.", float64(len(m.Unhandled))),
 		gauge("failing", "1 while the instance cannot work, and after it has ended with an error, else 0.", oneIf(m.Err != nil)),
 	}
@@ -119,6 +129,7 @@ func (m ProcessorMetrics) lagRows() []metricRow {
 func (m ProcessorMetrics) stateRows() []metricRow {
 	return []metricRow{
 		gauge("keys", "Live records of the state topic.", float64(m.Keys)),
+		gauge("drained", "1 once the processor has been drained, else 0.", oneIf(m.IsDrained)),
 		counter("late_records_total", "Late records since the processor's first start.", float64(m.Late)),
 		counter("dead_letters_total", "Dead letters since the processor's first start.", float64(m.Dead)),
 	}
@@ -126,4 +137,12 @@ func (m ProcessorMetrics) stateRows() []metricRow {
 
 func (m ProcessorMetrics) clockRows() []metricRow {
 	return []metricRow{gauge("clock_seconds", "The processor's clock at its last commit, as Unix time.", float64(m.Clock.UnixMilli())/1000)}
+}
+
+func (m InputMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("newest_seconds", "The latest event time that was handled from the input, as Unix time.", float64(m.Newest.UnixMilli())/1000),
+		gauge("behind_seconds", "The processor's clock minus the latest event time of the input's slowest partition.", m.Behind.Seconds()),
+		gauge("slowest_partition", "The number of the input's partition that is furthest behind the clock.", float64(m.Slowest)),
+	}
 }

@@ -5,8 +5,14 @@
 groups:
   - name: runnel
     rules:
+      # A processor leaves records unread on purpose while it waits within an input's MaxDelay. Its group's lag may come from
+      # a server, so only the name is matched. If several deployments share a name, add the label that tells them apart to "on".
       - alert: RunnelGroupLagging
-        expr: last_over_time(runnel_group_lag_seconds[3m]) > 300
+        expr: |
+          last_over_time(runnel_group_lag_seconds[3m]) > 300
+          unless on (group) label_replace(
+            max_over_time(runnel_processor_awaited_partitions[3m]) > 0 unless last_over_time(runnel_processor_holding_partitions[3m]) > 0,
+            "group", "$1", "processor", "(.+)")
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -98,6 +104,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Processor {{ $labels.processor }} has new dead letters in the topic {{ $labels.processor }}.dead'
+
+      # This count is part of the state too.
+      - alert: RunnelProcessorLateRecords
+        expr: |
+          increase(runnel_processor_late_records_total[1h]) > 0
+          or (last_over_time(runnel_processor_late_records_total[3m]) > 0
+            unless on (job, processor) last_over_time(runnel_processor_late_records_total[1d] offset 55m))
+        labels: {severity: warning}
+        annotations:
+          summary: 'Windows of processor {{ $labels.processor }} lack records that came late; see the topic {{ $labels.processor }}.late'
 
       # A restarted processor is not stuck until it has loaded its state, so this takes the highest value of the last minutes.
       - alert: RunnelProcessorStuck

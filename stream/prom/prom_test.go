@@ -106,7 +106,8 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		m := busy(t, eng)
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
-		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At}}
+		inputs := map[string]stream.InputMetrics{"t": {Newest: m.At}}
+		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At, Inputs: inputs}}
 		m.Standby = new(stream.StandbyMetrics)
 		m.SkippedRecords = map[string]int64{"billing": 3}
 		for _, f := range m.Families() {
@@ -228,6 +229,24 @@ func TestProcessors(t *testing.T) {
 	for _, name := range []string{"lag_offsets", "clock_seconds", "keys", "late_records_total", "dead_letters_total"} {
 		kit.Eq(t, "series of "+name, strings.Count(text.String(), "runnel_processor_"+name+"{"), 1)
 	}
+}
+
+// An input has series once it has had an event. An awaited partition does not count as holding, and a drain puts no input behind.
+func TestProcessorInputs(t *testing.T) {
+	inputs := map[string]stream.InputMetrics{"events": {Newest: time.UnixMilli(3500), Behind: time.Minute, Slowest: 4}, "empty": {}}
+	held := []stream.TopicPartition{{Partition: 0}, {Partition: 1}, {Partition: 2}}
+	text := gather(t, prom.NewCollector(snapshot{Processors: map[string]stream.ProcessorMetrics{
+		"live": {Inputs: inputs, Holding: held, Awaited: held[:2]},
+		"done": {Inputs: inputs, IsDrained: true},
+	}}, nil))
+	requireLines(t, parse(t, text),
+		`runnel_processor_holding_partitions{processor="live"} 1`, `runnel_processor_awaited_partitions{processor="live"} 2`,
+		`runnel_processor_drained{processor="live"} 0`, `runnel_processor_drained{processor="done"} 1`,
+		`runnel_processor_input_newest_seconds{processor="done", topic="events"} 3.5`,
+		`runnel_processor_input_newest_seconds{processor="live", topic="events"} 3.5`,
+		`runnel_processor_input_behind_seconds{processor="live", topic="events"} 60`,
+		`runnel_processor_input_slowest_partition{processor="live", topic="events"} 4`)
+	kit.Eq(t, "series of inputs", bytes.Count(text, []byte("\nrunnel_processor_input_")), 4)
 }
 
 // Each figure of the remote copy has a series, and an engine without a copy has none.

@@ -15,6 +15,7 @@ type ProcessorSummary struct {
 	IsOwner   bool   `json:"is_owner"`
 	Owner     Text   `json:"owner,omitzero"`
 	IsLoading bool   `json:"loading"`
+	IsDrained bool   `json:"drained,omitzero"`
 	LoadLeft  int64  `json:"load_left"`
 	Error     string `json:"error,omitzero"`
 
@@ -24,9 +25,20 @@ type ProcessorSummary struct {
 	Late  int64  `json:"late"`
 	Dead  int64  `json:"dead"`
 
+	Inputs []InputSummary `json:"inputs,omitzero"` // sorted by topic
+
 	Stuck     *StuckCall      `json:"stuck,omitzero"`
-	Holding   []HeldPartition `json:"holding,omitzero"`
+	Holding   []HeldPartition `json:"holding,omitzero"` // without those in Awaited
+	Awaited   []HeldPartition `json:"awaited,omitzero"`
 	Unhandled []Text          `json:"unhandled,omitzero"`
+}
+
+// InputSummary is stream.InputMetrics.
+type InputSummary struct {
+	Topic        string `json:"topic"`
+	Newest       *int64 `json:"newest"` // in ms since 1970; nil: no event is known
+	BehindMillis int64  `json:"behind_ms"`
+	Slowest      int32  `json:"slowest_partition"`
 }
 
 // StuckCall is the record, window or timer whose handler fails or does not return.
@@ -83,7 +95,7 @@ func summarizeProcessors(byName map[string]stream.ProcessorMetrics) (processors 
 func summarizeProcessor(name string, m stream.ProcessorMetrics) ProcessorSummary {
 	p := ProcessorSummary{
 		Name: name, IsOwner: m.IsOwner, Owner: Text(m.Owner), IsLoading: m.IsLoading, LoadLeft: m.LoadLeft,
-		Keys: m.Keys, Late: m.Late, Dead: m.Dead, Unhandled: asTexts(m.Unhandled),
+		Keys: m.Keys, Late: m.Late, Dead: m.Dead, Unhandled: asTexts(m.Unhandled), IsDrained: m.IsDrained, Inputs: summarizeInputs(m.Inputs),
 	}
 	if m.Err != nil {
 		p.Error = m.Err.Error()
@@ -101,7 +113,23 @@ func summarizeProcessor(name string, m stream.ProcessorMetrics) ProcessorSummary
 		}
 	}
 	for _, tp := range m.Holding {
-		p.Holding = append(p.Holding, HeldPartition{tp.Topic, tp.Partition})
+		if slices.Contains(m.Awaited, tp) {
+			p.Awaited = append(p.Awaited, HeldPartition{tp.Topic, tp.Partition})
+		} else {
+			p.Holding = append(p.Holding, HeldPartition{tp.Topic, tp.Partition})
+		}
 	}
 	return p
+}
+
+func summarizeInputs(byTopic map[string]stream.InputMetrics) (inputs []InputSummary) {
+	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
+		m := byTopic[topic]
+		input := InputSummary{Topic: topic, BehindMillis: m.Behind.Milliseconds(), Slowest: m.Slowest}
+		if !m.Newest.IsZero() {
+			input.Newest = new(m.Newest.UnixMilli())
+		}
+		inputs = append(inputs, input)
+	}
+	return inputs
 }

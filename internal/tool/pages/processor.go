@@ -26,6 +26,10 @@ func processorStatus(p ops.ProcessorSummary) status {
 		return status{"loading", "warning"}
 	case len(p.Holding) > 0:
 		return status{"held", "warning"}
+	case p.IsDrained:
+		return status{"drained", "plain"}
+	case len(p.Awaited) > 0:
+		return status{"waiting for input", "good"}
 	case p.IsOwner:
 		return status{"running", "good"}
 	}
