@@ -106,10 +106,12 @@ func compressionFlag(c *cobra.Command, p *stream.Compression, name string) {
 }
 
 func (p *consoleProducer) run(t *ops.Target) error {
+	isImport := p.format.times.field != ""
+	request := ops.TopicsRequest{Topics: []string{p.req.Topic}, Inherited: isImport && t.IsCluster()}
 	// This also checks the topic, before any input is taken.
-	err := ops.ListTopics.Run(p.a.ctx, t, ops.TopicsRequest{Topics: []string{p.req.Topic}}, func(topic ops.Topic) error {
+	err := ops.ListTopics.Run(p.a.ctx, t, request, func(topic ops.Topic) error {
 		p.format.maxRecordBytes = topic.MaxMessageBytes()
-		p.guard = timestampGuard{topic: topic, now: p.a.now, notes: newInputNotes(p.a.out.Notef), isImport: p.format.times.field != ""}
+		p.guard = timestampGuard{topic: topic, now: p.a.now, notes: newInputNotes(p.a.out.Notef), isImport: isImport}
 		return nil
 	})
 	if errors.Is(err, stream.ErrUnknownTopic) && !t.IsCluster() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -27,6 +28,8 @@ var (
 type TopicsRequest struct {
 	Topics []string `json:"topics,omitzero"`
 	Window Window   `json:"window,omitzero"` // of each topic's partitions, for DescribeTopics
+	// Inherited makes ListTopics include the settings that a topic has from its cluster, such as Kafka's retention of a week.
+	Inherited bool `json:"inherited,omitzero"`
 }
 
 // Topic describes a topic without opening its logs.
@@ -65,6 +68,13 @@ func listTopics(ctx context.Context, b backendClient, req TopicsRequest, out Out
 			t.Config = nil
 		} else if t.Config == nil {
 			t.Config = map[string]string{}
+		}
+		if cluster, ok := b.client.Admin().(owntopic.Cluster); ok && req.Inherited {
+			inEffect, _, err := cluster.TopicSettings(ctx, t.Name)
+			if err != nil {
+				return err
+			}
+			t.Config = inEffect
 		}
 		if err := out.Send(Topic{t.Name, t.Partitions, t.Config, b.fittedSegmentBytes(t)}); err != nil {
 			return err
