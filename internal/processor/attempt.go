@@ -27,7 +27,8 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	if sabotage.On(sabotage.FailureSetAside) && failure != nil {
 		failure = stream.Reject(failure)
 	}
-	if kafka.IsRejection(failure) && !isFaultOfState(failure) {
+	isInterrupted := ctx.Err() != nil // which may be why the handler has failed, whatever its error says
+	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !isInterrupted {
 		failure = l.setAside(s, failure, omitsContent)
 	}
 
@@ -37,7 +38,7 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 		return true, nil
 	case errors.Is(failure, cache.ErrEnded):
 		return false, failure
-	case ctx.Err() != nil: // the end of ctx may be why it has failed
+	case isInterrupted:
 		return false, nil
 	}
 	l.failures.noteFailure(s, failure)

@@ -119,7 +119,8 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 	l.logClockAhead(began)
 	t.clock.NoteWall(began)
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
-		if need, err = l.step(ctx, wall); need != nil || err != nil || l.failures.stuck != nil || t.isBatchFull() {
+		need, err = l.step(ctx, wall)
+		if need != nil || err != nil || ctx.Err() != nil || l.failures.stuck != nil || t.isBatchFull() {
 			break
 		}
 		wall = l.host.wall()

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -255,5 +256,28 @@ func TestInputWithAddedPartitions(t *testing.T) {
 		r.config.Topic.Retention = time.Hour
 		r.start(summing).wantSums("ann:1")
 		kit.Eq(r, "retention.ms", kit.Must(r.eng.Admin().Topics(r.Context(), events.Topic))(r)[0].Config["retention.ms"], "3600000")
+	})
+}
+
+// A handler that a stop interrupts runs again, however it words its rejection.
+func TestStopMakesNoDeadLetter(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.send("a", 1)
+		for _, reason := range []error{context.Canceled, errors.New("the query was aborted")} {
+			entered := make(chan struct{})
+			p := r.start(func(p *state.Processor) {
+				events.Handle(p, func(ctx ctxType, _ *state.Tx, _ record) error {
+					close(entered)
+					<-ctx.Done()
+					return stream.Reject(reason)
+				})
+			})
+			kit.Receive(r, time.Hour, "the call", entered)
+			p.stop()
+		}
+		p := r.start(summing)
+		r.settle()
+		p.wantSums("a:1")
+		kit.Eq(r, "dead letters", len(r.read("p.dead")), 0)
 	})
 }
