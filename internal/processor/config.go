@@ -18,6 +18,7 @@ type Config struct {
 	Topic       stream.TopicConfig
 	Producer    stream.ProducerConfig
 	Logger      *slog.Logger
+	Strict      bool
 }
 
 // StateTopic returns the name of the state topic, which is also the transactional id.

@@ -134,7 +134,7 @@ func (f *fetcher) pollWait(step watermark.Step) time.Duration {
 		wait = min(wait, sweepInterval)
 	}
 	for _, p := range f.inputs.partitions {
-		if !p.goalSince.IsZero() && p.first == nil {
+		if !p.goalSince.IsZero() && p.isDry() {
 			wait = min(wait, max(time.Since(p.goalSince), poll.FirstWait), poll.LongestCheck)
 		} else if p.failure != nil {
 			wait = min(wait, poll.LongestCheck)
@@ -240,6 +240,7 @@ func (f *fetcher) pauseFullPartitions() {
 		case !p.isPaused && p.bytes > share && f.inputs.bytes > inputBytes:
 			p.isPaused = true
 			f.consumer.Pause(p.tp)
+			f.inputs.showFirst(p)
 		case p.isPaused && p.bytes <= share/2:
 			p.isPaused = false
 			f.consumer.Resume(p.tp)

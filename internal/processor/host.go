@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -14,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// host is what all parts of an instance use: its client, its settings, the wall clock, and the board on which they report. Its fields
-// never change.
+// host is what all parts of an instance use: its client, its settings, the wall clock, and the board on which they report. It is safe
+// for concurrent use.
 type host struct {
 	client stream.Client
 	admin  stream.Admin
@@ -32,6 +33,7 @@ type host struct {
 
 	board  *board
 	source *follower.Source
+	warned sync.Map // the keys of warnOnce
 }
 
 func newHost(c stream.Client, config Config) *host {
@@ -52,6 +54,13 @@ func newHost(c stream.Client, config Config) *host {
 		Status:  func() follower.Status { return h.board.read().Status },
 	}
 	return h
+}
+
+// warnOnce logs a warning, unless this instance has logged one with the same key.
+func (h *host) warnOnce(key, message string, args ...any) {
+	if _, hasWarned := h.warned.LoadOrStore(key, true); !hasWarned {
+		h.logger.Warn(message, args...)
+	}
 }
 
 // callKey marks the context of a call of one processor.

@@ -3,6 +3,7 @@ package processor
 import (
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
@@ -11,8 +12,8 @@ import (
 
 // partition is a partition of an input.
 type partition struct {
-	tp     stream.TopicPartition
-	decode Decoder
+	tp    stream.TopicPartition
+	input *Input
 
 	// term.mu guards these two. The rest belongs to the loop.
 	position form.Position
@@ -20,9 +21,11 @@ type partition struct {
 
 	merged      watermark.Partition
 	first, last *record // the records that wait; nil: none
+	nextEvent   *record // the first of them that is not timeless, or nil
 	bytes       int     // of the records that wait
 	fetched     int64   // the consumer's position, as far as it is known
 	isPaused    bool
+	hasWarned   bool // of a record without a time
 
 	// goal is the end that it is being read to. goalSince is zero if there is none.
 	goal       watermark.Stamp
@@ -37,6 +40,7 @@ type partition struct {
 
 // inputs has the records that wait in all partitions, and shows the first of each to the merge. It belongs to the loop.
 type inputs struct {
+	host       *host
 	merge      *watermark.Merge
 	partitions []*partition // in the order of the merge's
 	byName     map[stream.TopicPartition]*partition
@@ -44,8 +48,8 @@ type inputs struct {
 	moved      []*partition // term.mu guards it
 }
 
-func newInputs(clock *watermark.Clock, partitions []*partition) *inputs {
-	in := &inputs{partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
+func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs {
+	in := &inputs{host: h, partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
 	var merged []*watermark.Partition
 	for _, p := range partitions {
 		in.byName[p.tp] = p
@@ -56,23 +60,31 @@ func newInputs(clock *watermark.Clock, partitions []*partition) *inputs {
 		}
 	}
 	in.merge = watermark.NewMerge(clock, merged)
+	in.merge.TiesByTimestamp = h.config.Strict && !sabotage.On(sabotage.TiesByTopic)
 	return in
 }
 
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
+	r.merged.IsTimeless = r.Value == nil && in.host.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
 	p := r.partition
 	p.bytes += r.size()
 	in.bytes += r.size()
 	p.fetched = r.Offset + 1
-	if p.first != nil {
+	if p.first == nil {
+		p.first = r
+	} else {
 		p.last.next = r
-		p.last = r
-		return
 	}
-	p.first, p.last = r, r
-	in.decodeFirst(p, wall)
+	p.last = r
+	if p.isDry() {
+		in.findEvent(p, r, wall)
+		in.showFirst(p)
+	}
 }
+
+// isDry reports whether no record with a time waits, so that only the partition's end can show that it has no earlier one.
+func (p *partition) isDry() bool { return p.nextEvent == nil }
 
 // earliest returns the record that is next, or nil.
 func (in *inputs) earliest() *record {
@@ -96,19 +108,43 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	r.next = nil // a record of the same poll may wait for long, and would keep all later ones in memory
 	if p.first == nil {
 		p.last = nil
-		if !p.goalSince.IsZero() {
+	}
+	if r == p.nextEvent {
+		in.findEvent(p, p.first, wall)
+		if p.isDry() && !p.goalSince.IsZero() {
 			p.goalSince = time.Now() // only now is it waited for
 		}
+	}
+	in.showFirst(p)
+}
+
+// findEvent makes the first record with a time, from a given one on, the partition's next event, and decodes it.
+func (in *inputs) findEvent(p *partition, from *record, wall int64) {
+	for from != nil && from.merged.IsTimeless {
+		from = from.next
+	}
+	if p.nextEvent = from; from != nil {
+		from.decode(in.host, wall)
+	}
+}
+
+// showFirst tells the merge of a partition's first record. A timeless one is sorted so that it never holds back the records behind it.
+func (in *inputs) showFirst(p *partition) {
+	if p.first == nil {
 		in.merge.SetEmpty(&p.merged)
 		return
 	}
-	in.decodeFirst(p, wall)
-}
-
-// decodeFirst decodes the first record of a partition, and sorts the partition by that record's time.
-func (in *inputs) decodeFirst(p *partition, wall int64) {
-	p.first.decode(wall)
-	in.merge.SetFirst(&p.merged, p.first.merged)
+	first := p.first.merged
+	switch {
+	case !first.IsTimeless:
+	case !p.isDry():
+		first.At = min(first.Timestamp, p.nextEvent.merged.At)
+	case p.isPaused: // the next event is fetched only when there is room
+		first.At = form.None
+	default:
+		first.At = first.Timestamp
+	}
+	in.merge.SetFirst(&p.merged, first, p.isDry())
 }
 
 // move sets a partition's position. It needs term.mu.

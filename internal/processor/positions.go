@@ -27,6 +27,9 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 		}
 		partitions = append(partitions, found...)
 	}
+	if o.host.config.Strict && !sabotage.On(sabotage.TiesByTopic) {
+		slices.SortStableFunc(partitions, func(a, b *partition) int { return a.input.rank - b.input.rank })
+	}
 	return partitions, nil
 }
 
@@ -60,7 +63,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		position := form.Position{Offset: offset, TopicID: topicID}
 		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
 			s.committed.Offset == offset
-		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, decode: o.program.inputs[tp.Topic]})
+		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, input: o.program.inputs[tp.Topic]})
 	}
 	return partitions, nil
 }

@@ -10,7 +10,8 @@ import (
 // find its place among the others. Otherwise mayPass reports false, and the record becomes a dead letter.
 func (l *loop) mayPass(r *record, wall int64) bool {
 	if r.hasWaited {
-		l.term.inputs.decodeFirst(r.partition, wall)
+		r.decode(l.host, wall)
+		l.term.inputs.showFirst(r.partition)
 		l.term.clock.Watching = wall // the wait was no idle time
 	}
 	if r.flaw == nil {
@@ -28,8 +29,8 @@ func (l *loop) mayPass(r *record, wall int64) bool {
 		return false
 	}
 	for _, p := range l.term.inputs.partitions {
-		if p.first != nil { // it may have the same flaw
-			p.first.hasWaited = true
+		if !p.isDry() { // it may have the same flaw
+			p.nextEvent.hasWaited = true
 		}
 	}
 	l.failures.noteFailure(r, flaw)

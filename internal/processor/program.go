@@ -12,8 +12,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Decoder decodes a record of an input. It also returns the record's own time.
-type Decoder func(r *stream.Record) (Decoded, time.Time, error)
+// Input says how to read a topic.
+type Input struct {
+	// Decode decodes a record. It also returns the result of state.Input.Time, or zero.
+	Decode  func(r *stream.Record) (Decoded, time.Time, error)
+	HasTime bool // state.Input.Time is set
+
+	rank int // in the order of registration
+}
 
 // Decoded is a record together with its handler.
 type Decoded interface {
@@ -26,7 +32,7 @@ type DueHandler func(ctx context.Context, c *Call, due tables.Due) error
 // program is what the application has registered. The copy that a call of Run has never changes.
 type program struct {
 	schema tables.Schema
-	inputs map[string]Decoder // by topic
+	inputs map[string]*Input // by topic
 	due    map[dueName]DueHandler
 }
 
@@ -38,7 +44,7 @@ type dueName struct {
 func newProgram(stateTopic string, logger *slog.Logger) *program {
 	return &program{
 		schema: tables.Schema{StateTopic: stateTopic, Logger: logger, Lookups: map[string]bool{}},
-		inputs: map[string]Decoder{}, due: map[dueName]DueHandler{},
+		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}
 }
 

@@ -7,7 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
@@ -26,7 +28,7 @@ type record struct {
 	next      *record // in the partition
 	merged    watermark.Record
 
-	// decode sets these, and merged.At, when the record becomes the first of its partition.
+	// decode sets these, and merged.At, when the record becomes the next event of its partition.
 	decoded Decoded // nil after an attempt, which may have changed the value
 	flaw    error   // why it is bad input
 
@@ -42,24 +44,50 @@ func (r *record) size() int {
 	return size
 }
 
-func (r *record) decode(wall int64) {
+// decode decodes the record, and finds its time or its flaw.
+func (r *record) decode(h *host, wall int64) {
 	r.merged.At = form.None
-	r.flaw = nil
 	at, err := r.callDecoder()
 	if err != nil {
 		r.flaw = fmt.Errorf("it does not decode: %w", err)
 		return
 	}
+	if at.IsZero() {
+		if r.flaw = r.checkWithoutTime(h); r.flaw != nil {
+			return
+		}
+		at = r.Timestamp
+	}
 
 	own, arrival := form.Millis(at), r.merged.Timestamp
+	if arrival == kafka.NoTimestamp && !sabotage.On(sabotage.NoTimestampCounts) {
+		arrival = own
+	}
 	switch {
 	case own > wall+maxAhead.Milliseconds():
 		r.flaw = fmt.Errorf("its time, %s, is %w, %s", form.FormatTime(own), errAfterWall, form.FormatTime(wall))
 	case own > arrival+maxAhead.Milliseconds():
 		r.flaw = fmt.Errorf("its time, %s, is over an hour after its Timestamp, %s", form.FormatTime(own), form.FormatTime(arrival))
 	default:
+		r.flaw = nil
 		r.merged.At = min(own, arrival, wall) // a producer whose clock is fast has both wrong
 	}
+}
+
+// checkWithoutTime returns an error unless the record's Timestamp may stand for its time.
+func (r *record) checkWithoutTime(h *host) error {
+	isStrict := h.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	switch {
+	case isStrict && r.partition.input.HasTime:
+		return errors.New("its Input.Time is zero")
+	case isStrict && r.merged.Timestamp == kafka.NoTimestamp:
+		return errors.New("it has no Timestamp, and its input has no Time")
+	case r.partition.input.HasTime && !r.partition.hasWarned:
+		r.partition.hasWarned = true
+		h.warnOnce("no time in "+r.Topic, "a tombstone or a record with a zero Input.Time moves the clock to its Timestamp, which can "+
+			"make other records late; set Config.Strict", "record", r.String())
+	}
+	return nil
 }
 
 // callDecoder decodes the record, and returns its own time. It treats a panic as bad input, because the same bytes would cause it again.
@@ -69,7 +97,7 @@ func (r *record) callDecoder() (at time.Time, err error) {
 			err = fmt.Errorf("panic: %v", v)
 		}
 	}()
-	r.decoded, at, err = r.partition.decode(r.Record)
+	r.decoded, at, err = r.partition.input.Decode(r.Record)
 	if err != nil {
 		return at, fault.OfCodec(usercode.SafeError(err))
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // HandleInput registers the handler of a topic.
-func (p *Processor) HandleInput(topic string, decode Decoder) {
+func (p *Processor) HandleInput(topic string, input Input) {
 	p.register(func(next *program) error {
 		if err := p.checkSource(topic); err != nil {
 			return err
@@ -15,7 +15,8 @@ func (p *Processor) HandleInput(topic string, decode Decoder) {
 		if next.inputs[topic] != nil {
 			return fault.Invalid("input %s has a handler already", topic)
 		}
-		next.inputs[topic] = decode
+		input.rank = len(next.inputs)
+		next.inputs[topic] = &input
 		return nil
 	})
 }
@@ -57,9 +58,11 @@ func (p *Processor) HandleDue(handled tables.Handled, handle DueHandler) {
 	})
 }
 
-// Refuse notes a mistake in a registration, which Run returns.
+// Refuse notes a mistake in a registration, which Run returns. It ignores nil.
 func (p *Processor) Refuse(mistake error) {
-	p.register(func(*program) error { return mistake })
+	if mistake != nil {
+		p.register(func(*program) error { return mistake })
+	}
 }
 
 func (p *Processor) register(add func(*program) error) {

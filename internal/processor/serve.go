@@ -86,7 +86,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
 	}
 	t.clock = watermark.Clock{Clock: last.Clock, HasInputs: len(partitions) > 0, Idle: idleMillis(o.host.config.Idle)}
-	t.inputs = newInputs(&t.clock, partitions)
+	t.inputs = newInputs(o.host, &t.clock, partitions)
 	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest); err != nil {
 		return nil, err
 	}

@@ -140,6 +140,6 @@ func (f *failures) postpone(s subject, cause error, pause time.Duration) {
 
 // isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
 func isFaultOfState(err error) bool {
-	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, cache.ErrEnded, stream.ErrDiskFull) || fault.IsPostponed(err)
+	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, fault.ErrLossyType, cache.ErrEnded, stream.ErrDiskFull) || fault.IsPostponed(err)
 	return isElsewhere && !sabotage.On(sabotage.InputBlamed)
 }

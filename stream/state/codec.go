@@ -40,9 +40,16 @@ type store[V any] struct {
 	codec      stream.Codec[V]
 }
 
+// check returns an error if the processor must not run with this type.
+func (s store[V]) check(processor.Strictness) error { return nil }
+
+func (s store[V]) marshal(_ processor.Strictness, dst []byte, value V) ([]byte, error) {
+	return marshal(s.codec, dst, value)
+}
+
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
 func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
-	encoded, err := marshal(s.codec, c.Scratch(), value)
+	encoded, err := s.marshal(c.Strictness(), c.Scratch(), value)
 	if err != nil {
 		c.FailEncoding(s.noun, s.name, err)
 	}

@@ -47,6 +47,15 @@ type Config struct {
 	Producer stream.ProducerConfig
 	// Logger gets failures, dead letters and the progress of a long load, each at most ten times a minute; nil: slog.Default.
 	Logger *slog.Logger
+	// Strict turns on three rules that every new program should have. It can be turned on for an existing state. Without it, the
+	// processor warns when it meets the first or the third case.
+	//
+	//   - Only an event's time moves the clock. A record whose Input.Time is zero is a dead letter. A tombstone has no time: it keeps
+	//     its order in its partition, but not always against timers and other partitions.
+	//   - Records of equal time go by their Timestamp, and then by the order of the calls of Input.Handle, not by their topics' names.
+	//   - JSON changes no value in silence. Run or the first write refuses a type of which it would drop a field, unless the field
+	//     has the tag `json:"-"`. A value with text that is not UTF-8 fails its call as bad input.
+	Strict bool
 }
 
 // Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.

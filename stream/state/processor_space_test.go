@@ -242,7 +242,7 @@ func TestCacheWithoutRoomToCompact(t *testing.T) {
 		in := r.startOn(disk)
 		kit.Check(r, in.putBlobs(10))
 		for range 20 {
-			r.send("ann", 1)
+			r.sendAt("ann", 1, time.Now())
 			kit.Advance(2 * time.Minute)
 		}
 		in.wantSums("ann:20")

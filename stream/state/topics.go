@@ -15,8 +15,9 @@ import (
 // Input is a topic whose committed records a processor handles, from the oldest on. Run creates it if it is missing.
 type Input[V any] struct {
 	Topic string
-	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp, which also
-	// replaces a zero result. A record whose time is over an hour after its Timestamp, or after the wall clock, is a dead letter.
+	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp. A zero result
+	// makes a dead letter with Config.Strict, and otherwise stands for the Timestamp. A record whose time is over an hour after the
+	// wall clock, or after its Timestamp if it has one, is a dead letter too.
 	Time func(value V) time.Time
 	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter. But if this or any other
 	// codec of a processor returns an error of stream.RetryAfter, all input waits for that delay, at least 100 ms, and no attempt is used.
@@ -46,10 +47,15 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
 		return
 	}
-	p.inner.HandleInput(in.Topic, func(raw *stream.Record) (processor.Decoded, time.Time, error) {
+	decode := func(raw *stream.Record) (processor.Decoded, time.Time, error) {
 		record, err := in.decode(raw)
-		return &decoded[V]{record, fn}, record.Time, err
-	})
+		own := record.Time
+		if own.IsZero() {
+			record.Time = record.Timestamp
+		}
+		return &decoded[V]{record, fn}, own, err
+	}
+	p.inner.HandleInput(in.Topic, processor.Input{Decode: decode, HasTime: in.Time != nil})
 }
 
 func (in Input[V]) decode(raw *stream.Record) (r Record[V], err error) {
@@ -61,9 +67,6 @@ func (in Input[V]) decode(raw *stream.Record) (r Record[V], err error) {
 		if r.Value, err = unmarshal(in.Codec, raw.Value); err == nil && in.Time != nil {
 			r.Time = in.Time(r.Value)
 		}
-	}
-	if r.Time.IsZero() {
-		r.Time = r.Timestamp
 	}
 	return r, err
 }
@@ -84,7 +87,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
-	encoded, err := marshal(in.Codec, nil, value)
+	encoded, err := store[V]{"input", in.Topic, in.Codec}.marshal(p.inner.Strictness(), nil, value)
 	if err != nil {
 		return stream.Receipt{}, fmt.Errorf("%w: a value of input %q does not encode: %w", stream.ErrInvalidRecord, in.Topic, err)
 	}

@@ -181,6 +181,24 @@ const (
 	EraseSparesWindows Switch = "erase-spares-windows"
 )
 
+// The switches of a processor's time.
+const (
+	// TimelessMovesClock lets a tombstone or a zero time move the clock of a strict processor to the record's Timestamp.
+	TimelessMovesClock Switch = "timeless-record-moves-clock"
+	// TiesByTopic sorts the records of equal time of a strict processor by the names of their topics.
+	TiesByTopic Switch = "ties-go-by-topic"
+	// NoTimestampCounts takes Kafka's "no timestamp" for a time in 1969.
+	NoTimestampCounts Switch = "no-timestamp-is-1969"
+	// ImportNotAwaited lets an old record move the clock while the batches of other partitions are on their way.
+	ImportNotAwaited Switch = "import-not-awaited"
+	// MaxDelayIgnored lets the clock pass an input that lags by less than its MaxDelay.
+	MaxDelayIgnored Switch = "max-delay-ignored"
+	// GuestMovesClock lets an instance without handlers store the wall clock.
+	GuestMovesClock Switch = "script-moves-clock"
+	// GuestStaysOwner keeps an instance without inputs as the owner.
+	GuestStaysOwner Switch = "script-stays-owner"
+)
+
 // The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.
 const (
 	// OutboxListLeftOut commits the records of rows without their list.

@@ -18,6 +18,9 @@ var (
 	ErrLate        = errors.New("the window has closed")
 )
 
+// ErrLossyType means that Config.Strict refuses a type. That is the program's fault, so it makes no dead letter.
+var ErrLossyType = Invalid("JSON would not keep all of a value")
+
 // ErrNoLookup means that the topic of a lookup is missing.
 var ErrNoLookup = errors.New("a processor does not create the topic of a lookup")
 

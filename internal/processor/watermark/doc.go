@@ -1,11 +1,12 @@
 // Package watermark merges the partitions of a processor's inputs by time, and keeps the processor's clock. It has no client and no
 // lock, and is given the wall clock. All times are milliseconds since 1970.
 //
-// The caller tells a Merge the first record that waits in each partition, and when it has last read an empty partition to its end.
+// The caller tells a Merge the first record that waits in each partition, and when it has last read a partition to its end.
 // Merge.Next then says what to do: handle a record, fire what is due, fetch the partitions' ends, or wait.
 //
-// A record may move the clock only if no other partition has an earlier one. For an empty partition, this is known once it has been
-// read up to an end that was fetched after the record had arrived. Those moments are compared by rounds, which count the polls.
+// A record may move the clock only if no other partition has an earlier one. A partition is dry if no record with a time waits
+// there. Of such a partition, this is known once it has been read up to an end that was fetched after the record had arrived. Those
+// moments are compared by rounds, which count the polls.
 //
 // # An example
 //

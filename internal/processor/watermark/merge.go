@@ -13,17 +13,19 @@ type Merge struct {
 	Round int64
 	// HasFeedback says that a handler has produced to an input, and that this may not be committed. No end counts meanwhile.
 	HasFeedback bool
+	// TiesByTimestamp sorts records of equal time by their Timestamp first. Set it before the first record.
+	TiesByTimestamp bool
 
 	clock      *Clock
 	partitions []*Partition
 	waiting    byTime
-	empty      emptySummary
+	dry        drySummary
 	lastRound  int64 // the latest round of a record that was handled
 	firstRound int64 // ends from earlier rounds do not count
 }
 
-// emptySummary sums up the partitions that have no record waiting.
-type emptySummary struct {
+// drySummary sums up the dry partitions.
+type drySummary struct {
 	checked Stamp // the oldest
 	ordered int64 // the oldest round of a check among those that are not holding
 }
@@ -33,6 +35,7 @@ func NewMerge(clock *Clock, partitions []*Partition) *Merge {
 	for i, p := range partitions {
 		p.index = i
 		p.place = -1
+		p.isDry = true
 		p.Checked = Stamp{Round: -1, Wall: form.None}
 	}
 	m := &Merge{clock: clock, partitions: partitions}
@@ -40,37 +43,45 @@ func NewMerge(clock *Clock, partitions []*Partition) *Merge {
 	return m
 }
 
-// SetFirst says which record is the first that waits in a partition. If the partition was empty, call Recount before Next.
-func (m *Merge) SetFirst(p *Partition, r Record) {
+// SetFirst says which record is the first that waits in a partition. isDry says that all which wait there are timeless. If the
+// partition was dry and is no longer, call Recount before Next.
+func (m *Merge) SetFirst(p *Partition, r Record, isDry bool) {
 	p.first = r
-	if p.isEmpty() {
+	if m.TiesByTimestamp {
+		p.tie = r.Timestamp
+	}
+	if p.place < 0 {
 		heap.Push(&m.waiting, p)
 	} else {
 		heap.Fix(&m.waiting, p.place)
+	}
+	if p.isDry = isDry; isDry {
+		m.countDry(p)
 	}
 }
 
 // SetEmpty says that no record waits in a partition any more.
 func (m *Merge) SetEmpty(p *Partition) {
 	heap.Remove(&m.waiting, p.place)
-	m.countEmpty(p)
+	p.isDry = true
+	m.countDry(p)
 }
 
 // Recount looks at all partitions again.
 func (m *Merge) Recount() {
-	m.empty = emptySummary{checked: Stamp{math.MaxInt64, form.Never}, ordered: math.MaxInt64}
+	m.dry = drySummary{checked: Stamp{math.MaxInt64, form.Never}, ordered: math.MaxInt64}
 	for _, p := range m.partitions {
-		if p.isEmpty() {
-			m.countEmpty(p)
+		if p.isDry {
+			m.countDry(p)
 		}
 	}
 }
 
-func (m *Merge) countEmpty(p *Partition) {
-	m.empty.checked.Round = min(m.empty.checked.Round, p.Checked.Round)
-	m.empty.checked.Wall = min(m.empty.checked.Wall, p.Checked.Wall)
+func (m *Merge) countDry(p *Partition) {
+	m.dry.checked.Round = min(m.dry.checked.Round, p.Checked.Round)
+	m.dry.checked.Wall = min(m.dry.checked.Wall, p.Checked.Wall)
 	if !p.IsHolding {
-		m.empty.ordered = min(m.empty.ordered, p.Checked.Round)
+		m.dry.ordered = min(m.dry.ordered, p.Checked.Round)
 	}
 }
 
@@ -110,7 +121,7 @@ func (m *Merge) earliestArrival() int64 {
 func (m *Merge) NoteHandled(wall int64, isDeadLetter bool) {
 	r := m.head()
 	m.lastRound = max(m.lastRound, r.Round)
-	if !isDeadLetter {
+	if !isDeadLetter && !r.IsTimeless {
 		m.clock.noteRecord(r.At, wall)
 	}
 }

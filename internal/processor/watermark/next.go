@@ -13,7 +13,7 @@ const (
 	Handle Action = iota
 	// Fire acts on the first thing that is due.
 	Fire
-	// FetchEnds reads the empty partitions up to ends that are at least as new as Step.Ends.
+	// FetchEnds reads the dry partitions up to ends that are at least as new as Step.Ends.
 	FetchEnds
 	// Wait waits for a record, or until Step.WakeAt.
 	Wait
@@ -46,9 +46,9 @@ func (m *Merge) WallStandsIn() bool { return m.head() == nil && m.clock.AwaitsFi
 func (m *Merge) Next(wall int64, due Due) Step {
 	head := m.head()
 	if head != nil && head.At == form.None {
-		return Step{Action: Handle, Now: m.clock.Now}
+		return m.handleTimeless(wall)
 	}
-	if head != nil && m.empty.ordered < head.Round { // another partition may have an earlier record
+	if head != nil && m.dry.ordered < head.Round { // another partition may have an earlier record
 		return m.fetchEnds()
 	}
 
@@ -66,6 +66,8 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	switch {
 	case head == nil:
 		return m.waitWithoutRecords(due.First, wall)
+	case head.IsTimeless:
+		return m.handleTimeless(wall)
 	case due.Blocking <= head.At: // the clock is held, and that must come first
 		return m.fetchEnds()
 	}
@@ -82,18 +84,27 @@ func (m *Merge) neededRound() int64 {
 }
 
 // IsWhole reports whether no partition can have a record that should come first.
-func (m *Merge) IsWhole() bool { return m.empty.checked.Round >= m.neededRound() && !m.HasFeedback }
+func (m *Merge) IsWhole() bool { return m.dry.checked.Round >= m.neededRound() && !m.HasFeedback }
 
 // target returns how far the clock goes if no partition holds it.
 func (m *Merge) target(wall int64) int64 {
 	head := m.head()
 	switch {
 	case head == nil:
-		return m.clock.Unheld(min(m.empty.checked.Wall, wall))
+		return m.clock.Unheld(min(m.dry.checked.Wall, wall))
+	case head.IsTimeless:
+		return form.None
 	case m.clock.followsWall() || m.clock.byWall(wall) == form.None:
 		return head.At
 	}
 	return max(head.At, m.clock.byWall(min(m.earliestArrival(), wall))) // it has advanced by itself until a record came
+}
+
+func (m *Merge) handleTimeless(wall int64) Step {
+	if m.clock.Now == form.None {
+		return Step{Action: Handle, Now: wall}
+	}
+	return Step{Action: Handle, Now: m.clock.Now}
 }
 
 func (m *Merge) fire(at, wall int64) Step {

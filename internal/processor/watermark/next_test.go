@@ -64,7 +64,7 @@ func (s *scene) play(t *testing.T, words string) {
 func (s *scene) add(index int, r Record) {
 	s.merge.Round = r.Round
 	s.queues[index] = append(s.queues[index], r)
-	s.merge.SetFirst(&s.partitions[index], s.queues[index][0])
+	s.merge.SetFirst(&s.partitions[index], s.queues[index][0], false)
 }
 
 // steps follows Next until it needs something, and describes what it has said.
@@ -98,7 +98,7 @@ func (s *scene) handle() string {
 	if s.queues[index] = s.queues[index][1:]; len(s.queues[index]) == 0 {
 		s.merge.SetEmpty(&s.partitions[index])
 	} else {
-		s.merge.SetFirst(&s.partitions[index], s.queues[index][0])
+		s.merge.SetFirst(&s.partitions[index], s.queues[index][0], false)
 	}
 	if r.At == form.None {
 		return "bad"

@@ -12,6 +12,8 @@ type Record struct {
 	At        int64
 	Timestamp int64
 	Round     int64 // of its poll
+	// IsTimeless says that At only sorts the record. It moves no clock, and makes nothing due.
+	IsTimeless bool
 }
 
 // Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
@@ -24,9 +26,9 @@ type Partition struct {
 	index int    // among the partitions of the Merge
 	first Record // valid while it is in the heap
 	place int    // in the heap, or -1
+	tie   int64  // sorts first records of equal time, before the index does
+	isDry bool   // no record with a time waits
 }
-
-func (p *Partition) isEmpty() bool { return p.place < 0 }
 
 // byTime is a heap of the partitions that have records, by the times of their first records.
 type byTime []*Partition
@@ -37,6 +39,9 @@ func (h byTime) Less(i, j int) bool {
 	a, b := h[i], h[j]
 	if a.first.At != b.first.At {
 		return a.first.At < b.first.At
+	}
+	if a.tie != b.tie {
+		return a.tie < b.tie
 	}
 	return a.index < b.index
 }
