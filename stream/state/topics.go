@@ -110,9 +110,20 @@ type Output[V any] struct {
 
 // Produce adds a record to the call's output, as Tx.Produce does. An empty key means no key.
 func (o Output[V]) Produce(tx *Tx, key string, value V, headers ...stream.Header) {
+	o.ProduceAt(tx, key, value, time.Time{}, headers...)
+}
+
+// ProduceAt is Produce for a record with the Timestamp at, by which the next processor of a chain counts it. For a window's result,
+// pass its Start. A zero time means the time of the commit. The topic's retention counts from the Timestamp too.
+func (o Output[V]) ProduceAt(tx *Tx, key string, value V, at time.Time, headers ...stream.Header) {
 	if encoded, ok := (store[V]{"output", o.Topic, o.Codec}).encode(tx.call, value); ok {
-		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Headers: headers}, true)
+		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Timestamp: at, Headers: headers}, true)
 	}
+}
+
+// Tombstone is Produce for a record without a value, which deletes its key from a compacted topic and from a Lookup.
+func (o Output[V]) Tombstone(tx *Tx, key string, headers ...stream.Header) {
+	tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Headers: headers}, true)
 }
 
 // Lookup is a compacted topic that others write, as a table of the last value of each key (Kafka's GlobalKTable). A tombstone deletes its
