@@ -11,13 +11,17 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Timer has at most one timer for each key, which fires once when the processor's clock reaches its time. Use struct{} if it needs no
-// value.
+// Timer has at most one timer for each key, which fires once when the processor's clock reaches its time plus Grace. Use struct{} if
+// it needs no value.
 type Timer[V any] struct {
 	// Name has 1 to 255 bytes.
 	Name string
 	// Codec encodes the values; nil: JSON.
 	Codec stream.Codec[V]
+	// Grace is how long after its time a timer fires, so that records that are out of order by up to Grace can still stop it. Records
+	// from after its time then come first too, so compare their Time with Due.At. It is whole milliseconds, and a change also applies to
+	// the timers that are set.
+	Grace time.Duration
 }
 
 // Due is the timer of a key.
@@ -29,7 +33,7 @@ type Due[V any] struct {
 
 func (t Timer[V]) store() store[V] { return store[V]{"timer", t.Name, t.Codec} }
 
-// Set starts the timer of a key, in place of an earlier one. If the clock has passed that time, it fires before the next record.
+// Set starts the timer of a key, in place of an earlier one. If the clock has passed its time and Grace, it fires before the next record.
 func (t Timer[V]) Set(tx *Tx, key string, at time.Time, value V) {
 	if encoded, ok := t.store().encode(tx.call, value); ok {
 		tx.call.Set(t.Name, key, at, encoded)
@@ -60,7 +64,7 @@ func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due 
 		return
 	}
 	p.inner.Refuse(t.store().check(p.inner.Strictness()))
-	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name}
+	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name, Grace: t.Grace}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)
 		if !ok {

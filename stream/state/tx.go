@@ -47,3 +47,9 @@ func (tx *Tx) Produce(r stream.Record) { tx.call.Produce(r, false) }
 // Err returns the first error of the call, or nil. After that error, reads find nothing and writes do nothing. The call fails with it,
 // unless its function returns an error that wraps it. So stream.Reject(tx.Err()) makes a dead letter of a record whose value is too large.
 func (tx *Tx) Err() error { return tx.call.Reading.Err() }
+
+// hasPassed reports whether all that was due up to a time has fired. Now can be ahead of that while a partition holds the clock.
+func (tx *Tx) hasPassed(at time.Time) bool { return tx.call.HasPassed(at) }
+
+// noteLate treats the call as Window.Add does when the window has closed. what is a noun and a name.
+func (tx *Tx) noteLate(what, key string, at time.Time) { tx.call.NoteLate(what, key, at) }

@@ -135,7 +135,7 @@ func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool)
 // one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
 	p.inner.Refuse(w.store().check(p.inner.Strictness()))
-	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Window: w.inner()}
+	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner()}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		if fn == nil {
 			return nil

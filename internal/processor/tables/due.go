@@ -83,9 +83,9 @@ func (c *Writing) Remove(d *DueEntry) {
 
 	// Close this window's name up to this time, and also the names that fire before it, even if they have no open window. A
 	// window of such a name that opened now would close after this one, and could not add to it.
-	closesAt := d.end + d.Handled.Window.Grace.Milliseconds()
+	closesAt := d.end + d.Handled.Grace.Milliseconds()
 	for _, l := range c.state.due.handled {
-		c.noteClosed(l.handler.Window, closesAt-l.handler.Window.Grace.Milliseconds())
+		c.noteClosed(l.handler.Window, closesAt-l.handler.Grace.Milliseconds())
 		if l.handler == d.Handled {
 			break
 		}

@@ -32,7 +32,7 @@ type list struct {
 func newList(prefix string, handler *Handled) *list {
 	l := &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
 	if handler != nil {
-		l.grace = handler.Window.Grace.Milliseconds()
+		l.grace = handler.Grace.Milliseconds()
 	}
 	return l
 }

@@ -2,6 +2,7 @@ package tables
 
 import (
 	"log/slog"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -20,6 +21,7 @@ type Schema struct {
 type Handled struct {
 	Kind   form.Kind
 	Name   string
+	Grace  time.Duration
 	Window Window // zero for a timer
 }
 
@@ -29,6 +31,9 @@ func (h *Handled) String() string { return describe(h.Kind, h.Name) }
 func (h *Handled) Validate() error {
 	if h.Kind == form.KindWindow {
 		return h.Window.Validate()
+	}
+	if h.Grace < 0 || h.Grace%time.Millisecond != 0 {
+		return fault.Invalid("%s has a Grace of %v, which is negative or not whole milliseconds", h, h.Grace)
 	}
 	return checkName(h.Kind, h.Name)
 }

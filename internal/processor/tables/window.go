@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -92,10 +93,10 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 	if k == nil {
 		return false
 	}
-	if from := c.closing; from != nil && form.Millis(at) < from.end && w.Grace < from.Handled.Window.Grace {
+	if from := c.closing; from != nil && form.Millis(at) < from.end && w.Grace < from.Handled.Grace {
 		// Otherwise all would go well until the last window of a day, whose total would be wrong by then.
 		c.Reading.Fail(fault.Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
-			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.Handled.Name), from.Handled.Window.Grace))
+			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.Handled.Name), from.Handled.Grace))
 		return false
 	}
 
@@ -110,14 +111,24 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 	} else {
 		isLate = c.addToWindows(w, key, form.Millis(at), latestClosed, update)
 	}
-	switch {
-	case isLate && !c.IsInput: // there is no record that could be kept
-		c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to go on without it, return stream.Reject(tx.Err())",
-			fault.ErrLate, describe(form.KindWindow, w.Name), key, form.FormatTime(form.Millis(at))))
-	case isLate && c.LateFor == "":
-		c.LateFor = describe(form.KindWindow, w.Name)
+	if isLate {
+		c.NoteLate(describe(form.KindWindow, w.Name), key, at)
 	}
 	return isLate
+}
+
+// HasPassed reports whether all that was due up to a time has fired.
+func (c *Writing) HasPassed(at time.Time) bool { return form.Millis(at) <= c.closed }
+
+// NoteLate notes that the value for a key and a time has come too late for what, such as "window hourly". That fails the call, unless
+// there is a record that can be kept.
+func (c *Writing) NoteLate(what, key string, at time.Time) {
+	if c.IsInput {
+		c.LateFor = cmp.Or(c.LateFor, what)
+		return
+	}
+	c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to go on without it, return stream.Reject(tx.Err())",
+		fault.ErrLate, what, key, form.FormatTime(form.Millis(at))))
 }
 
 func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
