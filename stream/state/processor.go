@@ -104,7 +104,7 @@ func New(c stream.Client, config Config) (*Processor, error) {
 //
 // Other errors:
 //   - stream.ErrInvalidConfig for a wrong call of Handle or Follow, for a state topic with a retention, and for a Window whose Size,
-//     Step, Gap or Location has changed while windows of its name are open;
+//     Step, Months, Gap or Location has changed while windows of its name are open;
 //   - ErrPosition;
 //   - stream.ErrUnknownTopic if the topic of a Lookup is missing at the start, or later for 30 s;
 //   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if the directory cannot be created;

@@ -12,9 +12,10 @@ import (
 )
 
 // Window holds a value for each key and span of time. A window closes once, when the processor's clock reaches its end plus Grace. Its
-// handler then gets the final value, and it is deleted. Set Size, or Gap with Merge. All durations are whole milliseconds.
+// handler then gets the final value, and it is deleted. Set Size, or Months, or Gap with Merge. All durations are whole
+// milliseconds.
 //
-// Size, Step, Gap and Location cannot change while windows of the name are open. Grace can.
+// Size, Step, Months, Gap and Location cannot change while windows of the name are open. Grace can.
 type Window[V any] struct {
 	// Name has 1 to 255 bytes.
 	Name string
@@ -23,8 +24,11 @@ type Window[V any] struct {
 	// Step is the time between the starts of two windows, which overlap if it is below Size (advanceBy); 0: Size. It is at least a
 	// ten-thousandth of Size.
 	Step time.Duration
-	// Location makes Size and Step count calendar days in that zone, with 24 hours standing for one day. Weeks then begin on Mondays.
-	// With nil, Size and Step are plain durations.
+	// Months makes each window so many calendar months, counted from January 1970: 3 gives quarters, and 12 years. It is at most 1200.
+	Months int
+	// Location makes the windows follow the calendar and the clock of that zone; nil: UTC, with Size and Step as plain durations.
+	// 24 hours stand for one calendar day, and weeks begin on Mondays. A Step below a day must divide both a day and Size. A window
+	// then begins whenever the local clock shows a multiple of Step, or jumps forward over one.
 	Location *time.Location
 
 	// Gap makes the windows sessions (Kafka's SessionWindows). A session begins at its first record, and ends Gap after its last.
@@ -50,7 +54,8 @@ func (w Window[V]) store() store[V] { return store[V]{"window", w.Name, w.Codec}
 
 func (w Window[V]) inner() tables.Window {
 	return tables.Window{
-		Name: w.Name, Size: w.Size, Step: w.Step, Gap: w.Gap, Grace: w.Grace, Location: w.Location, CanMerge: w.Merge != nil,
+		Name: w.Name, Size: w.Size, Step: w.Step, Gap: w.Gap, Grace: w.Grace, Months: w.Months, Location: w.Location,
+		CanMerge: w.Merge != nil,
 	}
 }
 

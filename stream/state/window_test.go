@@ -376,7 +376,9 @@ func TestInvalidWindows(t *testing.T) {
 			"no Merge":                 {Gap: time.Hour},
 			"a Step above":             {Size: time.Minute, Step: time.Hour},
 			"10000 times":              {Size: day, Step: time.Second},
-			"whole days":               {Size: time.Hour, Location: time.UTC},
+			"whole days":               {Size: 7 * time.Hour, Location: time.UTC},
+			"Months together":          {Size: time.Hour, Months: 1},
+			"Months below 0":           {Months: -1},
 		} {
 			w.Name = "w"
 			kit.Says(r, p.update(func(tx *state.Tx) { w.Add(tx, "k", epoch, func(*int64) {}) }), stream.ErrInvalidConfig, mistake)

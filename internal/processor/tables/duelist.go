@@ -147,7 +147,7 @@ func (h *Handled) length() time.Duration {
 	if sabotage.On(sabotage.LongerWindowFirst) {
 		return -h.Window.Size
 	}
-	return cmp.Or(h.Window.Size, h.Window.Gap)
+	return h.Window.length()
 }
 
 func (a *dueList) list(prefix string) *list {

@@ -14,6 +14,7 @@ import (
 type Window struct {
 	Name                   string
 	Size, Step, Gap, Grace time.Duration
+	Months                 int
 	Location               *time.Location
 	CanMerge               bool
 }
@@ -22,6 +23,7 @@ const (
 	day = 24 * time.Hour
 	// maxOverlap is how many hopping windows may contain one time.
 	maxOverlap = 10_000
+	maxMonths  = 1200
 )
 
 // Validate returns an error that matches stream.ErrInvalidConfig.
@@ -35,8 +37,12 @@ func (w Window) Validate() error {
 		mistake = "a negative Size, Step, Gap or Grace"
 	case w.Size%time.Millisecond != 0, w.Step%time.Millisecond != 0, w.Gap%time.Millisecond != 0, w.Grace%time.Millisecond != 0:
 		mistake = "a Size, Step, Gap or Grace that is not whole milliseconds"
-	case w.Size == 0 && w.Gap == 0:
-		mistake = "neither a Size nor a Gap"
+	case w.Months < 0 || w.Months > maxMonths:
+		mistake = fmt.Sprintf("Months below 0 or above %d", maxMonths)
+	case w.Months > 0 && max(w.Size, w.Step, w.Gap) > 0:
+		mistake = "Months together with a Size, a Step or a Gap"
+	case w.length() == 0:
+		mistake = "neither a Size nor a Gap nor Months"
 	case w.Gap > 0 && (w.Size > 0 || w.Step > 0 || w.Location != nil):
 		mistake = "a Gap together with a Size, a Step or a Location"
 	case w.Gap > 0 && !w.CanMerge:
@@ -45,8 +51,8 @@ func (w Window) Validate() error {
 		mistake = "a Step above its Size, so that some times would be in no window"
 	case w.Step > 0 && w.Size/w.Step > maxOverlap:
 		mistake = fmt.Sprintf("a Size of over %d times its Step", maxOverlap)
-	case w.Location != nil && (w.Size%day != 0 || w.Step%day != 0):
-		mistake = "a Location, and a Size or Step that is not whole days"
+	case w.Location != nil && !w.isWholeDays() && !w.dividesDays():
+		mistake = "a Location, so its Size and Step must be whole days, or its Step must divide both a day and its Size"
 	default:
 		return nil
 	}
@@ -58,7 +64,10 @@ func (w Window) shape() string {
 	if w.Gap > 0 {
 		return fmt.Sprintf("Gap %d ms", w.Gap.Milliseconds())
 	}
-	text := fmt.Sprintf("Size %d ms, Step %d ms", w.Size.Milliseconds(), cmp.Or(w.Step, w.Size).Milliseconds())
+	text := fmt.Sprintf("Size %d ms, Step %d ms", w.Size.Milliseconds(), w.step().Milliseconds())
+	if w.Months > 0 {
+		text = fmt.Sprintf("Months %d", w.Months)
+	}
 	if w.Location != nil {
 		text += ", Location " + w.Location.String()
 	}
@@ -68,48 +77,45 @@ func (w Window) shape() string {
 // containing yields the starts and ends of the windows that contain a time, from the oldest on. It is not for sessions.
 func (w Window) containing(at int64) iter.Seq2[int64, int64] {
 	return func(yield func(start, end int64) bool) {
-		unit, point := time.Millisecond, at
-		if w.Location != nil {
-			unit, point = day, w.dayOf(at)
-		}
-		size, step := int64(w.Size/unit), int64(cmp.Or(w.Step, w.Size)/unit)
-		for first := floorTo(point-size+step, step); first <= point; first += step {
-			start, end := first, first+size
-			if w.Location != nil {
-				start, end = w.startOfDay(start), w.startOfDay(end)
-			}
-			if !yield(start, end) {
-				return
-			}
+		switch {
+		case w.Months > 0:
+			yield(w.monthsAround(at))
+		case w.Location == nil:
+			w.countIn(time.Millisecond, at, yield)
+		case w.isWholeDays():
+			w.countIn(day, w.dayOf(at), func(start, end int64) bool { return yield(w.startOfDay(start), w.startOfDay(end)) })
+		default:
+			localSteps{w.Location, w.step().Milliseconds()}.containing(at, int64(w.Size/w.step()), yield)
 		}
 	}
 }
+
+// countIn is containing for times that are counted in a unit.
+func (w Window) countIn(unit time.Duration, point int64, yield func(start, end int64) bool) {
+	size, step := int64(w.Size/unit), int64(w.step()/unit)
+	for start := floorTo(point-size+step, step); start <= point; start += step {
+		if !yield(start, start+size) {
+			return
+		}
+	}
+}
+
+// endAfter returns the first end of a window that is after a time. A session can end at any time.
+func (w Window) endAfter(at int64) int64 {
+	if w.Gap == 0 {
+		for _, end := range w.containing(at) {
+			return end
+		}
+	}
+	return at + 1
+}
+
+func (w Window) step() time.Duration { return cmp.Or(w.Step, w.Size) }
+func (w Window) isWholeDays() bool   { return w.Size%day == 0 && w.Step%day == 0 }
+func (w Window) dividesDays() bool   { return day%w.step() == 0 && w.Size%w.step() == 0 }
+
+// length orders the windows that close at one time.
+func (w Window) length() time.Duration { return cmp.Or(w.Size, w.Gap, time.Duration(w.Months)*31*day) }
 
 // floorTo rounds down to a multiple of step, also below zero.
 func floorTo(n, step int64) int64 { return n - ((n%step)+step)%step }
-
-// firstMonday is the day of January 1970 from which calendar days are counted, so that weeks begin on Mondays.
-const firstMonday = 5
-
-// dayOf returns the number of the calendar day that contains a time.
-func (w Window) dayOf(at int64) int64 {
-	_, offset := time.UnixMilli(at).In(w.Location).Zone()
-	local := at + int64(offset)*time.Second.Milliseconds()
-	number := floorTo(local, day.Milliseconds())/day.Milliseconds() - (firstMonday - 1)
-	// Where the clocks are set back across midnight, an hour shows a date that is not its day's.
-	switch {
-	case at < w.startOfDay(number):
-		return number - 1
-	case at >= w.startOfDay(number+1):
-		return number + 1
-	}
-	return number
-}
-
-func (w Window) startOfDay(number int64) int64 {
-	start := time.Date(1970, time.January, firstMonday+int(number), 0, 0, 0, 0, w.Location)
-	if start.Hour() >= 12 { // the clocks have skipped midnight, and Date has chosen the evening before
-		_, start = start.ZoneBounds()
-	}
-	return start.UnixMilli()
-}

@@ -15,6 +15,7 @@ import (
 type windowKind struct {
 	Window
 	shapeKey, shape string
+	hasWarned       bool // see canRollUp
 }
 
 // windowKind validates a window, and returns its cached windowKind. If the window is not valid, it fails the call and returns nil.
@@ -26,7 +27,7 @@ func (c *Writing) windowKind(w Window) *windowKind {
 		c.Reading.Fail(err)
 		return nil
 	}
-	k := &windowKind{w, form.ShapeKey(w.Name), w.shape()}
+	k := &windowKind{Window: w, shapeKey: form.ShapeKey(w.Name), shape: w.shape()}
 	c.state.windows[w.Name] = k
 	return k
 }
@@ -93,10 +94,7 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 	if k == nil {
 		return false
 	}
-	if from := c.closing; from != nil && form.Millis(at) < from.end && w.Grace < from.Handled.Grace {
-		// Otherwise all would go well until the last window of a day, whose total would be wrong by then.
-		c.Reading.Fail(fault.Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
-			describe(form.KindWindow, w.Name), describe(form.KindWindow, from.Handled.Name), from.Handled.Grace))
+	if c.closing != nil && form.Millis(at) < c.closing.end && !c.canRollUp(k, form.Millis(at)) {
 		return false
 	}
 
@@ -115,6 +113,27 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 		c.NoteLate(describe(form.KindWindow, w.Name), key, at)
 	}
 	return isLate
+}
+
+// canRollUp checks that the results of the closing window fit into the windows of k. Without the check, all would go well until the
+// last window of a day, whose total would be wrong by then.
+func (c *Writing) canRollUp(k *windowKind, at int64) bool {
+	from := c.closing.Handled
+	if k.Grace < from.Grace {
+		c.Reading.Fail(fault.Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
+			describe(form.KindWindow, k.Name), from, from.Grace))
+		return false
+	}
+	if k.hasWarned || k.Gap > 0 {
+		return true
+	}
+	if end := k.endAfter(at); from.Window.endAfter(end-1) != end {
+		k.hasWarned = true
+		c.state.schema.Logger.Warn("a window gets the results of windows that do not end with it, so one of them will count in the "+
+			"wrong window, or be late and stop the processor; give both the same Location, and sizes that fit",
+			"window", k.Name, "ends_at", form.FormatTime(end), "from", from.Name)
+	}
+	return true
 }
 
 // HasPassed reports whether all that was due up to a time has fired.
