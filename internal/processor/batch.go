@@ -71,9 +71,12 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
-		Format: form.Format, Number: last.Number + 1, ID: rand.Uint64() | 1, Previous: last.ID, Records: len(b.changes),
+		Format: last.Format, Number: last.Number + 1, ID: rand.Uint64() | 1, Previous: last.ID, Records: len(b.changes),
 		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
+	}
+	if t.state.HasUsedWall() {
+		b.checkpoint.Format = max(last.Format, form.TimeFormat)
 	}
 	if b.isErasure {
 		b.checkpoint.Erasures++

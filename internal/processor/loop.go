@@ -133,6 +133,13 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 
 // step handles the next record, or one thing that is due before it. If it can do neither, it returns what it needs.
 func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
+	expiry, err := l.term.state.NextByWall()
+	if err != nil {
+		return nil, err
+	}
+	if expiry.At <= wall {
+		return nil, l.fire(ctx, expiry, wall)
+	}
 	first, due, err := l.findDue()
 	if err != nil {
 		return nil, err
@@ -141,9 +148,11 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 	case watermark.Handle:
 		return nil, l.handleEarliest(ctx, next.Now, wall)
 	case watermark.Fire:
+		l.lastFired = first
 		return nil, l.fire(ctx, first, next.Now)
 	default:
-		l.term.awaited = first.At
+		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At}
+		next.WakeAt = min(next.WakeAt, expiry.At)
 		return new(next), nil
 	}
 }
@@ -176,7 +185,6 @@ func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
 // fire acts on a listing whose time has come.
 func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) error {
 	t := l.term
-	l.lastFired = listing
 	entry, err := t.state.Take(listing)
 	if err != nil {
 		return err
@@ -213,7 +221,7 @@ func (l *loop) planWake(need *watermark.Step) error {
 	}
 	if need != nil {
 		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))
-		t.awaited = min(t.awaited, next)
+		t.wake.onClock = min(t.wake.onClock, next)
 	}
 	t.state.ForgetAdded()
 	return err

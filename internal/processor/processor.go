@@ -29,7 +29,7 @@ type Processor struct {
 // New returns a processor that does nothing before Run.
 func New(c stream.Client, config Config) *Processor {
 	p := &Processor{host: newHost(c, config)}
-	p.mu.program = newProgram(config.StateTopic(), p.host.logger)
+	p.mu.program = newProgram(p.host)
 	return p
 }
 

@@ -2,7 +2,6 @@ package processor
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -41,9 +40,9 @@ type dueName struct {
 	name string
 }
 
-func newProgram(stateTopic string, logger *slog.Logger) *program {
+func newProgram(h *host) *program {
 	return &program{
-		schema: tables.Schema{StateTopic: stateTopic, Logger: logger, Lookups: map[string]bool{}},
+		schema: tables.Schema{StateTopic: h.config.StateTopic(), Logger: h.logger, Wall: h.wall, Lookups: map[string]bool{}},
 		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}
 }

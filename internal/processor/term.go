@@ -35,13 +35,18 @@ type term struct {
 	open       *batch
 	sealed     *batch // the one before open, or nil
 	checkpoint form.Checkpoint
-	awaited    int64 // the time on the clock at which the waiting loop wakes by itself
+	wake       wakePlan
 
 	waker           poll.Interrupter // of the loop
 	hasWork         chan struct{}    // tells the committer that the open batch has something to commit
 	commitRequested chan struct{}    // tells the committer not to wait for more calls
 	callers         callers
 	watch           watchdog
+}
+
+// wakePlan says when the waiting loop wakes by itself. An Update that makes something due sooner must interrupt it.
+type wakePlan struct {
+	onClock, onWall int64
 }
 
 // acquire waits until the caller may make calls, and takes turn and mu. After success the caller must call release. With isAlone,

@@ -119,8 +119,8 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
 		c.keep(nil)
 		isSooner := t.clock.NoteUpdate(now, c.HasSetTimer)
-		if isSooner || t.state.EarliestAdded() < t.awaited {
-			t.awaited = form.None
+		if isSooner || t.outdatesWake() {
+			t.wake = wakePlan{onClock: form.None, onWall: form.None}
 			t.waker.Interrupt()
 		}
 	}
@@ -128,4 +128,10 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 		t.callers.arrive()
 	}
 	return u, nil
+}
+
+// outdatesWake reports whether the loop may have something to do before it wakes. It needs mu.
+func (t *term) outdatesWake() bool {
+	expiry, err := t.state.NextByWall() // the loop handles the error
+	return err != nil || expiry.At < t.wake.onWall || t.state.EarliestAdded() < t.wake.onClock
 }

@@ -218,8 +218,8 @@ func TestDamagedStateTopic(t *testing.T) {
 
 		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, "sums", "a"))})
 		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "restore a backup")
-		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte(`{"format":2}`)})
-		kit.Says(r, r.start(summing).wait(), stream.ErrUnsupported, "format 2")
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte(`{"format":3}`)})
+		kit.Says(r, r.start(summing).wait(), stream.ErrUnsupported, "format 3")
 	})
 }
 

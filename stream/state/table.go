@@ -15,6 +15,10 @@ type Table[V any] struct {
 	// Keep is how long a key stays after its last Put, counted from Tx.Now and rounded up to a whole second; 0: for ever. A change of Keep
 	// applies to the keys that are written after it.
 	Keep time.Duration
+	// WallClock makes Keep count from the Put by the wall clock, to the millisecond, as for a login code. No read returns a key after
+	// that, wherever the processor's clock is. Without it, a key stays until the processor's clock has passed its time. A change applies
+	// to the keys that are written after it.
+	WallClock bool
 	// Codec encodes the values; nil: JSON, which stores only exported fields.
 	Codec stream.Codec[V]
 }
@@ -33,7 +37,7 @@ func (t Table[V]) Get(r Reader, key string) (value V, ok bool) {
 // Put sets the value of a key. It does not keep value.
 func (t Table[V]) Put(tx *Tx, key string, value V) {
 	if encoded, ok := t.store().encode(tx.call, value); ok {
-		tx.call.Put(t.Name, key, t.Keep, encoded)
+		tx.call.Put(t.Name, key, t.Keep, t.WallClock, encoded)
 	}
 }
 

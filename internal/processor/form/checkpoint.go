@@ -10,8 +10,14 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Format is the version of the stored form. Raise it for a change that an earlier release would misread.
-const Format = 1
+// The versions of the stored form. Add one for a change that an earlier release would misread. A state keeps the lowest that it can.
+const (
+	FirstFormat = 1
+	// TimeFormat is that of a state that has had a key which expires by the wall clock, or a Drain.
+	TimeFormat = 2
+	// Format is the highest that this release reads.
+	Format = TimeFormat
+)
 
 // Checkpoint is the last record of each transaction, in JSON.
 type Checkpoint struct {
@@ -38,7 +44,7 @@ type Checkpoint struct {
 
 // Empty returns what stands for the checkpoint of a processor that has written none.
 func Empty() Checkpoint {
-	return Checkpoint{Format: Format, Clock: Clock{Now: None, Closed: None, Newest: None, LastRecord: None, NowAtLastRecord: None}}
+	return Checkpoint{Format: FirstFormat, Clock: Clock{Now: None, Closed: None, Newest: None, LastRecord: None, NowAtLastRecord: None}}
 }
 
 // Clock is a processor's time. A field that has no value yet is None.
@@ -91,7 +97,7 @@ func ParseCheckpoint(encoded []byte) (c Checkpoint, _ error) {
 	switch {
 	case c.Format > Format:
 		return c, fmt.Errorf("%w: the state has format %d, and this release of Runnel reads up to %d", kafka.ErrUnsupported, c.Format, Format)
-	case err != nil || c.Format < 1:
+	case err != nil || c.Format < FirstFormat:
 		return c, fmt.Errorf("%w: %.100q is no checkpoint", kafka.ErrCorrupt, encoded)
 	}
 	return c, nil

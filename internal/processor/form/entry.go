@@ -12,6 +12,8 @@ type Entry struct {
 	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is postponed
 	// keeps its listing until that time has come, which saves a busy key two records for each write.
 	Listed int64
+	// IsByWall says that a table's key expires by the wall clock. It is then listed in WallList.
+	IsByWall bool
 	// Value is the result of the application's codec.
 	Value []byte
 }
@@ -20,7 +22,16 @@ type Entry struct {
 const (
 	plainEntry = 0 // the value follows
 	timedEntry = 1 // two varints come first
+	wallEntry  = 2 // the same, with IsByWall
 )
+
+// List returns the prefix of the entry's listing, given its key.
+func (e Entry) List(key string) string {
+	if e.IsByWall {
+		return WallList
+	}
+	return ListOf(key)
+}
 
 // Encode returns the entry in memory of its own.
 func (e Entry) Encode() []byte {
@@ -28,6 +39,9 @@ func (e Entry) Encode() []byte {
 	header := append(room[:0], plainEntry)
 	if e.Due != Never {
 		header[0] = timedEntry
+		if e.IsByWall {
+			header[0] = wallEntry
+		}
 		header = binary.AppendVarint(header, e.Due)
 		header = binary.AppendVarint(header, e.Due-e.Listed)
 	}
@@ -39,7 +53,7 @@ var errNoEntry = errors.New("the record is no entry of a table, a window or a ti
 
 // ParseEntry undoes Encode. The result's Value aliases encoded.
 func ParseEntry(encoded []byte) (Entry, error) {
-	if len(encoded) == 0 || encoded[0] > timedEntry {
+	if len(encoded) == 0 || encoded[0] > wallEntry {
 		return Entry{}, errNoEntry
 	}
 	rest := encoded[1:]
@@ -56,7 +70,7 @@ func ParseEntry(encoded []byte) (Entry, error) {
 		numbers[i] = number
 		rest = rest[size:]
 	}
-	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], Value: rest}, nil
+	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], IsByWall: encoded[0] == wallEntry, Value: rest}, nil
 }
 
 // Shape is what the windows of one name have in common.

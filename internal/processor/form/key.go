@@ -106,9 +106,11 @@ func ListOf(key string) string {
 	return KindListing.Prefix() + key[:len(key)-len(rest)]
 }
 
+// WallList is the list of the keys of all tables that expire by the wall clock.
+const WallList = string(rune(KindListing)) + "\x00"
+
 // ListingKey returns the key that lists an entry for a time.
-func ListingKey(entryKey string, at int64) string {
-	list := ListOf(entryKey)
+func ListingKey(list, entryKey string, at int64) string {
 	return list + sortable(at) + entryKey[len(list)-1:]
 }
 
@@ -119,6 +121,10 @@ var ListingValue = []byte{0}
 func SplitListingKey(key string) (list string, at int64, entryKey string, ok bool) {
 	if KindOf(key) != KindListing || len(key) < 3 {
 		return "", 0, "", false
+	}
+	if rest, isByWall := strings.CutPrefix(key, WallList); isByWall {
+		_, at, entryKey, ok = SplitListingKey(KindListing.Prefix() + KindTable.Prefix() + rest)
+		return WallList, at, entryKey, ok
 	}
 	length := 2
 	if KindOf(key[1:]) != KindTable {

@@ -58,6 +58,7 @@ func (s *State) Take(l Listing) (*DueEntry, error) {
 
 // expireOrPutOff deletes a table's key whose time has come, or lists an entry for its later time.
 func (s *State) expireOrPutOff(key string, entry form.Entry, at int64) error {
+	old := entry
 	var encoded []byte
 	entry.Listed = form.Never
 	if entry.Due > at {
@@ -68,7 +69,7 @@ func (s *State) expireOrPutOff(key string, entry form.Entry, at int64) error {
 	if err := s.work.set(key, encoded); err != nil {
 		return err
 	}
-	s.due.relist(key, at, entry.Listed)
+	s.due.relist(key, old, entry)
 	return nil
 }
 

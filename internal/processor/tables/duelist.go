@@ -108,6 +108,7 @@ type dueList struct {
 	byPrefix  map[string]*list
 	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
 	expiries  *list   // they come last, so that the other handlers still find the keys
+	byWall    *list   // the expiries that go by the wall clock
 	unhandled []*list
 
 	earliestAdded int64
@@ -116,8 +117,8 @@ type dueList struct {
 func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, "")) }
 
 func newDueList(w *workspace, handlers []Handled) (*dueList, error) {
-	a := &dueList{work: w, expiries: newList(listOf(form.KindTable, ""), nil)}
-	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries}
+	a := &dueList{work: w, expiries: newList(listOf(form.KindTable, ""), nil), byWall: newList(form.WallList, nil)}
+	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries, a.byWall.prefix: a.byWall}
 	for i := range handlers {
 		l := newList(listOf(handlers[i].Kind, handlers[i].Name), &handlers[i])
 		a.byPrefix[l.prefix] = l
@@ -160,20 +161,26 @@ func (a *dueList) list(prefix string) *list {
 	return l
 }
 
-// relist moves an entry's listing from one time to another. Either may be form.Never.
-func (a *dueList) relist(entryKey string, from, to int64) {
-	if from == to {
+// unlisted stands for an entry that does not exist.
+var unlisted = form.Entry{Due: form.Never, Listed: form.Never}
+
+// relist replaces the listing of a key's old entry by that of its new one. Either may have none.
+func (a *dueList) relist(entryKey string, from, to form.Entry) {
+	if from.Listed == to.Listed && from.IsByWall == to.IsByWall {
 		return
 	}
-	if from != form.Never {
-		a.work.change(a.work.assume(form.ListingKey(entryKey, from), form.ListingValue), nil)
+	if from.Listed != form.Never {
+		key := form.ListingKey(from.List(entryKey), entryKey, from.Listed)
+		a.work.change(a.work.assume(key, form.ListingValue), nil)
 	}
-	if to != form.Never {
-		key := form.ListingKey(entryKey, to)
+	if to.Listed != form.Never {
+		l := a.list(to.List(entryKey))
+		key := form.ListingKey(l.prefix, entryKey, to.Listed)
 		a.work.change(a.work.assume(key, nil), form.ListingValue)
-		l := a.list(form.ListOf(entryKey))
 		l.add(key)
-		a.earliestAdded = min(a.earliestAdded, to+l.grace)
+		if !to.IsByWall {
+			a.earliestAdded = min(a.earliestAdded, to.Listed+l.grace)
+		}
 	}
 }
 
@@ -198,6 +205,15 @@ func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
 		first = call
 	}
 	return call, first, err
+}
+
+// NextByWall returns the first listing of a key that expires by the wall clock. Its At is the wall time at which to Take it.
+func (s *State) NextByWall() (Listing, error) {
+	first, err := s.due.byWall.first(s.work)
+	if first.At != form.Never {
+		first.At = roundExpiry(first.At)
+	}
+	return first, err
 }
 
 // MayHaveTimers reports false if no timer that has a handler is set.

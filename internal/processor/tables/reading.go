@@ -17,6 +17,7 @@ type Reading struct {
 	state   cache.Reader
 	lookups cache.Reader
 	work    *workspace // nil in a view
+	wall    int64      // 0 until wallClock is called
 	err     error
 	isEnded bool
 }
@@ -88,7 +89,19 @@ func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
 	if !r.canUse(kind, name) || len(key) > form.MaxKey {
 		return form.Entry{}, false
 	}
-	return r.entry(form.Key(kind, name, key))
+	entry, ok := r.entry(form.Key(kind, name, key))
+	return entry, ok && !r.hasExpired(entry)
+}
+
+// hasExpired reports whether an entry only waits to be deleted.
+func (r *Reading) hasExpired(e form.Entry) bool { return e.IsByWall && e.Due <= r.wallClock() }
+
+// wallClock returns the same time throughout a view or a call, so that no key vanishes between two reads.
+func (r *Reading) wallClock() int64 {
+	if r.wall == 0 {
+		r.wall = r.schema.Wall()
+	}
+	return r.wall
 }
 
 func (r *Reading) entry(key string) (form.Entry, bool) {
@@ -106,7 +119,7 @@ func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
 		}
 		r.FailDecoding("topic", r.schema.StateTopic, key, err)
 	}
-	return form.Entry{Due: form.Never, Listed: form.Never}, false
+	return unlisted, false
 }
 
 // Under returns the span of a key, and of the keys that have further parts.
@@ -127,7 +140,7 @@ func (r *Reading) Each(kind form.Kind, name string, keys cache.Span, visit func(
 		return
 	}
 	prefix := form.Key(kind, name, "")
-	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(key[len(prefix):], e) })
+	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(e) || visit(key[len(prefix):], e) })
 }
 
 func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry) bool) {

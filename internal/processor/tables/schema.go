@@ -13,6 +13,7 @@ import (
 type Schema struct {
 	StateTopic string // for messages
 	Logger     *slog.Logger
+	Wall       func() int64    // returns the wall clock
 	Lookups    map[string]bool // by topic
 	Handled    []Handled       // in the order of their registration
 }

@@ -15,6 +15,8 @@ type State struct {
 	due     *dueList
 	windows map[string]*windowKind // by name
 	scratch []byte                 // for the codec of the running call
+
+	hasUsedWall bool
 }
 
 // New returns the state in a cache that has a digest. Errors: stream.ErrInvalidConfig if the open windows do not fit the schema;
@@ -49,3 +51,6 @@ func (s *State) Seal() ([]cache.Pair, form.Digest) { return s.work.seal(), s.wor
 
 // UsesTime reports whether the program handles windows or timers, or has added to a window.
 func (s *State) UsesTime() bool { return len(s.schema.Handled) > 0 || len(s.windows) > 0 }
+
+// HasUsedWall reports whether a call has put a key that expires by the wall clock.
+func (s *State) HasUsedWall() bool { return s.hasUsedWall }

@@ -13,6 +13,8 @@ import (
 // expiryStep rounds the expiry of keys up, so that a processor without input commits at most so often.
 const expiryStep = 1000 // ms
 
+func roundExpiry(at int64) int64 { return floorTo(at+expiryStep-1, expiryStep) }
+
 // Writing is what one call reads and changes the State through. A failure goes to its Reading.
 type Writing struct {
 	Reading Reading
@@ -70,8 +72,8 @@ func (c *Writing) canWrite(kind form.Kind, name, key string) bool {
 	return c.Reading.err == nil
 }
 
-// Put sets a table's key, which expires after keep unless that is 0.
-func (c *Writing) Put(name, key string, keep time.Duration, value []byte) {
+// Put sets a table's key, which expires after keep unless that is 0. With isByWall, keep counts by the wall clock.
+func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value []byte) {
 	if keep < 0 {
 		c.Reading.Fail(fault.Invalid("Keep of %s is %v", describe(form.KindTable, name), keep))
 	}
@@ -79,8 +81,13 @@ func (c *Writing) Put(name, key string, keep time.Duration, value []byte) {
 		return
 	}
 	entry := form.Entry{Due: form.Never, Value: value}
-	if keep > 0 {
-		entry.Due = floorTo(c.now+keep.Milliseconds()+expiryStep-1, expiryStep)
+	switch {
+	case keep > 0 && isByWall:
+		entry.Due = c.Reading.wallClock() + max(keep.Milliseconds(), 1)
+		entry.IsByWall = true
+		c.state.hasUsedWall = true
+	case keep > 0:
+		entry.Due = roundExpiry(c.now + keep.Milliseconds())
 	}
 	c.put(form.Key(form.KindTable, name, key), entry)
 }
@@ -114,11 +121,11 @@ func (c *Writing) put(key string, entry form.Entry) {
 		return
 	}
 	entry.Listed = entry.Due
-	if entry.Due != form.Never {
+	if entry.Due != form.Never && entry.IsByWall == old.IsByWall {
 		entry.Listed = min(old.Listed, entry.Due)
 	}
 	c.state.work.change(s, entry.Encode())
-	c.state.due.relist(key, old.Listed, entry.Listed)
+	c.state.due.relist(key, old, entry)
 	c.checkSize()
 }
 
@@ -128,7 +135,7 @@ func (c *Writing) delete(key string) {
 		return
 	}
 	c.state.work.change(s, nil)
-	c.state.due.relist(key, old.Listed, form.Never)
+	c.state.due.relist(key, old, unlisted)
 	c.checkSize()
 }
 
