@@ -43,6 +43,8 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 		add("this partition holds the processor's clock, since it %s", cause)
 	case len(s.heldInputs) > 0:
 		add("the processor's clock is held by %s, which %s", s.heldInputs[0], cause)
+	case len(s.awaited) > 0:
+		add("something is due, and waits for a later record in %s or for the end of its MaxDelay", s.awaited[0])
 	}
 	return text.String()
 }

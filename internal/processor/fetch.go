@@ -31,7 +31,6 @@ type fetcher struct {
 	inputs     *inputs
 	consumer   stream.Consumer // nil if there are no inputs
 	swept      time.Time
-	hasRead    bool      // since the last sweep
 	wasFull    bool      // the last poll
 	fullAt     time.Time // of the last poll that was full
 	recordSize int       // the mean of the last poll
@@ -39,10 +38,11 @@ type fetcher struct {
 }
 
 func newFetcher(ctx context.Context, t *term) (*fetcher, error) {
-	f := &fetcher{host: t.host, term: t, inputs: t.inputs, hasRead: true, recordSize: 1}
+	f := &fetcher{host: t.host, term: t, inputs: t.inputs, recordSize: 1}
 	if len(t.inputs.partitions) == 0 {
 		return f, nil
 	}
+	t.inputs.findBacklog(ctx)
 
 	// A partition that fails can lose records that are not synced, and then give their offsets to others. A cluster refuses this
 	// setting, and shows only replicated records anyway.
@@ -130,7 +130,7 @@ func (f *fetcher) pollWait(step watermark.Step) time.Duration {
 	if step.Action == watermark.FetchEnds {
 		wait = poll.LongestCheck
 	}
-	if f.hasRead {
+	if f.inputs.needsSweep {
 		wait = min(wait, sweepInterval)
 	}
 	for _, p := range f.inputs.partitions {
@@ -178,7 +178,6 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 	}
 	added := f.inputs.bytes - before
 	f.recordSize = added / len(polled)
-	f.hasRead = true
 	if f.wasFull = len(polled) == limit || added >= poll.MaxBytes/2; f.wasFull {
 		f.fullAt = time.Now()
 	}
@@ -271,5 +270,5 @@ func (f *fetcher) sweep() {
 	if hasMoved {
 		f.term.noteWork()
 	}
-	f.hasRead = f.inputs.earliest() != nil
+	f.inputs.needsSweep = false
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -34,6 +35,8 @@ type host struct {
 	board  *board
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
+	// lastWait is the record that Wait was last called for. Its sender goes record by record, so no batch is on its way.
+	lastWait atomic.Pointer[recordPlace]
 }
 
 func newHost(c stream.Client, config Config) *host {

@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -24,6 +25,7 @@ type partition struct {
 	nextEvent   *record // the first of them that is not timeless, or nil
 	bytes       int     // of the records that wait
 	fetched     int64   // the consumer's position, as far as it is known
+	growth      growth
 	isPaused    bool
 	hasWarned   bool // of a record without a time
 
@@ -45,21 +47,23 @@ type inputs struct {
 	partitions []*partition // in the order of the merge's
 	byName     map[stream.TopicPartition]*partition
 	bytes      int          // of the records that wait
+	needsSweep bool         // a partition has run empty since the last sweep
 	moved      []*partition // term.mu guards it
 }
 
 func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs {
-	in := &inputs{host: h, partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
+	in := &inputs{host: h, needsSweep: true, partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
 	var merged []*watermark.Partition
 	for _, p := range partitions {
 		in.byName[p.tp] = p
 		p.fetched = p.position.Offset
+		p.merged = watermark.Partition{MaxDelay: p.input.MaxDelay.Milliseconds(), Newest: cmp.Or(p.position.Newest, form.None)}
 		merged = append(merged, &p.merged)
 		if p.hasMoved {
 			in.moved = append(in.moved, p)
 		}
 	}
-	in.merge = watermark.NewMerge(clock, merged)
+	in.merge = watermark.NewMerge(clock, merged, h.wall())
 	in.merge.TiesByTimestamp = h.config.Strict && !sabotage.On(sabotage.TiesByTopic)
 	return in
 }
@@ -67,6 +71,7 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
 	r.merged.IsTimeless = r.Value == nil && in.host.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	in.noteArrival(r, wall)
 	p := r.partition
 	p.bytes += r.size()
 	in.bytes += r.size()
@@ -101,6 +106,9 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	p := r.partition
 	in.merge.NoteHandled(wall, isDeadLetter)
 	in.move(p, r.Offset+1)
+	if p.merged.Newest != form.None {
+		p.position.Newest = p.merged.Newest
+	}
 	p.bytes -= r.size()
 	in.bytes -= r.size()
 
@@ -108,6 +116,7 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	r.next = nil // a record of the same poll may wait for long, and would keep all later ones in memory
 	if p.first == nil {
 		p.last = nil
+		in.needsSweep = true
 	}
 	if r == p.nextEvent {
 		in.findEvent(p, p.first, wall)

@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // The loop lets Update and the committer take a turn after turnSteps steps, or after turnMillis ms.
@@ -32,6 +33,7 @@ type loop struct {
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
+	awaited   []int // see watermark.Step
 
 	hasLoggedClock bool // see logClockAhead
 }
@@ -43,7 +45,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		return err
 	}
 	defer l.fetcher.close()
-	defer l.host.board.publish(func(s *status) { s.unhandled = nil })
+	defer l.host.board.publish(func(s *status) { s.unhandled, s.awaited = nil, nil })
 
 	t.mu.Lock()
 	if needsCheckpoint || len(t.inputs.moved) > 0 {
@@ -144,23 +146,49 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch next := l.merge.Next(wall, due); next.Action {
+	switch next := l.next(wall, due); next.Action {
 	case watermark.Handle:
 		return nil, l.handleEarliest(ctx, next.Now, wall)
 	case watermark.Fire:
 		l.lastFired = first
 		return nil, l.fire(ctx, first, next.Now)
 	default:
-		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At}
+		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At, isBlocked: len(next.Awaited) > 0}
 		next.WakeAt = min(next.WakeAt, expiry.At)
 		return new(next), nil
 	}
+}
+
+// next asks the merge for the next step, and reports what holds the clock.
+func (l *loop) next(wall int64, due watermark.Due) watermark.Step {
+	head := l.term.inputs.earliest()
+	if waited := l.host.lastWait.Load(); waited != nil && head != nil && *waited == recordPlaceOf(head) {
+		l.merge.Hurry()
+	}
+	step := l.merge.Next(wall, due)
+	if step.Action == watermark.Wait || step.Action == watermark.Fire {
+		l.showAwaited(step.Awaited)
+	}
+	return step
+}
+
+func (l *loop) showAwaited(indexes []int) {
+	if slices.Equal(indexes, l.awaited) {
+		return
+	}
+	l.awaited = indexes
+	var tps []stream.TopicPartition
+	for _, index := range indexes {
+		tps = append(tps, l.term.inputs.partitions[index].tp)
+	}
+	l.host.board.publish(func(s *status) { s.awaited = tps })
 }
 
 // findDue returns the first listing, and what the merge needs to know of it.
 func (l *loop) findDue() (tables.Listing, watermark.Due, error) {
 	call, first, err := l.term.state.Next(!l.merge.WallStandsIn())
 	due := watermark.Due{First: first.At, Blocking: call.At, HasBegun: first.IsWith(l.lastFired)}
+	due.Closing = l.term.state.NextClosing(l.term.clock.Closed)
 	// With feedback the clock could be held for a whole backlog, so expiries wait for only one batch.
 	if l.feedback != nil && l.feedback != l.term.open {
 		due.Blocking = first.At

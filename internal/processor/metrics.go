@@ -29,6 +29,15 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		Holding: slices.Concat(s.heldInputs, s.HeldLookups), Unhandled: slices.Clone(s.unhandled),
 		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, errClockAhead(s.Checkpoint.Clock, p.host.wall())),
 	}
+	for _, tp := range s.awaited {
+		if !slices.Contains(s.heldInputs, tp) {
+			m.Holding = append(m.Holding, tp)
+			m.Awaited = append(m.Awaited, tp)
+		}
+	}
+	if !m.IsLoading {
+		m.Inputs = s.inputMetrics()
+	}
 	if s.State == nil {
 		m.LoadLeft += s.StateLeft
 	}
@@ -39,6 +48,34 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		m.Clock = form.Time(now)
 	}
 	return m
+}
+
+// inputMetrics says how far each input is behind the clock, as far as that is committed.
+func (s *status) inputMetrics() map[string]stream.InputMetrics {
+	if s.State == nil {
+		return nil
+	}
+	all := map[string]stream.InputMetrics{}
+	for _, topic := range s.inputs {
+		var m stream.InputMetrics
+		oldest, newest := form.Never, form.None
+		for _, tp := range poll.Partitions(topic.Name, topic.Partitions) {
+			stored, err := storedPosition(s.State, tp)
+			if stored == nil || err != nil || stored.Newest == 0 {
+				continue
+			}
+			newest = max(newest, stored.Newest)
+			if stored.Newest < oldest {
+				oldest, m.Slowest = stored.Newest, tp.Partition
+			}
+		}
+		if newest != form.None {
+			m.Newest = form.Time(newest)
+			m.Behind = form.Time(max(s.Checkpoint.Clock.Now, newest)).Sub(form.Time(oldest))
+		}
+		all[topic.Name] = m
+	}
+	return all
 }
 
 // lag returns the number of offsets between the positions that views see and the ends of the inputs, or -1 if it is not known.
@@ -104,9 +141,8 @@ func (t *term) settle(ctx context.Context) error {
 	if err := t.mu.LockWithin(ctx); err != nil {
 		return err
 	}
-	c := t.clock
-	c.Watching = form.None
-	_, first, err := t.state.Next(!c.AwaitsFirstRecord())
+	reach := t.inputs.merge.SettlesAt(t.host.wall())
+	_, first, err := t.state.Next(!t.clock.AwaitsFirstRecord())
 	isUnannounced := t.checkpoint.Number == 0 || (len(t.inputs.moved) > 0 && !t.open.hasWork)
 	b := t.newestBatch()
 	t.unlock()
@@ -114,7 +150,7 @@ func (t *term) settle(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case first.At <= c.Unheld(t.host.wall()):
+	case first.At <= reach:
 		return errSomethingDue
 	case isUnannounced && b == nil:
 		return errors.New("it has not committed yet")

@@ -59,8 +59,11 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 			return nil, err
 		}
 
-		wasRead = wasRead || s.stored != nil && s.stored.TopicID == topicID
+		wasRead = wasRead || (s.stored != nil && s.stored.TopicID == topicID)
 		position := form.Position{Offset: offset, TopicID: topicID}
+		if s.stored != nil {
+			position.Newest = s.stored.Newest
+		}
 		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
 			s.committed.Offset == offset
 		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, input: o.program.inputs[tp.Topic]})

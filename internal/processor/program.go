@@ -14,8 +14,9 @@ import (
 // Input says how to read a topic.
 type Input struct {
 	// Decode decodes a record. It also returns the result of state.Input.Time, or zero.
-	Decode  func(r *stream.Record) (Decoded, time.Time, error)
-	HasTime bool // state.Input.Time is set
+	Decode   func(r *stream.Record) (Decoded, time.Time, error)
+	HasTime  bool // state.Input.Time is set
+	MaxDelay time.Duration
 
 	rank int // in the order of registration
 }

@@ -15,6 +15,9 @@ func (p *Processor) HandleInput(topic string, input Input) {
 		if next.inputs[topic] != nil {
 			return fault.Invalid("input %s has a handler already", topic)
 		}
+		if input.MaxDelay < 0 {
+			return fault.Invalid("MaxDelay of input %s is %v", topic, input.MaxDelay)
+		}
 		input.rank = len(next.inputs)
 		next.inputs[topic] = &input
 		return nil

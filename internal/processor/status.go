@@ -31,6 +31,7 @@ type status struct {
 	fired              int64
 
 	heldInputs []stream.TopicPartition
+	awaited    []stream.TopicPartition
 	unhandled  []string
 	stuck      stuckReport
 }

@@ -47,6 +47,8 @@ type term struct {
 // wakePlan says when the waiting loop wakes by itself. An Update that makes something due sooner must interrupt it.
 type wakePlan struct {
 	onClock, onWall int64
+	// isBlocked says that something due waits for a partition. Any Update may remove it.
+	isBlocked bool
 }
 
 // acquire waits until the caller may make calls, and takes turn and mu. After success the caller must call release. With isAlone,

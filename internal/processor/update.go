@@ -133,5 +133,5 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 // outdatesWake reports whether the loop may have something to do before it wakes. It needs mu.
 func (t *term) outdatesWake() bool {
 	expiry, err := t.state.NextByWall() // the loop handles the error
-	return err != nil || expiry.At < t.wake.onWall || t.state.EarliestAdded() < t.wake.onClock
+	return err != nil || t.wake.isBlocked || expiry.At < t.wake.onWall || t.state.EarliestAdded() < t.wake.onClock
 }

@@ -54,6 +54,7 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 		}
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
+	p.host.lastWait.Store(&recordPlace{tp, receipt.Offset})
 	return p.host.board.await(ctx, func(s *status) bool {
 		offset, isKnown := s.position(tp)
 		return isKnown && offset > receipt.Offset

@@ -22,6 +22,13 @@ type Input[V any] struct {
 	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter. But if this or any other
 	// codec of a processor returns an error of stream.RetryAfter, all input waits for that delay, at least 100 ms, and no attempt is used.
 	Codec stream.Codec[V]
+	// MaxDelay is how long after its time a record may reach the topic, for a source that can lag, such as a relay or another processor;
+	// 0: nothing waits for the input. What is due at a time T waits until each partition of the input has had a record of T or later, or
+	// until the wall clock reaches T plus MaxDelay. For the latter, Config.Idle must also have passed since a start, or a minute if that
+	// is negative. The records after T wait too, in all inputs.
+	//
+	// So a quiet partition delays results by MaxDelay. Do not set it for answers to the processor's own output.
+	MaxDelay time.Duration
 }
 
 // Record is a record of an Input. Its Value is the handler's own, and its Headers must not be changed.
@@ -55,7 +62,7 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		}
 		return &decoded[V]{record, fn}, own, err
 	}
-	p.inner.HandleInput(in.Topic, processor.Input{Decode: decode, HasTime: in.Time != nil})
+	p.inner.HandleInput(in.Topic, processor.Input{Decode: decode, HasTime: in.Time != nil, MaxDelay: in.MaxDelay})
 }
 
 func (in Input[V]) decode(raw *stream.Record) (r Record[V], err error) {

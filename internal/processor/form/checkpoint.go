@@ -109,6 +109,8 @@ type Position struct {
 	Offset int64 `json:"offset"`
 	// TopicID says which topic the offset is about. A move changes both.
 	TopicID string `json:"topic_id"`
+	// Newest is the latest time of a record that was handled, or 0 if none is known.
+	Newest int64 `json:"newest,omitzero"`
 }
 
 // TopicID returns the text of a topic's id.
@@ -116,7 +118,7 @@ func TopicID(id [16]byte) string { return hex.EncodeToString(id[:]) }
 
 // Encode returns the position's record.
 func (p Position) Encode() []byte {
-	encoded, _ := json.Marshal(p) // it has only a number and a string
+	encoded, _ := json.Marshal(p) // it has only numbers and a string
 	return encoded
 }
 

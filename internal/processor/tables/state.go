@@ -17,12 +17,14 @@ type State struct {
 	scratch []byte                 // for the codec of the running call
 
 	hasUsedWall bool
+	nextClosing int64 // the last result of NextClosing
 }
 
 // New returns the state in a cache that has a digest. Errors: stream.ErrInvalidConfig if the open windows do not fit the schema;
 // stream.ErrCorrupt; those of the cache.
 func New(schema *Schema, c cache.Cache, digest form.Digest) (_ *State, err error) {
 	s := &State{schema: schema, work: newWorkspace(c, digest), windows: map[string]*windowKind{}, scratch: make([]byte, 0, 1024)}
+	s.nextClosing = form.None
 	defer s.Rest()
 	if s.due, err = newDueList(s.work, schema.Handled); err != nil {
 		return nil, err

@@ -249,3 +249,21 @@ func (w Window) describeEntry(rest string, e form.Entry) Due {
 	}
 	return due
 }
+
+// NextClosing returns the first time after closed at which a window with a handler would close, whether one is open or not.
+func (s *State) NextClosing(closed int64) int64 {
+	if closed < s.nextClosing {
+		return s.nextClosing
+	}
+	s.nextClosing = form.Never
+	for _, h := range s.schema.Handled {
+		switch grace := h.Grace.Milliseconds(); {
+		case h.Kind != form.KindWindow:
+		case closed == form.None:
+			s.nextClosing = closed + 1
+		default:
+			s.nextClosing = min(s.nextClosing, h.Window.endAfter(closed-grace)+grace)
+		}
+	}
+	return s.nextClosing
+}

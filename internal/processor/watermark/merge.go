@@ -15,23 +15,29 @@ type Merge struct {
 	HasFeedback bool
 	// TiesByTimestamp sorts records of equal time by their Timestamp first. Set it before the first record.
 	TiesByTimestamp bool
+	// IsWritten says that the inputs are known to have grown since shortly before the merge began.
+	IsWritten bool
 
 	clock      *Clock
 	partitions []*Partition
 	waiting    byTime
 	dry        drySummary
-	lastRound  int64 // the latest round of a record that was handled
-	firstRound int64 // ends from earlier rounds do not count
+	newest     Record // among those that were handled
+	lastRound  int64  // the latest round of a record that was handled
+	firstRound int64  // ends from earlier rounds do not count
 }
 
 // drySummary sums up the dry partitions.
 type drySummary struct {
-	checked Stamp // the oldest
-	ordered int64 // the oldest round of a check among those that are not holding
+	checked    Stamp // the oldest
+	ordered    Stamp // the oldest among those that are not holding
+	newest     int64 // the least
+	importedAt int64 // the latest
+	delayLimit int64 // the least
 }
 
 // NewMerge returns a merge of empty partitions. Their order decides between records of equal time.
-func NewMerge(clock *Clock, partitions []*Partition) *Merge {
+func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 	for i, p := range partitions {
 		p.index = i
 		p.place = -1
@@ -39,6 +45,7 @@ func NewMerge(clock *Clock, partitions []*Partition) *Merge {
 		p.Checked = Stamp{Round: -1, Wall: form.None}
 	}
 	m := &Merge{clock: clock, partitions: partitions}
+	m.newest = Record{At: clock.Newest, SeenAt: wall}
 	m.Recount()
 	return m
 }
@@ -69,7 +76,8 @@ func (m *Merge) SetEmpty(p *Partition) {
 
 // Recount looks at all partitions again.
 func (m *Merge) Recount() {
-	m.dry = drySummary{checked: Stamp{math.MaxInt64, form.Never}, ordered: math.MaxInt64}
+	latest := Stamp{math.MaxInt64, form.Never}
+	m.dry = drySummary{checked: latest, ordered: latest, newest: form.Never, delayLimit: form.Never}
 	for _, p := range m.partitions {
 		if p.isDry {
 			m.countDry(p)
@@ -78,10 +86,12 @@ func (m *Merge) Recount() {
 }
 
 func (m *Merge) countDry(p *Partition) {
-	m.dry.checked.Round = min(m.dry.checked.Round, p.Checked.Round)
-	m.dry.checked.Wall = min(m.dry.checked.Wall, p.Checked.Wall)
+	m.dry.checked = older(m.dry.checked, p.Checked)
+	m.dry.newest = min(m.dry.newest, p.Newest)
+	m.dry.importedAt = max(m.dry.importedAt, p.importedAt)
+	m.dry.delayLimit = min(m.dry.delayLimit, m.clock.delayLimit(p, p.Checked.Wall))
 	if !p.IsHolding {
-		m.dry.ordered = min(m.dry.ordered, p.Checked.Round)
+		m.dry.ordered = older(m.dry.ordered, p.Checked)
 	}
 }
 
@@ -119,9 +129,20 @@ func (m *Merge) earliestArrival() int64 {
 // NoteHandled says that the earliest record is done. Call SetFirst or SetEmpty for its partition next. A dead letter does not keep
 // the last windows open.
 func (m *Merge) NoteHandled(wall int64, isDeadLetter bool) {
-	r := m.head()
+	p := m.waiting[0]
+	r := p.first
 	m.lastRound = max(m.lastRound, r.Round)
-	if !isDeadLetter && !r.IsTimeless {
+	if r.IsTimeless || r.At == form.None {
+		return
+	}
+	if r.isOld() && r.At >= max(p.Newest, m.clock.Closed) {
+		p.importedAt = r.SeenAt
+	}
+	p.Newest = max(p.Newest, r.At)
+	if r.At >= m.newest.At {
+		m.newest = r
+	}
+	if !isDeadLetter {
 		m.clock.noteRecord(r.At, wall)
 	}
 }

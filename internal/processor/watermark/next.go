@@ -25,6 +25,8 @@ type Step struct {
 	Now    int64 // for Handle and Fire: the time that the handler sees
 	Ends   Stamp
 	WakeAt int64 // the wall time at which Next has another answer without a record, or form.Never
+	// Awaited has the indexes of the partitions whose MaxDelay keeps something from firing.
+	Awaited []int
 }
 
 // Due says when things fall due next. Each time may be form.Never.
@@ -33,6 +35,8 @@ type Due struct {
 	First int64
 	// Blocking is the time of the first that must come before all later records. An expiry may come late while the clock is held.
 	Blocking int64
+	// Closing is the next time at which a window would close, even if none is open. Passing it makes records late.
+	Closing int64
 	// HasBegun says that another key of First's name has fired at that time. The time has then come for all its keys, whatever their
 	// handlers send to the inputs.
 	HasBegun bool
@@ -48,13 +52,13 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	if head != nil && head.At == form.None {
 		return m.handleTimeless(wall)
 	}
-	if head != nil && m.dry.ordered < head.Round { // another partition may have an earlier record
+	if head != nil && m.dry.ordered.Round < head.Round { // another partition may have an earlier record
 		return m.fetchEnds()
 	}
 
 	reach := m.clock.Closed
 	if m.IsWhole() || sabotage.On(sabotage.ClockNotHeld) {
-		reach = max(reach, m.target(wall))
+		reach = max(reach, min(m.target(wall), m.limit()))
 	}
 	if due.First <= reach || due.HasBegun {
 		return m.fire(due.First, wall)
@@ -65,11 +69,18 @@ func (m *Merge) Next(wall int64, due Due) Step {
 
 	switch {
 	case head == nil:
-		return m.waitWithoutRecords(due.First, wall)
+		return m.waitWithoutRecords(due, wall)
 	case head.IsTimeless:
 		return m.handleTimeless(wall)
+	case min(due.First, due.Closing) <= head.At && m.importWait() != form.None:
+		step := m.waitUntil(m.importWait(), wall)
+		step.WakeAt = min(step.WakeAt, wall+max(wall-head.SeenAt, 1)) // often at first, in case the caller has a reason to Hurry
+		return step
 	case due.Blocking <= head.At: // the clock is held, and that must come first
-		return m.fetchEnds()
+		awaited, until := m.lagging(due.Blocking)
+		step := m.waitUntil(until, wall)
+		step.Awaited = awaited
+		return step
 	}
 	m.clock.Now = max(m.clock.Now, head.At)
 	return Step{Action: Handle, Now: m.clock.Now}
@@ -97,7 +108,16 @@ func (m *Merge) target(wall int64) int64 {
 	case m.clock.followsWall() || m.clock.byWall(wall) == form.None:
 		return head.At
 	}
-	return max(head.At, m.clock.byWall(min(m.earliestArrival(), wall))) // it has advanced by itself until a record came
+	arrival := min(m.earliestArrival(), wall) // it has advanced by itself until then
+	return max(head.At, min(m.clock.byWall(arrival), m.delayLimitOfWaiting(arrival)))
+}
+
+// limit returns how far the dry partitions let the clock go, once they have been read to their ends.
+func (m *Merge) limit() int64 {
+	if m.importWait() != form.None {
+		return min(m.dry.delayLimit, m.dry.newest)
+	}
+	return m.dry.delayLimit
 }
 
 func (m *Merge) handleTimeless(wall int64) Step {
@@ -124,15 +144,37 @@ func (m *Merge) fetchEnds() Step {
 	return Step{Action: FetchEnds, Ends: Stamp{m.neededRound(), form.None}, WakeAt: form.Never}
 }
 
-// waitWithoutRecords returns the step that lets the clock advance by itself to a time.
-func (m *Merge) waitWithoutRecords(at, wall int64) Step {
+// waitUntil returns the next step towards ends that were fetched at a wall time or later.
+func (m *Merge) waitUntil(until, wall int64) Step {
 	step := m.fetchEnds()
-	step.WakeAt = m.clock.WallWhen(at)
-	switch {
-	case step.WakeAt <= wall:
-		step.Ends.Wall = step.WakeAt
-	case m.clock.Closed >= m.clock.Now:
+	if until <= wall {
+		step.Ends.Wall = until
+	} else {
 		step.Action = Wait
+		step.WakeAt = until
 	}
 	return step
+}
+
+// waitWithoutRecords returns the next step towards what is due first.
+func (m *Merge) waitWithoutRecords(due Due, wall int64) Step {
+	_, delayed := m.lagging(due.First)
+	step := m.waitUntil(max(m.wallWhenUnheld(due.First), delayed, m.importWait()), wall)
+	if m.clock.Closed < m.clock.Now && !m.IsWhole() {
+		step.Action = FetchEnds
+	}
+	if since := m.wallWhenUnheld(due.Blocking); since <= wall {
+		step.Awaited, _ = m.lagging(due.Blocking)
+	} else {
+		step.WakeAt = min(step.WakeAt, since)
+	}
+	return step
+}
+
+// wallWhenUnheld returns the wall time at which only a partition can keep the clock from a time.
+func (m *Merge) wallWhenUnheld(at int64) int64 {
+	if at <= m.clock.Now {
+		return form.None
+	}
+	return m.clock.WallWhen(at)
 }

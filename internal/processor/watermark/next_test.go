@@ -25,7 +25,7 @@ const second = 1000
 func newScene(due []int64) *scene {
 	s := &scene{due: due, wall: 100 * second}
 	s.clock = Clock{Clock: form.Empty().Clock, HasInputs: true, Idle: 60 * second, Watching: s.wall}
-	s.merge = NewMerge(&s.clock, []*Partition{&s.partitions[0], &s.partitions[1]})
+	s.merge = NewMerge(&s.clock, []*Partition{&s.partitions[0], &s.partitions[1]}, s.wall)
 	return s
 }
 
@@ -74,7 +74,7 @@ func (s *scene) steps() (text string) {
 		if len(s.due) > 0 {
 			first = s.due[0] * second
 		}
-		step := s.merge.Next(s.wall, Due{First: first, Blocking: first})
+		step := s.merge.Next(s.wall, Due{First: first, Blocking: first, Closing: form.Never})
 		switch {
 		case step.Action == Handle:
 			text += s.handle() + " "

@@ -6,18 +6,26 @@ type Stamp struct {
 	Wall  int64
 }
 
+func older(a, b Stamp) Stamp { return Stamp{min(a.Round, b.Round), min(a.Wall, b.Wall)} }
+
 // Record is what the merge knows of a record.
 type Record struct {
 	// At is the time to which it moves the clock. It is form.None for bad input, which comes before all other records.
 	At        int64
 	Timestamp int64
 	Round     int64 // of its poll
+	// SeenAt is the wall time at which it was first known to be in its partition.
+	SeenAt int64
 	// IsTimeless says that At only sorts the record. It moves no clock, and makes nothing due.
 	IsTimeless bool
 }
 
 // Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
 type Partition struct {
+	// MaxDelay is state.Input.MaxDelay.
+	MaxDelay int64
+	// Newest is the latest time of a record that was handled, or form.None. Set it before NewMerge.
+	Newest int64
 	// Checked is the last end up to which the partition has been read.
 	Checked Stamp
 	// IsHolding says that it cannot be read to its end for now. It then holds the clock, but not the records of the others.
@@ -28,6 +36,8 @@ type Partition struct {
 	place int    // in the heap, or -1
 	tie   int64  // sorts first records of equal time, before the index does
 	isDry bool   // no record with a time waits
+	// importedAt is the SeenAt of the last old record that has brought it forward.
+	importedAt int64
 }
 
 // byTime is a heap of the partitions that have records, by the times of their first records.
