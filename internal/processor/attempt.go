@@ -67,9 +67,7 @@ func (l *loop) callHandler(ctx context.Context, s subject, now, closed int64, om
 		return err
 	}
 	if c.LateFor != "" && !sabotage.On(sabotage.LateNotCopied) {
-		c.addCopy(l.host.config.lateTopic(), s, "it is late for "+c.LateFor, omitsContent)
-		l.term.open.late++
-		l.host.logger.Warn("a record is late", "record", s.String(), "for", c.LateFor, "topic", l.host.config.lateTopic())
+		l.copyLate(c, s, omitsContent)
 	}
 	l.keep(c, s)
 	return nil

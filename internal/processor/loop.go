@@ -159,13 +159,17 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 	}
 }
 
-// next asks the merge for the next step, and reports what holds the clock.
+// next asks the merge for the next step, and notes what moves or holds the clock.
 func (l *loop) next(wall int64, due watermark.Due) watermark.Step {
 	head := l.term.inputs.earliest()
 	if waited := l.host.lastWait.Load(); waited != nil && head != nil && *waited == recordPlaceOf(head) {
 		l.merge.Hurry()
 	}
+	before := l.term.clock.Now
 	step := l.merge.Next(wall, due)
+	if l.term.clock.Now != before {
+		noteMover(&l.term.clock.Clock, head)
+	}
 	if step.Action == watermark.Wait || step.Action == watermark.Fire {
 		l.showAwaited(step.Awaited)
 	}

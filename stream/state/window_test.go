@@ -61,7 +61,8 @@ func TestTumblingWindows(t *testing.T) {
 		p.wantSums("a:43 b:20 c:64")
 		late := r.read("p.late")
 		kit.Eq(r, "late", fmt.Sprint(len(late), r.metrics().Late, " ", errorHeader(late[0], "offset")), "2 2 5")
-		kit.Eq(r, "reason", errorHeader(late[0], "message"), "it is late for window hourly")
+		kit.Eq(r, "reason", errorHeader(late[0], "message"),
+			"it is late for window hourly: the clock is at 1999-12-31T01:05:00Z, set by events-0 offset 4")
 	})
 }
 

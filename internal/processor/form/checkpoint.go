@@ -60,6 +60,16 @@ type Clock struct {
 	NowAtLastRecord int64 `json:"now_at_last_record"`
 	// LastTimer is the wall time at which an Update has last set a timer. It is 0 once no timer is left.
 	LastTimer int64 `json:"last_timer,omitzero"`
+	// SetBy is the record that has last moved Now, or zero if that is not known. HasIdled says that Now has advanced by itself since.
+	SetBy    Place `json:"set_by,omitzero"`
+	HasIdled bool  `json:"has_idled,omitzero"`
+}
+
+// Place says where a record is.
+type Place struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
 }
 
 // Digest sums up all keys and values apart from the checkpoint, whatever their order. A cache with the same digest has the same state.
