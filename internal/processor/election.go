@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
@@ -45,7 +46,7 @@ func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
 	var err error
 	e.consumer, err = h.client.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: h.config.Name, Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
-		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{oneOwner{}}, Listener: e,
+		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{oneOwner{h.config.lateTopic()}}, Listener: e,
 	})
 	if err != nil {
 		return nil, e.explain(err)
@@ -123,19 +124,19 @@ func (e *election) leave() {
 	})
 }
 
-// oneOwner is the assignor. It keeps the present owner, or else takes the first member by id.
-type oneOwner struct{}
+// oneOwner is the assignor. It prefers a member with inputs, then the present owner, and then the first member by id.
+type oneOwner struct{ lateTopic string }
 
 func (oneOwner) Name() string      { return kafka.ProcessorAssignor }
 func (oneOwner) Cooperative() bool { return true }
 
-func (oneOwner) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+func (o oneOwner) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
 	if len(members) == 0 {
 		return nil
 	}
 	owner := members[0]
 	for _, m := range members[1:] {
-		if isBetterOwner(m, owner) {
+		if o.isBetterOwner(m, owner) {
 			owner = m
 		}
 	}
@@ -146,9 +147,15 @@ func (oneOwner) Assign(members []stream.GroupMember, partitions map[string]int32
 	return map[string][]stream.TopicPartition{owner.ID: all}
 }
 
-func isBetterOwner(m, other stream.GroupMember) bool {
+func (o oneOwner) hasInputs(m stream.GroupMember) bool {
+	return !slices.Equal(m.Topics, []string{o.lateTopic})
+}
+
+func (o oneOwner) isBetterOwner(m, other stream.GroupMember) bool {
 	owns, otherOwns := len(m.Owned) > 0, len(other.Owned) > 0
 	switch {
+	case o.hasInputs(m) != o.hasInputs(other) && !sabotage.On(sabotage.GuestStaysOwner):
+		return o.hasInputs(m)
 	case owns != otherOwns:
 		return owns
 	case owns && m.Generation != other.Generation: // the other has been away, and does not know that it was replaced

@@ -44,7 +44,8 @@ type partition struct {
 type inputs struct {
 	host       *host
 	merge      *watermark.Merge
-	partitions []*partition // in the order of the merge's
+	partitions []*partition        // in the order of the merge's
+	foreign    watermark.Partition // stands for all inputs of the program whose guest this is
 	byName     map[stream.TopicPartition]*partition
 	bytes      int          // of the records that wait
 	needsSweep bool         // a partition has run empty since the last sweep
@@ -62,6 +63,9 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 		if p.hasMoved {
 			in.moved = append(in.moved, p)
 		}
+	}
+	if clock.Role == watermark.Guest {
+		merged = append(merged, &in.foreign)
 	}
 	in.merge = watermark.NewMerge(clock, merged, h.wall())
 	in.merge.TiesByTimestamp = h.config.Strict && !sabotage.On(sabotage.TiesByTopic)

@@ -25,6 +25,7 @@ type loop struct {
 	fetcher  *fetcher
 	failures *failures
 	wallWait *wallWait
+	guest    guest
 
 	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last waited for
 	// the commit of such a batch. It is nil if there is none.
@@ -78,6 +79,9 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 // satisfy does one thing towards a step of FetchEnds or Wait. Ends count only if they cover what the handlers have sent to their
 // own inputs.
 func (l *loop) satisfy(ctx context.Context, need watermark.Step) error {
+	if need.Action == watermark.FetchEnds && l.term.clock.Role == watermark.Guest {
+		need = l.guest.checkInputs(ctx, l.term)
+	}
 	if need.Action != watermark.FetchEnds || l.feedback == nil {
 		return l.fetcher.fetch(ctx, need)
 	}
@@ -110,7 +114,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 		return nil, err
 	}
 
-	if t.clock.LastTimer != 0 && !t.state.MayHaveTimers() {
+	if t.clock.LastTimer != 0 && t.clock.Role != watermark.Guest && !t.state.MayHaveTimers() {
 		t.clock.LastTimer = 0
 	}
 

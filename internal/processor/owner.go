@@ -113,7 +113,7 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	o.batchLimit = maxBatchCalls
 
 	b := c.failed
-	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && t.clock.HasInputs
+	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && len(o.program.inputs) > 0
 	switch {
 	case b == nil && fault.IsAny(cause, errNewPartitions, errWallWentBack):
 	case b == nil:

@@ -9,9 +9,11 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/gather"
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
@@ -85,13 +87,36 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
 	}
-	t.clock = watermark.Clock{Clock: last.Clock, HasInputs: len(partitions) > 0, Idle: idleMillis(o.host.config.Idle)}
+	if t.clock, err = o.loadClock(); err != nil {
+		return nil, err
+	}
 	t.inputs = newInputs(o.host, &t.clock, partitions)
 	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest); err != nil {
 		return nil, err
 	}
 	o.store.Show()
 	return t, nil
+}
+
+// loadClock returns the stored clock, with the rules that this program has for it.
+func (o *owner) loadClock() (watermark.Clock, error) {
+	c := watermark.Clock{Clock: o.store.Mark().Checkpoint.Clock, Idle: idleMillis(o.host.config.Idle), IsStrict: o.host.config.Strict}
+	position, err := cache.First(o.store.Cache(), cache.Prefixed(form.KindPosition.Prefix()))
+	hasHadInputs := position != ""
+	switch {
+	case len(o.program.inputs) > 0:
+		c.Role = watermark.Reader
+		if !hasHadInputs && c.Closed == form.None { // a Ledger has only prepared the state
+			c.Now = form.None
+		}
+	case len(o.program.due) > 0 || sabotage.On(sabotage.GuestMovesClock):
+		c.Role = watermark.Ticker
+	case hasHadInputs:
+		c.Role = watermark.Guest
+	default:
+		c.Role = watermark.Ledger
+	}
+	return c, err
 }
 
 func idleMillis(idle time.Duration) int64 {

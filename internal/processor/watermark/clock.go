@@ -2,29 +2,58 @@ package watermark
 
 import "github.com/runnelmq/runnel/internal/processor/form"
 
+// Role says what an instance may do to the clock.
+type Role int
+
+const (
+	// Reader has inputs, whose records move the clock.
+	Reader Role = iota
+	// Ticker has only handlers of windows or timers. Its clock is the wall clock.
+	Ticker
+	// Ledger has no handler, and a state that has had no input. Its clock is the wall clock too, but closes nothing, so inputs can follow.
+	Ledger
+	// Guest has no handler, and a state with inputs that another program reads. It leaves the clock alone.
+	Guest
+)
+
 // Clock is the stored clock, with the rules by which it advances while no records arrive.
 type Clock struct {
 	form.Clock
-	HasInputs bool
-	Idle      int64 // in ms; negative: it never advances by itself
+	Role Role
+	// IsStrict lets a Guest expire keys no sooner than an idle Reader would.
+	IsStrict bool
+	Idle     int64 // in ms; negative: it never advances by itself
 	// Watching is the wall time since which this owner has been able to see records. An outage does not count as idle time,
 	// because the producers may have been down as well, and need a moment to send what they have kept.
 	Watching int64
 }
 
 // followsWall reports whether the wall clock stands in for the clock.
-func (c *Clock) followsWall() bool { return !c.HasInputs || c.LastRecord == form.None }
+func (c *Clock) followsWall() bool { return c.Role != Reader || c.LastRecord == form.None }
 
 // AwaitsFirstRecord reports whether the clock has not begun. The wall clock then stands in for it without moving it, so that old
 // records can still be the first.
-func (c *Clock) AwaitsFirstRecord() bool { return c.HasInputs && c.LastRecord == form.None }
+func (c *Clock) AwaitsFirstRecord() bool { return c.Role == Reader && c.LastRecord == form.None }
+
+// isWall reports whether the wall clock moves the clock.
+func (c *Clock) isWall() bool { return c.Role == Ticker || c.Role == Ledger }
+
+// standInDelay returns how far a clock that followsWall stays behind it.
+func (c *Clock) standInDelay() int64 {
+	if c.Role == Guest && c.IsStrict {
+		return c.delay()
+	}
+	return 0
+}
 
 // byWall returns the time to which the clock has advanced by itself, if no record has come up to the given wall time. It returns
 // form.None if the clock does not advance by itself yet.
 func (c *Clock) byWall(wall int64) int64 {
 	switch {
+	case wall == form.None:
+		return form.None
 	case c.followsWall():
-		return wall
+		return wall - c.standInDelay()
 	case c.Idle < 0 || wall < max(c.LastRecord, c.Watching)+c.Idle:
 		return form.None
 	}
@@ -44,8 +73,10 @@ func (c *Clock) delay() int64 {
 // WallWhen returns the first wall time for which byWall reaches a time. It may be form.Never.
 func (c *Clock) WallWhen(at int64) int64 {
 	switch {
-	case c.followsWall() || at == form.Never:
+	case at == form.Never:
 		return at
+	case c.followsWall():
+		return at + c.standInDelay()
 	case c.Idle < 0:
 		return form.Never
 	}
@@ -54,7 +85,9 @@ func (c *Clock) WallWhen(at int64) int64 {
 
 // closeThrough notes that nothing is due any more up to a time.
 func (c *Clock) closeThrough(at int64) {
-	c.Closed = max(c.Closed, at)
+	if c.Role != Ledger {
+		c.Closed = max(c.Closed, at)
+	}
 	c.Now = max(c.Now, at)
 }
 
@@ -80,7 +113,7 @@ func (c *Clock) NoteWall(wall int64) {
 
 // ForUpdate returns the time that an Update sees, and the time by which windows have closed for it.
 func (c *Clock) ForUpdate(wall int64) (now, closed int64) {
-	if c.HasInputs {
+	if !c.isWall() {
 		return wall, c.Closed
 	}
 	now = max(wall, c.Now)
@@ -89,7 +122,7 @@ func (c *Clock) ForUpdate(wall int64) (now, closed int64) {
 
 // NoteUpdate notes that an Update which saw the time now has had an effect. It reports whether things fall due sooner because of that.
 func (c *Clock) NoteUpdate(now int64, hasSetTimer bool) (isSooner bool) {
-	if !c.HasInputs {
+	if c.isWall() {
 		c.Now = now
 	}
 	before := c.delay()

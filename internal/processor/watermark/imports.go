@@ -29,7 +29,7 @@ func (m *Merge) Hurry() { m.head().SeenAt = form.None }
 // importWait returns the wall time from which the ends of the dry partitions count, or form.None if the known ends do.
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)
-	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless
+	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
 	if !isAhead || !r.isOld() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}

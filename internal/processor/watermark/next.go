@@ -44,7 +44,9 @@ type Due struct {
 
 // WallStandsIn reports whether timers and expiries go by the wall clock for now, without moving the clock. Windows wait meanwhile, so
 // leave them out of Due.
-func (m *Merge) WallStandsIn() bool { return m.head() == nil && m.clock.AwaitsFirstRecord() }
+func (m *Merge) WallStandsIn() bool {
+	return m.clock.Role == Guest || (m.head() == nil && m.clock.AwaitsFirstRecord())
+}
 
 // Next returns what to do next, and moves the clock up to that.
 func (m *Merge) Next(wall int64, due Due) Step {
@@ -134,7 +136,7 @@ func (m *Merge) fire(at, wall int64) Step {
 	c := m.clock
 	c.closeThrough(at - 1) // longer windows that close at the same time are still open
 	c.Now = max(c.Now, at)
-	if !c.HasInputs {
+	if c.isWall() {
 		c.Now = max(c.Now, wall)
 	}
 	return Step{Action: Fire, Now: c.Now}

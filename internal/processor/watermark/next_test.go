@@ -24,7 +24,7 @@ const second = 1000
 
 func newScene(due []int64) *scene {
 	s := &scene{due: due, wall: 100 * second}
-	s.clock = Clock{Clock: form.Empty().Clock, HasInputs: true, Idle: 60 * second, Watching: s.wall}
+	s.clock = Clock{Clock: form.Empty().Clock, Idle: 60 * second, Watching: s.wall}
 	s.merge = NewMerge(&s.clock, []*Partition{&s.partitions[0], &s.partitions[1]}, s.wall)
 	return s
 }

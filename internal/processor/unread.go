@@ -1,0 +1,137 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file tells from outside the loop whether the inputs have records that the committed state lacks.
+
+var errUnread = errors.New("has not been handled")
+
+// stretch is the offsets of a partition from the state's position up to an end.
+type stretch struct {
+	tp        stream.TopicPartition
+	from, end int64
+}
+
+// checkAllRead returns nil if the state has all committed records of its inputs. Errors: errUnread; any that keeps it from knowing.
+func (h *host) checkAllRead(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
+	defer cancel()
+	s := h.board.read()
+	if s.State == nil {
+		return cache.ErrEnded
+	}
+	topics, err := s.inputTopics()
+	if err != nil {
+		return err
+	}
+	var all []stretch
+	for _, topic := range topics {
+		stretches, err := h.stretchesOf(ctx, s.State, topic)
+		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+			return err
+		}
+		all = append(all, stretches...)
+	}
+	return h.checkEmpty(ctx, all)
+}
+
+// inputTopics returns the inputs of the program. If it has none, it returns the topics in which the state has positions.
+func (s *status) inputTopics() (topics []string, _ error) {
+	if len(s.program.inputs) > 0 {
+		return slices.Sorted(maps.Keys(s.program.inputs)), nil
+	}
+	err := cache.Each(s.State, cache.Prefixed(form.KindPosition.Prefix()), func(p cache.Pair) bool {
+		topic, _, _ := form.SplitKey(p.Key)
+		topics = append(topics, topic)
+		return true
+	})
+	return slices.Compact(topics), err
+}
+
+// stretchesOf returns a stretch for each partition of a topic, up to its present end.
+func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string) (all []stretch, _ error) {
+	infos, err := h.admin.Topics(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	tps := poll.Partitions(topic, infos[0].Partitions)
+	ends, err := h.admin.EndOffsets(ctx, tps...)
+	if err != nil {
+		return nil, err
+	}
+	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.admin.Groups(ctx, h.config.Name) })
+	for _, tp := range tps {
+		s := stretch{tp: tp, end: ends[tp].Offset}
+		switch stored, err := storedPosition(state, tp); {
+		case err != nil:
+			return nil, err
+		case stored == nil:
+		case stored.TopicID == form.TopicID(infos[0].ID):
+			s.from = stored.Offset
+		default: // a move has translated only the group's offset
+			found, err := groups()
+			if err != nil {
+				return nil, err
+			}
+			s.from = found[0].Offsets[tp].Offset
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// checkEmpty returns errUnread if a stretch has a committed record. It must read for that, since markers and aborted records have
+// offsets too. It waits for open transactions.
+func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
+	ends := stream.Offsets{}
+	for _, s := range stretches {
+		if s.from < s.end {
+			ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
+		}
+	}
+	if len(ends) == 0 {
+		return nil
+	}
+
+	config := poll.Config()
+	config.Reset = stream.ResetEarliest
+	config.MaxBytes = 64 << 10 // one record is enough
+	consumer, err := h.source.NewConsumer(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer poll.Close(consumer)
+	err = consumer.Assign(slices.Collect(maps.Keys(ends))...)
+	for _, s := range stretches {
+		if s.from < s.end && err == nil {
+			err = consumer.Seek(s.tp, s.from)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	read := internals.CatchUp{Admin: h.admin, Consumer: consumer, IsTailing: true}
+	read.Visit = func(records []stream.Record) error {
+		for _, r := range records {
+			if tp := (stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}); r.Offset < ends[tp].Offset {
+				return fmt.Errorf("%s offset %d %w", tp, r.Offset, errUnread)
+			}
+		}
+		return nil
+	}
+	return read.To(ctx, ends)
+}
