@@ -16,6 +16,16 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	if err := p.host.checkCaller(ctx, "Erase"); err != nil {
 		return err
 	}
+	if len(keys) == 0 {
+		return nil
+	}
+	if _, err := p.awaitTerm(ctx); err != nil {
+		return err
+	}
+	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
+		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
+	}
+
 	var erasure int64 // its number in the checkpoints
 	for left := keys; len(left) > 0; {
 		var done int
@@ -28,9 +38,6 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 			return err
 		}
 		left = left[done:]
-	}
-	if len(keys) == 0 {
-		return nil
 	}
 	end, err := p.host.source.End(ctx) // later values are new ones
 	if err != nil {

@@ -96,8 +96,7 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.committed == nil && s.isAdded:
 		return 0, nil
 	case s.committed == nil:
-		starts, err := s.host.admin.StartOffsets(ctx, s.tp)
-		return starts[s.tp].Offset, err
+		return s.oldest(ctx)
 	case isSameTopic:
 		return s.compare(ctx)
 	case s.stored != nil && s.committed.Metadata == s.stored.Metadata(): // a move has translated the offset
@@ -107,6 +106,17 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 			"on at offset N, " + s.host.resetAdvice(s.tp, "--to-offset N"))
 	}
 	return s.adoptCommitted(), nil
+}
+
+// oldest returns the offset at which a new input begins.
+func (s *start) oldest(ctx context.Context) (int64, error) {
+	starts, err := s.host.admin.StartOffsets(ctx, s.tp)
+	first := starts[s.tp].Offset
+	if first > 0 && err == nil {
+		s.host.logger.Warn("processor starts behind input that has been removed, so its results lack those records",
+			"partition", s.tp, "first_offset", first)
+	}
+	return first, err
 }
 
 // compare chooses between two offsets in one topic.

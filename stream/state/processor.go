@@ -148,7 +148,7 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 // Erase deletes the given keys from all tables, windows and timers. It also deletes the longer keys that Key makes from them: erasing
 // "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
 // only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
-// a day's keys for one call.
+// a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; the log warns of that.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
 // [the page on erasing data].
