@@ -75,7 +75,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
 	}
-	if t.state.HasUsedWall() {
+	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)
 	}
 	if b.isErasure {

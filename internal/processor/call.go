@@ -20,7 +20,8 @@ type Call struct {
 	outputBytes int
 	topics      []string // see batch
 	hasCopy     bool
-	isErasure   bool
+	isErasing   bool // it is one of the calls of an Erase
+	isErasure   bool // it is the last of them
 	isKept      bool
 }
 

@@ -31,6 +31,7 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 		var done int
 		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
 			done = c.Erase(left)
+			c.isErasing = true
 			c.isErasure = done == len(left)
 			erasure = c.term.checkpoint.Erasures + 1
 			return nil

@@ -20,7 +20,7 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	if !s.isOwner {
 		subject = "the processor's instance in this program"
 	}
-	switch failure := cmp.Or(s.Failure, s.LookupsFailure); {
+	switch failure := cmp.Or(s.Failure, s.LookupsFailure, s.refused); {
 	case s.ended != nil:
 		add("%s has stopped: %s", subject, printable(s.ended))
 	case failure != nil:

@@ -35,6 +35,7 @@ type host struct {
 	board  *board
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
+	drains drainRequests
 	// lastWait is the record that Wait was last called for. Its sender goes record by record, so no batch is on its way.
 	lastWait atomic.Pointer[recordPlace]
 }

@@ -26,6 +26,9 @@ func noteMover(c *form.Clock, head *record) {
 // explainClock says where a clock is, and why.
 func explainClock(c *form.Clock) string {
 	text := "the clock is at " + form.FormatTime(c.Now)
+	if c.Drain != "" {
+		return text + ", moved by Drain"
+	}
 	if by := c.SetBy; by.Topic != "" {
 		text += fmt.Sprintf(", set by %s offset %d", stream.TopicPartition{Topic: by.Topic, Partition: by.Partition}, by.Offset)
 	}

@@ -25,6 +25,7 @@ type loop struct {
 	fetcher  *fetcher
 	failures *failures
 	wallWait *wallWait
+	drain    drainProgress
 	guest    guest
 
 	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last waited for
@@ -46,7 +47,11 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		return err
 	}
 	defer l.fetcher.close()
-	defer l.host.board.publish(func(s *status) { s.unhandled, s.awaited = nil, nil })
+	defer l.host.board.publish(func(s *status) {
+		s.unhandled = nil
+		s.awaited = nil
+		s.refused = nil
+	})
 
 	t.mu.Lock()
 	if needsCheckpoint || len(t.inputs.moved) > 0 {
@@ -124,6 +129,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 	}
 	l.logClockAhead(began)
 	t.clock.NoteWall(began)
+	l.followDrain()
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
 		need, err = l.step(ctx, wall)
 		if need != nil || err != nil || ctx.Err() != nil || l.failures.stuck != nil || t.isBatchFull() {
@@ -154,8 +160,15 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 	case watermark.Handle:
 		return nil, l.handleEarliest(ctx, next.Now, wall)
 	case watermark.Fire:
+		if isEndless, err := l.stopEndlessDrain(first.At); isEndless || err != nil {
+			return nil, err
+		}
 		l.lastFired = first
 		return nil, l.fire(ctx, first, next.Now)
+	case watermark.Commit:
+		l.term.state.IsDraining = true
+		l.term.noteWork()
+		return nil, nil
 	default:
 		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At, isBlocked: len(next.Awaited) > 0}
 		next.WakeAt = min(next.WakeAt, expiry.At)

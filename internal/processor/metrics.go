@@ -23,11 +23,11 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	s := p.host.board.read()
 	m := stream.ProcessorMetrics{
 		IsOwner: s.isOwner, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: p.lag(ctx, &s),
-		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead,
+		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.isDrained(),
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
 		Holding: slices.Concat(s.heldInputs, s.HeldLookups), Unhandled: slices.Clone(s.unhandled),
-		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, errClockAhead(s.Checkpoint.Clock, p.host.wall())),
+		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, s.refused, errClockAhead(s.Checkpoint.Clock, p.host.wall())),
 	}
 	for _, tp := range s.awaited {
 		if !slices.Contains(s.heldInputs, tp) {

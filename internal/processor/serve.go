@@ -84,7 +84,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	t := &term{
 		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.config.Name, Term: rand.Uint64() | 1},
 		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: newBatch(o.batchLimit), checkpoint: last,
-		hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
+		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
 	}
 	if t.clock, err = o.loadClock(); err != nil {
@@ -94,6 +94,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest); err != nil {
 		return nil, err
 	}
+	t.state.IsDraining = t.clock.Drain != ""
 	o.store.Show()
 	return t, nil
 }

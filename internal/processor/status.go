@@ -32,6 +32,7 @@ type status struct {
 
 	heldInputs []stream.TopicPartition
 	awaited    []stream.TopicPartition
+	refused    error // of a record that has come after a drain
 	unhandled  []string
 	stuck      stuckReport
 }
@@ -57,6 +58,9 @@ func (s *status) isLoading() bool {
 	}
 	return s.State == nil || (s.program.hasLookups() && s.Lookups == nil)
 }
+
+// isDrained reports whether views see the final state.
+func (s *status) isDrained() bool { return s.State != nil && s.Checkpoint.Clock.Drain.IsOver() }
 
 // position returns the offset up to which views see a partition's records. A position that was stored before a move of the topic
 // counts as unknown.

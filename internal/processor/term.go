@@ -37,9 +37,9 @@ type term struct {
 	checkpoint form.Checkpoint
 	wake       wakePlan
 
-	waker           poll.Interrupter // of the loop
-	hasWork         chan struct{}    // tells the committer that the open batch has something to commit
-	commitRequested chan struct{}    // tells the committer not to wait for more calls
+	waker           *poll.Interrupter // of the loop
+	hasWork         chan struct{}     // tells the committer that the open batch has something to commit
+	commitRequested chan struct{}     // tells the committer not to wait for more calls
 	callers         callers
 	watch           watchdog
 }

@@ -33,19 +33,27 @@ func (h *host) checkAllRead(ctx context.Context) error {
 	if s.State == nil {
 		return cache.ErrEnded
 	}
-	topics, err := s.inputTopics()
+	left, err := h.stretchesOfAll(ctx, &s)
 	if err != nil {
 		return err
 	}
-	var all []stretch
+	return h.checkEmpty(ctx, left)
+}
+
+// stretchesOfAll returns the stretches of all inputs of a state that is loaded.
+func (h *host) stretchesOfAll(ctx context.Context, s *status) (all []stretch, _ error) {
+	topics, err := s.inputTopics()
+	if err != nil {
+		return nil, err
+	}
 	for _, topic := range topics {
 		stretches, err := h.stretchesOf(ctx, s.State, topic)
 		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
-			return err
+			return nil, err
 		}
 		all = append(all, stretches...)
 	}
-	return h.checkEmpty(ctx, all)
+	return all, nil
 }
 
 // inputTopics returns the inputs of the program. If it has none, it returns the topics in which the state has positions.
@@ -61,7 +69,7 @@ func (s *status) inputTopics() (topics []string, _ error) {
 	return slices.Compact(topics), err
 }
 
-// stretchesOf returns a stretch for each partition of a topic, up to its present end.
+// stretchesOf returns a stretch for each partition of a topic that has not been read to its present end.
 func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string) (all []stretch, _ error) {
 	infos, err := h.admin.Topics(ctx, topic)
 	if err != nil {
@@ -88,19 +96,19 @@ func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string
 			}
 			s.from = found[0].Offsets[tp].Offset
 		}
-		all = append(all, s)
+		if s.from < s.end {
+			all = append(all, s)
+		}
 	}
 	return all, nil
 }
 
 // checkEmpty returns errUnread if a stretch has a committed record. It must read for that, since markers and aborted records have
-// offsets too. It waits for open transactions.
+// offsets too. Behind an open transaction, it returns a timeout.
 func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
 	ends := stream.Offsets{}
 	for _, s := range stretches {
-		if s.from < s.end {
-			ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
-		}
+		ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
 	}
 	if len(ends) == 0 {
 		return nil
@@ -116,7 +124,7 @@ func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
 	defer poll.Close(consumer)
 	err = consumer.Assign(slices.Collect(maps.Keys(ends))...)
 	for _, s := range stretches {
-		if s.from < s.end && err == nil {
+		if err == nil {
 			err = consumer.Seek(s.tp, s.from)
 		}
 	}
@@ -124,7 +132,7 @@ func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
 		return err
 	}
 
-	read := internals.CatchUp{Admin: h.admin, Consumer: consumer, IsTailing: true}
+	read := internals.CatchUp{Admin: h.admin, Consumer: consumer, IsTailing: true, Patience: poll.Patience}
 	read.Visit = func(records []stream.Record) error {
 		for _, r := range records {
 			if tp := (stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}); r.Offset < ends[tp].Offset {

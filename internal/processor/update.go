@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -115,6 +116,9 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	if errors.Is(c.Reading.Err(), cache.ErrEnded) {
 		t.end(c.Reading.Err())
 		return u, errTermEnded
+	}
+	if u.result == nil && c.hasEffect() && t.clock.Drain.IsOver() && !c.isErasing {
+		u.result = fault.ErrDrained
 	}
 	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
 		c.keep(nil)

@@ -15,11 +15,16 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 		return stream.Receipt{}, err
 	}
 	var sender stream.Producer
+	isDrained := false
 	if err := p.host.board.await(ctx, func(s *status) bool {
 		sender = s.sender
+		isDrained = s.isDrained()
 		return sender != nil
 	}); err != nil {
 		return stream.Receipt{}, err
+	}
+	if isDrained {
+		return stream.Receipt{}, fault.ErrDrained
 	}
 	receipt, err := sender.ProduceSync(ctx, r)
 	if errors.Is(err, stream.ErrUnknownTopic) {
@@ -55,8 +60,14 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
 	p.host.lastWait.Store(&recordPlace{tp, receipt.Offset})
-	return p.host.board.await(ctx, func(s *status) bool {
+	isHandled := false
+	err := p.host.board.await(ctx, func(s *status) bool {
 		offset, isKnown := s.position(tp)
-		return isKnown && offset > receipt.Offset
+		isHandled = isKnown && offset > receipt.Offset
+		return isHandled || s.isDrained()
 	})
+	if err == nil && !isHandled {
+		return fault.ErrDrained
+	}
+	return err
 }

@@ -34,7 +34,7 @@ type wallWait struct {
 // blameWallClock postpones the flaw of a record whose time is far after the wall clock, if that clock has gone back. It needs term.mu.
 func (l *loop) blameWallClock(flaw error, wall int64) error {
 	latest := max(l.host.latestWall(), l.term.clock.Now)
-	if latest <= wall+wallTolerance.Milliseconds() {
+	if latest <= wall+wallTolerance.Milliseconds() || l.term.clock.Drain != "" {
 		return flaw
 	}
 	if latest != l.wallWait.latest {
@@ -49,9 +49,9 @@ func (l *loop) blameWallClock(flaw error, wall int64) error {
 	return &fault.Postponed{Cause: cause, Pause: wallInterval}
 }
 
-// errClockAhead returns an error if the processor's clock is after the wall clock. No record can cause that.
+// errClockAhead returns an error if the processor's clock is after the wall clock. No record can cause that, and only a drain may.
 func errClockAhead(c form.Clock, wall int64) error {
-	if c.Now <= wall+wallTolerance.Milliseconds() {
+	if c.Now <= wall+wallTolerance.Milliseconds() || c.Drain != "" {
 		return nil
 	}
 	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records can be late and timers early; correct "+
@@ -72,7 +72,7 @@ func (l *loop) logClockAhead(wall int64) {
 
 // mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs term.mu.
 func (l *loop) mustAwait(wall int64) bool {
-	return l.term.state.UsesTime() && l.term.clock.Now > wall+maxAhead.Milliseconds()
+	return l.term.state.UsesTime() && l.term.clock.Drain == "" && l.term.clock.Now > wall+maxAhead.Milliseconds()
 }
 
 // awaitWallClock holds the loop at the start of a term for as long as mustAwait says. Calls of Update continue. If the wall clock goes

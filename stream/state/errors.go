@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	// ErrNotOwner means that Update or Erase was called on a standby. The error is a *NotOwnerError.
+	// ErrNotOwner means that Update, Erase or Drain was called on a standby. The error is a *NotOwnerError.
 	ErrNotOwner = errors.New("another instance is the processor's owner")
 	// ErrPosition means that Run cannot continue without counting a record twice or not at all: input was removed before it was read, the
 	// group's offsets were moved back, or the offsets and the state do not belong together. The message says how to recover.
@@ -19,6 +19,8 @@ var (
 	ErrUndecodable error = fault.ErrUndecodable
 	// ErrLate means that Window.Add has found its window closed outside the handler of an Input, where there is no record to keep.
 	ErrLate error = fault.ErrLate
+	// ErrDrained means that a record or an Update has come after Processor.Drain. Further input needs a processor with another Name.
+	ErrDrained error = fault.ErrDrained
 )
 
 var errNilFunction = fault.Invalid("the function is nil")

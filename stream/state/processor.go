@@ -80,7 +80,7 @@ func (c *Config) Validate() error {
 
 // Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
 //
-// View, Update, Wait and Erase wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
+// Its other methods wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
 // they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil
 // context counts as context.Background.
 type Processor struct{ inner *processor.Processor }
@@ -127,8 +127,8 @@ func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 // if the transaction is aborted, fn runs again. No handler runs while fn does, so fn should not wait for anything.
 //
 // After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit, or
-// the instance loses the log then. Other errors: ErrNotOwner; the first error of the Tx; stream.ErrDiskFull; the error of a record that
-// its topic refuses; the error of the commit, once five commits in a row have failed.
+// the instance loses the log then. Other errors: ErrNotOwner; ErrDrained; the first error of the Tx; stream.ErrDiskFull; the error of a
+// record that its topic refuses; the error of the commit, once five commits in a row have failed.
 func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx *Tx) error) error {
 	if fn == nil {
 		return errNilFunction
@@ -140,9 +140,30 @@ func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx 
 
 // Wait returns when a View of this instance sees the effect of a record. The record must belong to an Input or a Lookup. For an Input,
 // Wait also returns if the record has become a dead letter. Errors: stream.ErrInvalidConfig for a record of another topic, and for a
-// receipt without an offset.
+// receipt without an offset; ErrDrained.
 func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	return p.inner.Wait(usercode.OrBackground(ctx), receipt)
+}
+
+// CatchUp returns when a View of this instance sees the effect of all records that the inputs and lookups had at the call, as after
+// the import of a day's file. The last windows stay open for the records to come. It waits as long as the processor does: for a handler
+// that fails, an open transaction, or an input's MaxDelay. If ctx ends, the error says what was in the way. Other errors: ErrDrained.
+func (p *Processor) CatchUp(ctx context.Context) error {
+	return p.inner.CatchUp(usercode.OrBackground(ctx))
+}
+
+// Drain says that the input has ended for good, so call it after the producers have flushed. It catches up without waiting for any
+// MaxDelay. It then closes all windows and fires all timers that have a handler, in their order, and returns when that is committed.
+// Windows that those handlers open close too, but timers that they set never fire. Only keys with Table.WallClock still expire.
+//
+// Once it has caught up, it is final, and continues by itself after a restart or the end of ctx. Afterwards View, Erase and Drain still
+// work. Input.Send and an Update that writes return ErrDrained. Records that others produce are not handled, and make Wait, CatchUp,
+// Drain and the metrics report ErrDrained.
+//
+// Other errors: ErrNotOwner; stream.ErrInvalidConfig if the instance has no handler, or if windows were left open because their
+// handlers had opened later ones a hundred times over.
+func (p *Processor) Drain(ctx context.Context) error {
+	return publicError(p.inner.Drain(usercode.OrBackground(ctx)))
 }
 
 // Erase deletes the given keys from all tables, windows and timers. It also deletes the longer keys that Key makes from them: erasing

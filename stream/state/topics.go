@@ -92,7 +92,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 // wait for the record's effect. Send works on any instance. An empty key means no key. In a program that runs no processor, use a
 // stream.Producer instead, and in a handler use an Output.
 //
-// Errors: stream.ErrInvalidRecord if the value does not encode; those of stream.Producer.ProduceSync.
+// Errors: stream.ErrInvalidRecord if the value does not encode; ErrDrained; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
 	encoded, err := store[V]{"input", in.Topic, in.Codec}.marshal(p.inner.Strictness(), nil, value)
 	if err != nil {

@@ -16,6 +16,7 @@ var (
 	ErrPosition    = errors.New("the processor cannot tell where its input goes on")
 	ErrUndecodable = errors.New("a stored value does not decode")
 	ErrLate        = errors.New("the window has closed")
+	ErrDrained     = errors.New("the processor has been drained, so its state is final")
 )
 
 // ErrLossyType means that Config.Strict refuses a type. That is the program's fault, so it makes no dead letter.

@@ -63,7 +63,21 @@ type Clock struct {
 	// SetBy is the record that has last moved Now, or zero if that is not known. HasIdled says that Now has advanced by itself since.
 	SetBy    Place `json:"set_by,omitzero"`
 	HasIdled bool  `json:"has_idled,omitzero"`
+	Drain    Drain `json:"drain,omitzero"`
 }
+
+// Drain says how far a call of Drain has come. It is "" until the input has ended.
+type Drain string
+
+const (
+	DrainBegun Drain = "begun"
+	DrainDone  Drain = "done"
+	// DrainEndless is DrainDone with windows left open, because their handlers kept opening later ones.
+	DrainEndless Drain = "endless"
+)
+
+// IsOver reports whether the state is final.
+func (d Drain) IsOver() bool { return d != "" && d != DrainBegun }
 
 // Place says where a record is.
 type Place struct {

@@ -201,10 +201,27 @@ func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
 		}
 	}
 	first, err := s.due.expiries.first(s.work)
-	if call.At <= first.At {
+	if call.At <= first.At || s.IsDraining {
 		first = call
 	}
 	return call, first, err
+}
+
+// LastDue returns the time of the latest listing that has a handler, or form.None.
+func (s *State) LastDue() (int64, error) {
+	last := form.None
+	for _, l := range s.due.handled {
+		span := cache.Prefixed(l.prefix)
+		span.IsBackward = true
+		key, err := cache.First(s.work, span)
+		if err != nil {
+			return 0, err
+		}
+		if _, at, _, ok := form.SplitListingKey(key); ok {
+			last = max(last, at+l.grace)
+		}
+	}
+	return last, nil
 }
 
 // NextByWall returns the first listing of a key that expires by the wall clock. Its At is the wall time at which to Take it.

@@ -120,9 +120,13 @@ func (c *Writing) put(key string, entry form.Entry) {
 	if s == nil {
 		return
 	}
-	entry.Listed = entry.Due
-	if entry.Due != form.Never && entry.IsByWall == old.IsByWall {
+	switch {
+	case c.state.IsDraining && form.KindOf(key) == form.KindTimer:
+		entry.Listed = form.Never
+	case entry.Due != form.Never && entry.IsByWall == old.IsByWall:
 		entry.Listed = min(old.Listed, entry.Due)
+	default:
+		entry.Listed = entry.Due
 	}
 	c.state.work.change(s, entry.Encode())
 	c.state.due.relist(key, old, entry)

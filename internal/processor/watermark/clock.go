@@ -33,7 +33,9 @@ func (c *Clock) followsWall() bool { return c.Role != Reader || c.LastRecord == 
 
 // AwaitsFirstRecord reports whether the clock has not begun. The wall clock then stands in for it without moving it, so that old
 // records can still be the first.
-func (c *Clock) AwaitsFirstRecord() bool { return c.Role == Reader && c.LastRecord == form.None }
+func (c *Clock) AwaitsFirstRecord() bool {
+	return c.Role == Reader && c.LastRecord == form.None && c.Drain == ""
+}
 
 // isWall reports whether the wall clock moves the clock.
 func (c *Clock) isWall() bool { return c.Role == Ticker || c.Role == Ledger }

@@ -41,7 +41,7 @@ func (m *Merge) delayLimitOfWaiting(arrival int64) int64 {
 // lagging returns the indexes of the partitions that keep the clock from a time, and the wall time at which they cease to.
 func (m *Merge) lagging(at int64) (indexes []int, until int64) {
 	until = form.None
-	if at <= m.dry.delayLimit || at == form.Never {
+	if at <= m.dry.delayLimit || at == form.Never || m.isComplete() {
 		return nil, until
 	}
 	for _, p := range m.partitions {
@@ -56,6 +56,9 @@ func (m *Merge) lagging(at int64) (indexes []int, until int64) {
 // SettlesAt returns where the clock would be at a wall time, had the owner been watching for long. It reads only what Next and
 // NoteHandled change.
 func (m *Merge) SettlesAt(wall int64) int64 {
+	if m.clock.Drain.IsOver() {
+		return form.None
+	}
 	c := *m.clock
 	c.Watching = -form.Farthest
 	reach := c.Unheld(wall)

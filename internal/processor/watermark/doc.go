@@ -22,5 +22,6 @@
 // If b were offline, it would be holding: the records of a before 11:00 would be handled, and the window and 11:02 would wait.
 //
 // A dry partition also holds the clock while it lags within its MaxDelay (delay.go), and for a moment in an import (imports.go).
+// When the input has ended, nothing holds it but a partition that cannot be read (drain.go).
 // Section P of docs/dev/invariants.md has the promises that rest on this package.
 package watermark

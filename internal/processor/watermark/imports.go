@@ -30,7 +30,7 @@ func (m *Merge) Hurry() { m.head().SeenAt = form.None }
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)
 	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
-	if !isAhead || !r.isOld() || sabotage.On(sabotage.ImportNotAwaited) {
+	if !isAhead || !r.isOld() || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}
 	until := r.SeenAt + glance

@@ -23,8 +23,9 @@ type Merge struct {
 	waiting    byTime
 	dry        drySummary
 	newest     Record // among those that were handled
-	lastRound  int64  // the latest round of a record that was handled
-	firstRound int64  // ends from earlier rounds do not count
+	ending     Ending
+	lastRound  int64 // the latest round of a record that was handled
+	firstRound int64 // ends from earlier rounds do not count
 }
 
 // drySummary sums up the dry partitions.

@@ -17,6 +17,8 @@ const (
 	FetchEnds
 	// Wait waits for a record, or until Step.WakeAt.
 	Wait
+	// Commit stores the clock, whose Drain has changed. While that is form.DrainBegun, leave expiries out of Due.
+	Commit
 )
 
 // Step is the result of Next.
@@ -50,6 +52,9 @@ func (m *Merge) WallStandsIn() bool {
 
 // Next returns what to do next, and moves the clock up to that.
 func (m *Merge) Next(wall int64, due Due) Step {
+	if m.clock.Drain.IsOver() {
+		return Step{Action: Wait, WakeAt: form.Never}
+	}
 	head := m.head()
 	if head != nil && head.At == form.None {
 		return m.handleTimeless(wall)
@@ -70,6 +75,8 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	}
 
 	switch {
+	case head == nil && m.clock.Role != Guest && (m.ending == CaughtUp || m.clock.Drain == form.DrainBegun):
+		return m.drain(due, wall)
 	case head == nil:
 		return m.waitWithoutRecords(due, wall)
 	case head.IsTimeless:
@@ -103,11 +110,13 @@ func (m *Merge) IsWhole() bool { return m.dry.checked.Round >= m.neededRound() &
 func (m *Merge) target(wall int64) int64 {
 	head := m.head()
 	switch {
+	case head == nil && m.isComplete():
+		return m.clock.Now
 	case head == nil:
 		return m.clock.Unheld(min(m.dry.checked.Wall, wall))
 	case head.IsTimeless:
 		return form.None
-	case m.clock.followsWall() || m.clock.byWall(wall) == form.None:
+	case m.isComplete() || m.clock.followsWall() || m.clock.byWall(wall) == form.None:
 		return head.At
 	}
 	arrival := min(m.earliestArrival(), wall) // it has advanced by itself until then
@@ -116,7 +125,10 @@ func (m *Merge) target(wall int64) int64 {
 
 // limit returns how far the dry partitions let the clock go, once they have been read to their ends.
 func (m *Merge) limit() int64 {
-	if m.importWait() != form.None {
+	switch {
+	case m.isComplete():
+		return form.Never
+	case m.importWait() != form.None:
 		return min(m.dry.delayLimit, m.dry.newest)
 	}
 	return m.dry.delayLimit

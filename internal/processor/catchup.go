@@ -1,0 +1,100 @@
+package processor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// probeBackoff is how long CatchUp waits for a commit, before it looks whether only markers and aborted records are left.
+var probeBackoff = kafka.Backoff{First: 3 * maxBatchAge, Longest: time.Minute}
+
+// CatchUp is state.Processor.CatchUp.
+func (p *Processor) CatchUp(ctx context.Context) error {
+	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
+		return err
+	}
+	return p.withReason(ctx, p.host.catchUp(ctx))
+}
+
+// withReason adds to the error of a context what has kept the processor from its work.
+func (p *Processor) withReason(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	return fmt.Errorf("%w%s", err, p.Explain(stream.TopicPartition{}))
+}
+
+func (h *host) catchUp(ctx context.Context) error {
+	left, err := h.awaitEnds(ctx)
+	for idleWaits := 0; err == nil && len(left) > 0; {
+		limited, cancel := context.WithTimeout(ctx, probeBackoff.After(idleWaits+1))
+		var hasAdvanced, isDrained bool
+		_ = h.board.await(limited, func(s *status) bool { // an error that matters is returned below
+			left, hasAdvanced = s.advance(left)
+			isDrained = s.isDrained()
+			return hasAdvanced
+		})
+		cancel()
+		if hasAdvanced {
+			idleWaits = 0
+			continue
+		}
+		idleWaits++
+
+		switch found := h.checkEmpty(ctx, left); {
+		case found == nil:
+			left = nil
+		case errors.Is(found, errUnread) && isDrained:
+			err = fmt.Errorf("%w: %v", fault.ErrDrained, found)
+		default: // the processor meets any other error too
+			err = cmp.Or(h.board.read().ended, ctx.Err())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return h.board.awaitLookups(ctx)
+}
+
+// awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
+func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
+	for failures := 1; ; failures++ {
+		var loaded status
+		if err := h.board.awaitLoaded(ctx, func(s *status) bool {
+			loaded = *s
+			return s.State != nil
+		}); err != nil {
+			return nil, err
+		}
+		left, err := h.stretchesOfAll(ctx, &loaded)
+		if !isOutage(err) && !errors.Is(err, cache.ErrEnded) {
+			return left, err
+		}
+		if !chans.Sleep(ctx, retryBackoff.After(failures)) {
+			return nil, fmt.Errorf("%w: %v", ctx.Err(), err)
+		}
+	}
+}
+
+// advance moves stretches to the positions that views see, and drops those that have been read.
+func (s *status) advance(stretches []stretch) (left []stretch, hasAdvanced bool) {
+	for _, st := range stretches {
+		if offset, isKnown := s.position(st.tp); isKnown && offset > st.from {
+			st.from = offset
+			hasAdvanced = true
+		}
+		if st.from < st.end {
+			left = append(left, st)
+		}
+	}
+	return left, hasAdvanced
+}
