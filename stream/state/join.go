@@ -128,7 +128,7 @@ func (s JoinSide[V]) Add(ctx context.Context, tx *Tx, key string, at time.Time, 
 	if !ok {
 		return tx.Err()
 	}
-	added := joinValue{time.UnixMilli(form.Millis(at)).UTC(), bytes.Clone(encoded)} // the next write reuses the buffer
+	added := joinValue{form.Time(form.Millis(at)), bytes.Clone(encoded)} // the next write reuses the buffer
 	if err := s.add(usercode.OrBackground(ctx), tx, key, added); err != nil {
 		tx.reading().Fail(err) // or a caller that ignores it would commit only some of the pairs
 		return err
