@@ -3,28 +3,20 @@ package state
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// marshal encodes a value, as JSON if codec is nil. The result is not nil, which would be a tombstone.
-func marshal[V any](codec stream.Codec[V], dst []byte, value V) ([]byte, error) {
-	if codec != nil {
-		encoded, err := codec.Append(dst, value)
-		return client.NonNil(encoded), usercode.SafeError(err)
-	}
-	encoded, err := json.Marshal(&value) // a pointer has the MarshalJSON of either receiver
-	if err == nil {
-		err = usercode.CheckExported(&value, encoded)
-	}
-	return encoded, usercode.SafeError(err)
-}
-
-// unmarshal undoes marshal. The result shares no memory with encoded, even if the codec is careless.
+// unmarshal undoes store.marshal. The result shares no memory with encoded, even if the codec is careless.
 func unmarshal[V any](codec stream.Codec[V], encoded []byte) (value V, err error) {
 	if codec != nil {
 		value, err = codec.Decode(bytes.Clone(encoded))
@@ -41,10 +33,32 @@ type store[V any] struct {
 }
 
 // check returns an error if the processor must not run with this type.
-func (s store[V]) check(processor.Strictness) error { return nil }
+func (s store[V]) check(rules processor.Strictness) error {
+	writer := jsonWriter{rules, s.noun, s.name}
+	switch s.codec {
+	case nil:
+		return writer.checkType(reflect.TypeFor[*V]())
+	case stream.JSONCodec[V]():
+		return writer.checkType(reflect.TypeFor[V]())
+	}
+	return nil
+}
 
-func (s store[V]) marshal(_ processor.Strictness, dst []byte, value V) ([]byte, error) {
-	return marshal(s.codec, dst, value)
+// marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
+func (s store[V]) marshal(rules processor.Strictness, dst []byte, value V) ([]byte, error) {
+	writer := jsonWriter{rules, s.noun, s.name}
+	switch s.codec {
+	case nil:
+		encoded, err := writer.marshal(&value) // a pointer has the MarshalJSON of either receiver
+		if err == nil && !rules.IsStrict() {
+			err = usercode.CheckExported(&value, encoded)
+		}
+		return encoded, err
+	case stream.JSONCodec[V]():
+		return writer.marshal(value)
+	}
+	encoded, err := s.codec.Append(dst, value)
+	return client.NonNil(encoded), usercode.SafeError(err)
 }
 
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
@@ -65,4 +79,47 @@ func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool
 		return *new(V), false
 	}
 	return value, true
+}
+
+// jsonWriter keeps JSON from changing the values of a store in silence. It is not generic, so it is compiled only once.
+type jsonWriter struct {
+	rules      processor.Strictness
+	noun, name string
+}
+
+func (w jsonWriter) checkType(t reflect.Type) error {
+	if err := w.judge(usercode.JSONTypeOf(t).Loss); err != nil {
+		return fmt.Errorf("%s %s: %w", w.noun, kafka.Printable(w.name), err)
+	}
+	return nil
+}
+
+func (w jsonWriter) marshal(value any) ([]byte, error) {
+	encoded, err := json.Marshal(value)
+	if err != nil || value == nil {
+		return encoded, usercode.SafeError(err)
+	}
+	loss := usercode.JSONTypeOf(reflect.TypeOf(value)).CheckValue(value, encoded)
+	return encoded, w.judge(loss)
+}
+
+// judge returns the error for a loss, which may be nil. Without Config.Strict it only warns, once for a store and a kind of loss.
+func (w jsonWriter) judge(loss error) error {
+	if loss == nil {
+		return nil
+	}
+	isText := errors.Is(loss, usercode.ErrNotUTF8)
+	switch {
+	case w.rules.IsStrict() && isText:
+		return stream.Reject(fmt.Errorf("%w; keep such bytes in a []byte, or set a Codec", loss))
+	case w.rules.IsStrict():
+		return fmt.Errorf("%w: %w", fault.ErrLossyType, loss)
+	}
+	message := "JSON drops a field of a value; Config.Strict would refuse the type"
+	if isText {
+		message = "JSON changes the text of a value; Config.Strict would reject the value"
+	}
+	where := w.noun + " " + kafka.Printable(w.name)
+	w.rules.WarnOnce(message+where, message, "of", where, "reason", loss)
+	return nil
 }
