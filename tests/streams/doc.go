@@ -1,5 +1,5 @@
-// Package streams compares the windows of stream/state with those of Kafka Streams.
+// Package streams compares the windows and joins of stream/state with those of Kafka Streams.
 //
-// The same records go to a processor in virtual time, and to Kafka's TopologyTestDriver (testdata/Windows.java). The tests need a JDK
+// The same records go to a processor in virtual time, and to Kafka's TopologyTestDriver (testdata/*.java). The tests need a JDK
 // and Maven, so they run only with the flag -streams.
 package streams

@@ -120,7 +120,8 @@ type kafkaStreams struct {
 	lines  *bufio.Scanner
 }
 
-func startKafkaStreams(t *testing.T) *kafkaStreams {
+// startKafkaStreams runs a program in testdata.
+func startKafkaStreams(t *testing.T, program string) *kafkaStreams {
 	if !*isWanted {
 		t.Skip("it needs -streams")
 	}
@@ -134,7 +135,7 @@ func startKafkaStreams(t *testing.T) *kafkaStreams {
 
 	java := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir="+dir,
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", string(kit.Must(os.ReadFile(classpathFile))(t)),
-		"testdata/Windows.java", filepath.Join(dir, "state"))
+		filepath.Join("testdata", program), filepath.Join(dir, "state"))
 	java.Stderr = os.Stderr
 	k := &kafkaStreams{kit.Must(java.StdinPipe())(t), bufio.NewScanner(kit.Must(java.StdoutPipe())(t))}
 	kit.Check(t, java.Start())
@@ -147,23 +148,31 @@ func (k *kafkaStreams) run(t *testing.T, tr trial) (o outcome) {
 	for _, r := range tr.records {
 		line += fmt.Sprintf(" %s %d", r.Key, r.At)
 	}
-	kit.Must(fmt.Fprintln(k.trials, line))(t)
-
-	for k.lines.Scan() {
-		switch kind, fields, _ := strings.Cut(k.lines.Text(), " "); kind {
+	for _, answer := range k.ask(t, line) {
+		switch kind, fields, _ := strings.Cut(answer, " "); kind {
 		case "late":
 			o.late = append(o.late, kit.Must(strconv.Atoi(fields))(t))
 		case "closed":
 			var w window
 			kit.Must(fmt.Sscan(fields, &w.Closer, &w.Key, &w.Start, &w.End, &w.Records))(t)
 			o.closed = append(o.closed, w)
-		case "end":
-			o.sort()
-			return o
 		default:
-			t.Fatalf("Kafka Streams has written %q", k.lines.Text())
+			t.Fatalf("Kafka Streams has written %q", answer)
 		}
 	}
-	t.Fatalf("Kafka Streams has ended at the trial %s", line)
+	o.sort()
 	return o
+}
+
+// ask sends the line of a trial, and returns the lines of its outcome.
+func (k *kafkaStreams) ask(t *testing.T, line string) (answers []string) {
+	kit.Must(fmt.Fprintln(k.trials, line))(t)
+	for k.lines.Scan() {
+		if k.lines.Text() == "end" {
+			return answers
+		}
+		answers = append(answers, k.lines.Text())
+	}
+	t.Fatalf("Kafka Streams has ended at the trial %s", line)
+	return nil
 }

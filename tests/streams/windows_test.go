@@ -83,7 +83,7 @@ func (k *kafkaStreams) runMapped(t *testing.T, tr trial) outcome {
 // For records out of order, both systems have the same windows with the same records, close each at the same record, and find the
 // same records late.
 func TestWindowsAsInKafkaStreams(t *testing.T) {
-	k := startKafkaStreams(t)
+	k := startKafkaStreams(t, "Windows.java")
 	type counts struct{ Trials, Records, Late, Windows int }
 	byKind := map[string]counts{}
 	kit.EachSeed(t, kit.Rounds(30, 600), func(t *testing.T, r *rand.Rand) {
@@ -102,7 +102,7 @@ func TestWindowsAsInKafkaStreams(t *testing.T) {
 
 // Without the mapping, the systems differ as the guide says. They agree on the two cases that surprise most.
 func TestDifferencesFromKafkaStreams(t *testing.T) {
-	k := startKafkaStreams(t)
+	k := startKafkaStreams(t, "Windows.java")
 	at := func(times ...int64) (records []record) {
 		for _, time := range times {
 			records = append(records, record{"a", time})

@@ -1,4 +1,4 @@
-<!-- What Windows.java has on its class path. Nothing is built. -->
+<!-- What Windows.java and Joins.java have on their class path. Nothing is built. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.runnelmq</groupId>
