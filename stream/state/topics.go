@@ -134,7 +134,8 @@ func (o Output[V]) Tombstone(tx *Tx, key string, headers ...stream.Header) {
 }
 
 // Lookup is a compacted topic that others write, as a table of the last value of each key (Kafka's GlobalKTable). A tombstone deletes its
-// key. Each instance reads the whole topic at each start, into Config.Dir or into memory.
+// key. Each instance reads the whole topic at each start, into Config.Dir or into memory. If a key is in several partitions, as after
+// the topic has got more, the later Timestamp wins.
 //
 // A handler sees every change that was committed before its record was produced, and may see later ones. For the value as of the record's
 // time, make the topic an Input whose handler writes to a Table.

@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -72,7 +72,8 @@ func (l *Lookups) Follow(outer context.Context) error {
 	defer poll.Close(consumer)
 
 	reader := &lookupReader{
-		Lookups: l, cache: c, consumer: consumer, next: map[stream.TopicPartition]int64{}, ids: map[string][16]byte{},
+		Lookups: l, writer: newLookupWriter(c, l.source.Logger), consumer: consumer,
+		next: map[stream.TopicPartition]int64{}, ids: map[string][16]byte{},
 	}
 	for {
 		err := reader.step(ctx)
@@ -99,7 +100,7 @@ func (l *Lookups) Follow(outer context.Context) error {
 // lookupReader is one load of the lookups.
 type lookupReader struct {
 	*Lookups
-	cache     cache.Cache
+	writer    *lookupWriter
 	consumer  stream.Consumer
 	next      map[stream.TopicPartition]int64 // has all partitions that are known
 	ids       map[string][16]byte             // of the topics
@@ -124,10 +125,11 @@ func (l *lookupReader) step(ctx context.Context) error {
 		return err
 	}
 	l.isCurrent = true
+	l.writer.isLoaded = true
 	l.absence = new(poll.Absence)
 	l.served = asked
 	l.source.Publish(func(s *Status) {
-		s.Lookups = l.cache
+		s.Lookups = l.writer.cache
 		s.LookupsServed = asked
 		s.LookupsFailure = nil
 		s.HeldLookups = nil
@@ -186,7 +188,11 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 		}
 		for _, info := range infos {
 			wasUnknown := l.absence != nil && l.absence.HasBegun()
-			if id, isKnown := l.ids[info.Name]; isKnown && id != info.ID && wasUnknown { // the new topic may not be filled yet
+			id, isKnown := l.ids[info.Name]
+			if !isKnown {
+				l.warnOfRetention(ctx, info)
+			}
+			if isKnown && id != info.ID && wasUnknown { // the new topic may not be filled yet
 				return fmt.Errorf("%w: %w: %s was deleted, and has been created again", fault.ErrNoLookup, stream.ErrUnknownTopic, info.Name)
 			}
 			l.ids[info.Name] = info.ID
@@ -195,13 +201,13 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 	}
 	for _, tp := range tps {
 		l.next[tp] = max(l.next[tp], 0)
+		l.writer.notePartition(tp)
 	}
 	return nil
 }
 
 // apply writes some records to the cache.
 func (l *lookupReader) apply(records []stream.Record) error {
-	changes := make([]cache.Pair, 0, len(records))
 	for i := range records {
 		r := &records[i]
 		tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
@@ -209,9 +215,23 @@ func (l *lookupReader) apply(records []stream.Record) error {
 			return errRewound
 		}
 		l.next[tp] = r.Offset + 1
-		if r.Key != nil {
-			changes = append(changes, cache.Pair{Key: form.LookupKey(r.Topic, string(r.Key)), Value: r.Value})
+		l.writer.notePartition(tp)
+	}
+	return l.writer.write(records)
+}
+
+// warnOfRetention warns of a topic that loses keys which nothing has deleted. A running instance would keep them until its restart.
+func (l *lookupReader) warnOfRetention(ctx context.Context, info stream.TopicInfo) {
+	settings := info.Config
+	if cluster, ok := l.source.Admin.(owntopic.Cluster); ok {
+		if inEffect, _, err := cluster.TopicSettings(ctx, info.Name); err == nil {
+			settings = inEffect
 		}
 	}
-	return l.cache.Apply(changes)
+	isSet := func(name string) bool { return settings[name] != "" && settings[name] != "-1" }
+	deletes := strings.TrimSpace(settings["cleanup.policy"]) != "compact"
+	if (deletes && (isSet("retention.ms") || isSet("retention.bytes"))) || settings["runnel.delete.finished"] == "true" {
+		l.source.Logger.Warn("retention removes the keys of a lookup, so they will be missing after a restart; set the topic's "+
+			"cleanup.policy to compact alone, without DeleteFinished", "topic", info.Name)
+	}
 }

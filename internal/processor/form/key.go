@@ -180,6 +180,3 @@ func sortable(at int64) string {
 func parseSortable(text string) int64 {
 	return int64(binary.BigEndian.Uint64([]byte(text[:timeBytes])) ^ signBit)
 }
-
-// LookupKey returns the key under which the cache of the lookups stores a topic's key.
-func LookupKey(topic, key string) string { return Key(KindTable, topic, key) }

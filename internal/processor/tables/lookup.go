@@ -21,9 +21,12 @@ func (r *Reading) LookUp(topic, key string) []byte {
 	if !r.canLookUp(topic) {
 		return nil
 	}
-	value, err := r.lookups.Get(form.LookupKey(topic, key))
+	stored, err := r.lookups.Get(form.LookupKey(topic, key))
 	r.Fail(err)
-	return value
+	if stored == nil {
+		return nil
+	}
+	return form.DecodeLookupEntry(stored).Value
 }
 
 // EachLookedUp is Each for a lookup.
@@ -33,6 +36,6 @@ func (r *Reading) EachLookedUp(topic string, keys cache.Span, visit func(key str
 	}
 	prefix := form.LookupKey(topic, "")
 	r.Fail(cache.Each(r.lookups, spanOf(prefix, keys), func(p cache.Pair) bool {
-		return visit(p.Key[len(prefix):], p.Value) && r.IsUsable()
+		return visit(p.Key[len(prefix):], form.DecodeLookupEntry(p.Value).Value) && r.IsUsable()
 	}))
 }
