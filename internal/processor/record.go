@@ -120,7 +120,7 @@ func (r *record) handle(ctx context.Context, c *Call) error {
 	decoded := r.decoded
 	r.decoded = nil
 	c.IsInput = true
-	return decoded.Handle(ctx, c)
+	return c.handleTraced(ctx, r.Record, decoded)
 }
 
 func (r *record) content() stream.Record {

@@ -87,6 +87,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
 	}
+	t.tracer, _ = o.producer.(tracer)
 	if t.clock, err = o.loadClock(); err != nil {
 		return nil, err
 	}

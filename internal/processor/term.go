@@ -23,6 +23,7 @@ type term struct {
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	reader  client.ProcessorReader // of the inputs
+	tracer  tracer                 // nil unless stream/otel wraps the client
 
 	// turn is held by the loop or by an Update, even while the holder waits for room in a batch. So they get their turns in order.
 	turn chans.Mutex

@@ -121,6 +121,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 		u.result = fault.ErrDrained
 	}
 	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
+		c.traceOutput(ctx)
 		c.keep(nil)
 		isSooner := t.clock.NoteUpdate(now, c.HasSetTimer)
 		if isSooner || t.outdatesWake() {

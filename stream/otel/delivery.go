@@ -82,7 +82,11 @@ func (o *operation) received(ctx context.Context, began time.Time, rs []stream.R
 	if len(rs) == 0 && (err == nil || isStopping) {
 		return
 	}
-	ctx, call := o.startAt(ctx, began, commonTopic(rs))
+	topic := commonTopic(rs)
+	if isState(topic) {
+		return
+	}
+	ctx, call := o.startAt(ctx, began, topic)
 	call.noteBatch(ctx, rs)
 	call.end(ctx, err)
 }

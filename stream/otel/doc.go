@@ -22,6 +22,9 @@
 //   - runnel.record.duplicate is true if a named producer dropped the record as a repeat.
 //   - runnel.transaction.outcome is committed, aborted or unknown, in Process.
 //
+// A processor of package state has a span "process TOPIC" for each call of an input's handler, whose output continues that trace. The
+// output of an Update continues its caller's, and that of a window or a timer starts one. The records of the state are not traced.
+//
 // The metrics of sends and of the attempts of Queue.Run have runnel.job.kind too, which is "(other)" after 256 kinds in a
 // topic. They leave out the partition, to keep the series few.
 //

@@ -18,7 +18,11 @@ func (c *Client) NewProducer(ctx context.Context, config stream.ProducerConfig) 
 	if err != nil {
 		return nil, err
 	}
-	return &producer{Producer: inner, operations: c.newProducerOperations()}, nil
+	p := &producer{Producer: inner, operations: c.newProducerOperations()}
+	if isState(config.TransactionalID) {
+		return c.newStateProducer(p, config.TransactionalID), nil
+	}
+	return p, nil
 }
 
 // producerOperations are shared by a producer and its transactions.
