@@ -205,3 +205,18 @@ func TestReplacedWhileStarting(t *testing.T) {
 		first.wantSums("a:31")
 	})
 }
+
+// A new processor warns once that the oldest input is gone.
+func TestStartBehindRemovedInput(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.sendMany(5, 1)
+		kit.Check(r, r.eng.Admin().DeleteRecords(r.Context(), map[stream.TopicPartition]int64{{Topic: events.Topic}: 3}))
+		for range 2 {
+			p := r.start(summing)
+			r.settle()
+			p.wantSums("k0:2")
+			p.stop()
+		}
+		kit.Eq(r, "warnings", r.log.Count("starts behind input that has been removed"), 1)
+	})
+}

@@ -225,3 +225,41 @@ func TestGrowingValuesLeaveMemory(t *testing.T) {
 		}
 	})
 }
+
+// A key that goes by the wall clock is gone on time, although the processor's clock is behind, or the processor is stuck.
+func TestKeepByTheWallClock(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Idle = -1
+		codes := state.Table[int64]{Name: "codes", Keep: 10 * time.Minute, WallClock: true}
+		r.sendAt("a", 1, yesterday)
+		p := r.start(summing)
+		r.settle()
+		keys := r.metrics().Keys
+		format := func() string { return string(r.read(stateTopic)[len(r.read(stateTopic))-1].Value[:11]) }
+		kit.Eq(r, "checkpoint", format(), `{"format":1`)
+		p.mustUpdate(func(tx *state.Tx) {
+			state.Table[int64]{Name: codes.Name, Keep: time.Second}.Put(tx, "ann", 0) // as before a deploy
+			codes.Put(tx, "ann", 1)
+			codes.Put(tx, "bob", 2)
+		})
+		kit.Advance(9 * time.Minute)
+		p.mustUpdate(func(tx *state.Tx) { codes.Put(tx, "bob", 3) })
+		p.wantTable(codes, "ann:1 bob:3")
+		kit.Advance(time.Minute + 2*time.Second)
+		kit.Eq(r, "stored records", r.metrics().Keys, keys+2)
+		p.stop()
+
+		r.send("a", 1)
+		p = r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctxType, *state.Tx, record) error { return errBroken })
+		})
+		p.wantTable(codes, "bob:3")
+		kit.Advance(8*time.Minute + 58*time.Second)
+		p.wantTable(codes, "")
+		p.mustUpdate(func(tx *state.Tx) {
+			_, isValid := codes.Get(tx, "bob")
+			kit.Eq(r, "the code is valid", isValid, false)
+		})
+		kit.Eq(r, "checkpoint", format(), `{"format":2`)
+	})
+}

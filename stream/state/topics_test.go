@@ -235,3 +235,15 @@ func TestKeysExpireWithFeedback(t *testing.T) {
 		kit.Eq(r, "the last record finds the first key", isFirstKept, false)
 	})
 }
+
+func TestOutputWithATimeOrWithoutAValue(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.start(summing).mustUpdate(func(tx *state.Tx) {
+			out.Tombstone(tx, "a", stream.Header{Key: "h"})
+			out.ProduceAt(tx, "b", "", atMinute(5))
+		})
+		got := r.read(out.Topic)
+		kit.Eq(r, "tombstone", fmt.Sprintf("%s %v %d", got[0].Key, got[0].Value == nil, len(got[0].Headers)), "a true 1")
+		kit.Eq(r, "timestamp", got[1].Timestamp.UTC(), atMinute(5))
+	})
+}

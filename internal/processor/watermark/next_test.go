@@ -47,6 +47,12 @@ func (s *scene) play(t *testing.T, words string) {
 		case "commit":
 			s.merge.HasFeedback = false
 			s.merge.ForgetEnds()
+		case "lags":
+			s.partitions[1].MaxDelay = 100 * second
+		case "import":
+			s.merge.IsWritten = true
+		case "drain":
+			s.merge.SetEnding(CaughtUp)
 		case "bad":
 			s.add(0, Record{At: form.None, Round: round})
 		default:
@@ -63,6 +69,9 @@ func (s *scene) play(t *testing.T, words string) {
 
 func (s *scene) add(index int, r Record) {
 	s.merge.Round = r.Round
+	if s.merge.IsWritten {
+		r.SeenAt = s.wall
+	}
 	s.queues[index] = append(s.queues[index], r)
 	s.merge.SetFirst(&s.partitions[index], s.queues[index][0], false)
 }
@@ -81,6 +90,8 @@ func (s *scene) steps() (text string) {
 		case step.Action == Fire:
 			text += fmt.Sprint("fire", s.due[0], " ")
 			s.due = s.due[1:]
+		case step.Action == Commit:
+			text += string(s.clock.Drain) + " "
 		case step.Action == FetchEnds:
 			return text + "fetch"
 		case step.WakeAt == form.Never:
@@ -106,7 +117,7 @@ func (s *scene) handle() string {
 	return fmt.Sprintf("%c%d", 'a'+index, r.At/second)
 }
 
-// P1 to P3. Each line has what happens, and then the steps that follow. The wall clock begins at 100.
+// P1 to P3, and P6 to P8. Each line has what happens, and then the steps that follow. The wall clock begins at 100.
 func TestNext(t *testing.T) {
 	for name, c := range map[string]struct {
 		due   []int64
@@ -148,6 +159,43 @@ func TestNext(t *testing.T) {
 		"the wall clock stands in before the first record": {[]int64{50, 110}, []string{
 			"ends: fire50 wait@110",
 			"a10 ends: a10 wait@200",
+		}},
+		"a partition that lags holds what is due until it has shown that time": {[]int64{90}, []string{
+			"lags a80 a95 ends: a80 wait@190",
+			"b85 ends: b85 wait@190",
+			"b90 ends: fire90 b90 a95 wait",
+		}},
+		"or until MaxDelay, and Idle since the start": {[]int64{10, 90}, []string{
+			"lags a95 ends: wait@160",
+			"@160: fetch",
+			"ends: fire10 wait@190",
+			"@190 ends: fire90 a95 wait",
+		}},
+		"the idle time before a record that has lagged does not count": {[]int64{110}, []string{
+			"lags a100 ends: a100 wait@160",
+			"@200 a200 b105 b200 ends: b105 fire110 a200 b200 wait",
+		}},
+		"an import waits a moment for the other batches": {[]int64{10}, []string{
+			"import a8 a12 ends: a8 wait@100.001",
+			"@101 b9 ends: b9 wait@101.5",
+			"@102 ends: fire10 a12 wait",
+		}},
+		"but not for ever": {[]int64{10}, []string{
+			"import a12 ends: wait@100.001",
+			"@105 b9 ends: b9 fire10 a12 wait",
+		}},
+		"a live record does not": {[]int64{99}, []string{
+			"import a100 ends: fire99 a100 wait",
+		}},
+		"a drain needs new ends, and waits for no MaxDelay": {[]int64{90, 5000}, []string{
+			"lags a95 ends: wait@190",
+			"drain: fetch",
+			"b85 ends: b85 fire90 a95 begun fire5000 done wait",
+			"a99 ends: wait",
+		}},
+		"a drain waits for an offline partition": {[]int64{5000}, []string{
+			"offline a5 drain ends: a5 fetch",
+			"online ends: begun fire5000 done wait",
 		}},
 		"feedback holds the clock until new ends": {[]int64{10}, []string{
 			"feedback a12 ends: fetch",

@@ -1,0 +1,161 @@
+package state_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// billed returns the sum of the windows that printWindow has printed.
+func (r *rig) billed() (total int) {
+	for _, line := range r.read(out.Topic) {
+		total += kit.Must(strconv.Atoi(strings.Fields(string(line.Value))[2]))(r)
+	}
+	return total
+}
+
+func (in *instance) drain() {
+	in.rig.Helper()
+	ctx, cancel := context.WithTimeout(in.rig.Context(), 10*time.Minute)
+	defer cancel()
+	kit.Check(in.rig, in.Drain(ctx))
+}
+
+// eachMinute returns an event of 1 for each of yesterday's first minutes.
+func eachMinute(count int) (records []stream.Record) {
+	for minute := range count {
+		records = append(records, eventRecord(fmt.Sprint("k", minute%7), 1, atMinute(minute)))
+	}
+	return records
+}
+
+// P4: a record without a time does not spoil a backfill. Without Strict it does, with a warning.
+func TestBackfillWithoutATime(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		records := slices.Insert(eachMinute(1440), 161, stream.Record{Key: []byte("k1")}, stream.Record{Key: []byte("k1"), Value: []byte("{}")})
+		streamtest.ProduceRecords(r, r.eng, events.Topic, records...)
+		r.start(windowing(hourly)).drain()
+		kit.Eq(r, "billed without Strict", r.billed(), 161+60) // the last hour is still open
+
+		r.config.Name, r.config.Strict = "strict", true
+		r.start(windowing(hourly)).drain()
+		kit.Eq(r, "billed", r.billed()-221, 1440)
+		kit.Eq(r, "warnings", r.log.Count("set Config.Strict"), 1)
+		dead := r.read("strict.dead")
+		kit.Eq(r, "dead letters", len(dead), 1)
+		kit.Contains(r, errorHeader(dead[0], "message"), "Input.Time is zero")
+	})
+}
+
+// listing prints the key of each record, with the clock.
+func listing(inputs ...state.Input[event]) func(*state.Processor) {
+	return func(p *state.Processor) {
+		for _, input := range inputs {
+			input.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				out.Produce(tx, "", e.Key+" "+clockTime(tx.Now())[:5])
+				return nil
+			})
+		}
+	}
+}
+
+// A tombstone goes by its Timestamp, but no later than the next event of its partition.
+func TestOrderOfTombstones(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Strict = true
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
+		r.sendTo(nil, 0, stream.Record{Key: []byte("stamped"), Timestamp: atMinute(2)})
+		r.sendTo(nil, 0, stream.Record{Key: []byte("today")})
+		r.sendTo(nil, 0, eventRecord("a", 1, atMinute(4)))
+		r.sendTo(nil, 0, stream.Record{Key: []byte("last")})
+		for _, minute := range []int{1, 3, 5} {
+			r.sendTo(nil, 1, eventRecord("b", 1, atMinute(minute)))
+		}
+		r.start(listing(events))
+		r.settle()
+		r.wantOut("b 00:01", "stamped 00:01", "b 00:03", "today 00:03", "a 00:04", "b 00:05", "last 00:05")
+	})
+}
+
+// More tombstones than fit into memory neither stop their partition, nor let the others pass the event behind them.
+func TestManyTombstones(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Strict = true
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
+		large := stream.Record{Key: []byte("gone"), Headers: []stream.Header{{Key: "padding", Value: make([]byte, 900_000)}}}
+		for range 50 {
+			r.sendTo(nil, 0, large)
+		}
+		r.sendTo(nil, 0, eventRecord("a", 1, atMinute(0)))
+		r.sendTo(nil, 1, eventRecord("a", 2, atMinute(1)))
+		r.sendTo(nil, 1, eventRecord("a", 4, atMinute(200)))
+		r.start(windowing(hourly)).drain()
+		kit.Eq(r, "billed", r.billed(), 7)
+	})
+}
+
+// Records of one time go by their Timestamp and then by the calls of Handle. Without Strict, they go by their topics.
+func TestRecordsOfEqualTime(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		signups, orders := events, events
+		signups.Topic, orders.Topic = "signups", "orders"
+		send := func(topic string, minute int) {
+			streamtest.ProduceRecords(r, r.eng, topic, eventRecord(topic, 1, atMinute(minute)))
+		}
+		send("orders", 1)
+		send("signups", 1)
+		send("orders", 2)
+		kit.Advance(time.Millisecond)
+		send("signups", 2)
+		for _, name := range []string{"strict", "loose"} {
+			r.config.Name, r.config.Strict = name, name == "strict"
+			r.start(listing(signups, orders))
+			r.settle()
+		}
+		r.wantOut("signups 00:01", "orders 00:01", "orders 00:02", "signups 00:02",
+			"orders 00:01", "signups 00:01", "orders 00:02", "signups 00:02")
+	})
+}
+
+// unstampedClient reads each record as if it had Kafka's "no timestamp", which only other clients can produce.
+type unstampedClient struct{ stream.Client }
+
+func (c unstampedClient) NewConsumer(ctx ctxType, config stream.ConsumerConfig) (stream.Consumer, error) {
+	consumer, err := c.Client.NewConsumer(ctx, config)
+	return unstampedConsumer{consumer}, err
+}
+
+type unstampedConsumer struct{ stream.Consumer }
+
+func (c unstampedConsumer) Poll(ctx ctxType, limit int) ([]stream.Record, error) {
+	records, err := c.Consumer.Poll(ctx, limit)
+	for i := range records {
+		records[i].Timestamp = time.UnixMilli(-1)
+	}
+	return records, err
+}
+
+// A record without a Timestamp counts by Input.Time. Strict refuses one that has neither.
+func TestRecordsWithoutTimestamp(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.client = unstampedClient{r.eng}
+		streamtest.ProduceRecords(r, r.eng, events.Topic, eachMinute(70)...)
+		r.start(windowing(hourly))
+		r.settle()
+		kit.Eq(r, "billed", r.billed(), 60)
+
+		r.config.Name, r.config.Strict = "strict", true
+		r.start(listing(state.Input[event]{Topic: events.Topic}))
+		r.settle()
+		kit.Eq(r, "dead letters", r.metrics().Dead, 70)
+	})
+}
