@@ -4,7 +4,8 @@
 // [Table], a [Window] or a [Timer], reads a [Lookup], and produces to an [Output]. All that commits together with the record's position,
 // so each record takes effect once, whatever crashes. Other goroutines read with [Processor.View], and write with [Processor.Update].
 //
-// Those six types only declare names and codecs. Declare them as package-level variables, and use them with any processor.
+// A [Join] pairs the values of two streams. All these types only declare names and codecs. Declare them as package-level variables,
+// and use them with any processor. Set [Config.Strict] in every new program.
 //
 // # Failures
 //
@@ -23,6 +24,8 @@
 // record comes, the clock advances by itself: see [Config.Idle]. Windows close, timers fire and keys expire in the order of their times,
 // before the record that moves the clock past them is handled. Times are whole milliseconds.
 //
+// [Input.MaxDelay] holds the clock for a source that lags, and [Processor.Drain] closes the last windows of a file. See [the guide to time].
+//
 // # Where the state is
 //
 // The state is in the compacted topic _runnel_state.<Name>, so backups, the remote copy and the move to Kafka cover it. [Config.Dir] is
@@ -30,4 +33,5 @@
 // and serve View.
 //
 // [the guide to processors]: https://github.com/runnelmq/runnel/blob/main/docs/guides/state.md
+// [the guide to time]: https://github.com/runnelmq/runnel/blob/main/docs/guides/time.md
 package state

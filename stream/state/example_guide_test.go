@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// This file has the programs of docs/guides/state.md, and runs them.
+// This file has the programs of docs/guides/state.md and time.md, and runs them.
 
 type Posting struct{ Cents int64 }
 
@@ -85,8 +85,8 @@ type (
 )
 
 var (
-	Orders   = state.Input[Order]{Topic: "orders"} // both by the order's id
-	Payments = state.Input[Payment]{Topic: "payments"}
+	Orders   = state.Input[Order]{Topic: "orders"}                              // both by the order's id
+	Payments = state.Input[Payment]{Topic: "payments", MaxDelay: 2 * time.Hour} // their relay can lag
 	Paid     = state.Table[bool]{Name: "paid", Keep: 24 * time.Hour}
 	Deadline = state.Timer[Order]{Name: "deadline"}
 	Unpaid   = state.Output[Order]{Topic: "unpaid"}
@@ -118,6 +118,7 @@ func TestGuideUnpaidOrders(t *testing.T) {
 				streamtest.ProduceRecords(r, r.eng, topic, stream.Record{Key: []byte(strconv.Itoa(id)), Value: fmt.Appendf(nil, `{"Cents":%d}`, id)})
 			}
 		}
+		r.config.Strict = true
 		p := r.start(watchOrders)
 		send("payments", 1)
 		time.Sleep(time.Second)
@@ -134,6 +135,78 @@ func TestGuideUnpaidOrders(t *testing.T) {
 		r.start(watchOrders)
 		r.settle()
 		streamtest.RequireValues(r, r.read("unpaid")[2:], `{"Cents":3}`, `{"Cents":4}`)
+	})
+}
+
+// No paid order is reported while the relay of the payments is down for an hour.
+func TestGuidePaymentsThatLag(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Strict = true
+		r.start(watchOrders)
+		var unsent []stream.Record
+		for minute := range 121 {
+			record := stream.Record{Key: fmt.Append(nil, minute), Value: fmt.Appendf(nil, `{"Cents":%d}`, minute)}
+			streamtest.ProduceRecords(r, r.eng, "orders", record)
+			time.Sleep(time.Minute)
+			record.Timestamp = time.Now()
+			if minute != 50 {
+				unsent = append(unsent, record)
+			}
+			if minute < 30 || minute >= 90 {
+				streamtest.ProduceRecords(r, r.eng, "payments", unsent...)
+				unsent = nil
+			}
+		}
+		r.settle()
+		streamtest.RequireValues(r, r.read("unpaid"), `{"Cents":50}`)
+	})
+}
+
+var (
+	PerMinute  = state.Window[int]{Name: "per-minute", Size: time.Minute}
+	MinutesOut = state.Output[int]{Topic: "minutes"}
+	MinutesIn  = state.Input[int]{Topic: "minutes", MaxDelay: 3 * time.Hour} // in the second processor
+)
+
+func sendMinute(ctx context.Context, tx *state.Tx, minute state.Windowed[int]) error {
+	MinutesOut.ProduceAt(tx, minute.Key, minute.Value, minute.Start)
+	return nil
+}
+
+// The second processor of a chain has whole hours, although the first is down for two.
+func TestGuideChain(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Name, r.config.Strict = "second", true
+		second := r.start(func(p *state.Processor) {
+			MinutesIn.Handle(p, func(_ ctxType, tx *state.Tx, m state.Record[int]) error {
+				hourly.Add(tx, m.Key, m.Time, func(n *int64) { *n += int64(m.Value) })
+				return nil
+			})
+			hourly.Handle(p, printWindow)
+		})
+		r.config.Name = "first"
+		counting := func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				PerMinute.Add(tx, e.Key, e.Time, func(n *int) { *n++ })
+				return nil
+			})
+			PerMinute.Handle(p, sendMinute)
+		}
+		var first *instance
+		for minute := range 240 {
+			switch minute {
+			case 0, 150:
+				first = r.start(counting)
+			case 30:
+				first.stop()
+			}
+			r.sendAt("a", 1, time.Now())
+			time.Sleep(time.Minute)
+		}
+		kit.Eq(r, "billed before the end", r.billed(), 180)
+		first.drain()
+		second.drain()
+		r.wantOut("a 00:00-01:00 60", "a 01:00-02:00 60", "a 02:00-03:00 60", "a 03:00-04:00 60")
 	})
 }
 
