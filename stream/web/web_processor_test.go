@@ -98,3 +98,38 @@ func TestProcessorOnACluster(t *testing.T) {
 		kit.Eq(t, "has a user's markup", strings.Contains(standby, "<b>first"), false)
 	})
 }
+
+// The card says how far each input is behind. Neither a wait within MaxDelay nor a drained clock in the future is trouble.
+func TestProcessorInputs(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		h := web.Handler(eng, nil)
+		p := kit.Must(state.New(eng, state.Config{Name: "shop", Strict: true}))(t)
+		hours := state.Window[int]{Name: "hours", Size: time.Hour}
+		hours.Handle(p, nil)
+		for _, in := range []state.Input[int]{{Topic: "orders"}, {Topic: "payments", MaxDelay: time.Hour}, {Topic: "refunds"}} {
+			streamtest.CreateTopic(t, eng, in.Topic, 1)
+			in.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
+				hours.Add(tx, "all", r.Time, func(n *int) { *n++ })
+				return nil
+			})
+		}
+		streamtest.Go(t, p.Run)
+		streamtest.Produce(t, eng, "payments", "1")
+		time.Sleep(20 * time.Minute)
+		streamtest.Produce(t, eng, "orders", "1")
+		time.Sleep(5 * time.Second)
+		shows(t, get(t, h, "?"), ">running<", "not behind", "20 minutes, in partition 0", "none known")
+
+		time.Sleep(45 * time.Minute)
+		streamtest.Produce(t, eng, "orders", "1")
+		time.Sleep(10 * time.Minute)
+		shows(t, get(t, h, "?"), "Healthy", ">waiting for input<", "payments-0</a>, until a later event")
+		kit.Eq(t, "tells of an outage", strings.Contains(get(t, h, "?group=shop"), "open transaction"), false)
+
+		kit.Check(t, p.Drain(t.Context()))
+		time.Sleep(time.Minute)
+		drained := get(t, h, "?")
+		shows(t, drained, "Healthy", ">drained<", "after the drain")
+		kit.Eq(t, "an input is behind", strings.Contains(drained, ", in partition"), false)
+	})
+}
