@@ -14,7 +14,7 @@ import (
 type Event struct {
 	ID, Customer string
 	Amount       int64
-	At           time.Time
+	At           time.Time // an event without it is a dead letter
 }
 
 // Plan is what a customer has bought.
@@ -41,6 +41,7 @@ var (
 
 // newMeter returns a processor that is ready to run.
 func newMeter(c stream.Client, config state.Config) (*state.Processor, error) {
+	config.Strict = true
 	p, err := state.New(c, config)
 	if err != nil {
 		return nil, err

@@ -15,8 +15,8 @@ func TestHourCloses(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		startMeter(t, eng) // ann pays 2 cents each
 		streamtest.Produce(t, eng, "events",
-			`{"ID": "1", "Customer": "ann", "Amount": 30}`,
-			`{"ID": "2", "Customer": "ann", "Amount": 12}`)
+			`{"ID": "1", "Customer": "ann", "Amount": 30, "At": "2000-01-01T00:00:00Z"}`,
+			`{"ID": "2", "Customer": "ann", "Amount": 12, "At": "2000-01-01T00:00:00Z"}`)
 
 		time.Sleep(time.Hour + Hourly.Grace)
 		streamtest.WaitCaughtUp(t, eng, "meter")
