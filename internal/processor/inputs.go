@@ -136,7 +136,8 @@ func (in *inputs) findEvent(p *partition, from *record, wall int64) {
 	for from != nil && from.merged.IsTimeless {
 		from = from.next
 	}
-	if p.nextEvent = from; from != nil {
+	p.nextEvent = from
+	if from != nil {
 		from.decode(in.host, wall)
 	}
 }

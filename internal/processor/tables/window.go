@@ -257,7 +257,8 @@ func (s *State) NextClosing(closed int64) int64 {
 	}
 	s.nextClosing = form.Never
 	for _, h := range s.schema.Handled {
-		switch grace := h.Grace.Milliseconds(); {
+		grace := h.Grace.Milliseconds()
+		switch {
 		case h.Kind != form.KindWindow:
 		case closed == form.None:
 			s.nextClosing = closed + 1

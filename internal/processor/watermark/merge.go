@@ -63,7 +63,8 @@ func (m *Merge) SetFirst(p *Partition, r Record, isDry bool) {
 	} else {
 		heap.Fix(&m.waiting, p.place)
 	}
-	if p.isDry = isDry; isDry {
+	p.isDry = isDry
+	if isDry {
 		m.countDry(p)
 	}
 }
