@@ -128,7 +128,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 		return nil, errWallWentBack
 	}
 	l.logClockAhead(began)
-	t.clock.NoteWall(began)
+	l.merge.NoteWall(began)
 	l.followDrain()
 	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
 		need, err = l.step(ctx, wall)

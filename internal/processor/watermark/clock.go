@@ -107,8 +107,8 @@ func (c *Clock) noteRecord(countsAt, wall int64) {
 // Unheld returns where the clock would be at a wall time, if no record came and no partition held it.
 func (c *Clock) Unheld(wall int64) int64 { return max(c.Now, c.byWall(wall)) }
 
-// NoteWall keeps the stored wall times from being ahead of a wall clock that was set back.
-func (c *Clock) NoteWall(wall int64) {
+// noteWall keeps the stored wall times from being ahead of a wall clock that was set back.
+func (c *Clock) noteWall(wall int64) {
 	c.LastRecord = min(c.LastRecord, wall)
 	c.Watching = min(c.Watching, wall)
 }

@@ -26,6 +26,15 @@ func (r *Record) isOld() bool { return r.SeenAt > r.At+oldAge }
 // Hurry says that the earliest record is no part of an import, so it does not wait for one.
 func (m *Merge) Hurry() { m.head().SeenAt = form.None }
 
+// NoteWall keeps a wall clock that was set back from lengthening a wait.
+func (m *Merge) NoteWall(wall int64) {
+	m.clock.noteWall(wall)
+	m.newest.SeenAt = min(m.newest.SeenAt, wall)
+	if head := m.head(); head != nil && head.SeenAt > wall {
+		m.Hurry()
+	}
+}
+
 // importWait returns the wall time from which the ends of the dry partitions count, or form.None if the known ends do.
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)

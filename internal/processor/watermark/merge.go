@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Merge orders the records of all partitions, and what falls due between them. Only Next and NoteHandled change its Clock.
+// Merge orders the records of all partitions, and what falls due between them. Only Next and the methods Note… change its Clock.
 type Merge struct {
 	// Round counts the polls that have returned records.
 	Round int64

@@ -59,6 +59,7 @@ func (s *scene) play(t *testing.T, words string) {
 			at := kit.Must(strconv.ParseInt(word[1:], 10, 64))(t) * second
 			if word[0] == '@' {
 				s.wall = at
+				s.merge.NoteWall(at)
 			} else {
 				s.add(int(word[0]-'a'), Record{At: at, Timestamp: s.wall, Round: round})
 			}
@@ -183,6 +184,10 @@ func TestNext(t *testing.T) {
 		"but not for ever": {[]int64{10}, []string{
 			"import a12 ends: wait@100.001",
 			"@105 b9 ends: b9 fire10 a12 wait",
+		}},
+		"nor for a wall clock that was set back": {[]int64{10}, []string{
+			"import a12 ends: wait@100.001",
+			"@50 ends: fire10 a12 wait",
 		}},
 		"a live record does not": {[]int64{99}, []string{
 			"import a100 ends: fire99 a100 wait",
