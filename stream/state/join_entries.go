@@ -56,7 +56,7 @@ func newJoin(p *Processor, name string, within, grace time.Duration) *join {
 
 // newSide puts the wait into the timers' Grace, and not into their times, so that new settings apply to stored values.
 func (j *join) newSide(side string) *joinSide {
-	name := j.name + form.Separator + "join " + side
+	name := j.name + form.JoinMark + side
 	return &joinSide{
 		join:     j,
 		values:   Table[[]byte]{Name: name, Codec: stream.BytesCodec()},

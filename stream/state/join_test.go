@@ -252,3 +252,22 @@ func TestJoinInUpdate(t *testing.T) {
 		r.wantOut("1 2")
 	})
 }
+
+// A value that a handler adds during Drain ends its wait too, as when one left join feeds another.
+func TestJoinsInAChainAreDrained(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(func(p *state.Processor) {
+			next := outerJoin(10, 11)
+			next.Name = "next"
+			second, _ := next.Handle(p, printPair)
+			first, _ := outerJoin(10, 0).Handle(p, func(ctx ctxType, tx *state.Tx, j numberPair) error {
+				return second.Add(ctx, tx, j.Key, j.LeftAt, j.Left)
+			})
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error { return first.Add(ctx, tx, e.Key, e.Time, e.Value.N) })
+		})
+		r.feedJoin([]joinEvent{{"a", 1, 0}})
+		kit.Check(r, p.Drain(r.Context()))
+		r.wantOut("1 0")
+		kit.Eq(r, "entries", len(r.joinEntries()), 2)
+	})
+}

@@ -9,7 +9,8 @@ import (
 type State struct {
 	// Lookups is the cache of the lookups, if the Schema has any. Set it before the first call.
 	Lookups cache.Reader
-	// IsDraining says that no key expires by the processor's clock, and that timers which are set from now on never fire.
+	// IsDraining says that no key expires by the processor's clock, and that timers which are set from now on never fire, except those
+	// of joins.
 	IsDraining bool
 
 	schema  *Schema

@@ -121,7 +121,7 @@ func (c *Writing) put(key string, entry form.Entry) {
 		return
 	}
 	switch {
-	case c.state.IsDraining && form.KindOf(key) == form.KindTimer:
+	case c.state.IsDraining && form.KindOf(key) == form.KindTimer && !form.IsOfJoin(key): // a join ends as a window does
 		entry.Listed = form.Never
 	case entry.Due != form.Never && entry.IsByWall == old.IsByWall:
 		entry.Listed = min(old.Listed, entry.Due)
