@@ -139,6 +139,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithProcessor {
 			t.Run(version+"/"+oldProcessor, func(t *testing.T) { openOldProcessor(t, filepath.Join(home, oldProcessor)) })
 		}
+		if numberOfArchive(t, version) >= firstWithTime {
+			t.Run(version+"/"+oldTime, func(t *testing.T) { openOldTime(t, filepath.Join(home, oldTime)) })
+		}
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
@@ -321,6 +324,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldSagasDir(t, filepath.Join(home, oldSagas))
 	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
 	makeOldHeldDir(t, filepath.Join(home, oldHeld))
+	makeOldTimeDir(t, filepath.Join(home, oldTime))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
