@@ -153,6 +153,7 @@ func (in *inputs) showFirst(p *partition) {
 	case !first.IsTimeless:
 	case !p.isDry():
 		first.At = min(first.Timestamp, p.nextEvent.merged.At)
+		first.Timestamp = min(first.Timestamp, p.nextEvent.merged.Timestamp) // which decides between records of equal time
 	case p.isPaused: // the next event is fetched only when there is room
 		first.At = form.None
 	default:

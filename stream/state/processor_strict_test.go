@@ -86,6 +86,22 @@ func TestOrderOfTombstones(t *testing.T) {
 	})
 }
 
+// The Timestamp of a tombstone does not cost the event behind it its place among records of equal time.
+func TestTombstoneBeforeATie(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Strict = true
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
+		r.sendTo(nil, 0, stream.Record{Key: []byte("today")})
+		for partition, key := range []string{"a", "b"} {
+			e := eventRecord(key, 1, atMinute(1))
+			e.Timestamp = atMinute(1 + partition)
+			r.sendTo(nil, int32(partition), e)
+		}
+		r.start(listing(events)).drain()
+		r.wantOut("today "+clockTime(epoch)[:5], "a 00:01", "b 00:01")
+	})
+}
+
 // More tombstones than fit into memory neither stop their partition, nor let the others pass the event behind them.
 func TestManyTombstones(t *testing.T) {
 	onEngine(t, func(r *rig) {
