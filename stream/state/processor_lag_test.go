@@ -39,6 +39,26 @@ func TestImportWhileRunning(t *testing.T) {
 	})
 }
 
+// P6: a strict processor may start between two batches of an import, although their Timestamps do not show that they are fresh.
+func TestStartDuringAnImport(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Strict = true
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
+		sendBatch := func(partition int32) {
+			for minute, row := range eachMinute(10) {
+				row.Timestamp = atMinute(minute)
+				r.sendTo(nil, partition, row)
+			}
+		}
+		sendBatch(0)
+		p := r.start(windowing(minutely))
+		kit.Advance(400 * time.Millisecond)
+		sendBatch(1)
+		p.drain()
+		kit.Eq(r, "billed", r.billed(), 20)
+	})
+}
+
 // An empty partition slows neither a finished backlog, nor a caller that waits for each old record, nor live traffic.
 func TestOnlyImportsWait(t *testing.T) {
 	onEngine(t, func(r *rig) {

@@ -20,7 +20,7 @@ const (
 type Clock struct {
 	form.Clock
 	Role Role
-	// IsStrict lets a Guest expire keys no sooner than an idle Reader would.
+	// IsStrict lets a Guest expire keys no sooner than an idle Reader would. See also glance.
 	IsStrict bool
 	Idle     int64 // in ms; negative: it never advances by itself
 	// Watching is the wall time since which this owner has been able to see records. An outage does not count as idle time,

@@ -16,6 +16,7 @@ const (
 	// longestMoment bounds that wait.
 	longestMoment = 10 * Moment
 	// glance replaces Moment until the inputs have been seen to grow. All records of a finished backlog share that one wait.
+	// A strict processor has no glance, since a start between two batches of an import looks like a finished backlog too.
 	glance = 20
 	// oldAge is how long after its time a record must arrive to be old.
 	oldAge = 5000
@@ -43,7 +44,7 @@ func (m *Merge) importWait() int64 {
 		return form.None
 	}
 	until := r.SeenAt + glance
-	if m.IsWritten {
+	if m.IsWritten || m.clock.IsStrict {
 		until = min(max(r.SeenAt, m.dry.importedAt)+Moment, r.SeenAt+longestMoment)
 	}
 	if until <= m.dry.ordered.Wall {
