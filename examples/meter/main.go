@@ -4,7 +4,7 @@
 //	go run ./examples/meter -demo   # sends itself four hours of events, and prints the hours as they close
 //	go run ./examples/meter -dir /tmp/meter
 //	curl -X PUT localhost:8080/plans/ann -d '{"HourlyQuota": 100, "CentsEach": 2}'
-//	curl localhost:8080/events -d '{"ID": "1", "Customer": "ann", "Amount": 30, "At": "'$(date -u +%FT%TZ)'"}'
+//	curl localhost:8080/events -d '{"ID": "1", "Customer": "ann", "Amount": 30}'
 //	curl localhost:8080/usage/ann
 //
 // Kill it at any time: each event that got status 200 counts once. With -kafka it runs on a cluster, where several instances can

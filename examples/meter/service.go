@@ -61,11 +61,19 @@ func (s *service) routes() http.Handler {
 	return http.MaxBytesHandler(mux, 64<<10)
 }
 
-// postEvent stores the body as it is. If that is no event, the meter moves it to the topic meter.dead.
+// postEvent gives an event without a time the present one, and stores it. If the body is no event,
+// the meter moves it to the topic meter.dead.
 func (s *service) postEvent(w http.ResponseWriter, r *http.Request) error {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return errors.Join(errBadRequest, err)
+	}
+	var e Event
+	if json.Unmarshal(body, &e) == nil && e.Customer != "" && e.At.IsZero() {
+		e.At = time.Now()
+		if body, err = json.Marshal(e); err != nil {
+			return err
+		}
 	}
 	_, err = s.notices.Producer().ProduceSync(r.Context(), &stream.Record{Topic: Events.Topic, Value: body})
 	return err

@@ -34,7 +34,7 @@ func TestRoutes(t *testing.T) {
 
 		call("PUT", "/plans/bob", `{"HourlyQuota": 10, "CentsEach": 3}`, http.StatusOK)
 		call("PUT", "/plans/bob", `{"HourlyQuota": "many"}`, http.StatusBadRequest)
-		const event = `{"ID": "1", "Customer": "bob", "Amount": 7, "At": "2000-01-01T00:00:00Z"}`
+		const event = `{"ID": "1", "Customer": "bob", "Amount": 7}`
 		for _, body := range []string{event, event, `{"ID": "2"`, `{"ID": "3"}`} {
 			call("POST", "/events", body, http.StatusOK)
 		}
