@@ -33,8 +33,8 @@ type store[V any] struct {
 }
 
 // check returns an error if the processor must not run with this type.
-func (s store[V]) check(rules processor.Strictness) error {
-	writer := jsonWriter{rules, s.noun, s.name}
+func (s store[V]) check(instance processor.Instance) error {
+	writer := jsonWriter{instance, s.noun, s.name}
 	switch s.codec {
 	case nil:
 		return writer.checkType(reflect.TypeFor[*V]())
@@ -45,12 +45,12 @@ func (s store[V]) check(rules processor.Strictness) error {
 }
 
 // marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
-func (s store[V]) marshal(rules processor.Strictness, dst []byte, value V) ([]byte, error) {
-	writer := jsonWriter{rules, s.noun, s.name}
+func (s store[V]) marshal(instance processor.Instance, dst []byte, value V) ([]byte, error) {
+	writer := jsonWriter{instance, s.noun, s.name}
 	switch s.codec {
 	case nil:
 		encoded, err := writer.marshal(&value) // a pointer has the MarshalJSON of either receiver
-		if err == nil && !rules.IsStrict() {
+		if err == nil && !instance.IsStrict() {
 			err = usercode.CheckExported(&value, encoded)
 		}
 		return encoded, err
@@ -63,7 +63,7 @@ func (s store[V]) marshal(rules processor.Strictness, dst []byte, value V) ([]by
 
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
 func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
-	encoded, err := s.marshal(c.Strictness(), c.Scratch(), value)
+	encoded, err := s.marshal(c.Instance(), c.Scratch(), value)
 	if err != nil {
 		c.FailEncoding(s.noun, s.name, err)
 	}
@@ -83,7 +83,7 @@ func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool
 
 // jsonWriter keeps JSON from changing the values of a store in silence. It is not generic, so it is compiled only once.
 type jsonWriter struct {
-	rules      processor.Strictness
+	instance   processor.Instance
 	noun, name string
 }
 
@@ -110,9 +110,9 @@ func (w jsonWriter) judge(loss error) error {
 	}
 	isText := errors.Is(loss, usercode.ErrNotUTF8)
 	switch {
-	case w.rules.IsStrict() && isText:
+	case w.instance.IsStrict() && isText:
 		return stream.Reject(fmt.Errorf("%w; keep such bytes in a []byte, or set a Codec", loss))
-	case w.rules.IsStrict():
+	case w.instance.IsStrict():
 		return fmt.Errorf("%w: %w", fault.ErrLossyType, loss)
 	}
 	message := "JSON drops a field of a value; Config.Strict would refuse the type"
@@ -120,6 +120,6 @@ func (w jsonWriter) judge(loss error) error {
 		message = "JSON changes the text of a value; Config.Strict would reject the value"
 	}
 	where := w.noun + " " + kafka.Printable(w.name)
-	w.rules.WarnOnce(message+where, message, "of", where, "reason", loss)
+	w.instance.WarnOnce(message+where, message, "of", where, "reason", loss)
 	return nil
 }

@@ -51,7 +51,7 @@ type Joined[L, R any] struct {
 
 // JoinSide takes the values of one side of a Join. Get it from Join.Handle.
 type JoinSide[V any] struct {
-	owner processor.Strictness // each processor has its own
+	owner processor.Instance
 	// These are functions, so that the generic methods behind them are not compiled again in the packages of users.
 	encode func(c *processor.Call, value V) ([]byte, bool)
 	add    func(ctx context.Context, tx *Tx, key string, value joinValue) error
@@ -71,7 +71,7 @@ func (j Join[L, R]) Handle(
 	}
 	lefts := store[L]{"the left side of join", j.Name, j.LeftCodec}
 	rights := store[R]{"the right side of join", j.Name, j.RightCodec}
-	owner := p.inner.Strictness()
+	owner := p.inner.Instance()
 	p.inner.Refuse(lefts.check(owner))
 	p.inner.Refuse(rights.check(owner))
 
@@ -120,7 +120,7 @@ func checkJoin(name string, within, grace time.Duration, hasHandler bool) error 
 // been reported as unpaired. Its record is counted as late, and copied to the topic <Name>.late. Outside the handler of an Input, the
 // call fails with ErrLate instead.
 func (s JoinSide[V]) Add(ctx context.Context, tx *Tx, key string, at time.Time, value V) error {
-	if s.owner != tx.call.Strictness() {
+	if s.owner != tx.call.Instance() {
 		tx.reading().Fail(fault.Invalid("a JoinSide must come from a call of Join.Handle for this processor"))
 		return tx.Err()
 	}

@@ -63,7 +63,7 @@ func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due 
 		p.inner.Refuse(fault.Invalid("the handler of timer %q is nil", t.Name))
 		return
 	}
-	p.inner.Refuse(t.store().check(p.inner.Strictness()))
+	p.inner.Refuse(t.store().check(p.inner.Instance()))
 	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name, Grace: t.Grace}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)

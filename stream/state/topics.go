@@ -94,7 +94,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; ErrDrained; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
-	encoded, err := store[V]{"input", in.Topic, in.Codec}.marshal(p.inner.Strictness(), nil, value)
+	encoded, err := store[V]{"input", in.Topic, in.Codec}.marshal(p.inner.Instance(), nil, value)
 	if err != nil {
 		return stream.Receipt{}, fmt.Errorf("%w: a value of input %q does not encode: %w", stream.ErrInvalidRecord, in.Topic, err)
 	}

@@ -139,7 +139,7 @@ func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool)
 // Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
 // one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
-	p.inner.Refuse(w.store().check(p.inner.Strictness()))
+	p.inner.Refuse(w.store().check(p.inner.Instance()))
 	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner()}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
 		if fn == nil {

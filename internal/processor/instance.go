@@ -1,0 +1,18 @@
+package processor
+
+// Instance is what package state needs of a processor both before Run and in a call. Two are equal if they are of one Processor.
+type Instance struct{ host *host }
+
+// Instance returns that of the processor.
+func (p *Processor) Instance() Instance { return Instance{p.host} }
+
+// Instance returns that of the call's processor.
+func (c *Call) Instance() Instance { return Instance{c.term.host} }
+
+// IsStrict returns Config.Strict.
+func (i Instance) IsStrict() bool { return i.host.config.Strict }
+
+// WarnOnce logs a warning, unless this instance has logged one with the same key.
+func (i Instance) WarnOnce(key, message string, args ...any) {
+	i.host.warnOnce(key, message, args...)
+}
