@@ -17,7 +17,7 @@ var (
 	// ErrUndecodable means that a stored value, or one of a Lookup, does not fit the program's type. It fails the call that has read it,
 	// and never makes a dead letter. Deploy a type that fits, or delete the key.
 	ErrUndecodable error = fault.ErrUndecodable
-	// ErrLate means that Window.Add has found its window closed outside the handler of an Input, where there is no record to keep.
+	// ErrLate means that Window.Add or JoinSide.Add was too late outside the handler of an Input, where there is no record to keep.
 	ErrLate error = fault.ErrLate
 	// ErrDrained means that a record or an Update has come after Processor.Drain. Further input needs a processor with another Name.
 	ErrDrained error = fault.ErrDrained

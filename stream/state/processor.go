@@ -154,7 +154,8 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 
 // Drain says that the input has ended for good, so call it after the producers have flushed. It catches up without waiting for any
 // MaxDelay. It then closes all windows and fires all timers that have a handler, in their order, and returns when that is committed.
-// Windows that those handlers open close too, but timers that they set never fire. Only keys with Table.WallClock still expire.
+// What those handlers add to windows and joins is finished too, but timers that they set never fire. Only keys with Table.WallClock
+// still expire.
 //
 // Once it has caught up, it is final, and continues by itself after a restart or the end of ctx. Afterwards View, Erase and Drain still
 // work. Input.Send and an Update that writes return ErrDrained. Records that others produce are not handled, and make Wait, CatchUp,
@@ -166,7 +167,7 @@ func (p *Processor) Drain(ctx context.Context) error {
 	return publicError(p.inner.Drain(usercode.OrBackground(ctx)))
 }
 
-// Erase deletes the given keys from all tables, windows and timers. It also deletes the longer keys that Key makes from them: erasing
+// Erase deletes the given keys from all tables, windows, timers and joins, and the longer keys that Key makes from them: erasing
 // "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
 // only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
 // a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; the log warns of that.
