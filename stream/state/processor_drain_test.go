@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
@@ -178,4 +179,46 @@ func TestEndlessDrain(t *testing.T) {
 		p.mustUpdate(func(tx *state.Tx) { hourly.Add(tx, "a", tx.Now(), func(n *int64) { *n = 1 }) })
 		kit.Says(r, p.Drain(r.Context()), stream.ErrInvalidConfig, "left windows open")
 	})
+}
+
+// unsteadyClient fails each request for ends while isDown is set.
+type unsteadyClient struct {
+	stream.Client
+	isDown *atomic.Bool
+}
+
+func (c unsteadyClient) Admin() stream.Admin { return unsteadyAdmin{c.Client.Admin(), c.isDown} }
+
+type unsteadyAdmin struct {
+	stream.Admin
+	isDown *atomic.Bool
+}
+
+func (a unsteadyAdmin) EndOffsets(ctx ctxType, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	if a.isDown.Load() {
+		return nil, stream.ErrTimeout
+	}
+	return a.Admin.EndOffsets(ctx, tps...)
+}
+
+// Drain waits through an outage, wakes an idle processor, and leaves a state that release 6 refuses.
+func TestDrainDuringAnOutage(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		var isDown atomic.Bool
+		r.client = unsteadyClient{r.eng, &isDown}
+		r.send("a", 1)
+		p := r.start(windowing(hourly))
+		kit.Advance(10 * time.Second)
+		isDown.Store(true)
+		time.AfterFunc(5*time.Second, func() { isDown.Store(false) })
+		p.drain()
+		r.wantOut("a 00:00-01:00 1")
+		kit.Eq(r, "format", r.format(), form.TimeFormat)
+	})
+}
+
+// format returns that of the last checkpoint.
+func (r *rig) format() int {
+	records := r.read(stateTopic)
+	return kit.Must(form.ParseCheckpoint(records[len(records)-1].Value))(r).Format
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -99,5 +100,51 @@ func TestEraseBeforeUnreadInput(t *testing.T) {
 		r.send("ann", 1)
 		kit.Check(r, r.start(script).Erase(r.Context(), "ann"))
 		kit.Contains(r, r.log.String(), "Erase may overtake unread input", "events-0 offset 1")
+	})
+}
+
+// A program that has dropped its input expires keys once the topic is gone. After a move, the group's offset says what is unread.
+func TestScriptWhoseInputHasChanged(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		runScript := func(want string) {
+			s := r.start(script)
+			s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
+			kit.Advance(4 * time.Minute)
+			s.wantTable(recent, want)
+			s.stop()
+		}
+		r.sendMany(5, 1)
+		p := r.start(summing)
+		r.settle()
+		p.stop()
+		kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), events.Topic))
+		runScript("")
+		r.sendMany(2, 1)
+		runScript("a:1")
+		kit.Check(r, r.eng.Admin().SetOffsets(r.Context(), "p", stream.Offsets{{Topic: events.Topic}: {Offset: 2}}))
+		runScript("")
+	})
+}
+
+// A timer that a script sets is meant for the wall clock, as one that the service's own Update sets.
+func TestTimerOfAScript(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		timer := state.Timer[int64]{Name: "t"}
+		service := func(p *state.Processor) {
+			summing(p)
+			timer.Handle(p, printDue)
+		}
+		r.sendAt("a", 1, yesterday)
+		p := r.start(service)
+		r.settle()
+		p.stop()
+		s := r.start(script)
+		s.mustUpdate(func(tx *state.Tx) { timer.Set(tx, "a", tx.Now().Add(2*time.Minute), 0) })
+		kit.Advance(time.Second)
+		s.mustUpdate(func(tx *state.Tx) { sums.Delete(tx, "a") })
+		s.stop()
+		r.start(service)
+		kit.Advance(3 * time.Minute)
+		r.wantOut("timer a 00:02")
 	})
 }

@@ -179,3 +179,22 @@ func TestTimerWithGrace(t *testing.T) {
 		r.wantOut("timer b 00:10")
 	})
 }
+
+// The records behind a timer that waits for a partition go on as soon as an Update stops the timer.
+func TestUpdateEndsAWait(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		timer := state.Timer[int64]{Name: "t"}
+		p := r.start(func(p *state.Processor) {
+			summing(p)
+			state.Input[event]{Topic: "quiet", MaxDelay: day}.Handle(p, addToSum)
+			timer.Handle(p, printDue)
+		})
+		p.mustUpdate(func(tx *state.Tx) { timer.Set(tx, "a", tx.Now(), 0) })
+		r.send("a", 1)
+		kit.Advance(time.Minute)
+		p.wantSums("")
+		p.mustUpdate(func(tx *state.Tx) { timer.Stop(tx, "a") })
+		kit.Advance(time.Second)
+		p.wantSums("a:1")
+	})
+}

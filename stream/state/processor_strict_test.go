@@ -25,7 +25,7 @@ func (r *rig) billed() (total int) {
 
 func (in *instance) drain() {
 	in.rig.Helper()
-	ctx, cancel := context.WithTimeout(in.rig.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(in.rig.Context(), time.Minute)
 	defer cancel()
 	kit.Check(in.rig, in.Drain(ctx))
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
@@ -235,8 +236,13 @@ func TestKeepByTheWallClock(t *testing.T) {
 		p := r.start(summing)
 		r.settle()
 		keys := r.metrics().Keys
-		format := func() string { return string(r.read(stateTopic)[len(r.read(stateTopic))-1].Value[:11]) }
-		kit.Eq(r, "checkpoint", format(), `{"format":1`)
+		kit.Eq(r, "format", r.format(), form.FirstFormat)
+		kit.Advance(10 * time.Second)
+		p.mustUpdate(func(tx *state.Tx) {
+			state.Table[int]{Name: "brief", Keep: time.Second, WallClock: true}.Put(tx, "a", 1)
+		})
+		kit.Advance(3 * time.Second)
+		kit.Eq(r, "stored records", r.metrics().Keys, keys)
 		p.mustUpdate(func(tx *state.Tx) {
 			state.Table[int64]{Name: codes.Name, Keep: time.Second}.Put(tx, "ann", 0) // as before a deploy
 			codes.Put(tx, "ann", 1)
@@ -260,6 +266,6 @@ func TestKeepByTheWallClock(t *testing.T) {
 			_, isValid := codes.Get(tx, "bob")
 			kit.Eq(r, "the code is valid", isValid, false)
 		})
-		kit.Eq(r, "checkpoint", format(), `{"format":2`)
+		kit.Eq(r, "format", r.format(), form.TimeFormat)
 	})
 }
