@@ -22,7 +22,7 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	return p.withReason(ctx, p.host.catchUp(ctx))
+	return p.withReason(ctx, p.host.catchUp(ctx, false))
 }
 
 // withReason adds to the error of a context what has kept the processor from its work.
@@ -33,17 +33,22 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 	return fmt.Errorf("%w%s", err, p.Explain(stream.TopicPartition{}))
 }
 
-func (h *host) catchUp(ctx context.Context) error {
+// catchUp waits for what the inputs and lookups have now. With needsOwner, it gives up when the instance is a standby.
+func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	left, err := h.awaitEnds(ctx)
 	for idleWaits := 0; err == nil && len(left) > 0; {
 		limited, cancel := context.WithTimeout(ctx, probeBackoff.After(idleWaits+1))
-		var hasAdvanced, isDrained bool
+		var hasAdvanced, isDrained, isReplaced bool
 		_ = h.board.await(limited, func(s *status) bool { // an error that matters is returned below
 			left, hasAdvanced = s.advance(left)
 			isDrained = s.isDrained()
-			return hasAdvanced
+			isReplaced = needsOwner && s.isStandby && s.State != nil
+			return hasAdvanced || isReplaced
 		})
 		cancel()
+		if isReplaced {
+			return NotOwner("")
+		}
 		if hasAdvanced {
 			idleWaits = 0
 			continue

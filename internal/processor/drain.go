@@ -29,7 +29,7 @@ func (p *Processor) drain(ctx context.Context) error {
 	}
 	// Catching up first also covers partitions that the owner has not noticed yet.
 	defer p.host.drains.add(watermark.Complete)()
-	if err := p.host.catchUp(ctx); err != nil {
+	if err := p.host.catchUp(ctx, true); err != nil { // another owner would wait for MaxDelay
 		return err
 	}
 	defer p.host.drains.add(watermark.CaughtUp)()

@@ -40,6 +40,22 @@ func TestCatchUp(t *testing.T) {
 	})
 }
 
+// A Drain ends when another instance takes over while it catches up, since that one knows nothing of it.
+func TestDrainOfAReplacedOwner(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		owner := r.start(summing)
+		r.settle()
+		member := kit.Must(r.eng.Admin().Groups(r.Context(), "p"))(r)[0].Members[0].MemberID
+		r.start(summing)
+		r.settle()
+		r.sendTo(r.begin(), 0, eventRecord("open", 1, epoch))
+		time.AfterFunc(time.Second, func() { streamtest.Evict(r, r.eng, "p", member) })
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		kit.Is(r, owner.Drain(ctx), state.ErrNotOwner)
+	})
+}
+
 // A caller learns why the processor does not catch up, and that it has stopped. A Drain that is given up before has no effect.
 func TestDrainOfAStuckProcessor(t *testing.T) {
 	onEngine(t, func(r *rig) {
