@@ -43,6 +43,7 @@ const procPartitions = 2
 
 type procOperator struct {
 	*procWorld
+	program    *procProgram
 	partitions []int // by input
 	ids        int
 	plan       int // the last version that the lookup is known to have
@@ -50,8 +51,10 @@ type procOperator struct {
 
 func playProcessor(t *testing.T, seed uint64, counts map[string]int) {
 	r := random(seed, 67)
+	program := drawProcProgram(r)
 	w := &procWorld{
-		T: t, r: r, program: drawProcProgram(r), counts: counts,
+		T: t, r: r, counts: counts,
+		deploy:   func(int) (state.Config, func(*state.Processor)) { return program.config, program.register },
 		isRemote: chance(r, 0.4), hasDirs: chance(r, 0.7), instances: make([]*procInstance, between(r, 1, 2)),
 		notes: procNotes{storedBy: map[string]int64{}, erasures: map[int]int{}, updates: map[string]procOutcome{}},
 	}
@@ -63,7 +66,7 @@ func playProcessor(t *testing.T, seed uint64, counts map[string]int) {
 		}
 	}()
 
-	op := &procOperator{procWorld: w, partitions: []int{procPartitions, procPartitions}}
+	op := &procOperator{procWorld: w, program: program, partitions: []int{procPartitions, procPartitions}}
 	for topic, config := range map[string]stream.TopicConfig{
 		procInputs[0]: {Partitions: procPartitions}, procInputs[1]: {Partitions: procPartitions},
 		procPlans.Topic: {Cleanup: stream.CleanupCompact}, procReports.Topic: {}, procDead: {}, procLate: {},
@@ -96,7 +99,9 @@ func (op *procOperator) breakSomething() {
 	in := op.instances[slot]
 	switch n := op.r.IntN(100); {
 	case n < 35:
-		op.do("faults", op.setFault)
+		op.do("faults", func() {
+			op.setFault(true, procState, procState, procReports.Topic, procPlans.Topic, procInputs[0], procInputs[1])
+		})
 	case n < 45:
 		op.do("crashes", func() { op.crash(op.act) })
 	case n < 52:
@@ -120,7 +125,7 @@ func (op *procOperator) breakSomething() {
 	case op.backup == "" || n < 92:
 		op.takeBackup()
 	default:
-		op.do("restores", op.restore)
+		op.do("restores", func() { op.restore(op.program) })
 		op.plan = 0
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,10 +39,11 @@ const procAddress = "runnel:9092"
 // A procWorld is where a processor runs, and what goes wrong there. Its instances share the engine's process, or reach it as a server.
 type procWorld struct {
 	*testing.T
-	r       *rand.Rand
-	program *procProgram
-	counts  map[string]int
-	log     kit.Log
+	r      *rand.Rand
+	counts map[string]int
+	log    kit.Log
+	// deploy returns the program of the instance in a slot.
+	deploy func(slot int) (config state.Config, register func(*state.Processor))
 
 	eng       *stream.Engine
 	isRemote  bool
@@ -121,12 +123,12 @@ func (w *procWorld) start(slot int) {
 	if w.isRemote {
 		client = w.connect(in)
 	}
-	config := w.program.config
+	config, register := w.deploy(slot)
 	config.Dir = in.dir
 	config.Address = fmt.Sprint("instance ", slot)
 	config.Logger = w.log.Logger().With("instance", slot)
 	in.Processor = kit.Must(state.New(client, config))(w)
-	w.program.register(in.Processor)
+	register(in.Processor)
 	w.instances[slot] = in
 
 	w.leftovers.Go(func() {
@@ -225,17 +227,15 @@ func (w *procWorld) crash(act func()) {
 	}
 }
 
-// setFault sets a fault of the engine for some seconds.
-func (w *procWorld) setFault() {
+// setFault sets a fault for some seconds, of transactions or of one of the topics. With mayStopAll, it may be one of the whole engine.
+func (w *procWorld) setFault(mayStopAll bool, topics ...string) {
 	r, eng := w.r, w.eng
-	topic := pickFrom(r, procState, procState, procReports.Topic, procPlans.Topic, procInputs[0], procInputs[1])
+	topic := pickFrom(r, topics...)
 	faults := []func() (lift func()){
 		func() func() { return streamtest.FailNextCommit(w, eng) },
 		func() func() { return streamtest.UnknownNextCommit(w, eng, true) },
 		func() func() { return streamtest.UnknownNextCommit(w, eng, false) },
 		func() func() { return streamtest.FenceNextTxn(w, eng) },
-		func() func() { return streamtest.FillDisk(w, eng) },
-		func() func() { return streamtest.FailMetadata(w, eng) },
 		func() func() { return streamtest.FailNextSync(w, eng, topic) },
 		func() func() { return streamtest.UnknownNextWrite(w, eng, topic, chance(r, 0.5)) },
 		func() func() { return streamtest.SlowNextSync(w, eng, topic, procSeconds(r, 1, 5)) },
@@ -243,6 +243,12 @@ func (w *procWorld) setFault() {
 			return streamtest.SlowRecord(w, eng, procState, between(r, 1, 10), procSeconds(r, 1, 15))
 		},
 		func() func() { return streamtest.TakeOffline(w, eng, topic, 0) },
+	}
+	if mayStopAll {
+		faults = slices.Insert(faults, 4, // the order decides what a seed does
+			func() func() { return streamtest.FillDisk(w, eng) },
+			func() func() { return streamtest.FailMetadata(w, eng) },
+		)
 	}
 	i := r.IntN(len(faults))
 	w.log.Logger().Info("the world sets a fault", "index", i, "topic", topic)
@@ -315,11 +321,11 @@ func (w *procWorld) takeBackup() {
 }
 
 // restore judges the history that is lost.
-func (w *procWorld) restore() {
+func (w *procWorld) restore(program *procProgram) {
 	w.withoutInstances(w.kill, func() {
 		w.eng = streamtest.Restart(w, w.eng)
 		w.heal()
-		judgeProcessor(w.T, w.eng, w.program, w.notes, false)
+		judgeProcessor(w.T, w.eng, program, w.notes, false)
 		w.notes.views = nil
 		clear(w.notes.updates)
 
