@@ -212,6 +212,7 @@ step_models() {
   long stream/tests/producer TestTxnsAsAModel 34
   long stream/tests/consumer TestProcessesShareAGroup 125
   crash TestProcessorsAsAModel 50:0.1 -seed "$((1 + RANDOM * 32768))"
+  crash TestEventTimeAsAModel 40:0.1 -seed "$((1 + RANDOM * 32768))"
 }
 
 step_allsystems() {
