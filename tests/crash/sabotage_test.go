@@ -104,6 +104,17 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.OwnerNotFenced:     {"TestProcessorsAsAModel", "0", "run"},
 	sabotage.TombstonesPileUp:   {"TestStateTopicStaysSmall", "0", "growth"},
 	sabotage.EraseSparesWindows: {"TestProcessorsAsAModel", "0", "state"},
+
+	sabotage.TimelessMovesClock: {"TestEventTimeAsAModel", "0", "late"},
+	sabotage.TiesByTopic:        {"TestEventTimeAsAModel", "0", "results"},
+	sabotage.NoTimestampCounts:  {"TestEventTimeAsAModel", "0", "results"},
+	sabotage.ImportNotAwaited:   {"TestEventTimeAsAModel", "0", "late"},
+	sabotage.MaxDelayIgnored:    {"TestEventTimeAsAModel", "0", "late"},
+	sabotage.GuestMovesClock:    {"TestEventTimeAsAModel", "0", "late"},
+	sabotage.GuestStaysOwner:    {"TestEventTimeAsAModel", "0", "stuck"},
+	sabotage.LocalHoursInUTC:    {"TestEventTimeAsAModel", "0", "results"},
+	sabotage.TimerGraceIgnored:  {"TestEventTimeAsAModel", "0", "results"},
+	sabotage.DrainSkipsRollUps:  {"TestEventTimeAsAModel", "0", "results"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.

@@ -125,6 +125,8 @@ var All = []Switch{
 	OutputOutsideTxn, StaleCacheTrusted, ExpiryRereads, ScanMissesBatch, UpdateReturnsEarly, FailedCallKept, FailureSetAside,
 	InputBlamed, ClockNotHeld, LongerWindowFirst, LateNotCopied, LookupNotAwaited, OwnerNotFenced, TombstonesPileUp,
 	EraseSparesWindows,
+	TimelessMovesClock, TiesByTopic, NoTimestampCounts, ImportNotAwaited, MaxDelayIgnored, GuestMovesClock, GuestStaysOwner,
+	LocalHoursInUTC, TimerGraceIgnored, DrainSkipsRollUps,
 }
 
 // The switches of the remote copy.
@@ -197,6 +199,12 @@ const (
 	GuestMovesClock Switch = "script-moves-clock"
 	// GuestStaysOwner keeps an instance without inputs as the owner.
 	GuestStaysOwner Switch = "script-stays-owner"
+	// LocalHoursInUTC cuts windows below a day as if they had no Location.
+	LocalHoursInUTC Switch = "local-hours-cut-in-utc"
+	// TimerGraceIgnored fires a timer at its time, whatever its Grace.
+	TimerGraceIgnored Switch = "timer-grace-ignored"
+	// DrainSkipsRollUps leaves the windows open that handlers add to during a Drain.
+	DrainSkipsRollUps Switch = "drain-skips-roll-ups"
 )
 
 // The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.

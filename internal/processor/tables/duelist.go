@@ -34,6 +34,9 @@ func newList(prefix string, handler *Handled) *list {
 	if handler != nil {
 		l.grace = handler.Grace.Milliseconds()
 	}
+	if sabotage.On(sabotage.TimerGraceIgnored) && handler != nil && handler.Kind == form.KindTimer {
+		l.grace = 0
+	}
 	return l
 }
 

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
@@ -80,7 +81,7 @@ func (w Window) containing(at int64) iter.Seq2[int64, int64] {
 		switch {
 		case w.Months > 0:
 			yield(w.monthsAround(at))
-		case w.Location == nil:
+		case w.Location == nil, sabotage.On(sabotage.LocalHoursInUTC) && !w.isWholeDays():
 			w.countIn(time.Millisecond, at, yield)
 		case w.isWholeDays():
 			w.countIn(day, w.dayOf(at), func(start, end int64) bool { return yield(w.startOfDay(start), w.startOfDay(end)) })

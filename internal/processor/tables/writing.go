@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -122,6 +123,8 @@ func (c *Writing) put(key string, entry form.Entry) {
 	}
 	switch {
 	case c.state.IsDraining && form.KindOf(key) == form.KindTimer && !form.IsOfJoin(key): // a join ends as a window does
+		entry.Listed = form.Never
+	case c.state.IsDraining && sabotage.On(sabotage.DrainSkipsRollUps):
 		entry.Listed = form.Never
 	case entry.Due != form.Never && entry.IsByWall == old.IsByWall:
 		entry.Listed = min(old.Listed, entry.Due)
