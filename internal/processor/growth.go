@@ -49,10 +49,11 @@ func (in *inputs) findBacklog(ctx context.Context) {
 
 // noteEnd notes an end that has just been fetched.
 func (in *inputs) noteEnd(p *partition, end int64) {
-	p.growth.note(sighting{end, in.host.wall()})
-	if end > p.growth.first.end {
-		in.merge.IsWritten = true
+	wall := in.host.wall()
+	if end > max(p.growth.first.end, p.growth.newer.end, p.fetched) {
+		p.merged.Topic.WrittenAt = wall
 	}
+	p.growth.note(sighting{end, wall})
 }
 
 // noteArrival notes a record that has just been polled.
@@ -60,6 +61,7 @@ func (in *inputs) noteArrival(r *record, wall int64) {
 	g := &r.partition.growth
 	r.merged.SeenAt = g.seenAt(r.Offset, wall)
 	if r.Offset >= g.first.end || r.merged.Timestamp > wall-watermark.Moment {
-		in.merge.IsWritten = true
+		topic := r.partition.merged.Topic
+		topic.WrittenAt = max(topic.WrittenAt, r.merged.SeenAt)
 	}
 }

@@ -36,8 +36,8 @@ type host struct {
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
 	drains drainRequests
-	// lastWait is the record that Wait was last called for. Its sender goes record by record, so no batch is on its way.
-	lastWait atomic.Pointer[recordPlace]
+	// waits counts the running calls of Wait. A sender that waits for the effect of its records is not in the middle of an import.
+	waits atomic.Int64
 }
 
 func newHost(c stream.Client, config Config) *host {

@@ -55,20 +55,25 @@ type inputs struct {
 func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs {
 	in := &inputs{host: h, needsSweep: true, partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
 	var merged []*watermark.Partition
+	topics := map[string]*watermark.Topic{}
 	for _, p := range partitions {
 		in.byName[p.tp] = p
 		p.fetched = p.position.Offset
-		p.merged = watermark.Partition{MaxDelay: p.input.MaxDelay.Milliseconds(), Newest: cmp.Or(p.position.Newest, form.None)}
+		topics[p.tp.Topic] = cmp.Or(topics[p.tp.Topic], new(watermark.Topic))
+		p.merged = watermark.Partition{
+			Topic: topics[p.tp.Topic], MaxDelay: p.input.MaxDelay.Milliseconds(), Newest: cmp.Or(p.position.Newest, form.None),
+		}
 		merged = append(merged, &p.merged)
 		if p.hasMoved {
 			in.moved = append(in.moved, p)
 		}
 	}
 	if clock.Role == watermark.Guest {
+		in.foreign.Topic = new(watermark.Topic)
 		merged = append(merged, &in.foreign)
 	}
 	in.merge = watermark.NewMerge(clock, merged, h.wall())
-	in.merge.TiesByTimestamp = h.config.Strict && !sabotage.On(sabotage.TiesByTopic)
+	in.merge.IsStrict = h.config.Strict
 	return in
 }
 

@@ -179,7 +179,7 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 // next asks the merge for the next step, and notes what moves or holds the clock.
 func (l *loop) next(wall int64, due watermark.Due) watermark.Step {
 	head := l.term.inputs.earliest()
-	if waited := l.host.lastWait.Load(); waited != nil && head != nil && *waited == recordPlaceOf(head) {
+	if head != nil && l.host.waits.Load() > 0 {
 		l.merge.Hurry()
 	}
 	before := l.term.clock.Now

@@ -59,7 +59,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 		}
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
-	p.host.lastWait.Store(&recordPlace{tp, receipt.Offset})
+	p.host.waits.Add(1)
+	defer p.host.waits.Add(-1)
 	isHandled := false
 	err := p.host.board.await(ctx, func(s *status) bool {
 		offset, isKnown := s.position(tp)

@@ -73,7 +73,10 @@ func TestOnlyImportsWait(t *testing.T) {
 		kit.Advance(time.Second)
 		p := r.start(windowing(minutely))
 		within("the backlog", 50*time.Millisecond, func() { kit.Check(r, p.CatchUp(r.Context())) })
-		within("an old record", 10*time.Millisecond, func() { kit.Check(r, p.Wait(r.Context(), r.sendAt("a", 1, atMinute(70)))) })
+		within("two old records", 10*time.Millisecond, func() {
+			r.sendAt("a", 1, atMinute(65))
+			kit.Check(r, p.Wait(r.Context(), r.sendAt("b", 1, atMinute(70))))
+		})
 		within("one that makes nothing due", 10*time.Millisecond, func() {
 			r.sendAt("a", 1, atMinute(70).Add(time.Second))
 			kit.Check(r, p.CatchUp(r.Context()))
@@ -82,7 +85,7 @@ func TestOnlyImportsWait(t *testing.T) {
 			r.sendAt("a", 1, time.Now())
 			kit.Check(r, p.CatchUp(r.Context()))
 		})
-		kit.Eq(r, "billed", r.billed(), 10_002)
+		kit.Eq(r, "billed", r.billed(), 10_003)
 	})
 }
 

@@ -8,31 +8,59 @@ import (
 )
 
 // This file has the rule for imports. A producer's batches do not arrive together, and one batch of old records can span hours. So
-// before an old record makes something due, the dry partitions that are behind it get a moment for their batches.
+// before an old record makes something due, the dry partitions of the topics that are being written get a moment for their batches.
 
 const (
-	// Moment is how long the dry partitions must have had nothing, after the record and after their own last batches.
+	// Moment is how long those partitions must have had nothing, after the record and after their own last batches.
 	Moment = 500
-	// longestMoment bounds that wait.
+	// longestMoment bounds that wait. A topic also counts as being written for so long after a write.
 	longestMoment = 10 * Moment
-	// glance replaces Moment until the inputs have been seen to grow. All records of a finished backlog share that one wait.
-	// A strict processor has no glance, since a start between two batches of an import looks like a finished backlog too.
+	// glance is how long all topics are watched after a start, to tell an import from a finished backlog.
 	glance = 20
 	// oldAge is how long after its time a record must arrive to be old.
 	oldAge = 5000
+	// Records whose age has varied by at most ageJitter for oldAge are live traffic that is delayed.
+	ageJitter = 2000
 )
 
-func (r *Record) isOld() bool { return r.SeenAt > r.At+oldAge }
+func (r *Record) age() int64 { return r.SeenAt - r.At }
 
-// Hurry says that the earliest record is no part of an import, so it does not wait for one.
-func (m *Merge) Hurry() { m.head().SeenAt = form.None }
+// steadyAge is a span of wall time in which the newest records had about one age.
+type steadyAge struct{ age, since, until int64 }
+
+func (s *steadyAge) fits(r *Record) bool { return max(r.age()-s.age, s.age-r.age()) <= ageJitter }
+
+func (s *steadyAge) note(r *Record) {
+	if !s.fits(r) {
+		s.age, s.since = r.age(), r.SeenAt
+	}
+	s.until = r.SeenAt
+}
+
+// isOld reports whether a record with a time may be part of an import.
+func (m *Merge) isOld(r *Record) bool {
+	isLive := m.steady.until-m.steady.since >= oldAge && m.steady.fits(r)
+	return r.age() > oldAge && !isLive
+}
+
+// isWritten reports whether a partition's topic is being written. A strict merge takes no chance on a topic's first batch, or on a
+// start between two batches.
+func (m *Merge) isWritten(p *Partition) bool {
+	return m.IsStrict || p.Topic.WrittenAt+longestMoment > p.Checked.Wall
+}
+
+// Hurry says that the sender of the earliest record has probably no batch on its way. The record then waits for none, or with IsStrict
+// for only a glance.
+func (m *Merge) Hurry() { m.head().isHurried = true }
 
 // NoteWall keeps a wall clock that was set back from lengthening a wait.
 func (m *Merge) NoteWall(wall int64) {
 	m.clock.noteWall(wall)
-	m.newest.SeenAt = min(m.newest.SeenAt, wall)
-	if head := m.head(); head != nil && head.SeenAt > wall {
-		m.Hurry()
+	m.began = min(m.began, wall)
+	for _, r := range [...]*Record{m.head(), &m.newest} {
+		if r != nil && r.SeenAt > wall {
+			r.SeenAt = wall - longestMoment
+		}
 	}
 }
 
@@ -40,11 +68,16 @@ func (m *Merge) NoteWall(wall int64) {
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)
 	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
-	if !isAhead || !r.isOld() || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
+	if !isAhead || !m.isOld(r) || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}
-	until := r.SeenAt + glance
-	if m.IsWritten || m.clock.IsStrict {
+	until := m.began + glance
+	switch {
+	case r.isHurried && !m.IsStrict:
+		return form.None
+	case r.isHurried:
+		until = r.SeenAt + glance
+	case r.At > m.dry.newestWritten:
 		until = min(max(r.SeenAt, m.dry.importedAt)+Moment, r.SeenAt+longestMoment)
 	}
 	if until <= m.dry.ordered.Wall {

@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"math"
 
+	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
@@ -13,16 +14,16 @@ type Merge struct {
 	Round int64
 	// HasFeedback says that a handler has produced to an input, and that this may not be committed. No end counts meanwhile.
 	HasFeedback bool
-	// TiesByTimestamp sorts records of equal time by their Timestamp first. Set it before the first record.
-	TiesByTimestamp bool
-	// IsWritten says that the inputs are known to have grown since shortly before the merge began.
-	IsWritten bool
+	// IsStrict is state.Config.Strict. Set it before the first record.
+	IsStrict bool
 
 	clock      *Clock
 	partitions []*Partition
 	waiting    byTime
 	dry        drySummary
 	newest     Record // among those that were handled
+	steady     steadyAge
+	began      int64 // by the wall clock
 	ending     Ending
 	lastRound  int64 // the latest round of a record that was handled
 	firstRound int64 // ends from earlier rounds do not count
@@ -30,11 +31,12 @@ type Merge struct {
 
 // drySummary sums up the dry partitions.
 type drySummary struct {
-	checked    Stamp // the oldest
-	ordered    Stamp // the oldest among those that are not holding
-	newest     int64 // the least
-	importedAt int64 // the latest
-	delayLimit int64 // the least
+	checked       Stamp // the oldest Checked
+	ordered       Stamp // the same among those that are not holding
+	newest        int64 // the least Newest
+	newestWritten int64 // the same among those whose topic is being written
+	importedAt    int64 // the latest importedAt
+	delayLimit    int64 // the least result of Clock.delayLimit
 }
 
 // NewMerge returns a merge of empty partitions. Their order decides between records of equal time.
@@ -45,7 +47,7 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 		p.isDry = true
 		p.Checked = Stamp{Round: -1, Wall: form.None}
 	}
-	m := &Merge{clock: clock, partitions: partitions}
+	m := &Merge{clock: clock, partitions: partitions, began: wall}
 	m.newest = Record{At: clock.Newest, SeenAt: wall}
 	m.Recount()
 	return m
@@ -55,7 +57,7 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 // partition was dry and is no longer, call Recount before Next.
 func (m *Merge) SetFirst(p *Partition, r Record, isDry bool) {
 	p.first = r
-	if m.TiesByTimestamp {
+	if m.IsStrict && !sabotage.On(sabotage.TiesByTopic) {
 		p.tie = r.Timestamp
 	}
 	if p.place < 0 {
@@ -79,7 +81,7 @@ func (m *Merge) SetEmpty(p *Partition) {
 // Recount looks at all partitions again.
 func (m *Merge) Recount() {
 	latest := Stamp{math.MaxInt64, form.Never}
-	m.dry = drySummary{checked: latest, ordered: latest, newest: form.Never, delayLimit: form.Never}
+	m.dry = drySummary{checked: latest, ordered: latest, newest: form.Never, newestWritten: form.Never, delayLimit: form.Never}
 	for _, p := range m.partitions {
 		if p.isDry {
 			m.countDry(p)
@@ -90,6 +92,9 @@ func (m *Merge) Recount() {
 func (m *Merge) countDry(p *Partition) {
 	m.dry.checked = older(m.dry.checked, p.Checked)
 	m.dry.newest = min(m.dry.newest, p.Newest)
+	if m.isWritten(p) {
+		m.dry.newestWritten = min(m.dry.newestWritten, p.Newest)
+	}
 	m.dry.importedAt = max(m.dry.importedAt, p.importedAt)
 	m.dry.delayLimit = min(m.dry.delayLimit, m.clock.delayLimit(p, p.Checked.Wall))
 	if !p.IsHolding {
@@ -137,12 +142,13 @@ func (m *Merge) NoteHandled(wall int64, isDeadLetter bool) {
 	if r.IsTimeless || r.At == form.None {
 		return
 	}
-	if r.isOld() && r.At >= max(p.Newest, m.clock.Closed) {
+	if m.isOld(&r) && r.At >= max(p.Newest, m.clock.Closed) {
 		p.importedAt = r.SeenAt
 	}
 	p.Newest = max(p.Newest, r.At)
 	if r.At >= m.newest.At {
 		m.newest = r
+		m.steady.note(&r)
 	}
 	if !isDeadLetter {
 		m.clock.noteRecord(r.At, wall)

@@ -10,7 +10,7 @@ func older(a, b Stamp) Stamp { return Stamp{min(a.Round, b.Round), min(a.Wall, b
 
 // Record is what the merge knows of a record.
 type Record struct {
-	// At is the time to which it moves the clock. It is form.None for bad input, which comes before all other records.
+	// At is the time to which it moves the clock. With form.None, as for bad input, it comes before all other records.
 	At        int64
 	Timestamp int64
 	Round     int64 // of its poll
@@ -18,10 +18,19 @@ type Record struct {
 	SeenAt int64
 	// IsTimeless says that At only sorts the record. It moves no clock, and makes nothing due.
 	IsTimeless bool
+
+	isHurried bool
+}
+
+// Topic is what the partitions of an input share.
+type Topic struct {
+	// WrittenAt is the last wall time at which it was seen to grow, or 0. After a change, call Merge.Recount.
+	WrittenAt int64
 }
 
 // Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
 type Partition struct {
+	Topic *Topic
 	// MaxDelay is state.Input.MaxDelay.
 	MaxDelay int64
 	// Newest is the latest time of a record that was handled, or form.None. Set it before NewMerge.
