@@ -268,7 +268,7 @@ func (l *loop) planWake(need *watermark.Step) error {
 		l.unhandled = names
 		l.host.board.publish(func(s *status) { s.unhandled = names })
 	}
-	if need != nil {
+	if need != nil && t.inputs.earliest() == nil { // the clock does not advance by itself while a record waits
 		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))
 		t.wake.onClock = min(t.wake.onClock, next)
 	}
