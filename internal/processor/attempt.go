@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -27,8 +29,7 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	if sabotage.On(sabotage.FailureSetAside) && failure != nil {
 		failure = stream.Reject(failure)
 	}
-	isInterrupted := ctx.Err() != nil // which may be why the handler has failed, whatever its error says
-	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !isInterrupted {
+	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !l.isInterrupted(ctx, failure) {
 		failure = l.setAside(s, failure, omitsContent)
 	}
 
@@ -38,11 +39,21 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 		return true, nil
 	case errors.Is(failure, cache.ErrEnded):
 		return false, failure
-	case isInterrupted:
+	case ctx.Err() != nil: // the end of ctx may be why it has failed
 		return false, nil
 	}
 	l.failures.noteFailure(s, failure)
 	return false, nil
+}
+
+// isInterrupted reports whether the end of ctx has caused a rejection. Many clients word that in their own way, so with Strict any
+// rejection counts. Without it, a handler may end the run by itself and still reject its record.
+func (l *loop) isInterrupted(ctx context.Context, rejection error) bool {
+	if ctx.Err() == nil {
+		return false
+	}
+	return l.host.config.Strict || fault.IsAny(rejection, ctx.Err(), context.Cause(ctx)) ||
+		strings.Contains(rejection.Error(), ctx.Err().Error())
 }
 
 var errPanic = errors.New("panic")

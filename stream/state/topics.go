@@ -48,7 +48,8 @@ type Record[V any] struct {
 }
 
 // Handle says what to do with each record. Call it before Run, once for a topic. The context of fn ends when the instance stops, or is no
-// longer the owner. If fn then fails, the record is handled again later, even after stream.Reject.
+// longer the owner. If fn then fails, the record is handled again later. That includes a stream.Reject of the context's error,
+// and with Config.Strict of any error.
 func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r Record[V]) error) {
 	if fn == nil {
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
