@@ -24,7 +24,7 @@ func (p *Processor) drain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(t.program.inputs) == 0 && len(t.program.due) == 0 {
+	if !t.program.hasHandlers() {
 		return fault.Invalid("Drain needs the instance that has the handlers")
 	}
 	// Catching up first also covers partitions that the owner has not noticed yet.

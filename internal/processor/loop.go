@@ -262,7 +262,9 @@ func (l *loop) planWake(need *watermark.Step) error {
 		now = t.clock.Unheld(l.host.wall())
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {
-		l.host.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
+		if t.clock.Role != watermark.Guest { // whose advice would make a script move the clock
+			l.host.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
+		}
 	})
 	if !slices.Equal(names, l.unhandled) {
 		l.unhandled = names

@@ -55,4 +55,5 @@ func (p *program) clone() *program {
 	return &program{schema, maps.Clone(p.inputs), maps.Clone(p.due)}
 }
 
-func (p *program) hasLookups() bool { return len(p.schema.Lookups) > 0 }
+func (p *program) hasLookups() bool  { return len(p.schema.Lookups) > 0 }
+func (p *program) hasHandlers() bool { return len(p.inputs) > 0 || len(p.due) > 0 }

@@ -102,7 +102,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 
 // loadClock returns the stored clock, with the rules that this program has for it.
 func (o *owner) loadClock() (watermark.Clock, error) {
-	c := watermark.Clock{Clock: o.store.Mark().Checkpoint.Clock, Idle: idleMillis(o.host.config.Idle), IsStrict: o.host.config.Strict}
+	c := watermark.Clock{Clock: o.store.Mark().Checkpoint.Clock, Idle: idleMillis(o.host.config.Idle)}
 	position, err := cache.First(o.store.Cache(), cache.Prefixed(form.KindPosition.Prefix()))
 	hasHadInputs := position != ""
 	switch {

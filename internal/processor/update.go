@@ -107,6 +107,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	now, closed := t.clock.ForUpdate(t.host.wall())
 	c := t.beginCall(now, closed)
 	defer c.end()
+	c.Reading.HidesExpired = t.host.hidesExpired(t.program)
 	t.watch.start()
 	defer t.watch.stop()
 	t.watch.enter(anUpdate{})

@@ -19,7 +19,7 @@ func (p *Processor) View(ctx context.Context, fn func(*tables.Reading) error) er
 		committed := int64(math.MaxInt64) // before the call
 		if err := p.host.board.awaitLoaded(ctx, func(s *status) bool {
 			committed = min(committed, s.Committed)
-			return s.Checkpoint.Number >= committed && v.open(s)
+			return s.Checkpoint.Number >= committed && v.open(p.host, s)
 		}); err != nil {
 			return err
 		}
@@ -38,7 +38,7 @@ type view struct {
 
 // open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds the board's lock, so that no cache
 // is hidden meanwhile.
-func (v *view) open(s *status) bool {
+func (v *view) open(h *host, s *status) bool {
 	caches := []cache.Cache{s.State}
 	if s.program.hasLookups() {
 		caches = append(caches, s.Lookups)
@@ -55,6 +55,7 @@ func (v *view) open(s *status) bool {
 		v.snapshots = append(v.snapshots, snapshot)
 	}
 	v.reading = tables.NewReading(&s.program.schema, v.snapshots[0], v.snapshots[len(caches)-1])
+	v.reading.HidesExpired = s.isOwner && h.hidesExpired(s.program)
 	return true
 }
 

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"maps"
 	"testing"
 	"time"
 
@@ -14,43 +15,50 @@ func script(*state.Processor) {}
 
 var recent = state.Table[int64]{Name: "recent", Keep: 3 * time.Minute}
 
+// runScript runs a script that puts a key, and waits until that has expired. isKept says whether the state should still have it.
+func (r *rig) runScript(isKept bool) {
+	r.Helper()
+	s := r.start(script)
+	defer s.stop()
+	s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
+	s.wantTable(recent, "a:1")
+	keys := r.metrics().Keys
+	kit.Advance(4 * time.Minute)
+	s.wantTable(recent, "")
+	s.mustUpdate(func(tx *state.Tx) { kit.Eq(r, "keys", len(maps.Collect(recent.Scan(tx, state.Range{}))), 0) })
+	kit.Eq(r, "the key is kept", r.metrics().Keys == keys, isKept)
+}
+
 // P5: a script leaves the clock and the keys alone while the service is down with a backlog, and also makes no later record late.
 func TestScriptWhileTheServiceIsDown(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		records := eachMinute(360)
-		runScript := func(want string) {
-			s := r.start(script)
-			s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
-			kit.Advance(4 * time.Minute)
-			s.wantTable(recent, want)
-			s.stop()
-		}
 		runService := func() {
 			p := r.start(windowing(hourly))
 			r.settle()
 			kit.Eq(r, "the clock is yesterday's", r.metrics().Clock.Before(epoch), true)
 			p.stop()
 		}
-		runScript("") // before the service's first start
+		r.runScript(false) // before the service's first start
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[:90]...)
 		runService()
 
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[90:200]...)
-		runScript("a:1")
-		kit.Contains(r, r.log.String(), "no key expires", "events-0 offset 90 has not been handled")
+		r.runScript(true)
+		kit.Contains(r, r.log.String(), "deletes no expired keys", "events-0 offset 90 has not been handled")
 		runService()
 
 		aborted := r.begin()
 		r.sendTo(aborted, 0, records[0])
 		kit.Check(r, aborted.Abort(r.Context()))
-		runScript("")
+		r.runScript(false)
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[200:]...)
 		r.start(windowing(hourly)).drain()
 		kit.Eq(r, "billed", r.billed(), 360)
 	})
 }
 
-// With Strict, a script expires the keys of an import no sooner than the service would.
+// With Strict, a script leaves the keys for the next file.
 func TestScriptAfterAnImport(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.config.Strict = true
@@ -64,10 +72,8 @@ func TestScriptAfterAnImport(t *testing.T) {
 		r.settle()
 		p.stop()
 		s := r.start(script)
-		kit.Advance(2 * time.Minute)
+		kit.Advance(time.Hour)
 		s.wantTable(recent, "a:1")
-		kit.Advance(2 * time.Minute)
-		s.wantTable(recent, "")
 	})
 }
 
@@ -106,27 +112,20 @@ func TestEraseBeforeUnreadInput(t *testing.T) {
 // A program that has dropped its input expires keys once the topic is gone. After a move, the group's offset says what is unread.
 func TestScriptWhoseInputHasChanged(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		runScript := func(want string) {
-			s := r.start(script)
-			s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
-			kit.Advance(4 * time.Minute)
-			s.wantTable(recent, want)
-			s.stop()
-		}
 		r.sendMany(5, 1)
 		p := r.start(summing)
 		r.settle()
 		p.stop()
 		kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), events.Topic))
-		runScript("")
+		r.runScript(false)
 		r.sendMany(2, 1)
-		runScript("a:1")
+		r.runScript(true)
 		kit.Check(r, r.eng.Admin().SetOffsets(r.Context(), "p", stream.Offsets{{Topic: events.Topic}: {Offset: 2}}))
-		runScript("")
+		r.runScript(false)
 	})
 }
 
-// A timer that a script sets is meant for the wall clock, as one that the service's own Update sets.
+// A timer of the service's own Update lets the clock jump to the wall clock. A script neither causes that, nor prevents it.
 func TestTimerOfAScript(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		timer := state.Timer[int64]{Name: "t"}
@@ -134,17 +133,22 @@ func TestTimerOfAScript(t *testing.T) {
 			summing(p)
 			timer.Handle(p, printDue)
 		}
+		set := func(tx *state.Tx) { timer.Set(tx, "a", tx.Now().Add(2*time.Minute), 0) }
 		r.sendAt("a", 1, yesterday)
 		p := r.start(service)
 		r.settle()
-		p.stop()
-		s := r.start(script)
-		s.mustUpdate(func(tx *state.Tx) { timer.Set(tx, "a", tx.Now().Add(2*time.Minute), 0) })
-		kit.Advance(time.Second)
-		s.mustUpdate(func(tx *state.Tx) { sums.Delete(tx, "a") })
-		s.stop()
-		r.start(service)
-		kit.Advance(3 * time.Minute)
-		r.wantOut("timer a 00:02")
+		for _, want := range [][]string{nil, {"timer a 00:05"}} {
+			p.stop()
+			s := r.start(script)
+			kit.Advance(time.Second)
+			s.mustUpdate(set)
+			s.stop()
+			p = r.start(service)
+			kit.Advance(3 * time.Minute)
+			r.wantOut(want...)
+			p.stop()
+			p = r.start(service)
+			p.mustUpdate(set)
+		}
 	})
 }

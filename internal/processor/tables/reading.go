@@ -13,6 +13,9 @@ import (
 // Reading is what a view or a call reads through. Its methods return no errors. It keeps the first error, which fails the view or
 // the call, and from then on it finds nothing and changes nothing. The values that it returns must not be changed.
 type Reading struct {
+	// HidesExpired treats all keys with a Keep as if they expired by the wall clock.
+	HidesExpired bool
+
 	schema  *Schema
 	state   cache.Reader
 	lookups cache.Reader
@@ -90,11 +93,14 @@ func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
 		return form.Entry{}, false
 	}
 	entry, ok := r.entry(form.Key(kind, name, key))
-	return entry, ok && !r.hasExpired(entry)
+	return entry, ok && !r.hasExpired(kind, entry)
 }
 
 // hasExpired reports whether an entry only waits to be deleted.
-func (r *Reading) hasExpired(e form.Entry) bool { return e.IsByWall && e.Due <= r.wallClock() }
+func (r *Reading) hasExpired(kind form.Kind, e form.Entry) bool {
+	isByWall := e.IsByWall || (r.HidesExpired && kind == form.KindTable && e.Due != form.Never)
+	return isByWall && e.Due <= r.wallClock()
+}
 
 // wallClock returns the same time throughout a view or a call, so that no key vanishes between two reads.
 func (r *Reading) wallClock() int64 {
@@ -140,7 +146,7 @@ func (r *Reading) Each(kind form.Kind, name string, keys cache.Span, visit func(
 		return
 	}
 	prefix := form.Key(kind, name, "")
-	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(e) || visit(key[len(prefix):], e) })
+	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(kind, e) || visit(key[len(prefix):], e) })
 }
 
 func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry) bool) {

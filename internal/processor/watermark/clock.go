@@ -20,9 +20,7 @@ const (
 type Clock struct {
 	form.Clock
 	Role Role
-	// IsStrict lets a Guest expire keys no sooner than an idle Reader would. See also glance.
-	IsStrict bool
-	Idle     int64 // in ms; negative: it never advances by itself
+	Idle int64 // in ms; negative: it never advances by itself
 	// Watching is the wall time since which this owner has been able to see records. An outage does not count as idle time,
 	// because the producers may have been down as well, and need a moment to send what they have kept.
 	Watching int64
@@ -40,32 +38,22 @@ func (c *Clock) AwaitsFirstRecord() bool {
 // isWall reports whether the wall clock moves the clock.
 func (c *Clock) isWall() bool { return c.Role == Ticker || c.Role == Ledger }
 
-// standInDelay returns how far a clock that followsWall stays behind it.
-func (c *Clock) standInDelay() int64 {
-	if c.Role == Guest && c.IsStrict {
-		return c.delay()
-	}
-	return 0
-}
-
 // byWall returns the time to which the clock has advanced by itself, if no record has come up to the given wall time. It returns
 // form.None if the clock does not advance by itself yet.
 func (c *Clock) byWall(wall int64) int64 {
 	switch {
-	case wall == form.None:
-		return form.None
 	case c.followsWall():
-		return wall - c.standInDelay()
+		return wall
 	case c.Idle < 0 || wall < max(c.LastRecord, c.Watching)+c.Idle:
 		return form.None
 	}
-	return wall - c.delay()
+	return wall - c.idleLag()
 }
 
-// delay returns how far the clock stays behind the wall clock while it advances by itself. The delay lets an import of old records
+// idleLag returns how far the clock stays behind the wall clock while it advances by itself. That lets an import of old records
 // pause. It is 0 if an Update has set a timer since the last record: such a timer is meant for the wall clock, and must not be as late
 // as the last record was.
-func (c *Clock) delay() int64 {
+func (c *Clock) idleLag() int64 {
 	if c.LastTimer > c.NowAtLastRecord {
 		return 0
 	}
@@ -75,14 +63,12 @@ func (c *Clock) delay() int64 {
 // WallWhen returns the first wall time for which byWall reaches a time. It may be form.Never.
 func (c *Clock) WallWhen(at int64) int64 {
 	switch {
-	case at == form.Never:
+	case c.followsWall() || at == form.Never:
 		return at
-	case c.followsWall():
-		return at + c.standInDelay()
 	case c.Idle < 0:
 		return form.Never
 	}
-	return max(max(c.LastRecord, c.Watching)+c.Idle, at+c.delay())
+	return max(max(c.LastRecord, c.Watching)+c.Idle, at+c.idleLag())
 }
 
 // closeThrough notes that nothing is due any more up to a time.
@@ -127,9 +113,9 @@ func (c *Clock) NoteUpdate(now int64, hasSetTimer bool) (isSooner bool) {
 	if c.isWall() {
 		c.Now = now
 	}
-	before := c.delay()
-	if hasSetTimer {
+	before := c.idleLag()
+	if hasSetTimer && c.Role != Guest {
 		c.LastTimer = now
 	}
-	return c.delay() < before
+	return c.idleLag() < before
 }
