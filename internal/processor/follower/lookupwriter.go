@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -29,6 +31,7 @@ type lookupWriter struct {
 
 	isSplit    map[string]bool // by topic: it has several partitions
 	hasWarned  map[string]bool // by topic
+	seen       keyFilter
 	hasDeleted bool
 	prunedAt   time.Time
 }
@@ -53,7 +56,7 @@ func (w *lookupWriter) write(records []stream.Record) error {
 		}
 		key := form.LookupKey(r.Topic, string(r.Key))
 		entry := form.LookupEntry{Partition: r.Partition, Timestamp: form.Millis(r.Timestamp), Value: r.Value}
-		if w.isSplit[r.Topic] {
+		if mayExist := w.seen.add(key); mayExist && w.isSplit[r.Topic] {
 			old, exists, err := w.find(key, written)
 			if err != nil {
 				return err
@@ -64,6 +67,8 @@ func (w *lookupWriter) write(records []stream.Record) error {
 			if exists {
 				entry.Timestamp = max(entry.Timestamp, old.Timestamp)
 			}
+		}
+		if w.isSplit[r.Topic] {
 			written[key] = entry
 		}
 
@@ -137,4 +142,17 @@ func (w *lookupWriter) prune() error {
 		span = rest
 	}
 	return nil
+}
+
+// keyFilter is a Bloom filter, which spares a load a read for each new key. It suits up to some million keys.
+type keyFilter [1 << 18]uint64
+
+// add notes a key, and reports whether it may have been noted before.
+func (f *keyFilter) add(key string) (mayExist bool) {
+	hash := xxhash.Sum64String(key)
+	word := &f[hash%uint64(len(f))]
+	bits := uint64(1)<<(hash>>32%64) | uint64(1)<<(hash>>48%64)
+	mayExist = *word&bits == bits
+	*word |= bits
+	return mayExist
 }
