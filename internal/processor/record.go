@@ -82,7 +82,7 @@ func (r *record) checkWithoutTime(h *host) error {
 		return errors.New("its Input.Time is zero")
 	case isStrict && r.merged.Timestamp == kafka.NoTimestamp:
 		return errors.New("it has no Timestamp, and its input has no Time")
-	case r.partition.input.HasTime && !r.partition.hasWarned:
+	case (r.partition.input.HasTime || r.Value == nil) && !r.partition.hasWarned:
 		r.partition.hasWarned = true
 		h.warnOnce("no time in "+r.Topic, "a tombstone or a record with a zero Input.Time moves the clock to its Timestamp, which can "+
 			"make other records late; set Config.Strict", "record", r.String())

@@ -53,7 +53,7 @@ type Config struct {
 	//   - Only an event's time moves the clock. A record whose Input.Time is zero is a dead letter. A tombstone has no time: it keeps
 	//     its order in its partition, but not always against timers and other partitions.
 	//   - Records of equal time go by their Timestamp, and then by the order of the calls of Input.Handle, not by their topics' names.
-	//   - JSON changes no value in silence. Run or the first write refuses a type of which it would drop a field, unless the field
+	//   - Run or the first write refuses a type of which JSON would drop a field, unless the field
 	//     has the tag `json:"-"`. A value with text that is not UTF-8 fails its call as bad input.
 	Strict bool
 }
