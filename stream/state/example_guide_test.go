@@ -87,25 +87,26 @@ type (
 var (
 	Orders   = state.Input[Order]{Topic: "orders"}                              // both by the order's id
 	Payments = state.Input[Payment]{Topic: "payments", MaxDelay: 2 * time.Hour} // their relay can lag
-	Paid     = state.Table[bool]{Name: "paid", Keep: 24 * time.Hour}
+	Paid     = state.Table[time.Time]{Name: "paid", Keep: 24 * time.Hour}
 	Deadline = state.Timer[Order]{Name: "deadline"}
 	Unpaid   = state.Output[Order]{Topic: "unpaid"}
 )
 
 func watchOrders(p *state.Processor) {
 	Orders.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[Order]) error {
-		if _, isPaid := Paid.Get(tx, r.Key); !isPaid { // the payment may have come first
-			Deadline.Set(tx, r.Key, r.Time.Add(15*time.Minute), r.Value)
-		}
+		Deadline.Set(tx, r.Key, r.Time.Add(15*time.Minute), r.Value)
 		return nil
 	})
 	Payments.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[Payment]) error {
-		Paid.Put(tx, r.Key, true)
-		Deadline.Stop(tx, r.Key)
+		if at, isPaid := Paid.Get(tx, r.Key); !isPaid || r.Time.Before(at) {
+			Paid.Put(tx, r.Key, r.Time)
+		}
 		return nil
 	})
 	Deadline.Handle(p, func(ctx context.Context, tx *state.Tx, due state.Due[Order]) error {
-		Unpaid.Produce(tx, due.Key, due.Value)
+		if at, isPaid := Paid.Get(tx, due.Key); !isPaid || !at.Before(due.At) {
+			Unpaid.Produce(tx, due.Key, due.Value)
+		}
 		return nil
 	})
 }

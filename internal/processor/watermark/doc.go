@@ -4,9 +4,17 @@
 // The caller tells a Merge the first record that waits in each partition, and when it has last read a partition to its end.
 // Merge.Next then says what to do: handle a record, fire what is due, fetch the partitions' ends, or wait.
 //
-// A record may move the clock only if no other partition has an earlier one. A partition is dry if no record with a time waits
-// there. Of such a partition, this is known once it has been read up to an end that was fetched after the record had arrived. Those
-// moments are compared by rounds, which count the polls.
+// A record may move the clock only if no other partition has an earlier one. Of a dry partition, this is known once it has been
+// read up to an end that was fetched after the record had arrived. Those moments are compared by rounds, which count the polls.
+//
+// # Words
+//
+//	dry        a partition in which no record with a time waits
+//	holding    a dry partition that cannot be read to its end, as when it is offline
+//	awaited    a dry partition that lags within its MaxDelay while something is due
+//	whole      all dry partitions have been read to ends that are new enough
+//	complete   Drain has said that no more input will be produced
+//	stand in   timers and expiries go by the wall clock, and the clock stays where it is
 //
 // # An example
 //

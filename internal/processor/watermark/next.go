@@ -57,7 +57,7 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	}
 	head := m.head()
 	if head != nil && head.At == form.None {
-		return m.handleTimeless(wall)
+		return m.handleWithoutMoving(wall)
 	}
 	if head != nil && m.dry.ordered.Round < head.Round { // another partition may have an earlier record
 		return m.fetchEnds()
@@ -80,7 +80,7 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	case head == nil:
 		return m.waitWithoutRecords(due, wall)
 	case head.IsTimeless:
-		return m.handleTimeless(wall)
+		return m.handleWithoutMoving(wall)
 	case min(due.First, due.Closing) <= head.At && m.importWait() != form.None:
 		step := m.waitUntil(m.importWait(), wall)
 		step.WakeAt = min(step.WakeAt, wall+max(wall-head.SeenAt, 1)) // often at first, in case the caller has a reason to Hurry
@@ -134,7 +134,7 @@ func (m *Merge) limit() int64 {
 	return m.dry.delayLimit
 }
 
-func (m *Merge) handleTimeless(wall int64) Step {
+func (m *Merge) handleWithoutMoving(wall int64) Step {
 	if m.clock.Now == form.None {
 		return Step{Action: Handle, Now: wall}
 	}
