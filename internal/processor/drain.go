@@ -37,11 +37,14 @@ func (p *Processor) drain(ctx context.Context) error {
 	var last status
 	err = p.host.board.await(ctx, func(s *status) bool {
 		last = *s
-		return s.isDrained() || (s.isStandby && s.State != nil)
+		return s.isDrained() || len(s.unhandled) > 0 || (s.isStandby && s.State != nil)
 	})
 	switch {
 	case err != nil:
 		return err
+	case len(last.unhandled) > 0:
+		return fault.Invalid("Drain cannot finish the windows or timers %q, which have no handler; call Handle for them before Run, "+
+			"and drain again", last.unhandled)
 	case !last.isDrained():
 		return NotOwner("")
 	case last.Checkpoint.Clock.Drain == form.DrainEndless:

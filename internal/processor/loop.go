@@ -170,7 +170,7 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 		l.term.noteWork()
 		return nil, nil
 	default:
-		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At, isBlocked: len(next.Awaited) > 0}
+		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At, isBlocked: len(next.Awaited) > 0 || due.LacksHandler}
 		next.WakeAt = min(next.WakeAt, expiry.At)
 		return new(next), nil
 	}
@@ -209,6 +209,7 @@ func (l *loop) showAwaited(indexes []int) {
 func (l *loop) findDue() (tables.Listing, watermark.Due, error) {
 	call, first, err := l.term.state.Next(!l.merge.WallStandsIn())
 	due := watermark.Due{First: first.At, Blocking: call.At, HasBegun: first.IsWith(l.lastFired)}
+	due.LacksHandler = l.merge.IsDraining() && l.term.state.MayHaveUnhandled()
 	due.Closing = l.term.state.NextClosing(l.term.clock.Closed)
 	// With feedback the clock could be held for a whole backlog, so expiries wait for only one batch.
 	if l.feedback != nil && l.feedback != l.term.open {
@@ -258,7 +259,10 @@ func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) erro
 func (l *loop) planWake(need *watermark.Step) error {
 	t := l.term
 	now := t.clock.Now
-	if t.inputs.earliest() == nil {
+	switch {
+	case l.merge.IsDraining():
+		now = form.Never - 1
+	case t.inputs.earliest() == nil:
 		now = t.clock.Unheld(l.host.wall())
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {

@@ -48,7 +48,7 @@ type term struct {
 // wakePlan says when the waiting loop wakes by itself. An Update that makes something due sooner must interrupt it.
 type wakePlan struct {
 	onClock, onWall int64
-	// isBlocked says that something due waits for a partition. Any Update may remove it.
+	// isBlocked says that something due waits for a partition or a handler. Any Update may remove it.
 	isBlocked bool
 }
 

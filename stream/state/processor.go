@@ -153,7 +153,7 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 }
 
 // Drain says that the input has ended for good, so call it after the producers have flushed. It catches up without waiting for any
-// MaxDelay. It then closes all windows and fires all timers that have a handler, in their order, and returns when that is committed.
+// MaxDelay. It then closes all windows and fires all timers, in their order, and returns when that is committed.
 // What those handlers add to windows and joins is finished too, but timers that they set never fire. Only keys with Table.WallClock
 // still expire.
 //
@@ -161,8 +161,8 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 // work. Input.Send and an Update that writes return ErrDrained. Records that others produce are not handled, and make Wait, CatchUp,
 // Drain and the metrics report ErrDrained.
 //
-// Other errors: ErrNotOwner; stream.ErrInvalidConfig if the instance has no handler, or if windows were left open because their
-// handlers had opened later ones a hundred times over.
+// Other errors: ErrNotOwner; stream.ErrInvalidConfig if the instance, a window or a timer has no handler, or if windows were left open
+// because their handlers had opened later ones a hundred times over.
 func (p *Processor) Drain(ctx context.Context) error {
 	return publicError(p.inner.Drain(usercode.OrBackground(ctx)))
 }

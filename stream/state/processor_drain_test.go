@@ -238,3 +238,35 @@ func (r *rig) format() int {
 	records := r.read(stateTopic)
 	return kit.Must(form.ParseCheckpoint(records[len(records)-1].Value))(r).Format
 }
+
+// A forgotten call of Handle loses no result, whether the window is open before the drain or is opened by it.
+func TestDrainWithoutAHandler(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		daily := state.Window[int64]{Name: "daily", Size: day, Grace: hourly.Grace}
+		r.sendAt("a", 1, epoch)
+		for _, forgotten := range []string{"hourly", "daily", ""} {
+			p := r.start(func(p *state.Processor) {
+				events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+					hourly.Add(tx, e.Key, e.Time, func(n *int64) { *n++ })
+					return nil
+				})
+				if forgotten != "hourly" {
+					hourly.Handle(p, func(_ ctxType, tx *state.Tx, w sum) error {
+						daily.Add(tx, w.Key, w.Start, func(n *int64) { *n += w.Value })
+						return nil
+					})
+				}
+				if forgotten != "daily" {
+					daily.Handle(p, printWindow)
+				}
+			})
+			if forgotten == "" {
+				p.drain()
+			} else {
+				kit.Says(r, p.Drain(r.Context()), stream.ErrInvalidConfig, forgotten)
+			}
+			p.stop()
+		}
+		r.wantOut("a 00:00-00:00 1")
+	})
+}

@@ -247,6 +247,14 @@ func (s *State) MayHaveTimers() bool {
 	})
 }
 
+// MayHaveUnhandled reports false if each window and timer that is listed has a handler.
+func (s *State) MayHaveUnhandled() bool {
+	return slices.ContainsFunc(s.due.unhandled, func(l *list) bool {
+		first, err := l.first(s.work)
+		return err != nil || first.At != form.Never
+	})
+}
+
 // FindUnhandled returns the names without a handler that have something due by now, and the next time at which another such name
 // will. It calls report once for each name.
 func (s *State) FindUnhandled(now int64, report func(name string)) (names []string, next int64, _ error) {

@@ -42,6 +42,8 @@ type Due struct {
 	// HasBegun says that another key of First's name has fired at that time. The time has then come for all its keys, whatever their
 	// handlers send to the inputs.
 	HasBegun bool
+	// LacksHandler says that windows or timers without a handler are pending. A drain waits, or their results would be lost.
+	LacksHandler bool
 }
 
 // WallStandsIn reports whether timers and expiries go by the wall clock for now, without moving the clock. Windows wait meanwhile, so
@@ -75,7 +77,7 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	}
 
 	switch {
-	case head == nil && m.clock.Role != Guest && (m.ending == CaughtUp || m.clock.Drain == form.DrainBegun):
+	case head == nil && m.IsDraining():
 		return m.drain(due, wall)
 	case head == nil:
 		return m.waitWithoutRecords(due, wall)
