@@ -111,3 +111,15 @@ func TestBoundsOfLocalWindows(t *testing.T) {
 		}
 	})
 }
+
+func TestSessionsThatMayOutlastTheirDay(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		sessions := state.Window[int64]{Name: "sessions", Gap: time.Minute, Merge: func(a, b int64) int64 { return a + b }}
+		r.sendAt("a", 1, yesterday)
+		for warnings, grace := range []time.Duration{time.Hour, 0} {
+			r.config.Name = fmt.Sprint("p", warnings)
+			r.start(rollingUp(func(string, sum) {}, sessions, state.Window[int64]{Name: "days", Size: day, Grace: grace})).drain()
+			kit.Eq(r, "warnings", r.log.Count("the longest session"), warnings)
+		}
+	})
+}

@@ -127,11 +127,17 @@ func (c *Writing) canRollUp(k *windowKind, at int64) bool {
 	if k.hasWarned || k.Gap > 0 {
 		return true
 	}
-	if end := k.endAfter(at); from.Window.endAfter(end-1) != end {
+	logger, end := c.state.schema.Logger, k.endAfter(at)
+	switch {
+	case from.Window.endAfter(end-1) != end:
 		k.hasWarned = true
-		c.state.schema.Logger.Warn("a window gets the results of windows that do not end with it, so one of them will count in the "+
-			"wrong window, or be late and stop the processor; give both the same Location, and sizes that fit",
+		logger.Warn("a window gets the results of windows that do not end with it, so one of them will count in the wrong window, "+
+			"or be late and stop the processor; give both the same Location, and sizes that fit",
 			"window", k.Name, "ends_at", form.FormatTime(end), "from", from.Name)
+	case from.Window.Gap > 0 && at+k.Grace.Milliseconds() < c.closing.end-1+from.Grace.Milliseconds():
+		k.hasWarned = true
+		logger.Warn("a window gets the results of sessions, and one that outlasts it will be late and stop the processor; add them at "+
+			"their End, or raise the window's Grace by the longest session", "window", k.Name, "from", from.Name)
 	}
 	return true
 }
