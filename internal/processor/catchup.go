@@ -30,7 +30,11 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil {
 		return err
 	}
-	return fmt.Errorf("%w%s", err, p.Explain(stream.TopicPartition{}))
+	reason := p.Explain(stream.TopicPartition{})
+	if s := p.host.board.read(); reason == "" && s.isOwner && len(s.program.inputs) == 0 {
+		reason = "; no instance with inputs is running"
+	}
+	return fmt.Errorf("%w%s", err, reason)
 }
 
 // catchUp waits for what the inputs and lookups have now. With needsOwner, it gives up when the instance is a standby.

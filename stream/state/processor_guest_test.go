@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"context"
 	"maps"
 	"testing"
 	"time"
@@ -104,7 +105,11 @@ func TestEraseBeforeUnreadInput(t *testing.T) {
 		kit.Eq(r, "warnings", r.log.Count("overtake"), 0)
 		p.stop()
 		r.send("ann", 1)
-		kit.Check(r, r.start(script).Erase(r.Context(), "ann"))
+		s := r.start(script)
+		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+		defer cancel()
+		kit.Says(r, s.CatchUp(ctx), context.DeadlineExceeded, "no instance with inputs")
+		kit.Check(r, s.Erase(r.Context(), "ann"))
 		kit.Contains(r, r.log.String(), "Erase may overtake unread input", "events-0 offset 1")
 	})
 }
