@@ -35,7 +35,7 @@ type Input[V any] struct {
 type Record[V any] struct {
 	Key   string // "" if the record has none
 	Value V
-	// IsTombstone says that the record has no value, so Value is zero.
+	// IsTombstone says that the record has no value, so Value is zero, and Time is only its Timestamp.
 	IsTombstone bool
 	// Time is the result of Input.Time, or else Timestamp. Pass it to Window.Add.
 	Time time.Time
