@@ -266,7 +266,7 @@ func (l *loop) planWake(need *watermark.Step) error {
 		now = t.clock.Unheld(l.host.wall())
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {
-		if t.clock.Role != watermark.Guest { // whose advice would make a script move the clock
+		if t.clock.Role != watermark.Guest { // a script that followed this advice would move the clock
 			l.host.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
 		}
 	})

@@ -123,7 +123,8 @@ func (k *kafkaStreams) runJoin(t *testing.T, tr joinTrial) (results []joinResult
 	return results
 }
 
-// withoutRevoked drops the result for a record that Kafka Streams reports as unpaired on its arrival, in spite of the grace, and pairs later.
+// withoutRevoked drops the result for a record that Kafka Streams reports as unpaired on its arrival, in spite of the grace, and pairs
+// later.
 func withoutRevoked(results []joinResult) []joinResult {
 	return slices.DeleteFunc(slices.Clone(results), func(r joinResult) bool {
 		number := max(r.Left, r.Right)

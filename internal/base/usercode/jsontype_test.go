@@ -61,12 +61,12 @@ func TestJSONTypeNamesTheDroppedField(t *testing.T) {
 		value any
 		want  string
 	}{
-		{partial{}, "field sum of usercode.partial, which is not exported"},
+		{partial{sum: 1}, "field sum of usercode.partial, which is not exported"},
 		{map[string][]*partial{}, "field sum "},
 		{partialTree{}, "in Leaf: JSON drops the field sum "},
 		{struct{ *partial }{}, "field partial.sum "},
 		{struct{ amount }{}, "field amount "},
-		{chain{}, "field chain "},
+		{chain{chain: &chain{}}, "field chain "},
 		{stamped{}, "field Count of usercode.stamped, since the marshaler of the embedded time.Time"},
 		{&stamped{}, "field Count "},
 		{struct{ *stamped }{}, "field Count "},
