@@ -85,7 +85,7 @@ func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 			return nil, err
 		}
 		left, err := h.stretchesOfAll(ctx, &loaded)
-		if !isOutage(err) && !errors.Is(err, cache.ErrEnded) {
+		if !isOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
 			return left, err
 		}
 		if !chans.Sleep(ctx, retryBackoff.After(failures)) {

@@ -48,7 +48,8 @@ func (h *host) stretchesOfAll(ctx context.Context, s *status) (all []stretch, _ 
 	}
 	for _, topic := range topics {
 		stretches, err := h.stretchesOf(ctx, s.State, topic)
-		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+		isRetired := errors.Is(err, stream.ErrUnknownTopic) && s.program.inputs[topic] == nil
+		if err != nil && !isRetired {
 			return nil, err
 		}
 		all = append(all, stretches...)

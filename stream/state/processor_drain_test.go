@@ -197,22 +197,26 @@ func TestEndlessDrain(t *testing.T) {
 	})
 }
 
-// unsteadyClient fails each request for ends while isDown is set.
+// unsteadyClient fails each request for ends with failure while isDown is set.
 type unsteadyClient struct {
 	stream.Client
-	isDown *atomic.Bool
+	isDown  *atomic.Bool
+	failure error
 }
 
-func (c unsteadyClient) Admin() stream.Admin { return unsteadyAdmin{c.Client.Admin(), c.isDown} }
+func (c unsteadyClient) Admin() stream.Admin {
+	return unsteadyAdmin{c.Client.Admin(), c.isDown, c.failure}
+}
 
 type unsteadyAdmin struct {
 	stream.Admin
-	isDown *atomic.Bool
+	isDown  *atomic.Bool
+	failure error
 }
 
 func (a unsteadyAdmin) EndOffsets(ctx ctxType, tps ...stream.TopicPartition) (stream.Offsets, error) {
 	if a.isDown.Load() {
-		return nil, stream.ErrTimeout
+		return nil, a.failure
 	}
 	return a.Admin.EndOffsets(ctx, tps...)
 }
@@ -221,7 +225,7 @@ func (a unsteadyAdmin) EndOffsets(ctx ctxType, tps ...stream.TopicPartition) (st
 func TestDrainDuringAnOutage(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		var isDown atomic.Bool
-		r.client = unsteadyClient{r.eng, &isDown}
+		r.client = unsteadyClient{r.eng, &isDown, stream.ErrTimeout}
 		r.send("a", 1)
 		p := r.start(windowing(hourly))
 		kit.Advance(10 * time.Second)
@@ -230,6 +234,26 @@ func TestDrainDuringAnOutage(t *testing.T) {
 		p.drain()
 		r.wantOut("a 00:00-01:00 1")
 		kit.Eq(r, "format", r.format(), form.TimeFormat)
+	})
+}
+
+// An input that a broker does not know for a moment does not count as read.
+func TestCatchUpWhileAnInputIsUnknown(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		var isDown atomic.Bool
+		r.client = unsteadyClient{r.eng, &isDown, stream.ErrUnknownTopic}
+		r.send("a", 1)
+		p := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error {
+				time.Sleep(20 * time.Second)
+				return addToSum(ctx, tx, e)
+			})
+		})
+		kit.Advance(time.Second)
+		isDown.Store(true)
+		time.AfterFunc(5*time.Second, func() { isDown.Store(false) })
+		kit.Check(r, p.CatchUp(r.Context()))
+		p.wantSums("a:1")
 	})
 }
 
