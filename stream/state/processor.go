@@ -32,7 +32,8 @@ type Config struct {
 	// Idle is how long the input must be quiet before the clock advances by itself; 0: 1 minute; negative: it never does. The clock then
 	// advances by the real time since the last record, but not past the wall clock. While timers are pending, it jumps straight to the
 	// wall clock if an Update has set a timer since that record's time. Dead letters, and records that are older than an earlier one, do
-	// not count as input here. After a start or an outage, Idle must pass again.
+	// not count as input here. After a start or an outage, Idle must pass again. The timers that an instance without handlers sets
+	// cause no jump.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
 	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
@@ -80,7 +81,7 @@ func (c *Config) Validate() error {
 
 // Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
 //
-// Its other methods wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
+// All methods but Run wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
 // they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil
 // context counts as context.Background.
 type Processor struct{ inner *processor.Processor }
