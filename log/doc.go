@@ -79,6 +79,9 @@
 // The segment list is a copy-on-write B-tree behind an atomic pointer. A Cursor loads the log end, takes a reference on
 // the segment, and finds the batch through the index. It checks the CRC, the base offset and the leader epoch.
 //
+// A reader of committed records passes each batch to an AbortFilter. In a read-only log that works only until a writer opens the
+// directory; a MarkerFilter works beside a writer too.
+//
 // Whatever reads a segment in order releases the pages behind it; see vfs.File.Release.
 //
 // The log and each cursor have a reference on a segment, which is unmapped when the last one is dropped. So files can be

@@ -28,6 +28,7 @@ type Outcomes interface {
 type resolvedTxns struct {
 	err      error              // why they are unknown; only readers of committed records get it
 	unmarked []index.AbortedTxn // aborted, but without a marker
+	stable   int64              // each transaction that begins below it has a marker, or is committed; 0 with err
 }
 
 // resolveTxns loads the transactions as recovery would, and ends the open ones in memory.
@@ -48,12 +49,16 @@ func (l *Log) resolveTxns() error {
 	if err := l.loadProducers(c.snapshots); err != nil {
 		return err
 	}
+	l.resolved.stable = l.end.Load()
 	for _, t := range l.OpenTxns() {
 		outcome, err := l.o.Outcomes.Outcome(t)
 		if err != nil {
 			return err
 		}
 		l.hasMarkers.Store(true)
+		if outcome != Committed {
+			l.resolved.stable = min(l.resolved.stable, t.First)
+		}
 		if outcome != Undecided {
 			l.mu.open.remove(t.First)
 		}

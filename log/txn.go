@@ -52,11 +52,17 @@ func (p *producer) abortIfMarkerLost(b batch.Batch) (t txnChange) {
 	if p == nil || p.first < 0 {
 		return t
 	}
-	// A transaction's own marker raises the epoch by at most one.
-	if ahead := int(b.ProducerEpoch()) - int(p.epoch); ahead > 1 || ahead == 1 && !b.Control() {
+	if isOfLaterTxn(b, p.epoch) {
 		t, p.first = txnChange{marker: true, ended: true, first: p.first}, -1
 	}
 	return t
+}
+
+// isOfLaterTxn reports whether the epoch of b shows that its producer has left the transaction of the given epoch. A transaction's
+// own marker raises the epoch by at most one.
+func isOfLaterTxn(b batch.Batch, epoch int16) bool {
+	ahead := int(b.ProducerEpoch()) - int(epoch)
+	return ahead > 1 || (ahead == 1 && !b.Control())
 }
 
 // addOpenTxn records an open transaction. mu is held.
