@@ -41,6 +41,9 @@ type consumer struct {
 	// forProcess is set for the consumer of Process, whose transactions commit the progress. The consumer itself then commits
 	// only position changes that pass no input record, such as a reset.
 	forProcess bool
+	// readsMarkers is set for a processor's reader of committed records on a read-only engine. It judges transactions with a
+	// log.MarkerFilter, and so works beside a writer. It has no last stable offset: SeekToEnd and Lag go by the log end.
+	readsMarkers bool
 
 	polling        chans.Mutex   // held to poll or to replace the assignment
 	autoCommitting chan struct{} // semaphore: held by the running automatic commit
@@ -119,12 +122,13 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	if err := e.b.QueueAdmin.CheckNotQueue(c.Group); err != nil {
 		return nil, err
 	}
-	if err := e.b.Transactions.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {
+	readsMarkers := e.o.ReadOnly && c.Isolation == ReadCommitted && client.ProcessorReaderOf(ctx).Name != ""
+	if err := e.b.Transactions.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted && !readsMarkers {
 		return nil, err
 	}
 	c.setDefaults()
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
-	co := &consumer{e: e, c: c, forProcess: forProcess, waiter: broker.NewWaiter(),
+	co := &consumer{e: e, c: c, forProcess: forProcess, readsMarkers: readsMarkers, waiter: broker.NewWaiter(),
 		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)

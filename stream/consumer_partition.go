@@ -49,8 +49,9 @@ type partitionConsumer struct {
 	copied, callerOwned bool
 	buf                 []byte // reused for other copies and for decompressed batches
 	// lost is the range of delivered offsets that the partition lost in a failure. Other records may have them now.
-	lost   struct{ from, to int64 }
-	aborts log.AbortFilter // aborted transactions in handle's log
+	lost    struct{ from, to int64 }
+	aborts  log.AbortFilter   // aborted transactions in handle's log
+	markers *log.MarkerFilter // replaces aborts if the consumer readsMarkers
 	// checkAlways is set when the file changed under the reader. The cursor then checks every batch and reports the
 	// damage.
 	checkAlways bool
@@ -285,6 +286,9 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	pc.handle = handle
 	pc.checkAlways = false
 	pc.aborts = log.AbortFilter{}
+	if c.readsMarkers {
+		pc.markers = new(log.MarkerFilter)
+	}
 	return nil
 }
 
@@ -312,7 +316,14 @@ func (c *consumer) nextBatch(pc *partitionConsumer, wanted int) error {
 			return pc.handle.ReadError(err)
 		}
 		var aborted bool
-		if c.c.Isolation == ReadCommitted {
+		if c.readsMarkers {
+			outcome, err := pc.markers.Outcome(pc.cur, b)
+			if err != nil || outcome == log.Undecided {
+				pc.closeCursor() // the next poll reads the batch again
+				return pc.handle.ReadError(err)
+			}
+			aborted = outcome == log.Aborted
+		} else if c.c.Isolation == ReadCommitted {
 			if aborted, err = pc.aborts.Aborted(pc.cur, b, limit); err != nil {
 				return pc.handle.ReadError(err)
 			}
@@ -345,7 +356,7 @@ func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	if c.c.Visibility == Durable {
 		end = durable
 	}
-	if c.c.Isolation == ReadCommitted {
+	if c.c.Isolation == ReadCommitted && !c.readsMarkers {
 		end = min(end, handle.LastStableOffset())
 	}
 	return end

@@ -94,6 +94,17 @@ func (c *consumer) Position(tp TopicPartition) (int64, error) {
 	return pc.position, nil
 }
 
+// IsHeldUpTo implements client.BesideWriter.
+func (c *consumer) IsHeldUpTo(tp TopicPartition, end int64) bool {
+	if !c.readsMarkers {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pc := c.mu.byTP[tp]
+	return pc != nil && pc.handle != nil && pc.markers.HeldUpTo(pc.position) >= end
+}
+
 func (c *consumer) Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPartition]Lag, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := c.lockIfOpen(); err != nil {

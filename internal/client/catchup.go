@@ -64,6 +64,13 @@ type CatchUp[R any, O ~map[kafka.TopicPartition]M, M ~offsetMetadata] struct {
 	Watch func(CatchUpProgress) error
 }
 
+// BesideWriter is a consumer that may read a directory of another process. That process may be gone, and then nothing ends its
+// open transactions. So for such a consumer, a CatchUp ends at the first of them.
+type BesideWriter interface {
+	// IsHeldUpTo reports whether the consumer reads such a directory, and is at a transaction that has no marker before end.
+	IsHeldUpTo(tp kafka.TopicPartition, end int64) bool
+}
+
 // CatchUpProgress describes a read that has not reached its ends.
 type CatchUpProgress struct {
 	Behind []kafka.TopicPartition // the partitions that are not at their ends, sorted
@@ -168,6 +175,9 @@ func (r *catchUpRead[R, O, M]) look() error {
 		case position > s.position:
 			s.position = position
 			r.hasAdvanced = true
+		}
+		if beside, ok := r.Consumer.(BesideWriter); ok && beside.IsHeldUpTo(s.tp, s.end) {
+			s.end = s.position
 		}
 		if s.position >= s.end {
 			reached = append(reached, s.tp)
