@@ -1,7 +1,6 @@
 package processor
 
 import (
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -71,8 +70,8 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
-		Format: last.Format, Number: last.Number + 1, ID: rand.Uint64() | 1, Previous: last.ID, Records: len(b.changes),
-		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address,
+		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID, Records: len(b.changes),
+		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {

@@ -6,8 +6,11 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,6 +27,16 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	}
 	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
 		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
+	}
+
+	if s := p.host.board.read(); s.kept != nil && s.kept.Path() != "" {
+		if err := p.erasing.LockWithin(ctx); err != nil {
+			return err
+		}
+		defer p.erasing.Unlock()
+		if err := s.kept.Erase(p.host.eraserOf(keys)); err != nil {
+			return err
+		}
 	}
 
 	var erasure int64 // its number in the checkpoints
@@ -60,6 +73,21 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 		return fmt.Errorf("%w: %d in %s; %s", stream.ErrNotErased, left, p.host.config.StateTopic(), cause)
 	}
 	return err
+}
+
+// eraserOf erases keys in a cache that no term works on.
+func (h *host) eraserOf(keys []string) follower.Eraser {
+	return func(c cache.Cache, digest form.Digest) ([]cache.Pair, form.Digest, bool, error) {
+		state, err := tables.New(&newProgram(h).schema, c, digest)
+		if err != nil {
+			return nil, digest, false, err
+		}
+		defer state.Rest()
+		call := state.Begin(form.None, form.None)
+		keys = keys[call.Erase(keys):]
+		changes, after := state.Seal()
+		return changes, after, len(keys) == 0, call.Reading.Err()
+	}
 }
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -18,7 +19,9 @@ type Processor struct {
 	Disk vfs.FS
 
 	host *host
-	mu   struct {
+	// erasing lets one Erase run at a time while a cache is kept aside, which must get the erasures in the order of their commits.
+	erasing chans.Mutex
+	mu      struct {
 		sync.Mutex
 		program   *program // for the next call of Run
 		mistakes  []error
@@ -28,7 +31,7 @@ type Processor struct {
 
 // New returns a processor that does nothing before Run.
 func New(c stream.Client, config Config) *Processor {
-	p := &Processor{host: newHost(c, config)}
+	p := &Processor{host: newHost(c, config), erasing: make(chans.Mutex, 1)}
 	p.mu.program = newProgram(p.host)
 	return p
 }

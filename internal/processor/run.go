@@ -34,6 +34,7 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 	defer dir.Close()
 	r.store = follower.NewStore(r.host.source, dir)
 	r.follower = follower.New(r.store)
+	r.host.board.publish(func(s *status) { s.kept = r.store.Kept })
 
 	ctx, stop := context.WithCancelCause(outer)
 	var background sync.WaitGroup
@@ -42,6 +43,7 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 		r.follower.Close()
 		r.store.Close() // which ends a purge
 		background.Wait()
+		r.store.Kept.Close()
 		r.host.closeSender()
 	}()
 	background.Go(func() { r.store.PurgeAfterErasures(ctx) })

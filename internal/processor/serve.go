@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -167,7 +168,7 @@ func (o *owner) endAtNewPartitions(t *term) {
 }
 
 // rollInterval is the time between two checkpoints of rollStateTopic. It is above the age at which Kafka ends a segment.
-const rollInterval = compactionLag + time.Minute
+const rollInterval = follower.CompactionLag + time.Minute
 
 // rollStateTopic lets an owner on Kafka commit checkpoints, even if it is idle. Kafka ends a segment only at a write, and does not
 // compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.

@@ -24,6 +24,7 @@ type status struct {
 
 	sender  stream.Producer             // nil until the topics exist
 	inputs  map[string]stream.TopicInfo // by name; it is replaced, and never changed
+	kept    *follower.Kept              // nil until the directory is open
 	lookups *follower.Lookups           // nil until they are followed, or if there are none
 
 	isOwner, isStandby bool  // both are false while an election is open

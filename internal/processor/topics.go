@@ -3,33 +3,11 @@ package processor
 import (
 	"context"
 	"errors"
-	"strconv"
-	"time"
 
-	"github.com/runnelmq/runnel/internal/base/sabotage"
-	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
-
-// compactionLag is the longest that a record of the state topic waits for compaction. Without it, compaction waits until half of the
-// topic is new, which can take months. Each pass rewrites the whole state, so it is not short.
-const compactionLag = 6 * time.Hour
-
-// stateTopic has settings that keep the topic within a few times the live state. Compaction leaves out the newest segment, and keeps
-// each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so in an engine that time is short.
-func (h *host) stateTopic() owntopic.Topic {
-	if sabotage.On(sabotage.TombstonesPileUp) {
-		return owntopic.Compacted(h.config.StateTopic(), nil)
-	}
-	return owntopic.Compacted(h.config.StateTopic(), map[string]string{
-		"segment.bytes":             strconv.Itoa(16 << 20),
-		"segment.ms":                owntopic.Millis(15 * time.Minute),
-		owntopic.CompactionLag:      owntopic.Millis(compactionLag),
-		owntopic.TombstoneRetention: owntopic.Millis(15 * time.Minute),
-	})
-}
 
 // prepareTopics creates the topics that are missing, and the producer of Send.
 func (h *host) prepareTopics(ctx context.Context, p *program) error {
@@ -63,7 +41,7 @@ func (h *host) ensureInput(ctx context.Context, topic string) error {
 }
 
 func (h *host) prepareStateTopic(ctx context.Context) error {
-	topic := h.stateTopic()
+	topic := h.source.Topic()
 	if err := topic.Create(ctx, h.client); err != nil {
 		return err
 	}

@@ -2,9 +2,7 @@ package state
 
 import (
 	"context"
-	"fmt"
 	"iter"
-	"strconv"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -27,7 +25,7 @@ type joinSide struct {
 	other           *joinSide
 	reportsUnpaired bool
 
-	// values has the values that wait for partners, by entryKey.
+	// values has the values that wait for partners, by form.JoinKey.
 	values Table[[]byte]
 	// expiries delete the values. They run no code of the application, so a dead letter cannot leave a value behind.
 	expiries Timer[[]byte]
@@ -62,7 +60,7 @@ func (j *join) newSide(side string) *joinSide {
 		values:   Table[[]byte]{Name: name, Codec: stream.BytesCodec()},
 		expiries: Timer[[]byte]{Name: name, Grace: j.wait(), Codec: stream.BytesCodec()},
 		unpaired: Timer[[]byte]{Name: name + " unpaired", Grace: j.wait(), Codec: stream.BytesCodec()},
-		closed:   Table[int64]{Name: name + " closed", Codec: stream.IntegerCodec[int64]()},
+		closed:   Table[int64]{Name: name + form.JoinClosed, Codec: stream.IntegerCodec[int64]()},
 	}
 }
 
@@ -86,7 +84,7 @@ func (s *joinSide) add(ctx context.Context, tx *Tx, key string, value joinValue)
 
 	var partners []joinValue
 	for entry, encoded := range s.other.scan(tx, entriesBetween(key, value.at.Add(-j.within), value.at.Add(j.within))) {
-		_, at, _ := splitEntryKey(entry)
+		_, at, _ := form.SplitJoinKey(entry)
 		partners = append(partners, joinValue{at, encoded})
 		s.other.unpaired.Stop(tx, entry)
 	}
@@ -116,13 +114,13 @@ func (s *joinSide) keep(tx *Tx, key string, value joinValue, isUnpaired bool) {
 	}
 }
 
-// freeEntry returns the entryKey for a further value of a key and a time.
+// freeEntry returns the form.JoinKey for a further value of a key and a time.
 func (s *joinSide) freeEntry(tx *Tx, key string, at time.Time) string {
-	first := entryKey(key, at, 0)
+	first := form.JoinKey(key, at, 0)
 	if _, isTaken := s.values.Get(tx, first); isTaken {
 		for last := range s.scan(tx, entriesBetween(key, at, at).Reversed()) {
-			_, _, number := splitEntryKey(last)
-			return entryKey(key, at, number+1)
+			_, _, number := form.SplitJoinKey(last)
+			return form.JoinKey(key, at, number+1)
 		}
 	}
 	return first
@@ -156,7 +154,7 @@ func (s *joinSide) reportUnpaired(ctx context.Context, tx *Tx, due Due[[]byte]) 
 	if !s.reportsUnpaired { // an earlier version of the program has set the timer
 		return nil
 	}
-	key, at, _ := splitEntryKey(due.Key)
+	key, at, _ := form.SplitJoinKey(due.Key)
 	return s.report(ctx, tx, key, &joinValue{at, due.Value}, nil)
 }
 
@@ -167,30 +165,7 @@ func (s *joinSide) report(ctx context.Context, tx *Tx, key string, own, partner 
 	return s.join.report(ctx, tx, key, partner, own)
 }
 
-const (
-	// entryMark begins a further part of the key, so Erase reaches the entry. No part from Key begins so, which keeps the entries of a
-	// key apart from those of its longer keys.
-	entryMark    = form.Separator + "\x01@"
-	timeDigits   = 16
-	numberDigits = 8
-	timeSign     = 1 << 63 // is flipped, so that times before 1970 sort first
-)
-
-// entryKey sorts the values of a key by their times, and those of one time by their numbers.
-func entryKey(key string, at time.Time, number uint64) string {
-	return fmt.Sprintf("%s%s%0*x%0*x", key, entryMark, timeDigits, uint64(at.UnixMilli())^timeSign, numberDigits, number)
-}
-
-// splitEntryKey undoes entryKey.
-func splitEntryKey(entry string) (key string, at time.Time, number uint64) {
-	numberStart := len(entry) - numberDigits
-	timeStart := numberStart - timeDigits
-	millis, _ := strconv.ParseUint(entry[timeStart:numberStart], 16, 64)
-	number, _ = strconv.ParseUint(entry[numberStart:], 16, 64)
-	return entry[:timeStart-len(entryMark)], time.UnixMilli(int64(millis ^ timeSign)).UTC(), number
-}
-
 // entriesBetween includes both times.
 func entriesBetween(key string, first, last time.Time) Range {
-	return Range{From: entryKey(key, first, 0), To: entryKey(key, last.Add(time.Millisecond), 0)}
+	return Range{From: form.JoinKey(key, first, 0), To: form.JoinKey(key, last.Add(time.Millisecond), 0)}
 }

@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 	"math"
-	"strings"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -12,25 +11,10 @@ import (
 
 // Key joins parts, which may hold any bytes, to one key. Such keys sort by their first part, then by the second, and so on, and different
 // parts never give the same key. A single part of ordinary text stays as it is, so Key("ann") is "ann". Use Number for a numeric part.
-func Key(parts ...string) string {
-	var key strings.Builder
-	for i, part := range parts {
-		if i > 0 {
-			key.WriteString(form.Separator)
-		}
-		key.WriteString(form.Escape(part))
-	}
-	return key.String()
-}
+func Key(parts ...string) string { return form.JoinParts(parts) }
 
 // Parts undoes Key.
-func Parts(key string) []string {
-	parts := strings.Split(key, form.Separator)
-	for i, part := range parts {
-		parts[i] = form.Unescape(part)
-	}
-	return parts
-}
+func Parts(key string) []string { return form.SplitParts(key) }
 
 // Number returns a key or a part that sorts as the numbers do. It has 19 digits, which strconv.ParseInt reads. A negative number is a minus
 // sign, and the digits of n - math.MinInt64. For a time, pass its UnixMilli.

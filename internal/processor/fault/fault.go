@@ -22,6 +22,9 @@ var (
 // ErrLossyType means that Config.Strict refuses a type. That is the program's fault, so it makes no dead letter.
 var ErrLossyType = Invalid("JSON would not keep all of a value")
 
+// ErrImporting means that the state topic has only a part of an import.
+var ErrImporting = errors.New("an import into the state has not finished")
+
 // ErrNoLookup means that the topic of a lookup is missing.
 var ErrNoLookup = errors.New("a processor does not create the topic of a lookup")
 
@@ -48,7 +51,7 @@ func IsPermanent(err error) bool {
 	return IsAny(err,
 		ErrPosition, stream.ErrClosed, stream.ErrReadOnly, stream.ErrCorrupt, stream.ErrUnsupported, stream.ErrInvalidConfig,
 		stream.ErrInvalidTopic, stream.ErrInvalidPartitions, stream.ErrTopicExists, stream.ErrInconsistentProtocol,
-		kafka.ErrAccessDenied, kafka.ErrTxnTimeout, ErrNoLookup)
+		kafka.ErrAccessDenied, kafka.ErrTxnTimeout, ErrNoLookup, ErrImporting)
 }
 
 // ShortestPause is the least time between two tries of one call.

@@ -22,6 +22,9 @@ const (
 	lockSuffix    = ".lock"
 	stateSuffix   = ".state"
 	lookupsSuffix = ".lookups"
+	keptSuffix    = ".kept"
+	// readerSuffix comes before those of a reader, so that it never touches the files of a service. No name of a processor has an @.
+	readerSuffix = "@reader"
 )
 
 // A new process waits up to lockTimeout for the previous process to release the directory.
@@ -36,15 +39,21 @@ type Directory struct {
 	base  string // the paths, without their suffixes
 	lock  io.Closer
 	space space
+
+	isInMemory bool
+	isScratch  bool // see OpenScratch
 }
 
 // OpenDirectory locks a processor's files in the directory configured, which is "" for memory. disk is nil except in tests.
 func OpenDirectory(ctx context.Context, source *Source, configured string, disk vfs.FS) (*Directory, error) {
 	if configured == "" {
-		return &Directory{fs: vfs.NewMemory(), base: "/" + source.Name}, nil
+		return &Directory{fs: vfs.NewMemory(), base: "/" + source.Name, isInMemory: true}, nil
 	}
 	dir := vfs.NameOf(configured)
 	d := &Directory{fs: disk, base: path.Join(dir, source.Name)}
+	if source.IsReader {
+		d.base += readerSuffix
+	}
 	if d.fs == nil {
 		d.fs = vfs.NewDisk()
 	}
@@ -98,6 +107,9 @@ func (d *Directory) Close() {
 	d.space.hold(0)
 	if d.lock != nil {
 		_ = d.lock.Close()
+	}
+	if d.isScratch && !d.isInMemory {
+		_ = vfs.RemoveTree(d.fs, path.Dir(d.base)) // the next OpenScratch tries again
 	}
 	_ = d.fs.Close()
 }

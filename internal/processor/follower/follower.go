@@ -32,7 +32,7 @@ type Follower struct {
 // New returns a Follower, which reads nothing before Load or StandBy.
 func New(store *Store) *Follower { return &Follower{source: store.source, store: store} }
 
-// Load brings the cache up to the end of the state topic, to which nothing else may be writing.
+// Load brings the cache up to the end that the state topic has at the call. Errors: stream.ErrCorrupt; fault.ErrImporting.
 func (f *Follower) Load(ctx context.Context) error {
 	return f.withReader(ctx, true, func(r *reader) error { return r.catchUp(ctx) })
 }
@@ -88,11 +88,11 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 		if f.failedBuilds >= maxBuilds {
 			return f.errWrongDigest()
 		}
-		if err := f.store.rebuild(f.store.mark.TopicID, err); err != nil {
+		if err := f.store.replaceStale(ctx, f.store.mark.TopicID, err); err != nil {
 			return err
 		}
 		if standbyBuilds >= maxBuilds {
-			f.source.Logger.Error("this standby cannot load the state, and will try again", "in", buildPause, "error", f.errWrongDigest())
+			f.source.Logger.Error("this instance cannot load the state, and will try again", "in", buildPause, "error", f.errWrongDigest())
 			f.source.Publish(func(s *Status) { s.Failure = f.errWrongDigest() })
 			if !chans.Sleep(ctx, buildPause) {
 				return context.Cause(ctx)
@@ -103,22 +103,25 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 
 // errWrongDigest says what to do about a state topic from which no cache can be built.
 func (f *Follower) errWrongDigest() error {
-	advice := "restore a backup, or give the processor a new Name to compute everything again"
+	wayOut := f.source.Advice().Mend(f.store.Kept.Path())
 	if f.source.isRemote() {
-		advice = "if the topic has other replicas, make one of them its leader, for example by stopping the present one, since a " +
-			"broker that was away for longer than delete.retention.ms keeps deleted keys; otherwise " + advice
+		wayOut = "if the topic has other replicas, make one of them its leader, for example by stopping the present one, since a " +
+			"broker that was away for longer than delete.retention.ms keeps deleted keys; otherwise " + wayOut
 	}
 	return fmt.Errorf("%w: the records of %s do not add up to its last checkpoint, so some are lost, or another program has "+
-		"written there; %s", stream.ErrCorrupt, f.source.topic(), advice)
+		"written there; %s", stream.ErrCorrupt, f.source.topic(), wayOut)
 }
 
 func (f *Follower) openReader(ctx context.Context) error {
 	f.Close()
-	info, err := f.source.describeStateTopic(ctx)
+	info, err := f.source.Describe(ctx)
+	if err == nil && !f.source.IsReader {
+		err = f.source.CheckWritable(info)
+	}
 	if err != nil {
 		return err
 	}
-	if err := f.store.open(form.TopicID(info.ID)); err != nil {
+	if err := f.store.open(ctx, form.TopicID(info.ID)); err != nil {
 		return err
 	}
 	if err := f.store.dir.compactForRebuild(ctx, f.source); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
@@ -50,7 +51,11 @@ type reader struct {
 // the owner can tell that no state is lost.
 func (r *reader) keepUp(ctx context.Context) error {
 	for {
-		if err := r.catchUp(ctx); err != nil {
+		err := r.catchUp(ctx)
+		for errors.Is(err, fault.ErrImporting) {
+			err = r.awaitImport(ctx)
+		}
+		if err != nil {
 			return err
 		}
 		r.source.Publish(func(s *Status) { s.Failure = nil })
@@ -64,6 +69,17 @@ func (r *reader) keepUp(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// awaitImport reads until an import has finished, and catches up.
+func (r *reader) awaitImport(ctx context.Context) error {
+	r.source.Publish(func(s *Status) { s.Failure = r.source.errImporting() })
+	for r.last.IsImporting {
+		if err := r.poll(ctx); err != nil {
+			return err
+		}
+	}
+	return r.catchUp(ctx)
 }
 
 // catchUp reads up to the present end. After success the cache has its mark.
@@ -107,6 +123,9 @@ func (r *reader) readToEnd(ctx context.Context, progress *progress) error {
 	for {
 		if err := read.To(ctx, stream.Offsets{r.source.Partition(): {Offset: end}}); err != nil {
 			return staleIfOutOfRange(err)
+		}
+		if r.last.IsImporting {
+			return r.source.errImporting()
 		}
 		hasPassedEnd := r.isProved && r.lastOffset+1 >= end && !r.hasSpilled
 		if r.records == 0 || hasPassedEnd {

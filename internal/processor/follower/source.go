@@ -1,15 +1,16 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
-	"strings"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/advice"
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -18,10 +19,11 @@ import (
 type Status struct {
 	State      cache.Cache // nil while it is loading
 	Checkpoint form.Checkpoint
-	Committed  int64 // the number of the checkpoint that State is about to reach, if that is higher
-	Purged     int64 // the checkpoint's Erasures when the caches were last purged
-	StateLeft  int64 // offsets
-	Failure    error // why State does not advance, or nil
+	TopicID    string // of the state topic
+	Committed  int64  // the number of the checkpoint that State is about to reach, if that is higher
+	Purged     int64  // the checkpoint's Erasures when the caches were last purged
+	StateLeft  int64  // offsets
+	Failure    error  // why State does not advance, or nil
 
 	Lookups        cache.Cache // nil while they are loading, or if there are none
 	LookupsServed  int64       // see Lookups.Ask
@@ -36,10 +38,36 @@ type Source struct {
 	Client stream.Client
 	Admin  stream.Admin
 	Logger *slog.Logger
+	// IsReader says that the state is only looked at, so nothing may be changed but the own caches.
+	IsReader bool
 	// Publish changes the status, and Status returns a copy of it. Both are safe for concurrent use.
 	Publish func(change func(*Status))
 	Status  func() Status
 }
+
+// NewSource returns the Source of a tool, which has no instance to report to. watch, if not nil, gets each new status.
+func NewSource(c stream.Client, name string, logger *slog.Logger, watch func(Status)) *Source {
+	var mu sync.Mutex
+	var status Status
+	s := &Source{Name: name, Client: c, Admin: c.Admin(), Logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), IsReader: true}
+	s.Publish = func(change func(*Status)) {
+		mu.Lock()
+		defer mu.Unlock()
+		change(&status)
+		if watch != nil {
+			watch(status)
+		}
+	}
+	s.Status = func() Status {
+		mu.Lock()
+		defer mu.Unlock()
+		return status
+	}
+	return s
+}
+
+// Advice returns the advice about this processor.
+func (s *Source) Advice() advice.For { return advice.For{Name: s.Name, IsRemote: s.isRemote()} }
 
 func (s *Source) topic() string  { return kafka.StateTopicPrefix + s.Name }
 func (s *Source) isRemote() bool { return internals.ClusterOf(s.Client) != nil }
@@ -56,21 +84,4 @@ func (s *Source) End(ctx context.Context) (int64, error) {
 // NewConsumer opens a consumer whose records go to no handler.
 func (s *Source) NewConsumer(ctx context.Context, config stream.ConsumerConfig) (stream.Consumer, error) {
 	return s.Client.NewConsumer(client.ProcessorReader{Name: s.Name}.Mark(ctx), config)
-}
-
-// describeStateTopic describes the state topic, and refuses one whose settings could lose state.
-func (s *Source) describeStateTopic(ctx context.Context) (stream.TopicInfo, error) {
-	infos, err := s.Admin.Topics(ctx, s.topic())
-	if err != nil {
-		return stream.TopicInfo{}, err
-	}
-	info := infos[0]
-	switch {
-	case info.Partitions != 1:
-		return info, fault.Invalid("the state topic %s has %d partitions, and must have one", info.Name, info.Partitions)
-	case strings.TrimSpace(info.Config["cleanup.policy"]) != "compact", info.Config["runnel.delete.finished"] == "true":
-		return info, fault.Invalid("the state topic %s could lose state to retention; set its cleanup.policy to compact alone, "+
-			"without DeleteFinished", info.Name)
-	}
-	return info, nil
 }

@@ -67,7 +67,7 @@ func (d *Directory) noteShortage() (needsRebuild bool) {
 // It returns only the error of ctx.
 func (d *Directory) compactForRebuild(ctx context.Context, source *Source) error {
 	engine := internals.EngineOf(source.Client)
-	if engine == nil || !d.space.needsCompaction {
+	if engine == nil || source.IsReader || !d.space.needsCompaction {
 		return nil
 	}
 	_, err := engine.Compact(ctx, source.topic())
@@ -90,4 +90,11 @@ func (s *space) hold(bytes int64) {
 		s.engine.AddToReserve(bytes - s.held)
 		s.held = bytes
 	}
+}
+
+// fitsTwice reports whether the disk has room to build and to compact a second cache of the state.
+func (d *Directory) fitsTwice() bool {
+	name := d.base + stateSuffix
+	free, _, err := d.fs.Free(path.Dir(d.base))
+	return err != nil || free-d.space.keep >= cache.Size(d.fs, name)+cache.RoomToCompact(d.fs, name)
 }

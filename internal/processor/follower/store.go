@@ -7,7 +7,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -15,19 +14,51 @@ import (
 // markKey is the one key of the cache that is not in the state topic.
 const markKey = "\xf0"
 
-// stateKeys spans all other keys.
-var stateKeys = cache.Span{From: form.KindCheckpoint.Prefix(), To: form.Kinds.Prefix()}
+// StateKeys spans all other keys.
+var StateKeys = cache.Span{From: form.KindCheckpoint.Prefix(), To: form.Kinds.Prefix()}
 
 // Mark says which state a cache holds. It is stored with each change, in JSON.
 type Mark struct {
 	TopicID    string
 	Offset     int64 // of the checkpoint, or -1 before the first
 	Checkpoint form.Checkpoint
-	Purged     int64 // see Status
+	Purged     int64   // see Status
+	Reached    reached `json:",omitzero"` // only in a Kept
+}
+
+func emptyMark(topicID string) Mark {
+	return Mark{TopicID: topicID, Offset: -1, Checkpoint: form.Empty()}
+}
+
+// MarkOf returns the mark of a cache, or of a snapshot. Its Offset is -1 if the cache is empty.
+func MarkOf(c cache.Reader) (Mark, error) {
+	m := emptyMark("")
+	stored, err := c.Get(markKey)
+	if err != nil {
+		return m, err
+	}
+	if stored == nil {
+		first, err := cache.First(c, StateKeys)
+		if first != "" {
+			return m, stale("its last load did not end")
+		}
+		return m, err
+	}
+	if json.Unmarshal(stored, &m) != nil || m.Checkpoint.Format > form.Format {
+		return emptyMark(""), stale("another release has written it")
+	}
+	return m, nil
+}
+
+func (m Mark) pair() cache.Pair {
+	encoded, _ := json.Marshal(m) // it has only numbers and strings
+	return cache.Pair{Key: markKey, Value: encoded}
 }
 
 // Store is the cache of the state, with its mark. The follower and the committer of a term use it in turn.
 type Store struct {
+	Kept *Kept
+
 	source *Source
 	dir    *Directory
 	erased chan struct{} // signals PurgeAfterErasures
@@ -40,7 +71,7 @@ type Store struct {
 
 // NewStore returns a Store whose cache is closed. A Follower opens it.
 func NewStore(source *Source, dir *Directory) *Store {
-	return &Store{source: source, dir: dir, erased: make(chan struct{}, 1)}
+	return &Store{Kept: &Kept{source: source, dir: dir}, source: source, dir: dir, erased: make(chan struct{}, 1)}
 }
 
 // Cache returns the cache, or nil if it is closed.
@@ -50,7 +81,7 @@ func (s *Store) Cache() cache.Cache { return s.cache }
 func (s *Store) Mark() Mark { return s.mark }
 
 // open makes the cache usable for a topic. If it cannot say what it holds of that topic, it is emptied.
-func (s *Store) open(topicID string) error {
+func (s *Store) open(ctx context.Context, topicID string) error {
 	if s.cache != nil && s.cache.Context().Err() != nil {
 		cause := context.Cause(s.cache.Context())
 		isUnreadable := errors.Is(cause, cache.ErrUnreadable)
@@ -72,7 +103,10 @@ func (s *Store) open(topicID string) error {
 	if err == nil {
 		err = s.readMark(topicID)
 	}
-	if fault.IsAny(err, cache.ErrDamaged, errStale) || s.isOutgrown(err) {
+	if errors.Is(err, errStale) {
+		return s.replaceStale(ctx, topicID, err)
+	}
+	if errors.Is(err, cache.ErrDamaged) || s.isOutgrown(err) {
 		return s.rebuild(topicID, err)
 	}
 	return err
@@ -84,27 +118,48 @@ func (s *Store) isOutgrown(err error) bool {
 }
 
 func (s *Store) readMark(topicID string) error {
-	s.mark = Mark{TopicID: topicID, Offset: -1, Checkpoint: form.Empty()}
-	stored, err := s.cache.Get(markKey)
-	if err != nil {
+	s.mark = emptyMark(topicID)
+	stored, err := MarkOf(s.cache)
+	switch {
+	case err != nil, stored.TopicID == "":
 		return err
-	}
-	if stored == nil {
-		first, err := cache.First(s.cache, stateKeys)
-		if first != "" {
-			return stale("its last load did not end")
-		}
-		return err
-	}
-
-	switch err := json.Unmarshal(stored, &s.mark); {
-	case err != nil, s.mark.Checkpoint.Format > form.Format:
-		return stale("another release has written it")
-	case s.mark.TopicID != topicID:
+	case stored.TopicID != topicID:
 		return stale("it belongs to another topic of that name")
 	}
-	s.source.Publish(func(shown *Status) { shown.Purged = s.mark.Purged })
+	s.mark = stored
+	s.source.Publish(func(shown *Status) { shown.Purged = stored.Purged })
 	return nil
+}
+
+// replaceStale is rebuild for a cache that does not lead to the state in the log. It may be the last good copy, and is then set aside.
+func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) error {
+	own, err := MarkOf(s.cache)
+	if err != nil && !errors.Is(err, errStale) {
+		return err
+	}
+	if own.Checkpoint.Digest.Keys == 0 || s.dir.isScratch {
+		return s.rebuild(topicID, reason)
+	}
+	last, err := s.source.Last(ctx)
+	if err != nil && !errors.Is(err, stream.ErrCorrupt) {
+		return err
+	}
+	isMoved := last.TopicID != own.TopicID && last.Checkpoint.Digest == own.Checkpoint.Digest
+	if isMoved || last.Checkpoint.Origin == own.Checkpoint.ID {
+		return s.rebuild(topicID, reason)
+	}
+
+	s.hide()
+	if own.Purged != own.Checkpoint.Erasures {
+		if err := s.cache.Purge(); err != nil {
+			return err
+		}
+	}
+	s.Close()
+	if err := s.Kept.take(own, last, reason); err != nil {
+		return err
+	}
+	return s.rebuild(topicID, reason)
 }
 
 // rebuild replaces the cache by an empty one.
@@ -125,8 +180,7 @@ func (s *Store) rebuild(topicID string, reason error) (err error) {
 func (s *Store) Advance(changes []cache.Pair, offset int64, c form.Checkpoint) error {
 	next := Mark{TopicID: s.mark.TopicID, Offset: offset, Checkpoint: c}
 	next.Purged = s.source.Status().Purged
-	encoded, _ := json.Marshal(next) // it has only numbers and strings
-	if err := s.cache.Apply(append(changes, cache.Pair{Key: markKey, Value: encoded})); err != nil {
+	if err := s.cache.Apply(append(changes, next.pair())); err != nil {
 		s.hide()
 		return err
 	}
@@ -147,7 +201,7 @@ func (s *Store) spill(changes []cache.Pair) error {
 
 // digest computes the digest of the state by reading the whole cache.
 func (s *Store) digest(ctx context.Context) (d form.Digest, _ error) {
-	err := cache.Each(s.cache, stateKeys, func(p cache.Pair) bool {
+	err := cache.Each(s.cache, StateKeys, func(p cache.Pair) bool {
 		d.Add(p.Key, p.Value)
 		return ctx.Err() == nil
 	})
@@ -160,6 +214,7 @@ func (s *Store) Show() {
 	s.source.Publish(func(shown *Status) {
 		shown.State = s.cache
 		shown.Checkpoint = s.mark.Checkpoint
+		shown.TopicID = s.mark.TopicID
 		shown.StateLeft = 0
 	})
 	chans.Signal(s.erased)
@@ -192,6 +247,9 @@ func (s *Store) PurgeAfterErasures(ctx context.Context) {
 		case <-s.erased:
 		}
 		shown := s.source.Status()
+		if shown.State != nil {
+			s.Kept.review(shown.TopicID, shown.Checkpoint)
+		}
 		if shown.State == nil || shown.Purged == shown.Checkpoint.Erasures {
 			continue
 		}

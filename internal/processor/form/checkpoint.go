@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -40,7 +41,15 @@ type Checkpoint struct {
 	Erasures int64 `json:"erasures,omitzero"`
 	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
 	Outputs []string `json:"outputs,omitempty"`
+
+	// IsImporting says that an import has begun, so there is no state until the next checkpoint.
+	IsImporting bool `json:"importing,omitzero"`
+	// Origin is the ID of the checkpoint whose export was last imported without leaving anything out, or 0.
+	Origin uint64 `json:"origin,omitzero"`
 }
+
+// NewID returns an ID for a checkpoint, which is never 0.
+func NewID() uint64 { return rand.Uint64() | 1 }
 
 // Empty returns what stands for the checkpoint of a processor that has written none.
 func Empty() Checkpoint {

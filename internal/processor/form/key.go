@@ -44,6 +44,17 @@ func (k Kind) Prefix() string { return string(rune(k)) }
 // HasEntries reports whether keys of this kind hold the application's values.
 func (k Kind) HasEntries() bool { return k == KindTable || k == KindWindow || k == KindTimer }
 
+// Noun returns the word for a collection of this kind.
+func (k Kind) Noun() string {
+	switch k {
+	case KindWindow:
+		return "window"
+	case KindTimer:
+		return "timer"
+	}
+	return "table"
+}
+
 // Key returns a key in the collection with this kind and name. The name's length comes first, so no name reaches into another.
 func Key(kind Kind, name, rest string) string {
 	return string([]byte{byte(kind), byte(len(name))}) + name + rest
@@ -61,6 +72,15 @@ func SplitKey(key string) (name, rest string, ok bool) {
 // PositionKey returns the key of a partition's Position.
 func PositionKey(topic string, partition int32) string {
 	return Key(KindPosition, topic, string(binary.BigEndian.AppendUint32(nil, uint32(partition))))
+}
+
+// SplitPositionKey undoes PositionKey.
+func SplitPositionKey(key string) (tp kafka.TopicPartition, ok bool) {
+	topic, rest, ok := SplitKey(key)
+	if !ok || len(rest) != 4 {
+		return tp, false
+	}
+	return kafka.TopicPartition{Topic: topic, Partition: int32(binary.BigEndian.Uint32([]byte(rest)))}, true
 }
 
 // ShapeKey returns the key of the Shape of the windows with this name.
@@ -163,6 +183,27 @@ func Unescape(part string) string {
 		return part
 	}
 	return unescaper.Replace(part)
+}
+
+// JoinParts is state.Key.
+func JoinParts(parts []string) string {
+	var key strings.Builder
+	for i, part := range parts {
+		if i > 0 {
+			key.WriteString(Separator)
+		}
+		key.WriteString(Escape(part))
+	}
+	return key.String()
+}
+
+// SplitParts is state.Parts.
+func SplitParts(key string) []string {
+	parts := strings.Split(key, Separator)
+	for i, part := range parts {
+		parts[i] = Unescape(part)
+	}
+	return parts
 }
 
 const (

@@ -35,7 +35,7 @@ func (r *Reading) EachLookedUp(topic string, keys cache.Span, visit func(key str
 		return
 	}
 	prefix := form.LookupKey(topic, "")
-	r.Fail(cache.Each(r.lookups, spanOf(prefix, keys), func(p cache.Pair) bool {
+	r.Fail(cache.Each(r.lookups, SpanOf(prefix, keys), func(p cache.Pair) bool {
 		return visit(p.Key[len(prefix):], form.DecodeLookupEntry(p.Value).Value) && r.IsUsable()
 	}))
 }

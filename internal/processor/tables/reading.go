@@ -131,8 +131,11 @@ func (r *Reading) parse(key string, stored []byte) (form.Entry, bool) {
 // Under returns the span of a key, and of the keys that have further parts.
 func Under(key string) cache.Span { return cache.Span{From: key, To: key + "\x01"} }
 
-// spanOf returns the span of the keys that consist of prefix and a key in the span keys. An empty keys.To means no upper bound.
-func spanOf(prefix string, keys cache.Span) cache.Span {
+// SpanOf returns the span in which the collection with a prefix stores some of the application's keys. An empty keys.To is no bound.
+func SpanOf(prefix string, keys cache.Span) cache.Span {
+	if form.KindOf(prefix) == form.KindWindow {
+		keys.From, keys.To = form.Escape(keys.From), form.Escape(keys.To)
+	}
 	span := cache.Span{From: prefix + keys.From, To: prefix + keys.To, IsBackward: keys.IsBackward}
 	if keys.To == "" {
 		span.To = cache.Prefixed(prefix).To
@@ -146,7 +149,7 @@ func (r *Reading) Each(kind form.Kind, name string, keys cache.Span, visit func(
 		return
 	}
 	prefix := form.Key(kind, name, "")
-	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(kind, e) || visit(key[len(prefix):], e) })
+	r.eachEntry(SpanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(kind, e) || visit(key[len(prefix):], e) })
 }
 
 func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry) bool) {
@@ -157,4 +160,23 @@ func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry
 		entry, ok := r.parse(p.Key, p.Value)
 		return (!ok || visit(p.Key, entry)) && r.IsUsable()
 	}))
+}
+
+// Collections returns the prefixes of all tables, windows and timers that have entries, also of those that the program no longer knows.
+func Collections(state cache.Reader) (prefixes []string, _ error) {
+	for _, kind := range []form.Kind{form.KindTable, form.KindWindow, form.KindTimer} {
+		for span := cache.Prefixed(kind.Prefix()); ; {
+			key, err := cache.First(state, span)
+			if err != nil {
+				return nil, err
+			}
+			name, _, ok := form.SplitKey(key)
+			if !ok {
+				break
+			}
+			prefixes = append(prefixes, form.Key(kind, name, ""))
+			span.From = cache.Prefixed(prefixes[len(prefixes)-1]).To
+		}
+	}
+	return prefixes, nil
 }

@@ -41,20 +41,10 @@ func (h *Handled) Validate() error {
 
 func checkName(kind form.Kind, name string) error {
 	if name == "" || len(name) > form.MaxName {
-		return fault.Invalid("the Name of a %s must have 1 to %d bytes, and has %d", nounOf(kind), form.MaxName, len(name))
+		return fault.Invalid("the Name of a %s must have 1 to %d bytes, and has %d", kind.Noun(), form.MaxName, len(name))
 	}
 	return nil
 }
 
-func nounOf(kind form.Kind) string {
-	switch kind {
-	case form.KindWindow:
-		return "window"
-	case form.KindTimer:
-		return "timer"
-	}
-	return "table"
-}
-
 // describe names a collection in messages.
-func describe(kind form.Kind, name string) string { return nounOf(kind) + " " + kafka.Printable(name) }
+func describe(kind form.Kind, name string) string { return kind.Noun() + " " + kafka.Printable(name) }

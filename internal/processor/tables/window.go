@@ -241,9 +241,8 @@ func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
 	if !r.canUse(form.KindWindow, w.Name) {
 		return
 	}
-	keys.From, keys.To = form.Escape(keys.From), form.Escape(keys.To)
 	prefix := form.Key(form.KindWindow, w.Name, "")
-	r.eachEntry(spanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(w.describeEntry(key[len(prefix):], e)) })
+	r.eachEntry(SpanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(w.describeEntry(key[len(prefix):], e)) })
 }
 
 // describeEntry converts a stored window to a Due. rest is the part of its key that form.SplitKey returns as rest.
