@@ -13,6 +13,8 @@ type ProcessorMetrics struct {
 	// IsOwner says that this instance runs the handlers. Owner is the Config.Address of the instance that committed last.
 	IsOwner bool
 	Owner   string
+	// IsReader says that this instance has Config.ReadOnly. It does not know Lag and Inputs.
+	IsReader bool
 	// IsLoading says that the state or a lookup is not ready, so View and Update wait. LoadLeft is the number of offsets that are
 	// still to be loaded.
 	IsLoading bool

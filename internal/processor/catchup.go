@@ -22,6 +22,9 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
+	if p.host.config.ReadOnly {
+		return p.withReason(ctx, p.host.catchUpAsReader(ctx))
+	}
 	return p.withReason(ctx, p.host.catchUp(ctx, false))
 }
 
@@ -77,11 +80,8 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
 func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 	for failures := 1; ; failures++ {
-		var loaded status
-		if err := h.board.awaitLoaded(ctx, func(s *status) bool {
-			loaded = *s
-			return s.State != nil
-		}); err != nil {
+		loaded, err := h.board.awaitState(ctx)
+		if err != nil {
 			return nil, err
 		}
 		left, err := h.stretchesOfAll(ctx, &loaded)

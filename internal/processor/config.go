@@ -19,6 +19,7 @@ type Config struct {
 	Producer    stream.ProducerConfig
 	Logger      *slog.Logger
 	Strict      bool
+	ReadOnly    bool
 }
 
 // StateTopic returns the name of the state topic, which is also the transactional id.

@@ -13,7 +13,7 @@ import (
 
 // Drain is state.Processor.Drain.
 func (p *Processor) Drain(ctx context.Context) error {
-	if err := p.host.checkCaller(ctx, "Drain"); err != nil {
+	if err := p.host.checkWriter(ctx, "Drain"); err != nil {
 		return err
 	}
 	return p.withReason(ctx, p.drain(ctx))

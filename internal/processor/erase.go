@@ -16,7 +16,7 @@ import (
 
 // Erase is state.Processor.Erase.
 func (p *Processor) Erase(ctx context.Context, keys []string) error {
-	if err := p.host.checkCaller(ctx, "Erase"); err != nil {
+	if err := p.host.checkWriter(ctx, "Erase"); err != nil {
 		return err
 	}
 	if len(keys) == 0 {

@@ -42,7 +42,7 @@ type host struct {
 
 func newHost(c stream.Client, config Config) *host {
 	h := &host{
-		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, board: newBoard(config.Name),
+		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, board: newBoard(config),
 		logger:     client.RateLimitedLogger(config.Logger).With("processor", config.Name),
 		wall:       func() int64 { return time.Now().UnixMilli() },
 		latestWall: func() int64 { return form.None },
@@ -53,7 +53,7 @@ func newHost(c stream.Client, config Config) *host {
 		h.latestWall = internals.Broker(engine).LatestMillis
 	}
 	h.source = &follower.Source{
-		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger,
+		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,
 		Publish: func(change func(*follower.Status)) { h.board.publish(func(s *status) { change(&s.Status) }) },
 		Status:  func() follower.Status { return h.board.read().Status },
 	}
@@ -81,6 +81,14 @@ func (h *host) checkCaller(ctx context.Context, method string) error {
 		return fmt.Errorf("%w: a handler or an Update cannot call %s; use its Tx", stream.ErrUnsupported, method)
 	}
 	return ctx.Err()
+}
+
+// checkWriter is checkCaller for a method that a reader does not have.
+func (h *host) checkWriter(ctx context.Context, method string) error {
+	if h.config.ReadOnly {
+		return fmt.Errorf("%w: an instance with Config.ReadOnly cannot call %s", stream.ErrReadOnly, method)
+	}
+	return h.checkCaller(ctx, method)
 }
 
 var retryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}

@@ -22,7 +22,7 @@ func (p *Processor) HasEnded() bool { return p.host.board.read().ended != nil }
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	s := p.host.board.read()
 	m := stream.ProcessorMetrics{
-		IsOwner: s.isOwner, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: p.lag(ctx, &s),
+		IsOwner: s.isOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: p.lag(ctx, &s),
 		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.isDrained(),
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
@@ -35,7 +35,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 			m.Awaited = append(m.Awaited, tp)
 		}
 	}
-	if !m.IsLoading {
+	if !m.IsLoading && !m.IsReader {
 		m.Inputs = s.inputMetrics()
 	}
 	if s.State == nil {
@@ -80,7 +80,7 @@ func (s *status) inputMetrics() map[string]stream.InputMetrics {
 
 // lag returns the number of offsets between the positions that views see and the ends of the inputs, or -1 if it is not known.
 func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
-	if s.State == nil {
+	if s.State == nil || p.host.config.ReadOnly {
 		return -1
 	}
 	positions := map[stream.TopicPartition]int64{}
@@ -116,7 +116,7 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.ended)
 	case s.stuck.name != "":
 		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.stuck.name, s.stuck.cause)
-	case s.isLoading() || (s.term == nil && !s.isStandby):
+	case s.isLoading() || (s.term == nil && !s.isStandby && !p.host.config.ReadOnly):
 		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v", cmp.Or(s.Failure, s.LookupsFailure))
 	case s.term != nil:
 		if err := s.term.settle(ctx); err != nil {

@@ -25,7 +25,7 @@ type run struct {
 	wallWait wallWait
 }
 
-// serve opens the caches, and takes part in elections until outer ends or an error is permanent.
+// serve opens the caches, and takes part in elections, or only follows the state, until outer ends or an error is permanent.
 func (r *run) serve(outer context.Context, disk vfs.FS) error {
 	dir, err := follower.OpenDirectory(outer, r.host.source, r.host.config.Dir, disk)
 	if err != nil {
@@ -53,7 +53,11 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 		background.Go(func() { stop(r.retry(ctx, showLookupsFailure, lookups.Follow)) })
 	}
 
-	stop(r.retry(ctx, showFailure, r.runElection))
+	work := r.runElection
+	if r.host.config.ReadOnly {
+		work = r.follow
+	}
+	stop(r.retry(ctx, showFailure, work))
 	if outer.Err() != nil {
 		return outer.Err()
 	}

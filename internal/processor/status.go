@@ -73,7 +73,9 @@ func (s *status) position(tp stream.TopicPartition) (offset int64, isKnown bool)
 	if stored == nil || err != nil {
 		return 0, false
 	}
-	return stored.Offset, stored.TopicID == form.TopicID(s.inputs[tp.Topic].ID)
+	topic := s.inputs[tp.Topic]
+	isHidden := topic.Name != "" && topic.Partitions == 0 // see learnInput
+	return stored.Offset, isHidden || stored.TopicID == form.TopicID(topic.ID)
 }
 
 // storedPosition returns the position that the state has for a partition, or nil.
@@ -88,16 +90,17 @@ func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Positio
 
 // board holds the status, and lets goroutines wait for it to change.
 type board struct {
-	name string // of the processor
-	mu   struct {
+	name     string // of the processor
+	isReader bool
+	mu       struct {
 		sync.Mutex
 		changed chans.Change
 		status  status
 	}
 }
 
-func newBoard(name string) *board {
-	b := &board{name: name}
+func newBoard(config Config) *board {
+	b := &board{name: config.Name, isReader: config.ReadOnly}
 	b.mu.status.Checkpoint = form.Empty()
 	return b
 }
@@ -137,21 +140,23 @@ func (b *board) await(ctx context.Context, isReady func(s *status) bool) error {
 	}
 }
 
-// awaitLoaded is await for a caller that needs the caches. A full disk can keep them from loading, and is then the error.
+// awaitLoaded is await for a caller that needs the caches. A full disk can keep them from loading, and is then the error. So is damage
+// for a reader, whose Run waits for a repair.
 func (b *board) awaitLoaded(ctx context.Context, isReady func(s *status) bool) error {
-	var diskFull error
+	var obstacle error
 	err := b.await(ctx, func(s *status) bool {
 		if isReady(s) {
 			return true
 		}
 		for _, failure := range []error{s.Failure, s.LookupsFailure} {
-			if s.isLoading() && errors.Is(failure, stream.ErrDiskFull) {
-				diskFull = withoutEffect(failure)
+			isLasting := errors.Is(failure, stream.ErrDiskFull) || (b.isReader && errors.Is(failure, stream.ErrCorrupt))
+			if s.isLoading() && isLasting {
+				obstacle = withoutEffect(failure)
 			}
 		}
-		return diskFull != nil
+		return obstacle != nil
 	})
-	return cmp.Or(err, diskFull)
+	return cmp.Or(err, obstacle)
 }
 
 // withoutEffect returns the error of an aborted transaction, in which it no longer matters whether a record was written.
@@ -176,4 +181,13 @@ func (b *board) awaitLookups(ctx context.Context) error {
 		}
 		return s.LookupsServed >= number
 	})
+}
+
+// awaitState returns a status that has a State.
+func (b *board) awaitState(ctx context.Context) (loaded status, _ error) {
+	err := b.awaitLoaded(ctx, func(s *status) bool {
+		loaded = *s
+		return s.State != nil
+	})
+	return loaded, err
 }

@@ -48,8 +48,12 @@ func (h *host) stretchesOfAll(ctx context.Context, s *status) (all []stretch, _ 
 	}
 	for _, topic := range topics {
 		stretches, err := h.stretchesOf(ctx, s.State, topic)
-		isRetired := errors.Is(err, stream.ErrUnknownTopic) && s.program.inputs[topic] == nil
-		if err != nil && !isRetired {
+		// An input may have been retired, and an engine beside a running program does not know one that is empty.
+		mayBeUnknown := s.program.inputs[topic] == nil || h.config.ReadOnly
+		if mayBeUnknown && errors.Is(err, stream.ErrUnknownTopic) {
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, stretches...)

@@ -23,7 +23,7 @@ const maxUpdateTries = 5
 
 // Update is state.Processor.Update.
 func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) error) error {
-	if err := p.host.checkCaller(ctx, "Update"); err != nil {
+	if err := p.host.checkWriter(ctx, "Update"); err != nil {
 		return err
 	}
 	isAlone := false

@@ -21,7 +21,7 @@ func (p *Processor) View(ctx context.Context, fn func(*tables.Reading) error) er
 			committed = min(committed, s.Committed)
 			return s.Checkpoint.Number >= committed && v.open(p.host, s)
 		}); err != nil {
-			return err
+			return p.explainToReader(ctx, err)
 		}
 		err := v.read(fn)
 		if !errors.Is(v.reading.Err(), cache.ErrEnded) { // otherwise it runs again on the next cache

@@ -11,7 +11,7 @@ import (
 
 // Send is state.Input.Send for a record that is encoded.
 func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
-	if err := p.host.checkCaller(ctx, "Send"); err != nil {
+	if err := p.host.checkWriter(ctx, "Send"); err != nil {
 		return stream.Receipt{}, err
 	}
 	var sender stream.Producer
@@ -50,8 +50,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	}
 
 	isInput, isLookup := running.inputs[receipt.Topic] != nil, running.schema.Lookups[receipt.Topic]
-	if !isInput && !isLookup {
-		return fault.Invalid("topic %.255q is neither an input nor a lookup of processor %s", receipt.Topic, p.host.config.Name)
+	if !isInput && !isLookup && !p.host.config.ReadOnly {
+		return p.host.errNotRead(receipt.Topic)
 	}
 	if isLookup {
 		if err := p.host.board.awaitLookups(ctx); err != nil || !isInput {
@@ -59,6 +59,11 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 		}
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
+	if p.host.config.ReadOnly {
+		if err := p.host.learnInput(ctx, receipt.Topic); err != nil {
+			return p.explainToReader(ctx, err)
+		}
+	}
 	p.host.waits.Add(1)
 	defer p.host.waits.Add(-1)
 	isHandled := false
@@ -71,4 +76,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 		return fault.ErrDrained
 	}
 	return err
+}
+
+func (h *host) errNotRead(topic string) error {
+	return fault.Invalid("topic %.255q is neither an input nor a lookup of processor %s", topic, h.config.Name)
 }

@@ -23,11 +23,12 @@ const (
 // Config configures New. Only Name is required.
 type Config struct {
 	// Name names the processor's consumer group, and is part of the names of its topics (application.id). It has letters, digits, '.',
-	// '_' and '-'. A new Name recomputes everything from the oldest records, and repeats the output.
+	// '_' and '-'. A new Name starts without state, from the oldest records. To rename a processor, see Import.
 	Name string
 	// Dir is the directory of the cache (state.dir); "": the state is in memory. With a cache, a start reads only what is new, and the
 	// state may be larger than the memory. The cache may be deleted while the processor is stopped. Processors with different names can
 	// share a directory, but instances of one name cannot. Keep it outside an engine's directory, where it could be mistaken for data.
+	// If the state topic has lost what the cache has, the cache is kept aside as <Name>.kept, and the log says how to get it back.
 	Dir string
 	// Idle is how long the input must be quiet before the clock advances by itself; 0: 1 minute; negative: it never does. The clock then
 	// advances by the real time since the last record, but not past the wall clock. While timers are pending, it jumps straight to the
@@ -57,6 +58,12 @@ type Config struct {
 	//   - Run or the first write refuses a type of which JSON would drop a field, unless the field
 	//     has the tag `json:"-"`. A value with text that is not UTF-8 fails its call as bad input.
 	Strict bool
+	// ReadOnly makes the instance a reader (goka's View), which follows the state that another instance writes. It joins no group,
+	// creates and writes no topic, and calls no handler. It works on an engine with stream.Options.ReadOnly, also beside a running program.
+	//
+	// View, Wait and CatchUp work, and wait until the processor has a state. Update, Erase, Drain and Input.Send return
+	// stream.ErrReadOnly. A reader has its own files in Dir.
+	ReadOnly bool
 }
 
 // Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
@@ -106,7 +113,7 @@ func New(c stream.Client, config Config) (*Processor, error) {
 // Other errors:
 //   - stream.ErrInvalidConfig for a wrong call of Handle or Follow, for a state topic with a retention, and for a Window whose Size,
 //     Step, Months, Gap or Location has changed while windows of its name are open;
-//   - ErrPosition;
+//   - ErrPosition, and an error that asks to repeat an Import that has not finished;
 //   - stream.ErrUnknownTopic if the topic of a Lookup is missing at the start, or later for 30 s;
 //   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if the directory cannot be created;
 //   - stream.ErrCorrupt if the state topic has lost records, and stream.ErrUnsupported if a later release has changed its form;
@@ -149,6 +156,8 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 // CatchUp returns when a View of this instance sees the effect of all records that the inputs and lookups had at the call, as after
 // the import of a day's file. The last windows stay open for the records to come. It waits as long as the processor does: for a handler
 // that fails, an open transaction, or an input's MaxDelay. If ctx ends, the error says what was in the way. Other errors: ErrDrained.
+//
+// On a reader, it also waits for each Update that was committed before the call.
 func (p *Processor) CatchUp(ctx context.Context) error {
 	return p.inner.CatchUp(usercode.OrBackground(ctx))
 }
@@ -172,6 +181,8 @@ func (p *Processor) Drain(ctx context.Context) error {
 // "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
 // only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
 // a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; the log warns of that.
+//
+// It also erases the keys in a cache that this instance has kept aside; see Config.Dir. Other instances delete such a cache as a whole.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
 // [the page on erasing data].

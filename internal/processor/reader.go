@@ -1,0 +1,106 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file has what only an instance with Config.ReadOnly does. It is a standby that never stands for election, and that learns the
+// inputs from the state.
+
+// inputPatience is how long a reader waits for a first position in a topic, which a new version of the service may be about to read.
+const inputPatience = 10 * time.Second
+
+// follow keeps a reader's cache up to date, until ctx ends or something fails.
+func (r *run) follow(ctx context.Context) error {
+	err := r.follower.StandBy(ctx)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return fmt.Errorf("no processor named %s has a state here: %w", r.host.config.Name, err)
+	}
+	return err
+}
+
+// explainToReader is withReason for the methods that otherwise return the very error of their context.
+func (p *Processor) explainToReader(ctx context.Context, err error) error {
+	if !p.host.config.ReadOnly {
+		return err
+	}
+	return p.withReason(ctx, err)
+}
+
+// learnInput checks that the processor reads a topic, and shows the topic in the status.
+func (h *host) learnInput(ctx context.Context, topic string) error {
+	s, err := h.board.awaitState(ctx)
+	if err != nil {
+		return err
+	}
+	first := stream.TopicPartition{Topic: topic}
+	if _, isKnown := s.position(first); isKnown {
+		return nil
+	}
+
+	limited, cancel := context.WithTimeout(ctx, inputPatience)
+	defer cancel()
+	err = h.board.await(limited, func(s *status) bool {
+		if s.State == nil || s.program.inputs[topic] != nil {
+			return true
+		}
+		stored, err := storedPosition(s.State, first)
+		return stored != nil || err != nil
+	})
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return h.errNotRead(topic)
+	}
+	if err != nil {
+		return err
+	}
+
+	// A topic that is hidden from the reader is shown without partitions. Its positions then count whichever id they have.
+	info := stream.TopicInfo{Name: topic}
+	if infos, err := h.admin.Topics(ctx, topic); err == nil {
+		info = infos[0]
+	} else if !fault.IsAny(err, kafka.ErrAccessDenied, stream.ErrUnknownTopic) {
+		return err
+	}
+	h.board.publish(func(s *status) {
+		inputs := map[string]stream.TopicInfo{}
+		maps.Copy(inputs, s.inputs)
+		inputs[topic] = info
+		s.inputs = inputs
+	})
+	return nil
+}
+
+// catchUpAsReader waits for what the state topic, the inputs and the lookups have now.
+func (h *host) catchUpAsReader(ctx context.Context) error {
+	if _, err := h.board.awaitState(ctx); err != nil {
+		return err
+	}
+	last, err := h.source.Last(ctx)
+	if err != nil {
+		return err
+	}
+	var topics []string
+	if err := h.board.awaitLoaded(ctx, func(s *status) bool {
+		if s.State == nil || s.TopicID != last.TopicID || s.Checkpoint.Number < last.Checkpoint.Number {
+			return false
+		}
+		topics, err = s.inputTopics()
+		return err == nil // otherwise the cache is replaced
+	}); err != nil {
+		return err
+	}
+	for _, topic := range topics {
+		if err := h.learnInput(ctx, topic); err != nil {
+			return err
+		}
+	}
+	return h.catchUp(ctx, false)
+}
