@@ -3,7 +3,6 @@ package processor
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"time"
 
@@ -17,15 +16,6 @@ import (
 
 // inputPatience is how long a reader waits for a first position in a topic, which a new version of the service may be about to read.
 const inputPatience = 10 * time.Second
-
-// follow keeps a reader's cache up to date, until ctx ends or something fails.
-func (r *run) follow(ctx context.Context) error {
-	err := r.follower.StandBy(ctx)
-	if errors.Is(err, stream.ErrUnknownTopic) {
-		return fmt.Errorf("no processor named %s has a state here: %w", r.host.config.Name, err)
-	}
-	return err
-}
 
 // explainToReader is withReason for the methods that otherwise return the very error of their context.
 func (p *Processor) explainToReader(ctx context.Context, err error) error {

@@ -55,7 +55,7 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 
 	work := r.runElection
 	if r.host.config.ReadOnly {
-		work = r.follow
+		work = r.follower.StandBy
 	}
 	stop(r.retry(ctx, showFailure, work))
 	if outer.Err() != nil {

@@ -6,6 +6,8 @@ import (
 	"math"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/look"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 )
 
@@ -72,4 +74,32 @@ func (v *view) read(fn func(*tables.Reading) error) error {
 		v.closeSnapshots()
 	}()
 	return v.reading.Outcome(fn(&v.reading))
+}
+
+var _ look.Instance = (*Processor)(nil)
+
+// Snapshot implements look.Instance. An instance that is not the owner gets a moment to read the last commit.
+func (p *Processor) Snapshot(ctx context.Context) (state cache.Snapshot, _ error) {
+	before := p.host.board.read()
+	if before.State == nil {
+		return nil, nil
+	}
+	limited, cancel := context.WithTimeout(ctx, poll.Patience)
+	defer cancel()
+	wanted := before.Committed
+	if before.term == nil {
+		if last, err := p.host.source.Last(limited); err == nil { // otherwise the cache is the best that there is
+			wanted = last.Checkpoint.Number
+		}
+	}
+	_ = p.host.board.await(limited, func(s *status) bool { // the caller then loads the state by itself
+		if s.State != nil && s.Checkpoint.Number >= wanted {
+			state, _ = s.State.Snapshot() // the goroutine of Run handles a cache that has failed
+		}
+		return state != nil || s.State == nil
+	})
+	if state == nil {
+		return nil, ctx.Err()
+	}
+	return state, nil
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -70,10 +69,7 @@ type Config struct {
 func (c *Config) Validate() error {
 	producer := c.Producer
 	producer.TransactionalID = cmp.Or(producer.TransactionalID, "set by the processor")
-	errs := []error{c.Topic.Validate(), producer.Validate()}
-	if err := cmp.Or(kafka.CheckTopicName(c.Name), kafka.CheckTopicName(kafka.StateTopicPrefix+c.Name)); err != nil {
-		errs = append(errs, fault.Invalid("Name must be valid in the name of a topic: %v", err))
-	}
+	errs := []error{c.Topic.Validate(), producer.Validate(), fault.CheckName(c.Name)}
 	if c.MaxAttempts < 0 {
 		errs = append(errs, fault.Invalid("MaxAttempts is %d", c.MaxAttempts))
 	}

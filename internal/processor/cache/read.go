@@ -1,6 +1,8 @@
 package cache
 
 import (
+	"cmp"
+	"context"
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -142,6 +144,18 @@ func Each(r Reader, s Span, visit func(Pair) bool) error {
 		s = rest
 	}
 	return nil
+}
+
+// Visit is Each for a visit that can fail, or take long.
+func Visit(ctx context.Context, r Reader, s Span, visit func(Pair) error) error {
+	var stopped error
+	err := Each(r, s, func(pair Pair) bool {
+		if stopped = ctx.Err(); stopped == nil {
+			stopped = visit(pair)
+		}
+		return stopped == nil
+	})
+	return cmp.Or(err, stopped)
 }
 
 // First returns the first key of a span, or "".

@@ -2,6 +2,7 @@
 package fault
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -78,4 +79,12 @@ func OfCodec(err error) error {
 		return &Postponed{err, max(delay, ShortestPause)}
 	}
 	return err
+}
+
+// CheckName returns an error that matches stream.ErrInvalidConfig unless a processor can have this name.
+func CheckName(name string) error {
+	if err := cmp.Or(kafka.CheckTopicName(name), kafka.CheckTopicName(kafka.StateTopicPrefix+name)); err != nil {
+		return Invalid("Name must be valid in the name of a topic: %v", err)
+	}
+	return nil
 }

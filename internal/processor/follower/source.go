@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
@@ -84,4 +85,12 @@ func (s *Source) End(ctx context.Context) (int64, error) {
 // NewConsumer opens a consumer whose records go to no handler.
 func (s *Source) NewConsumer(ctx context.Context, config stream.ConsumerConfig) (stream.Consumer, error) {
 	return s.Client.NewConsumer(client.ProcessorReader{Name: s.Name}.Mark(ctx), config)
+}
+
+// Wall returns the wall clock in ms. On an engine it is the one that stamps the records.
+func (s *Source) Wall() int64 {
+	if engine := internals.EngineOf(s.Client); engine != nil {
+		return internals.Broker(engine).NowMillis()
+	}
+	return time.Now().UnixMilli()
 }

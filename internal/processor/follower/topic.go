@@ -2,6 +2,7 @@ package follower
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -41,6 +42,9 @@ func (s *Source) Topic() owntopic.Topic {
 // Describe describes the state topic. Errors: stream.ErrUnknownTopic.
 func (s *Source) Describe(ctx context.Context) (stream.TopicInfo, error) {
 	infos, err := s.Admin.Topics(ctx, s.topic())
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		err = fmt.Errorf("no processor named %s has a state here: %w", s.Name, err)
+	}
 	if err != nil {
 		return stream.TopicInfo{}, err
 	}
