@@ -6,6 +6,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/repair"
 )
 
 var (
@@ -19,8 +20,10 @@ var (
 	ErrUndecodable error = fault.ErrUndecodable
 	// ErrLate means that Window.Add or JoinSide.Add was too late outside the handler of an Input, where there is no record to keep.
 	ErrLate error = fault.ErrLate
-	// ErrDrained means that a record or an Update has come after Processor.Drain. Further input needs a processor with another Name.
+	// ErrDrained means that a record or an Update has come after Processor.Drain. ImportOptions.ResetClock undoes a drain.
 	ErrDrained error = fault.ErrDrained
+	// ErrImportConflict means that the target of Import has a state, or that the source has gone on since its export.
+	ErrImportConflict error = repair.ErrConflict
 )
 
 var errNilFunction = fault.Invalid("the function is nil")

@@ -44,6 +44,8 @@ type Checkpoint struct {
 
 	// IsImporting says that an import has begun, so there is no state until the next checkpoint.
 	IsImporting bool `json:"importing,omitzero"`
+	// Imported is set only in the checkpoint that ends an import. It is the ID of the exported checkpoint, or 1 for a plain file.
+	Imported uint64 `json:"imported,omitzero"`
 	// Origin is the ID of the checkpoint whose export was last imported without leaving anything out, or 0.
 	Origin uint64 `json:"origin,omitzero"`
 }

@@ -47,7 +47,7 @@ func (c *Copy) snapshotAfter(ctx context.Context, load func(context.Context) err
 	if c.dir == nil {
 		return nil, stream.ErrClosed
 	}
-	c.watch = progress.ofOffsets("loading the state")
+	c.watch = progress.OfOffsets("loading the state")
 	err := load(ctx)
 	c.watch = nil
 	if err != nil {

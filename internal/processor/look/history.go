@@ -21,7 +21,7 @@ type Change struct {
 // History visits the committed changes of some keys that compaction has left, from the oldest on. It reads the whole state topic, and
 // also works if that has lost records. Errors: stream.ErrUnknownTopic; those of visit.
 func History(ctx context.Context, c stream.Client, name string, keys Range, progress Progress, visit func(Change) error) error {
-	source := follower.NewSource(c, name, nil, progress.ofOffsets("reading the state topic"))
+	source := follower.NewSource(c, name, nil, progress.OfOffsets("reading the state topic"))
 	last, err := source.Last(ctx)
 	if err != nil {
 		return err

@@ -31,8 +31,8 @@ func (p Progress) Report(stage string, done, total int64) {
 	}
 }
 
-// ofOffsets returns a function that reports the offsets which a follower has passed.
-func (p Progress) ofOffsets(stage string) func(follower.Status) {
+// OfOffsets returns a function that reports the offsets which a follower has passed.
+func (p Progress) OfOffsets(stage string) func(follower.Status) {
 	var total int64
 	return func(s follower.Status) {
 		if s.StateLeft > 0 {

@@ -61,7 +61,7 @@ func (c *Writing) latestClosed(k *windowKind) int64 {
 
 	open, err := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
 	c.Reading.Fail(err)
-	if open != "" {
+	if open != "" && stored != nil { // an import may have brought windows without their shape
 		c.Reading.Fail(fault.Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it",
 			describe(form.KindWindow, k.Name), k.shape, shape.Text))
 	}

@@ -1,0 +1,77 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/repair"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ImportOptions configures Import. The zero value imports a whole export into a name that has no state.
+type ImportOptions struct {
+	// Drop leaves out the tables, windows, timers and joins of these names. A name that the file lacks is an error.
+	Drop []string
+	// Recompute leaves out the positions, the clock, and all that Keep does not name. The processor then handles its inputs again
+	// from their oldest records, and repeats its output. Keep the tables that only Update writes.
+	Recompute bool
+	Keep      []string
+	// Table says that the file is no export, but has only lines such as {"key":"ann","value":12}, for the table of this name. A line
+	// can name another "table". A key expires only if its line has a time as "due".
+	Table string
+
+	// ResetClock lets the clock begin again with the next record. Clock, unless it is zero, sets it to that time instead. Both undo a
+	// Drain, and forget which windows have closed, so those can open and close again. Due times stay as they are.
+	ResetClock bool
+	Clock      time.Time
+
+	// Replace lets the file take the place of all state that the name has. It must be an export of that state, which may be edited, or
+	// of an earlier one if the state topic is damaged.
+	Replace bool
+	// Force imports an export that its processor has passed since, and with Replace any file. What Update has written since is lost,
+	// and output repeats.
+	Force bool
+	// DryRun makes all checks, and changes nothing.
+	DryRun bool
+	// Logger gets the notes of the report as warnings; nil: slog.Default.
+	Logger *slog.Logger
+}
+
+// ImportReport says what Import has written, or would write.
+type ImportReport struct {
+	// Entries counts the keys of tables, the open windows and the timers. Dropped counts those that the options have left out.
+	Entries int64
+	Dropped int64
+	// Positions counts the partitions in which the processor goes on where the export was made.
+	Positions int
+	// Notes are sentences on what is left to do, or may surprise, such as that the source should be deleted.
+	Notes []string
+}
+
+// Import makes a file from Export the state of a processor, and replaces the offsets of its group. All instances of that processor
+// and of the exported one must be stopped, except for readers. After a rename, delete the old name's group and its topic
+// _runnel_state.<Name>. See [the guide to repairs].
+//
+// The whole file is checked in os.TempDir before anything changes, so its size does not matter to the memory. No instance and no reader
+// sees a part of it. If the call is killed, or fails while it writes, the name has no usable state until the call is repeated.
+//
+// These errors change nothing: stream.ErrInvalidRecord, with the line's number, for a file that is cut or has a bad line;
+// stream.ErrUnsupported for the export of a later release; stream.ErrGroupNotEmpty; ErrImportConflict; stream.ErrInvalidConfig; those of r.
+//
+// [the guide to repairs]: https://github.com/runnelmq/runnel/blob/main/docs/guides/repair.md
+func Import(ctx context.Context, c stream.Client, name string, r io.Reader, o ImportOptions) (ImportReport, error) {
+	if c == nil || r == nil {
+		return ImportReport{}, fault.Invalid("the client or the reader is nil")
+	}
+	o.Logger = cmp.Or(o.Logger, slog.Default()).With("processor", name)
+	report, err := repair.Import(usercode.OrBackground(ctx), c, name, r, repair.Options(o), nil)
+	for _, note := range report.Notes {
+		o.Logger.Warn("the import has a note", "note", note)
+	}
+	return ImportReport(report), err
+}
