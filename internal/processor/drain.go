@@ -106,7 +106,8 @@ func (l *loop) followDrain() {
 	}
 	if r := l.term.inputs.earliest(); r != nil && l.term.clock.Drain.IsOver() && !l.drain.hasRefused {
 		l.drain.hasRefused = true
-		err := fmt.Errorf("%w: %s is not handled; further input needs a processor with another Name", fault.ErrDrained, r)
+		err := fmt.Errorf("%w: %s is not handled; to go on, although closed windows can then open again, %s",
+			fault.ErrDrained, r, l.host.source.Advice().ResetClock())
 		l.host.logger.Error("input has come after Drain", "error", err)
 		l.host.board.publish(func(s *status) { s.refused = err })
 	}

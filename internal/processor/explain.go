@@ -28,7 +28,7 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	case s.isLoading() && s.isOwner:
 		add("the processor is loading its state or its lookups")
 	}
-	if err := errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
+	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.stuck; st.name != "" {

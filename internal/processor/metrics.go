@@ -27,7 +27,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
 		Holding: slices.Concat(s.heldInputs, s.HeldLookups), Unhandled: slices.Clone(s.unhandled),
-		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, s.refused, errClockAhead(s.Checkpoint.Clock, p.host.wall())),
+		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, s.refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall())),
 	}
 	for _, tp := range s.awaited {
 		if !slices.Contains(s.heldInputs, tp) {

@@ -40,8 +40,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		return nil, err
 	}
 	if len(committed) > 0 && o.store.Mark().Offset < 0 {
-		return nil, fmt.Errorf("%w: group %s has offsets in %s, but %s has no state; restore that topic, or delete the group to "+
-			"compute all anew, or choose another Name", fault.ErrPosition, o.host.config.Name, topic.Name, o.host.config.StateTopic())
+		return nil, o.errNoState(topic.Name)
 	}
 
 	topicID := form.TopicID(topic.ID)
@@ -69,6 +68,13 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, input: o.program.inputs[tp.Topic]})
 	}
 	return partitions, nil
+}
+
+func (o *owner) errNoState(input string) error {
+	config, wayOut := &o.host.config, o.host.source.Advice()
+	return fmt.Errorf("%w: group %s has offsets in %s, but %s has no state; if that group is another program's, choose another Name; "+
+		"to get the state back from a cache, %s; to start without it from the oldest records, %s",
+		fault.ErrPosition, config.Name, input, config.StateTopic(), wayOut.FromCache(o.store.Kept.Path()), wayOut.Delete())
 }
 
 // start chooses the offset at which a partition continues, from the position in the state and the group's committed offset. The
@@ -141,7 +147,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return s.adoptCommitted(), nil
 	}
 	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to go on where the state is, "+
-		"stop all instances and delete the group %s, or choose another Name to compute all anew", stored, committed, s.host.config.Name))
+		"%s; to compute everything again, %s", stored, committed, s.host.source.Advice().Rewrite(), s.host.source.Advice().Recompute()))
 }
 
 func (s *start) adoptCommitted() int64 {

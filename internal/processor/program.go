@@ -43,7 +43,9 @@ type dueName struct {
 
 func newProgram(h *host) *program {
 	return &program{
-		schema: tables.Schema{StateTopic: h.config.StateTopic(), Logger: h.logger, Wall: h.wall, Lookups: map[string]bool{}},
+		schema: tables.Schema{
+			StateTopic: h.config.StateTopic(), Advice: h.source.Advice(), Logger: h.logger, Wall: h.wall, Lookups: map[string]bool{},
+		},
 		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}
 }

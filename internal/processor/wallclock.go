@@ -50,13 +50,12 @@ func (l *loop) blameWallClock(flaw error, wall int64) error {
 }
 
 // errClockAhead returns an error if the processor's clock is after the wall clock. No record can cause that, and only a drain may.
-func errClockAhead(c form.Clock, wall int64) error {
+func (h *host) errClockAhead(c form.Clock, wall int64) error {
 	if c.Now <= wall+wallTolerance.Milliseconds() || c.Drain != "" {
 		return nil
 	}
 	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records can be late and timers early; correct "+
-		"the wall clock, or if it is right now, give the processor a new Name, which starts without state, from the input "+
-		"that is left", form.FormatTime(c.Now), form.FormatTime(wall))
+		"the wall clock, or if it is right now, %s", form.FormatTime(c.Now), form.FormatTime(wall), h.source.Advice().ResetClock())
 }
 
 // logClockAhead logs errClockAhead once in a term. It needs term.mu.
@@ -64,7 +63,7 @@ func (l *loop) logClockAhead(wall int64) {
 	if l.hasLoggedClock {
 		return
 	}
-	if err := errClockAhead(l.term.clock.Clock, wall); err != nil {
+	if err := l.host.errClockAhead(l.term.clock.Clock, wall); err != nil {
 		l.hasLoggedClock = true
 		l.host.logger.Error("the wall clock has gone back", "processor_waits", l.mustAwait(wall), "error", err)
 	}

@@ -49,8 +49,11 @@ func (r *Reading) FailDecoding(noun, name, key string, err error) {
 		r.Fail(fmt.Errorf("%w for now: %s %s, key %.200q: %w", fault.ErrUndecodable, noun, kafka.Printable(name), key, err))
 		return
 	}
-	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; deploy a type that fits it, or replace or delete the value",
-		fault.ErrUndecodable, noun, kafka.Printable(name), key, err))
+	wayOut := "deploy a type that fits it, or replace or delete the value"
+	if noun != "lookup" {
+		wayOut += "; to do that by hand, " + r.schema.Advice.Edit()
+	}
+	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; %s", fault.ErrUndecodable, noun, kafka.Printable(name), key, err, wayOut))
 }
 
 // FailIfDecodingPanics must be deferred. It is FailDecoding for a codec that panics.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/advice"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
@@ -12,6 +13,7 @@ import (
 // Schema is what a program has declared. It does not change while the processor runs.
 type Schema struct {
 	StateTopic string // for messages
+	Advice     advice.For
 	Logger     *slog.Logger
 	Wall       func() int64    // returns the wall clock
 	Lookups    map[string]bool // by topic

@@ -62,8 +62,8 @@ func (c *Writing) latestClosed(k *windowKind) int64 {
 	open, err := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
 	c.Reading.Fail(err)
 	if open != "" && stored != nil { // an import may have brought windows without their shape
-		c.Reading.Fail(fault.Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it",
-			describe(form.KindWindow, k.Name), k.shape, shape.Text))
+		c.Reading.Fail(fault.Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it; "+
+			"to delete them instead, %s", describe(form.KindWindow, k.Name), k.shape, shape.Text, c.state.schema.Advice.Drop(k.Name)))
 	}
 	c.storeShape(k, shape.Closed)
 	return shape.Closed
