@@ -93,10 +93,7 @@ type inputRecord struct {
 func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[inputRecord] {
 	return func(yield func(inputRecord) bool) {
 		notes := newInputNotes(notef)
-		if f.encoding != nil {
-			r = transform.NewReader(&utf8Watcher{r: r, notes: notes}, unicode.BOMOverride(f.encoding.NewDecoder()))
-		}
-		lines := &lineReader{r: bufio.NewReaderSize(r, 64<<10), raw: f.raw, limit: f.lineLimit(), notef: notef}
+		lines := &lineReader{r: f.decoded(r, notes), raw: f.raw, limit: f.lineLimit(), notef: notef}
 		next := (&lineRecords{format: f, lines: lines, notes: notes}).next
 		if f.syntax == csvSyntax {
 			next = newCSVTable(f, lines, notes).next
@@ -108,6 +105,14 @@ func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[
 			}
 		}
 	}
+}
+
+// decoded returns the input after --encoding has converted it.
+func (f *inputFormat) decoded(r io.Reader, notes *inputNotes) *bufio.Reader {
+	if f.encoding != nil {
+		r = transform.NewReader(&utf8Watcher{r: r, notes: notes}, unicode.BOMOverride(f.encoding.NewDecoder()))
+	}
+	return bufio.NewReaderSize(r, 64<<10)
 }
 
 // lineRecords reads a record from each line. An empty line is a record only if lines are plain values. Even then, empty lines at the

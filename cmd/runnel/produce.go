@@ -59,10 +59,7 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 		map[string]inputSyntax{"lines": linesSyntax, "json": jsonSyntax, "csv": csvSyntax},
 		"the input's `format`: lines, csv, or json, which is the default with --json")
 	p.format.csv.addFlags(c)
-	choiceFlag(c, &p.format.encoding, "encoding", map[string]*charmap.Charmap{
-		"utf-8": nil, "windows-1250": charmap.Windows1250, "windows-1251": charmap.Windows1251,
-		"windows-1252": charmap.Windows1252, "iso-8859-1": charmap.ISO8859_1, "macintosh": charmap.Macintosh,
-	}, "the `name` of the input's encoding, such as windows-1252, to store it as UTF-8")
+	encodingFlag(c, &p.format.encoding)
 	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
 	c.Flags().BoolVar(&p.format.id, "parse-id", false, "each line begins with a job's id, before any key")
 	p.job.addFlags(c)
@@ -96,6 +93,13 @@ func (p *consoleProducer) checkFormat(c *cobra.Command) error {
 		return usageError(c, "--timestamp-format, --timezone and --repeated-hour are for --timestamp-field")
 	}
 	return nil
+}
+
+func encodingFlag(c *cobra.Command, p **charmap.Charmap) {
+	choiceFlag(c, p, "encoding", map[string]*charmap.Charmap{
+		"utf-8": nil, "windows-1250": charmap.Windows1250, "windows-1251": charmap.Windows1251,
+		"windows-1252": charmap.Windows1252, "iso-8859-1": charmap.ISO8859_1, "macintosh": charmap.Macintosh,
+	}, "the `name` of the input's encoding, such as windows-1252, to store it as UTF-8")
 }
 
 func compressionFlag(c *cobra.Command, p *stream.Compression, name string) {

@@ -31,6 +31,11 @@ var csvFlags = []string{"key-column", "id-column", "delimiter", "header-line", "
 func (o *csvOptions) addFlags(c *cobra.Command) {
 	nameFlag(c, &o.keyColumn, "key-column", "CSV: the `name` of the column that is also the key")
 	nameFlag(c, &o.idColumn, "id-column", "CSV: the `name` of the column that is also the job's id")
+	o.addLayoutFlags(c)
+}
+
+// addLayoutFlags adds the flags that say where the cells and the header are.
+func (o *csvOptions) addLayoutFlags(c *cobra.Command) {
 	c.Flags().Func("delimiter", "CSV: the `character` between cells (default: found)", func(s string) error {
 		s = strings.ReplaceAll(s, `\t`, "\t")
 		if len(s) != 1 || !separatorLine.MatchString("sep="+s) {
@@ -76,32 +81,38 @@ func (t *csvTable) namedColumn() string { return cmp.Or(t.keyColumn, t.idColumn,
 
 // next returns the record of the next row that is not empty, or an error, which is io.EOF at the end.
 func (t *csvTable) next() inputRecord {
+	cells, line, err := t.nextCells()
+	if err != nil {
+		return inputRecord{line: line, err: err}
+	}
+	record, err := t.record(cells)
+	if err == nil && t.timestamp >= 0 {
+		record.Timestamp, err = t.times.read(t.notes, line, fieldValue{text: []byte(cells[t.timestamp])})
+	}
+	return inputRecord{record, line, err}
+}
+
+// nextCells is like next, but returns the row's cells. There is one for each column, and any further ones are blank.
+func (t *csvTable) nextCells() (cells []string, line int, err error) {
 	if t.columns == nil {
 		if line, err := t.readHeader(); err != nil {
-			return inputRecord{line: line, err: err}
+			return nil, line, err
 		}
 	}
 	for {
 		row, err := t.nextRow()
-		var cells []string
 		if err == nil {
 			cells, err = t.rows.cells(row, t.dialect)
 		}
 		switch {
-		case err == io.EOF:
-			return inputRecord{err: err}
 		case err != nil:
-			return inputRecord{line: row.line, err: err}
+			return nil, row.line, err
 		case usedCells(cells) == 0:
 		case t.isHeader(cells):
 			t.notes.once("line %d repeats the header, as where files were joined; such lines are left out", row.line)
 		default:
 			t.warnings.add(t.notes, newTableRow(row, cells), t.columns)
-			record, err := t.record(cells)
-			if err == nil && t.timestamp >= 0 {
-				record.Timestamp, err = t.times.read(t.notes, row.line, fieldValue{text: []byte(cells[t.timestamp])})
-			}
-			return inputRecord{record, row.line, err}
+			return cells, row.line, t.checkWidth(cells)
 		}
 	}
 }
@@ -251,17 +262,22 @@ func (t *csvTable) isHeader(cells []string) bool {
 	return len(t.columns) > 1 && slices.EqualFunc(cells[:usedCells(cells)], t.columns, same)
 }
 
-// record converts the cells of a row. An empty cell is no key, and no id.
-func (t *csvTable) record(cells []string) (ops.Record, error) {
-	r := ops.Record{Partition: -1, Timestamp: -1}
+// checkWidth refuses a row with too many or too few cells.
+func (t *csvTable) checkWidth(cells []string) error {
 	if used := usedCells(cells); used > len(t.columns) {
-		return r, fmt.Errorf("the row has %d cells, and the header only %d; a cell with %q in it needs quotes",
+		return fmt.Errorf("the row has %d cells, and the header only %d; a cell with %q in it needs quotes",
 			used, len(t.columns), t.dialect.delimiter)
 	}
 	if len(cells) < len(t.columns) {
-		return r, fmt.Errorf("the row has %s, and the header %d; an empty cell needs its %q too",
+		return fmt.Errorf("the row has %s, and the header %d; an empty cell needs its %q too",
 			english.Plural(len(cells), "cell", ""), len(t.columns), t.dialect.delimiter)
 	}
+	return nil
+}
+
+// record converts the cells of a row. An empty cell is no key, and no id.
+func (t *csvTable) record(cells []string) (ops.Record, error) {
+	r := ops.Record{Partition: -1, Timestamp: -1}
 	var value bytes.Buffer
 	encoder := json.NewEncoder(&value)
 	encoder.SetEscapeHTML(false)

@@ -69,15 +69,11 @@ type fieldValue struct {
 
 // readField returns the value at a path in a valid object. The result may alias the object.
 func readField(object []byte, path string) (fieldValue, error) {
-	// jq begins a path with a dot, and JSONPath with a dollar and a dot.
-	found := valuesAt(object, strings.TrimPrefix(strings.TrimPrefix(path, "$."), "."))
-	switch {
-	case len(found) == 0:
-		return fieldValue{}, fmt.Errorf("there is no field %q in %.100s", path, object)
-	case len(found) > 1:
-		return fieldValue{}, fmt.Errorf("the field %q is given twice", path)
+	v, err := findField(object, path)
+	if err != nil {
+		return fieldValue{}, err
 	}
-	v, isMongoDate := unwrap(found[0], "$date")
+	v, isMongoDate := unwrap(v, "$date")
 	v, _ = unwrap(v, "$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal")
 	if v[0] == '{' || v[0] == '[' {
 		return fieldValue{}, fmt.Errorf("the field %q is %.60s; want a string or a number, and write a nested field as a.b", path, v)
@@ -87,6 +83,19 @@ func readField(object []byte, path string) (fieldValue, error) {
 		text = nil
 	}
 	return fieldValue{text, isMongoDate}, err
+}
+
+// findField returns the JSON at a path in a valid object. The result aliases the object.
+func findField(object []byte, path string) ([]byte, error) {
+	// jq begins a path with a dot, and JSONPath with a dollar and a dot.
+	found := valuesAt(object, strings.TrimPrefix(strings.TrimPrefix(path, "$."), "."))
+	switch {
+	case len(found) == 0:
+		return nil, fmt.Errorf("there is no field %q in %.100s", path, object)
+	case len(found) > 1:
+		return nil, fmt.Errorf("the field %q is given twice", path)
+	}
+	return found[0], nil
 }
 
 // valuesAt returns all values that a path can mean in valid JSON. A dot leads into an object, or is part of a name, as in flattened data.

@@ -97,6 +97,11 @@ func appendField(b, field []byte, separator string) []byte {
 		!strings.ContainsAny(s, separator) && notation.EscapeExcept(s, "\t") == s:
 		return append(b, s...)
 	}
+	return appendQuoted(b, s, separator)
+}
+
+// appendQuoted appends s as $'…', with the characters of separator escaped.
+func appendQuoted(b []byte, s, separator string) []byte {
 	b = append(b, quoteOpen...)
 	for len(s) > 0 {
 		r, n := utf8.DecodeRuneInString(s)
