@@ -67,12 +67,14 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() {
 		_ = c.SetDeadline(time.Now().Add(cancelTimeout))
-		if u, ok := c.(*net.UnixConn); ok {
-			_ = u.CloseWrite()
-		}
+		closeWrite(c)
 	})()
+	upload := uploadOf(req)
 	// If the server refuses a request before it has read all of it, this write fails, and the reply says why.
-	_ = json.NewEncoder(c).Encode(request{protocolVersion, op, body})
+	_ = json.NewEncoder(c).Encode(request{Version: protocolVersion, Op: op, Body: body, Bytes: upload.Size})
+	if upload.Size > 0 {
+		defer upload.sendTo(c)()
+	}
 	for rest := io.Reader(c); ; {
 		var r replyOf[*Result]
 		err := d.Decode(&r)
@@ -98,6 +100,13 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 				return err
 			}
 		}
+	}
+}
+
+// closeWrite closes the sending side, which cancels the operation.
+func closeWrite(c net.Conn) {
+	if u, ok := c.(*net.UnixConn); ok {
+		_ = u.CloseWrite()
 	}
 }
 

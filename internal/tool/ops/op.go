@@ -106,6 +106,7 @@ func defineOnBackend[Request, Result any](
 			return fmt.Errorf("%w: the running program cannot read this request; its Runnel may be older: %w",
 				stream.ErrUnsupported, err)
 		}
+		*uploadOf(&req) = r.upload
 		return op.runOn(ctx, e, req, r, func(res Result) error { return r.send(reply{Result: res}) })
 	}
 	return op
@@ -117,7 +118,7 @@ func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, e
 	if t.client != nil {
 		return op.runOn(ctx, t.client, req, t.observer, each)
 	}
-	return callSocket(ctx, t, op.name, req, each)
+	return callSocket(ctx, t, op.name, &req, each)
 }
 
 func (op Op[Request, Result]) runOn(

@@ -16,7 +16,8 @@ import (
 //	server  {"result":…}, {"progress":…} or {"note":"…"}    any number
 //	server  {"done":true} or {"done":true,"error":…}
 //
-// A result of a type that implements attached has "bytes":N beside it, and N raw bytes follow its line.
+// A result of a type that implements attached has "bytes":N beside it, and N raw bytes follow its line. So does a request of a
+// type that embeds Upload.
 //
 // The client cancels by closing its sending side. The version rises only if this framing changes.
 const protocolVersion = 1
@@ -31,6 +32,9 @@ type request struct {
 	Version int             `json:"version"`
 	Op      string          `json:"op"`
 	Body    json.RawMessage `json:"body"`
+	Bytes   int64           `json:"bytes,omitzero"`
+
+	readAhead []byte // what the server has read beyond the request's line
 }
 
 type replyOf[Result any] struct {

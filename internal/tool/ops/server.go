@@ -117,7 +117,9 @@ func (s *Server) serve(ctx context.Context, c net.Conn) {
 }
 
 func readRequest(r io.Reader) (req request, err error) {
-	line, err := bufio.NewReader(io.LimitReader(r, maxRequestBytes)).ReadBytes('\n')
+	buffered := bufio.NewReader(io.LimitReader(r, maxRequestBytes))
+	line, err := buffered.ReadBytes('\n')
+	req.readAhead, _ = buffered.Peek(buffered.Buffered())
 	if len(line) == maxRequestBytes || bytes.Count(line, []byte(",")) > maxRequestCommas {
 		return req, fmt.Errorf("the request is too large for the inspect socket: the limits are %d MiB and %d values",
 			maxRequestBytes>>20, maxRequestCommas)
@@ -147,7 +149,11 @@ func (s *Server) handle(ctx context.Context, req request, r *replier) (err error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	_ = r.conn.SetDeadline(time.Time{})
+	uploaded, receiver := io.Pipe()
+	defer uploaded.Close()
+	r.upload = Upload{uploaded, req.Bytes}
 	s.running.Go(func() {
+		receiveUpload(receiver, req, r.conn)
 		_, _ = r.conn.Read(make([]byte, 1))
 		cancel()
 	})
@@ -164,6 +170,7 @@ type replier struct {
 	conn    net.Conn
 	timeout time.Duration // of one reply; 0: none
 	batched bool
+	upload  Upload // of the request
 
 	mu           sync.Mutex
 	lastProgress time.Time
