@@ -62,6 +62,7 @@ func (e *Engine) Close() error {
 	}
 	close(e.closing)
 	defer close(e.ended)
+	defer e.processors.CloseCopies()
 
 	e.closeQueues(clientsOfType[*queueClient](clients))
 	ctx, cancel := e.closeContext(context.Background())

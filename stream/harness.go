@@ -35,6 +35,7 @@ func (h harness) Kill() {
 		t.kill()
 	}
 	_ = e.b.Close() // the disk refuses what it writes
+	e.processors.CloseCopies()
 }
 
 // errIfKilled returns ErrClosed if a test has killed the engine. Calls that succeed trivially after a Close use it, because they

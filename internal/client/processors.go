@@ -31,6 +31,33 @@ type Settlement struct {
 type Processors struct {
 	mu     sync.Mutex
 	byName map[string][]Processor
+
+	copies   StateCopies // nil until they are needed
+	isClosed bool
+}
+
+// StateCopies are the temporary copies of states through which the command and the page look at processors that run elsewhere.
+type StateCopies interface{ Close() }
+
+// Copies returns the client's copies, which the first call creates. It returns nil after CloseCopies.
+func (ps *Processors) Copies(create func() StateCopies) StateCopies {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.copies == nil && !ps.isClosed {
+		ps.copies = create()
+	}
+	return ps.copies
+}
+
+// CloseCopies removes the copies. The client calls it when it closes.
+func (ps *Processors) CloseCopies() {
+	ps.mu.Lock()
+	copies := ps.copies
+	ps.copies, ps.isClosed = nil, true
+	ps.mu.Unlock()
+	if copies != nil {
+		copies.Close()
+	}
 }
 
 // Add registers an instance, and drops the instances of the same name that have ended.

@@ -198,6 +198,7 @@ func (c *clusterClient) Close() error {
 	defer close(closed)
 	defer c.logs.Settle()
 	defer c.conn.Close()
+	defer c.processors.CloseCopies()
 	if link := c.keeperLink.Load(); link != nil {
 		defer link.close()
 	}

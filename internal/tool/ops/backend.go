@@ -19,6 +19,8 @@ type backendClient struct {
 	// local and engine are nil for a cluster. An operation then leaves out the facts that only an engine knows, or returns errNeedsEngine.
 	local  backend.Local
 	engine *stream.Engine // for topics and consumer groups
+
+	shared *sharedTarget // nil unless a Directory has opened the engine
 }
 
 var errNeedsEngine = fmt.Errorf("%w: this needs a data directory, or the program that has it open", stream.ErrUnsupported)

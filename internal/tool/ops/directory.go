@@ -17,14 +17,19 @@ import (
 type Directory struct {
 	path    string
 	options Options
+	copies  *stateCopies // they outlast the engines, which change every few seconds beside a running program
 
 	mu      sync.Mutex
 	closed  bool
 	current *sharedTarget // a read-only engine, or nil
+	era     int           // of the latest engine
 }
 
 // sharedTarget is a read-only engine. Opening an engine can take a second, so callers share it while it is up to date.
 type sharedTarget struct {
+	directory *Directory
+	// era is the same for engines that have replaced each other only to see new topics. They all see the same records.
+	era     int
 	target  *Target
 	opened  time.Time
 	program programState // just before that
@@ -57,7 +62,9 @@ const (
 )
 
 // NewDirectory returns a Directory for path, and opens nothing yet. o.Observer is not used.
-func NewDirectory(path string, o Options) *Directory { return &Directory{path: path, options: o} }
+func NewDirectory(path string, o Options) *Directory {
+	return &Directory{path: path, options: o, copies: newStateCopies()}
+}
 
 // Use calls fn with a target that has the access and reports to o. fn must not close it.
 func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(*Target) error) error {
@@ -77,7 +84,7 @@ func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(
 	}
 	defer d.unref(shared)
 	t := *shared.target
-	t.observer = o
+	t.observer, t.shared = o, shared
 	if access == ReadAll && t.Engine() != nil && internals.Broker(t.Engine()).LockedByOther() {
 		_, pid := lockHolder(d.path)
 		return &lockedError{d.path, pid, errNoSocket}
@@ -96,6 +103,9 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 		s.users++
 		return s, nil
 	}
+	if s := d.current; s == nil || s.program != program || !internals.Broker(s.target.Engine()).LockedByOther() {
+		d.era++
+	}
 	d.retire()
 
 	o.Observer = silent{} // Overview.LogsOnly says what Open would note
@@ -103,7 +113,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 	if err != nil {
 		return nil, err
 	}
-	s := &sharedTarget{target: t, opened: time.Now(), program: program, users: 1}
+	s := &sharedTarget{directory: d, era: d.era, target: t, opened: time.Now(), program: program, users: 1}
 	if t.Engine() != nil {
 		s.idle = time.AfterFunc(idleLifetime, func() { d.expire(s) })
 		d.current = s
@@ -117,6 +127,17 @@ func (s *sharedTarget) isUpToDate() bool {
 		return s.program.isRunning && time.Since(s.opened) < besideLifetime
 	}
 	return b.CheckUnchanged() == nil
+}
+
+// hold keeps an engine that is in use open until release is called. s may be nil.
+func (s *sharedTarget) hold() (release func()) {
+	if s == nil {
+		return func() {}
+	}
+	s.directory.mu.Lock()
+	defer s.directory.mu.Unlock()
+	s.users++
+	return func() { s.directory.unref(s) }
 }
 
 func (d *Directory) unref(s *sharedTarget) {
@@ -133,7 +154,7 @@ func (d *Directory) unref(s *sharedTarget) {
 func (d *Directory) expire(s *sharedTarget) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if s == d.current {
+	if s == d.current && s.users == 0 { // otherwise unref starts the timer again
 		d.retire()
 	}
 }
@@ -153,6 +174,7 @@ func (d *Directory) retire() {
 
 // Close releases the directory as soon as the calls of Use have returned.
 func (d *Directory) Close() {
+	d.copies.Close()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.closed = true

@@ -116,7 +116,7 @@ func defineOnBackend[Request, Result any](
 // Errors that cross the socket keep their text, and still match the sentinels listed in errorKinds.
 func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, each func(Result) error) error {
 	if t.client != nil {
-		return op.runOn(ctx, t.client, req, t.observer, each)
+		return op.runHere(ctx, t, req, each)
 	}
 	return callSocket(ctx, t, op.name, &req, each)
 }
@@ -124,17 +124,23 @@ func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, e
 func (op Op[Request, Result]) runOn(
 	ctx context.Context, c stream.Client, req Request, o Observer, each func(Result) error,
 ) error {
-	b, err := backendOf(c)
+	return op.runHere(ctx, &Target{client: c, observer: o}, req, each)
+}
+
+// runHere runs the operation on a target that has a client.
+func (op Op[Request, Result]) runHere(ctx context.Context, t *Target, req Request, each func(Result) error) error {
+	b, err := backendOf(t.client)
 	if err != nil {
 		return err
 	}
+	b.shared = t.shared
 	if op.Access < Write {
 		ctx = backend.OnlyLooking(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var sendErr error
-	err = op.fn(ctx, b, req, Out[Result]{o, func(res Result) error {
+	err = op.fn(ctx, b, req, Out[Result]{t.observer, func(res Result) error {
 		if sendErr == nil {
 			if sendErr = each(res); sendErr != nil {
 				cancel()

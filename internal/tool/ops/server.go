@@ -32,10 +32,11 @@ const (
 // resources than an idle consumer.
 var pausable = map[string]bool{
 	"consume": true, "queues.dead_letters": true, "queues.jobs": true, "topics.describe": true, "search": true,
+	"state.history": true,
 }
 
 // batched are the operations that have all their results at once. Their results are written batchBytes at a time.
-var batched = map[string]bool{"topics.list": true}
+var batched = map[string]bool{"topics.list": true, "state.scan": true}
 
 const batchBytes = 16 << 10
 

@@ -22,6 +22,7 @@ type Target struct {
 	client   stream.Client            // nil with a socket
 	dial     func() (net.Conn, error) // nil with a client
 	observer Observer
+	shared   *sharedTarget // nil unless a Directory shares the client
 }
 
 // Options configures Open.
