@@ -42,7 +42,7 @@ func TestStandbyWithAKeyTooMany(t *testing.T) {
 		r.client = r.connect()
 		standby := r.start(summing)
 		kit.Advance(150 * time.Second)
-		kit.Eq(r, "reports", r.log.Count("this standby cannot load the state"), 3)
+		kit.Eq(r, "reports", r.log.Count("this instance cannot load the state"), 3)
 		if r.broker != nil {
 			kit.Says(r, r.metrics().Err, stream.ErrCorrupt, "make one of them its leader")
 		}
