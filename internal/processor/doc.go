@@ -4,6 +4,10 @@
 //	watermark   the merge of the partitions, and the clock
 //	tables      tables, windows and timers, as calls and views see them
 //	follower    from the state topic and the lookups to their caches
+//	look        a state as tools read it, without its program
+//	export      the file of a state
+//	repair      the import of such a file
+//	advice      the commands that errors name
 //	cache       a cache, in pebble
 //	form        the stored form
 //	poll        how readers wait
@@ -15,7 +19,8 @@
 //	Update --------------^    |                         |
 //	View ------------------> cache <--------------------+  (or the follower, while another instance is the owner)
 //
-// A run joins an election (run.go, election.go), and is a standby until it wins. The owner then fences the last one, loads the state,
+// A run joins an election (run.go, election.go), and is a standby until it wins. A reader only follows (reader.go).
+// The owner fences the last one, loads the state,
 // finds the offsets at which the inputs continue, and begins a term (owner.go, positions.go, serve.go). The loop asks the merge what
 // is next, and calls the handler (loop.go, attempt.go) or lets the fetcher read (fetch.go, ends.go). The committer seals the calls as a
 // batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait (status.go).
