@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -37,6 +38,8 @@ func (im *importer) describeInput(ctx context.Context, topic string) (in input, 
 
 // findOffsets adds the positions to the stage's records, and returns the offsets that go with them. old has those of the source.
 func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream.Offsets, error) {
+	offsets := stream.Offsets{}
+	surprises := map[string][]stream.TopicPartition{}
 	inputs := map[string]input{}
 	for topic := range im.stage.inputs {
 		in, err := im.describeInput(ctx, topic)
@@ -45,39 +48,52 @@ func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream
 		}
 		inputs[topic] = in
 	}
-
-	offsets := stream.Offsets{}
-	var foreign, outside []stream.TopicPartition
 	for tp, position := range im.stage.positions {
-		in := inputs[tp.Topic]
-		position.TopicID = cmp.Or(position.TopicID, in.id)
+		offset, surprise := inputs[tp.Topic].place(tp, &position, old[tp])
+		if offset >= 0 {
+			offsets[tp] = stream.OffsetMetadata{Offset: offset, LeaderEpoch: -1, Metadata: position.Metadata()}
+		}
+		surprises[surprise] = append(surprises[surprise], tp)
 		if err := im.stage.add(form.PositionKey(tp.Topic, tp.Partition), position.Encode()); err != nil {
 			return nil, err
 		}
-		offset := stream.OffsetMetadata{Offset: position.Offset, LeaderEpoch: -1, Metadata: position.Metadata()}
-		isMoved := position.TopicID != in.id && old[tp].Metadata == offset.Metadata
-		if isMoved { // only the group's offset has been translated
-			offset.Offset = old[tp].Offset
-		}
-		switch {
-		case int(tp.Partition) >= len(in.partitions), position.TopicID != in.id && !isMoved:
-			foreign = append(foreign, tp)
-		case offset.Offset < in.starts[tp].Offset, offset.Offset > in.ends[tp].Offset:
-			outside = append(outside, tp)
-		default:
-			offsets[tp] = offset
-		}
 	}
 
-	im.noteOf(foreign, `the position is in a topic that is not here, so a processor with that input will not start; to read the topic `+
-		`of that name from its oldest record, delete its lines with "input" and import again`)
-	im.noteOf(outside, "the log no longer has the position, so the processor will not start, and will say how to go on")
+	for _, surprise := range []string{inOtherTopic, beforeStart, afterEnd} {
+		im.noteOf(surprises[surprise], surprise)
+	}
 	if im.options.Recompute {
 		im.noteRemovedInput(inputs)
 	} else {
-		im.noteRepeatedInput(old, offsets)
+		im.noteMoves(old, offsets)
 	}
 	return offsets, nil
+}
+
+// The notes on a position that the log does not have.
+const (
+	inOtherTopic = `the position is in a topic that is not here, so a processor with that input will not start; to read the topic of ` +
+		`that name from its oldest record, delete its lines with "input" and import again`
+	beforeStart = "records after the position have been removed, so the processor will not start, and will say how to go on"
+	afterEnd    = "the position is after the end of the log, as after a restore, so the processor goes on at that end"
+)
+
+// place fits a position to the log. It returns the group's offset, or -1 for none, and one of the notes above, or "". old is the
+// offset of the source.
+func (in input) place(tp stream.TopicPartition, position *form.Position, old stream.OffsetMetadata) (offset int64, surprise string) {
+	position.TopicID = cmp.Or(position.TopicID, in.id)
+	switch {
+	case position.TopicID != in.id && old.Metadata == position.Metadata(): // a move has translated only the group's offset
+		return old.Offset, ""
+	case position.TopicID != in.id || int(tp.Partition) >= len(in.partitions):
+		return -1, inOtherTopic
+	case position.Offset < in.starts[tp].Offset:
+		return -1, beforeStart
+	case position.Offset > in.ends[tp].Offset:
+		position.Offset = in.ends[tp].Offset
+		return position.Offset, afterEnd
+	}
+	return position.Offset, ""
 }
 
 func (im *importer) noteRemovedInput(inputs map[string]input) {
@@ -92,19 +108,26 @@ func (im *importer) noteRemovedInput(inputs map[string]input) {
 	im.noteOf(cut, "the oldest records have been removed, so the new results will lack them")
 }
 
-func (im *importer) noteRepeatedInput(old, offsets stream.Offsets) {
-	var repeated []stream.TopicPartition
-	for tp, was := range old {
+// noteMoves notes the partitions in which the processor goes on elsewhere than the source's group is.
+func (im *importer) noteMoves(old, offsets stream.Offsets) {
+	var back, forward []stream.TopicPartition
+	for _, tp := range slices.SortedFunc(maps.Keys(old), stream.TopicPartition.Compare) {
 		_, hasPosition := im.stage.positions[tp]
-		if next, isSet := offsets[tp]; (isSet || !hasPosition) && next.Offset < was.Offset {
-			repeated = append(repeated, tp)
+		switch next, isSet := offsets[tp]; {
+		case hasPosition && !isSet:
+		case next.Offset < old[tp].Offset:
+			back = append(back, tp)
+		case next.Offset > old[tp].Offset:
+			forward = append(forward, tp)
 		}
 	}
-	if len(repeated) > 0 {
-		first := slices.MinFunc(repeated, stream.TopicPartition.Compare)
-		im.noteOf(repeated, fmt.Sprintf("records are handled again, and their output repeats; the group was at offset %d of %s, and the "+
-			"file is at %d", old[first].Offset, first, offsets[first].Offset))
+	note := func(tps []stream.TopicPartition, effect string) {
+		if len(tps) > 0 {
+			im.noteOf(tps, fmt.Sprintf("the offset moves from %d to %d, so %s", old[tps[0]].Offset, offsets[tps[0]].Offset, effect))
+		}
 	}
+	note(back, "records are handled again, and their output repeats")
+	note(forward, "the records between count as handled; send those again that have come after a restore")
 }
 
 // noteOf makes one note for some partitions, if there are any.
