@@ -134,6 +134,11 @@ func TestCacheOfAnotherHistory(t *testing.T) {
 			p = r.start(summing)
 			p.wantSums(fmt.Sprint("n:", 1+growth))
 			p.stop()
+			if growth == 0 {
+				kit.Contains(r, r.log.String(), keptAside, "--replace --force")
+				r.mustImport(r.exportKept(), force)
+				r.wantLedger("lost:2 n:1")
+			}
 		})
 	}
 }
