@@ -7,9 +7,9 @@ import (
 	"io"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/look"
-	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -33,7 +33,7 @@ type Shape struct {
 
 // Refuse returns the error for a mistake in the line. It matches stream.ErrInvalidRecord.
 func (l Line) Refuse(mistake error) error {
-	return fmt.Errorf("%w: line %d: %s", stream.ErrInvalidRecord, l.Number, notation.Escape(describe(mistake)))
+	return fmt.Errorf("%w: line %d: %s", stream.ErrInvalidRecord, l.Number, kafka.Printable(describe(mistake)))
 }
 
 // describe words the errors of package json for a person with an editor.
