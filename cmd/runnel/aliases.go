@@ -35,6 +35,7 @@ var commandHints = map[string]string{
 	"topic":           "use 'runnel topics', 'runnel consume' or 'runnel produce'",
 	"group":           "use 'runnel groups'",
 	"consumer-groups": "use 'runnel groups'",
+	"processors":      "use 'runnel state'",
 	"jobs":            "use 'runnel queues jobs'",
 	"configs":         "'runnel topics' shows settings, and 'runnel topics alter' changes them",
 	"-b":              kcatHint, "-C": kcatHint, "-P": kcatHint, "-L": kcatHint,
@@ -48,6 +49,7 @@ var flagSynonyms = map[string]map[string]string{
 	"runnel produce":       {"compression": "compression-codec", "timestamp-column": "timestamp-field"},
 	"runnel topics create": {"topic-config": "config", "replicas": "replication-factor"},
 	"runnel topics alter":  {"add-config": "config", "set": "config"},
+	"runnel state import":  {"key-column": "key-field", "value-column": "value-field"},
 	"runnel move":          {"bootstrap-server": "to", "brokers": "to"},
 	"runnel perf produce":  {"bootstrap-server": "servers", "command-property": "property"},
 	"runnel perf consume":  {"bootstrap-server": "servers", "broker-list": "servers", "command-property": "property"},
@@ -71,10 +73,11 @@ var meantFlags = map[string][]string{
 	"t": {"topic"}, "p": {"partition", "partitions"}, "o": {"offset"}, "n": {"max-messages", "max-jobs"},
 	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},
 	"K": {"key-separator"}, "z": {"compression-codec"}, "J": {"json"},
-	"group": {"from-group"}, "queue": {"group"}, "entity-name": {"topic"},
+	"group": {"from-group", "processor"}, "queue": {"group"}, "entity-name": {"topic"},
 	"time-field": {"timestamp-field"}, "time-column": {"timestamp-field"}, "time-zone": {"timezone"}, "tz": {"timezone"},
 	"remote-key": {"remote-key-file"}, "key-file": {"remote-key-file"},
-	"reason": {"error"}, "error": {"reason"}, "limit": {"max-jobs", "max-messages"}, "max-messages": {"max-jobs"},
+	"reason": {"error"}, "error": {"reason"}, "limit": {"max-jobs", "max-messages"}, "max-messages": {"max-jobs", "limit"},
+	"name": {"processor"}, "window": {"table"}, "timer": {"table"}, "join": {"table"}, "format": {"csv"}, "force": {"overwrite"},
 }
 
 // flagError adds a hint to the error about an unknown flag.
@@ -89,7 +92,7 @@ func flagError(c *cobra.Command, err error) error {
 	}
 	switch name {
 	case "servers":
-		return usageError(c, "%v; only queues, schedules, produce, perf, web, monitor and topics erase work on servers", err)
+		return usageError(c, "%v; only queues, schedules, state, produce, perf, web, monitor and topics erase work on servers", err)
 	case "bootstrap-server", "broker-list", "brokers", "zookeeper", "b":
 		if c.Flag("servers") != nil {
 			return usageError(c, "%v; use --servers", err)
@@ -115,7 +118,7 @@ func takeBareName(c *cobra.Command, args []string) error {
 	if info, err := os.Stat(args[1]); err == nil && !info.IsDir() && c.Name() == "produce" {
 		return usageError(c, "produce reads standard input: write < %s, and name the topic with --topic", args[1])
 	}
-	for _, name := range []string{"group", "topic", "transactional-id"} {
+	for _, name := range []string{"group", "topic", "transactional-id", "processor"} {
 		flag := c.Flag(name)
 		if flag == nil {
 			continue
@@ -179,6 +182,8 @@ var flagsForFields = strings.NewReplacer(
 	"MoveOptions.Topics", "--topic",
 	"MoveOptions.SkipQueues", "--skip-queues",
 	"MaxRequestBytes is", "--max-request-size is",
+	" (ImportOptions.Replace)", "", " (ImportOptions.Force)", "", " (ImportOptions.Table)", "", " (ImportOptions)", "",
+	"--keep (Keep)", "--keep", "--drop (Drop)", "--drop", "--recompute (Recompute)", "--recompute",
 	"Remote.Keep", "--remote-keep",
 	"Remote.Name", "--remote-name",
 	"Remote.Move", "--remote-move",

@@ -50,6 +50,10 @@ func commandLine(name string, grows dimension, line string) call {
 	return call{name: name, grows: grows, run: func(w *world) { w.command(line) }}
 }
 
+const importOneRow = "state import $DIR new$N --table t --columns k --key-field k"
+
+func (w *world) addFreshState() { w.command(importOneRow) }
+
 func (c call) after(prepare func(*world)) call {
 	c.prepare = prepare
 	return c
@@ -323,6 +327,13 @@ var commandCalls = []call{
 	commandLine("schedules_list", topics|lagging, "schedules $DIR"),
 	commandLine("schedules_jobs", topics|lagging, "schedules jobs $DIR --name tick").after((*world).addFreshWorkflow),
 	commandLine("schedules_run-now", topics|lagging, "schedules run-now $DIR --name tick").after((*world).addFreshWorkflow),
+	commandLine("state_list", constant, "state list $DIR new$N").after((*world).addFreshState),
+	commandLine("state_get", constant, "state get $DIR new$N --key k").after((*world).addFreshState),
+	commandLine("state_scan", constant, "state scan $DIR new$N").after((*world).addFreshState),
+	commandLine("state_history", constant, "state history $DIR new$N --key k").after((*world).addFreshState),
+	commandLine("state_export", constant, "state export $DIR new$N").after((*world).addFreshState),
+	commandLine("state_import", constant, importOneRow),
+	commandLine("state_delete", topics|partitions, "state delete $DIR new$N --execute").after((*world).addFreshState),
 	commandLine("txns_list", constant, "txns $DIR --transactional-id x"),
 	commandLine("txns_list,all", topics, "txns $DIR"),
 	commandLine("txns_abort", constant, "txns abort $DIR --transactional-id x").after((*world).openTransaction),

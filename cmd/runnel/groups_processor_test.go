@@ -63,18 +63,18 @@ func TestCommandsWarnOfAProcessor(t *testing.T) {
 	const topic = " $DIR _runnel_state.meter "
 	f.expect("topics delete"+topic+"--dry-run", 0, "processor meter loses all its tables")
 	f.expect("topics alter"+topic+"--config cleanup.policy=compact,delete --dry-run", 0, "processor meter refuses to run")
-	f.expect("topics alter"+topic+"--partitions 2 --dry-run", 0, "processor meter can never run again")
+	f.expect("topics alter"+topic+"--partitions 2 --dry-run", 0, "its state must have one partition")
 	harmless := f.expect("topics alter"+topic+"--config segment.ms=60000 --dry-run", 0)
 	harmless += f.expect("topics delete $DIR meter.late --dry-run", 0)
 	kit.Eq(t, "a harmless change has a warning", strings.Contains(harmless, "processor"), false)
 	f.expect("topics erase"+topic+"--key all", 2, "call state.Processor.Erase")
 
-	f.expect("groups delete $DIR --group meter --dry-run", 0, "goes on where that is")
+	f.expect("groups delete $DIR --group meter --dry-run", 0, "resumes where that is")
 	back := f.expect("groups reset $DIR --group meter --all-topics --to-earliest", 0, "processor meter refuses to run")
 	kit.Eq(t, "promises a repeat", strings.Contains(back, "records again"), false)
 }
 
-// After each way out that an error of Run names, the processor runs again.
+// After each reset of offsets that an error of Run names, the processor runs again.
 func TestAdviceOfAProcessor(t *testing.T) {
 	events := stream.TopicPartition{Topic: "events", Partition: 1}
 	command := regexp.MustCompile(`'runnel (.*)'`)
@@ -88,9 +88,6 @@ func TestAdviceOfAProcessor(t *testing.T) {
 			f.expect("topics delete $DIR events", 0)
 			f.expect("topics create $DIR events --partitions 1", 0)
 		},
-		"delete the group meter": func(f *fixture) {
-			f.expect("groups reset $DIR --group meter --all-topics --to-earliest --execute", 0)
-		},
 	} {
 		t.Run(want, func(t *testing.T) {
 			f := newFixture(t, socket, fillCounter)
@@ -98,10 +95,7 @@ func TestAdviceOfAProcessor(t *testing.T) {
 			err := newCounter(t, f.engine).Run(t.Context())
 			kit.Says(t, err, state.ErrPosition, want)
 
-			advice := "groups delete DIR --group meter"
-			if found := command.FindStringSubmatch(err.Error()); found != nil {
-				advice = found[1]
-			}
+			advice := command.FindStringSubmatch(err.Error())[1]
 			f.expect(strings.NewReplacer("DIR", "$DIR", " N ", " 0 ").Replace(advice), 0)
 			runCounter(t, f.engine)
 		})

@@ -10,6 +10,7 @@
 //   - If a program has the directory open but serves no socket, it reads the whole last segment of each partition that it
 //     needs. runnel topics then reads one file for each topic.
 //   - runnel txns on a closed directory opens every log that has records, and runnel verify reads everything.
+//   - runnel state loads the whole state of a processor, unless that runs in the program which it asks.
 //
 // [the manual]: https://github.com/runnelmq/runnel/blob/main/docs/operating/cli.md
 package main

@@ -23,9 +23,9 @@ If a program has the directory open and calls inspect.Serve, commands ask that p
 If it does not call it, or does not answer in 3 s, only topics and records can be read.
 To change a closed directory, a command locks it and recovers it, but runs no retention and no compaction.
 It refuses to change a backup, and to change another user's directory as root.
-For a Runnel server or a Kafka cluster, queues, schedules, produce, perf, web and topics erase take --servers in place of DIR.
+For a Runnel server or a Kafka cluster, queues, schedules, state, produce, perf, web and topics erase take --servers in place of DIR.
 
-The name of a topic or group may follow DIR in place of its flag. Kafka's spelling works too: topics DIR --describe.
+The name of a topic, group or processor may follow DIR in place of its flag. Kafka's spelling works too: topics DIR --describe.
 A duration is written like 90m, 2d or PT1H30M. A time is ISO 8601, in UTC unless it has a zone, or milliseconds
 since 1970. A number that looks like seconds, microseconds or a date is an error.
 
@@ -92,7 +92,7 @@ func dirCommand(name, help, example string, fn func(dir string) error) *cobra.Co
 func family(name, short string, list *cobra.Command, others ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: name + " DIR", Short: short, Args: list.Args, ValidArgsFunction: completeDir, RunE: list.RunE,
-		Example: list.Example,
+		Example: list.Example, PreRunE: list.PreRunE,
 	}
 	c.Flags().AddFlagSet(list.Flags())
 	c.AddCommand(list)

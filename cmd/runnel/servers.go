@@ -55,7 +55,7 @@ func takeNameWithServers(c *cobra.Command, args []string) error {
 	case c.HasSubCommands():
 		return usageError(c, "%q is not a command", args[0])
 	}
-	for _, name := range []string{"group", "topic"} {
+	for _, name := range []string{"group", "topic", "processor"} {
 		if flag := c.Flag(name); flag != nil && !flag.Changed && len(args) == 1 {
 			return c.Flags().Set(name, args[0])
 		} else if flag != nil {

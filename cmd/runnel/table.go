@@ -40,8 +40,17 @@ func (t *table) row(v any, cells ...any) error {
 		} else if !isString {
 			text = fmt.Sprint(c)
 		}
+		row[i] = text
+	}
+	return t.textRow(row)
+}
+
+// textRow is row for cells that are text already, and ignores --json. It keeps the slice.
+func (t *table) textRow(row []string) error {
+	for i, text := range row {
 		row[i] = cmp.Or(notation.Escape(text), "-")
 	}
+	o := t.o
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.pending != t || len(t.rows) >= tableRows {

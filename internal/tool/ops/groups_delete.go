@@ -72,7 +72,8 @@ func noteForgotten(ctx context.Context, b backendClient, name string, out Out[Gr
 		}
 		next := "a new group of this name starts where its reset policy says"
 		if isProcessor(ctx, b.client, name) {
-			next = "its processor keeps its state in " + kafka.StateTopicPrefix + name + ", and goes on where that is"
+			next = "its processor keeps its state in " + kafka.StateTopicPrefix + name + ", and resumes where that is; to delete the state too, " +
+				b.advice(name).Delete()
 		}
 		out.Notef("%s; %s", text, next)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/advice"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,11 +18,19 @@ func isProcessor(ctx context.Context, c stream.Client, group string) bool {
 	return err == nil
 }
 
+// advice returns the advice about a processor of this client.
+func (b backendClient) advice(name string) advice.For {
+	return advice.For{Name: name, IsRemote: b.engine == nil}
+}
+
 // noteStateDeleted warns that a processor loses its state, if topic is a processor's state topic.
 func noteStateDeleted(o Observer, topic string) {
 	if name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix); isState {
 		o.Notef("processor %s loses all its tables, windows and timers; it refuses to run while its group has offsets, and without them "+
-			"computes all anew from the records that its inputs still have, and repeats its output", name)
+			"computes everything again from the records that its inputs still have, and repeats its output", name)
+		processor := advice.For{Name: name}
+		o.Notef("to delete its group too, %s", processor.Delete())
+		o.Notef("to get the state back after the deletion, %s", processor.FromCache(""))
 	}
 }
 
@@ -32,7 +41,8 @@ func noteStateAltered(o Observer, topic string, after broker.Config, partitions 
 		o.Notef("processor %s refuses to run with these settings, by which it can lose state; it needs cleanup.policy=compact alone", name)
 	}
 	if isState && partitions > 1 {
-		o.Notef("processor %s can never run again, since its state must have one partition and none can be removed", name)
+		o.Notef("processor %s refuses to run, since its state must have one partition and none can be removed; to undo this, %s",
+			name, advice.For{Name: name}.Recreate())
 	}
 }
 
@@ -47,7 +57,7 @@ func noteProcessorMoves(o Observer, name string, moves []OffsetReset) {
 	}
 	noteMoves(o, name, forward)
 	if len(forward) < len(moves) {
-		o.Notef("processor %s refuses to run with an offset before the records that its state has counted; to compute all anew, give it "+
-			"another Name", name)
+		o.Notef("processor %s refuses to run with an offset before the records that its state has counted; to compute everything again, %s",
+			name, advice.For{Name: name}.Recompute())
 	}
 }

@@ -1,0 +1,240 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file gives the cells of CSV the types of JSON. All cells of a column must have the same type, since one Go type decodes them.
+
+// cellType is a noun for messages. It is "" for null, which fits every column.
+type cellType string
+
+const (
+	numberType  cellType = "a number"
+	booleanType cellType = "a boolean"
+	jsonType    cellType = "JSON"
+	textType    cellType = "text"
+)
+
+var (
+	jsonNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$`)
+	// displayedNumber matches a number as a spreadsheet displays it, such as 1,50 or ($1,200.00).
+	displayedNumber = regexp.MustCompile(`^[-−(]?\p{Sc}?\pZ?-?(\d+|\d{1,3}([.,'’\pZ]\d{3})+|[.,]\d+)([.,]\d+)?\pZ?[\p{Sc}%]?[-)]?$`)
+)
+
+// withoutZeroFraction turns 12.00 into 12, which an integer decodes too. It leaves 12.000, which may mean twelve thousand.
+func withoutZeroFraction(number string) string {
+	whole, fraction, _ := strings.Cut(number, ".")
+	if strings.Trim(fraction, "0") == "" && len(fraction) != 3 {
+		return whole
+	}
+	return number
+}
+
+// typedCell returns the JSON of a cell, and its type.
+func typedCell(cell string) ([]byte, cellType) {
+	word := strings.TrimSpace(cell)
+	switch word {
+	case "", "NULL", "null", nullField:
+		return []byte("null"), ""
+	case "true", "True", "TRUE", "t":
+		return []byte("true"), booleanType
+	case "false", "False", "FALSE", "f":
+		return []byte("false"), booleanType
+	}
+	if jsonNumber.MatchString(word) {
+		return []byte(withoutZeroFraction(word)), numberType
+	}
+	var compact bytes.Buffer
+	if strings.ContainsAny(word[:1], `{["`) && json.Compact(&compact, []byte(word)) == nil {
+		return compact.Bytes(), jsonType
+	}
+	return jsonString(cell), textType
+}
+
+func jsonString(s string) []byte {
+	line, _ := jsonLine(s) // a string always encodes
+	return []byte(line[:len(line)-1])
+}
+
+// valueColumn is a column that goes into the values.
+type valueColumn struct {
+	index       int
+	name        string
+	encodedName []byte
+	isText      bool // by --text-columns
+
+	cellType  cellType // of its first cell that is not null
+	firstLine int      // of that cell
+}
+
+// encode returns the JSON of the column's cell in a line.
+func (c *valueColumn) encode(cell string, line int, notes *inputNotes) ([]byte, error) {
+	if c.isText {
+		return jsonString(cell), nil
+	}
+	encoded, found := typedCell(cell)
+	if c.cellType == "" {
+		c.cellType, c.firstLine = found, line
+	}
+	word := strings.TrimSpace(cell)
+	isCode := strings.Trim(word, "0123456789") == "" // such as 007
+	switch {
+	case found == textType && !isCode && displayedNumber.MatchString(word):
+		return nil, fmt.Errorf("column %q has %.40q; write numbers like -1234.5, or keep them as strings with --text-columns", c.name, cell)
+	case found != "" && found != c.cellType:
+		return nil, fmt.Errorf("column %q has %.40q, which is %s, but %s in line %d; correct the cell, or name the column in --text-columns",
+			c.name, cell, found, c.cellType, c.firstLine)
+	case found == numberType && bytes.ContainsAny(encoded, ".eE"):
+		notes.once("line %d: column %q has %.40s, which an integer does not decode", line, c.name, encoded)
+	}
+	return encoded, nil
+}
+
+// csvRows reads the rows of a CSV file.
+type csvRows struct {
+	rowOptions
+	table *csvTable
+	// isScan says that no flag names the key, so the columns key and value are read as state scan prints them.
+	isScan bool
+
+	keys   []int // indexes of columns; nil until the header is read
+	values []valueColumn
+}
+
+func newCSVRows(o rowOptions, lines *lineReader, notes *inputNotes) *csvRows {
+	r := &csvRows{rowOptions: o, isScan: len(o.keyFields) == 0}
+	if r.isScan {
+		r.keyFields, r.valueField = []string{"key"}, "value"
+	} else {
+		r.format.keyField = strings.TrimSuffix(r.keyFields[0], numberSuffix) // it helps to find the header
+	}
+	r.table = newCSVTable(&r.format, lines, notes)
+	return r
+}
+
+func (r *csvRows) next() (row keyedRow, err error) {
+	if r.keys == nil {
+		if row.line, err = r.readHeader(); err != nil {
+			return row, err
+		}
+	}
+	var cells []string
+	if cells, row.line, err = r.table.nextCells(); err != nil {
+		return row, err
+	}
+	if row.key, err = r.key(cells, row.line); err != nil {
+		return row, err
+	}
+	row.value, err = r.value(cells, row.line)
+	return row, err
+}
+
+func (r *csvRows) readHeader() (line int, err error) {
+	if line, err = r.table.readHeader(); err != nil {
+		return line, err
+	}
+	err = r.findColumns()
+	if err != nil && r.isScan {
+		err = fmt.Errorf("%w; name the key's column with --key-field", err)
+	}
+	return line, err
+}
+
+func (r *csvRows) findColumns() error {
+	for _, name := range r.keyFields {
+		i, err := r.table.findColumn(strings.TrimSuffix(name, numberSuffix))
+		if err != nil {
+			return err
+		}
+		r.keys = append(r.keys, i)
+	}
+	for i, name := range r.table.columns {
+		r.values = append(r.values, valueColumn{index: i, name: name, encodedName: jsonString(name)})
+	}
+	for _, name := range r.textColumns {
+		i, err := r.table.findColumn(name)
+		if err != nil {
+			return err
+		}
+		r.values[i].isText, r.values[i].cellType = true, textType
+	}
+	i, err := r.table.findColumn(r.valueField)
+	if i >= 0 {
+		r.values = r.values[i : i+1]
+	}
+	return err
+}
+
+func (r *csvRows) key(cells []string, line int) (string, error) {
+	key, err := r.joinKey(func(i int, _ string) (string, error) {
+		cell := cells[r.keys[i]]
+		if cell == nullField {
+			return "", nil
+		}
+		if strings.TrimSpace(cell) != cell {
+			r.table.notes.once("line %d: the spaces around %.40q are part of the key", line, cell)
+		}
+		return cell, nil
+	})
+	if err == nil && r.isScan {
+		return parseStateKey(key)
+	}
+	return key, err
+}
+
+func (r *csvRows) value(cells []string, line int) ([]byte, error) {
+	if r.isScan && r.hasDueTime(cells) {
+		return nil, errors.New("the row would lose its due time; import the output of 'runnel state scan --json' instead")
+	}
+	if r.valueField != "" {
+		return r.singleValue(cells[r.values[0].index], line)
+	}
+	var object []byte
+	before := byte('{')
+	for i := range r.values {
+		column := &r.values[i]
+		encoded, err := column.encode(cells[column.index], line, r.table.notes)
+		if err != nil {
+			return nil, err
+		}
+		object = fmt.Appendf(object, "%c%s:%s", before, column.encodedName, encoded)
+		before = ','
+	}
+	return append(object, '}'), nil
+}
+
+func (r *csvRows) hasDueTime(cells []string) bool {
+	due := slices.Index(r.table.columns, "due")
+	return due >= 0 && cells[due] != ""
+}
+
+func (r *csvRows) singleValue(cell string, line int) ([]byte, error) {
+	if r.isScan {
+		return parseStateValue(cell)
+	}
+	encoded, err := r.values[0].encode(cell, line, r.table.notes)
+	if string(encoded) == "null" {
+		r.table.notes.once("line %d has no value, so its key gets null, which Go decodes as zero", line)
+	}
+	return encoded, err
+}
+
+// noteTypes says what the columns were taken for, so that the user can compare that with the program's type.
+func (r *csvRows) noteTypes() {
+	var types []string
+	for _, column := range r.values {
+		if column.cellType != "" {
+			types = append(types, fmt.Sprintf("%.40q is %s", column.name, column.cellType))
+		}
+	}
+	if len(types) > 0 {
+		r.table.notes.once("in the values, %s", strings.Join(types, ", "))
+	}
+}
