@@ -142,6 +142,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithTime {
 			t.Run(version+"/"+oldTime, func(t *testing.T) { openOldTime(t, filepath.Join(home, oldTime)) })
 		}
+		if numberOfArchive(t, version) >= firstWithImports {
+			t.Run(version+"/"+oldImports, func(t *testing.T) { openOldImports(t, filepath.Join(home, oldImports)) })
+		}
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
@@ -325,6 +328,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
 	makeOldHeldDir(t, filepath.Join(home, oldHeld))
 	makeOldTimeDir(t, filepath.Join(home, oldTime))
+	makeOldImportsDir(t, filepath.Join(home, oldImports))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -220,11 +221,46 @@ func (op *timeOperator) takeServiceDown() {
 		op.end(op.instances[slot])
 	}
 	time.Sleep(drawUpTo(op.r, 20*time.Second))
+	if !slices.Contains(op.roles, timeScript) {
+		op.do("imports", op.reimport)
+	}
 	if chance(op.r, 0.6) {
 		op.do("scripts", op.runScript)
 	}
 	for _, slot := range op.slotsOf(timeService) {
 		op.start(slot)
+	}
+}
+
+// reimport exports the stopped service's state, and imports it in its own place. An import that a fault ends is repeated. (P10)
+func (op *timeOperator) reimport() {
+	logger := slog.New(slog.DiscardHandler)
+	var file strings.Builder
+	ctx, cancel := context.WithTimeout(op.Context(), time.Second)
+	defer cancel()
+	if state.Export(ctx, op.eng, procName, &file, state.ExportOptions{Logger: logger}) != nil { // it may meet a fault
+		return
+	}
+	if chance(op.r, 0.5) {
+		op.setBearableFault()
+	}
+	options := state.ImportOptions{Replace: true, Logger: logger}
+	for hasBegun, tries := false, 0; ; tries++ {
+		_, err := state.Import(op.Context(), op.eng, procName, strings.NewReader(file.String()), options)
+		if err == nil {
+			op.counts["finished imports"]++
+			return
+		}
+		hasBegun = hasBegun || strings.Contains(err.Error(), "repeat it")
+		if !hasBegun {
+			return
+		}
+		if tries > 100 {
+			op.Fatalf("stuck: Import: %v", err)
+		}
+		op.counts["repeated imports"]++
+		op.heal()
+		op.pass()
 	}
 }
 

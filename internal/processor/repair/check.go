@@ -95,7 +95,8 @@ func (im *importer) checkTarget(ctx context.Context, group stream.GroupInfo) (fo
 
 // checkOverwriting returns nil if the options allow the import to take the place of the target's state.
 func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, isSource bool) error {
-	name, o, s := im.target.Name, im.options, im.stage
+	name := im.target.Name
+	o, s := im.options, im.stage
 	isFromFile := last.Imported == s.fileID() // and has not run since
 	isRepeated := isFromFile && last.Digest == s.digest
 	if last.IsImporting || isRepeated || (o.Replace && o.Force) {
