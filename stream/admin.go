@@ -148,7 +148,7 @@ func (a admin) StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets
 func (a admin) EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
 	ctx = usercode.OrBackground(ctx)
 	return a.listOffsets(ctx, tps, &OffsetMetadata{LeaderEpoch: -1}, func(p *broker.Partition) (OffsetMetadata, bool, error) {
-		_, end, _, err := p.Bounds()
+		end, err := p.PresentEnd()
 		return OffsetMetadata{Offset: end, LeaderEpoch: -1}, true, err
 	})
 }

@@ -38,7 +38,7 @@ type Options struct {
 	// If another engine already has the directory open, topics show their default settings and only the partitions that have
 	// records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. NewConsumer with
 	// ReadCommitted also returns ErrLocked. If another engine opens the directory later, such a consumer gets ErrLocked from a
-	// poll.
+	// poll. A processor with state.Config.ReadOnly works in both cases.
 	ReadOnly bool
 	// AutoCreate is the configuration for creating missing topics on produce, subscribe or assign
 	// (auto.create.topics.enable). If it is nil, a subscription waits for the topic and the other calls return

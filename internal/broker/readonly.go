@@ -256,11 +256,25 @@ func (f *LogHandle) refresh() {
 	if !f.p.b.o.ReadOnly {
 		return
 	}
-	f.refreshes.run(refreshInterval, func() {
-		if err := f.l.Refresh(); err != nil {
-			f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
-		}
-	})
+	f.refreshes.run(refreshInterval, f.refreshNow)
+}
+
+func (f *LogHandle) refreshNow() {
+	if err := f.l.Refresh(); err != nil {
+		f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
+	}
+}
+
+// PresentEnd returns the log end offset. Unlike that of Bounds, it covers all that another engine has appended before the call.
+func (p *Partition) PresentEnd() (int64, error) {
+	f, err := p.Log()
+	if err != nil {
+		return 0, err
+	}
+	if p.b.o.ReadOnly {
+		f.refreshNow()
+	}
+	return f.EndOffset(), nil
 }
 
 // throttle rate-limits the checks of another engine's files. With the zero value, a check is due.
