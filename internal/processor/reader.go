@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/stream"
@@ -54,7 +55,7 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 
 	// A topic that is hidden from the reader is shown without partitions. Its positions then count whichever id they have.
 	info := stream.TopicInfo{Name: topic}
-	if infos, err := h.admin.Topics(ctx, topic); err == nil {
+	if infos, err := h.admin.Topics(client.WithOptionalSettings(ctx), topic); err == nil {
 		info = infos[0]
 	} else if !fault.IsAny(err, kafka.ErrAccessDenied, stream.ErrUnknownTopic) {
 		return err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -76,7 +77,7 @@ func (s *status) inputTopics() (topics []string, _ error) {
 
 // stretchesOf returns a stretch for each partition of a topic that has not been read to its present end.
 func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string) (all []stretch, _ error) {
-	infos, err := h.admin.Topics(ctx, topic)
+	infos, err := h.admin.Topics(client.WithOptionalSettings(ctx), topic)
 	if err != nil {
 		return nil, err
 	}

@@ -334,7 +334,7 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		}
 		switch inEffect, own, err := a.conn.settings(ctx, topicResource(name)); {
 		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
-		case all && errors.Is(err, ErrAccessDenied):
+		case (all || client.AreSettingsOptional(ctx)) && errors.Is(err, ErrAccessDenied):
 			out = append(out, stream.TopicInfo{Name: name, ID: m[name].id, Partitions: len(m[name].leaders)})
 		case err != nil:
 			return nil, err

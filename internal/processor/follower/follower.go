@@ -116,7 +116,7 @@ func (f *Follower) openReader(ctx context.Context) error {
 	f.Close()
 	info, err := f.source.Describe(ctx)
 	if err == nil && !f.source.IsReader {
-		err = f.source.CheckWritable(info)
+		err = f.source.CheckWritable(ctx)
 	}
 	if err != nil {
 		return err

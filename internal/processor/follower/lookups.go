@@ -138,7 +138,7 @@ func (l *lookupReader) step(ctx context.Context) error {
 }
 
 func (l *lookupReader) catchUp(ctx context.Context) error {
-	if err := l.findPartitions(ctx); err != nil {
+	if err := l.findPartitions(ctx); err != nil || len(l.next) == 0 {
 		return err
 	}
 	ends, err := l.source.Admin.EndOffsets(ctx, slices.Collect(maps.Keys(l.next))...)
@@ -182,7 +182,7 @@ func (l *lookupReader) noteHeld(tps []stream.TopicPartition, held time.Duration)
 func (l *lookupReader) findPartitions(ctx context.Context) error {
 	tps := l.consumer.Assignment()
 	if !l.isCurrent || !l.source.isRemote() {
-		infos, err := l.source.Admin.Topics(ctx, l.topics...)
+		infos, err := l.describeTopics(ctx)
 		if err != nil {
 			return err
 		}
@@ -204,6 +204,27 @@ func (l *lookupReader) findPartitions(ctx context.Context) error {
 		l.writer.notePartition(tp)
 	}
 	return nil
+}
+
+// describeTopics describes the topics of the lookups. Beside a writer, a read-only engine learns of a topic only by its first
+// record. So there a topic that has never been seen counts as empty.
+func (l *lookupReader) describeTopics(ctx context.Context) (all []stream.TopicInfo, _ error) {
+	if l.source.IsReader {
+		ctx = client.WithOptionalSettings(ctx)
+	}
+	engine := internals.EngineOf(l.source.Client)
+	if engine == nil || internals.Broker(engine).CheckUnchanged() == nil {
+		return l.source.Admin.Topics(ctx, l.topics...)
+	}
+	for _, topic := range l.topics {
+		infos, err := l.source.Admin.Topics(ctx, topic)
+		_, wasSeen := l.ids[topic]
+		if err != nil && (wasSeen || !errors.Is(err, stream.ErrUnknownTopic)) {
+			return nil, err
+		}
+		all = append(all, infos...)
+	}
+	return all, nil
 }
 
 // apply writes some records to the cache.

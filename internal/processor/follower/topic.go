@@ -39,9 +39,9 @@ func (s *Source) Topic() owntopic.Topic {
 	})
 }
 
-// Describe describes the state topic. Errors: stream.ErrUnknownTopic.
+// Describe describes the state topic, without the settings if the client may not read them. Errors: stream.ErrUnknownTopic.
 func (s *Source) Describe(ctx context.Context) (stream.TopicInfo, error) {
-	infos, err := s.Admin.Topics(ctx, s.topic())
+	infos, err := s.Admin.Topics(client.WithOptionalSettings(ctx), s.topic())
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		err = fmt.Errorf("no processor named %s has a state here: %w", s.Name, err)
 	}
@@ -52,8 +52,12 @@ func (s *Source) Describe(ctx context.Context) (stream.TopicInfo, error) {
 }
 
 // CheckWritable refuses a state topic whose settings could lose state.
-func (s *Source) CheckWritable(info stream.TopicInfo) error {
-	switch {
+func (s *Source) CheckWritable(ctx context.Context) error {
+	infos, err := s.Admin.Topics(ctx, s.topic())
+	if err != nil {
+		return err
+	}
+	switch info := infos[0]; {
 	case info.Partitions != 1:
 		return fault.Invalid("the state topic %s has %d partitions, and must have one; %s", info.Name, info.Partitions, s.Advice().Recreate())
 	case strings.TrimSpace(info.Config["cleanup.policy"]) != "compact", info.Config["runnel.delete.finished"] == "true":

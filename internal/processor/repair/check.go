@@ -70,7 +70,7 @@ func (im *importer) checkStates(ctx context.Context, targetGroup stream.GroupInf
 func (im *importer) checkTarget(ctx context.Context, group stream.GroupInfo) (form.Checkpoint, error) {
 	name, o := im.target.Name, im.options
 	isSource := im.stage.header != nil && im.stage.header.Processor == name
-	info, err := im.target.Describe(ctx)
+	_, err := im.target.Describe(ctx)
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		if len(group.Offsets) > 0 && !isOfProcessor(group) && !isSource && !o.Force {
 			return form.Empty(), fmt.Errorf("%w: %s is the name of a consumer group; to replace its offsets, %s", ErrConflict, name, forceHint)
@@ -78,7 +78,7 @@ func (im *importer) checkTarget(ctx context.Context, group stream.GroupInfo) (fo
 		return form.Empty(), nil
 	}
 	if err == nil {
-		err = im.target.CheckWritable(info)
+		err = im.target.CheckWritable(ctx)
 	}
 	if err != nil {
 		return form.Empty(), err

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -22,7 +23,7 @@ type input struct {
 }
 
 func (im *importer) describeInput(ctx context.Context, topic string) (in input, _ error) {
-	infos, err := im.target.Admin.Topics(ctx, topic)
+	infos, err := im.target.Admin.Topics(client.WithOptionalSettings(ctx), topic)
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		return in, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -171,7 +172,7 @@ func (b backendClient) stateTopic(ctx context.Context, name string) (stream.Topi
 	if err := fault.CheckName(name); err != nil {
 		return stream.TopicInfo{}, err
 	}
-	topics, err := b.client.Admin().Topics(ctx, kafka.StateTopicPrefix+name)
+	topics, err := b.client.Admin().Topics(client.WithOptionalSettings(ctx), kafka.StateTopicPrefix+name)
 	if err != nil {
 		return stream.TopicInfo{}, b.explainUnknown(ctx, name, err)
 	}
