@@ -34,6 +34,7 @@ type task struct {
 	do         func(r rightsRun) error
 	queue      bool
 	fullQueues bool
+	needsKafka bool
 }
 
 // rightsRun is one run of a task, or its preparation.
@@ -136,6 +137,7 @@ var tasks = []task{
 		}},
 	fullMoveTask,
 	newProcessorTask, processorTask, commandsTask,
+	readerTask, exportTask, replaceTask, recomputeTask, repeatTask, renameTask, deleteStateTask,
 }
 
 func (r rightsRun) produce() error { return r.send(stream.ProducerConfig{}, 0) }
@@ -349,7 +351,7 @@ func onSecureFake(t *testing.T, fn func(t *testing.T, b *secureBroker)) {
 func TestRightsSuffice(t *testing.T) {
 	onSecureFake(t, func(t *testing.T, b *secureBroker) {
 		for _, task := range tasks {
-			if task.queue {
+			if task.queue || task.needsKafka {
 				continue
 			}
 			if err := b.run(t, task, task.rights); err != nil {
