@@ -6,6 +6,7 @@
 //	curl -X PUT localhost:8080/plans/ann -d '{"HourlyQuota": 100, "CentsEach": 2}'
 //	curl localhost:8080/events -d '{"ID": "1", "Customer": "ann", "Amount": 30}'
 //	curl localhost:8080/usage/ann
+//	go run ./examples/meter -dir /tmp/meter -report   # a second program, which reads the totals
 //
 // Kill it at any time: each event that got status 200 counts once. With -kafka it runs on a cluster, where several instances can
 // stand by for each other. Give each a -dir of its own.
@@ -34,7 +35,7 @@ import (
 
 type options struct {
 	dir, listen, kafka string
-	isDemo             bool
+	isDemo, isReport   bool
 }
 
 func main() {
@@ -43,6 +44,7 @@ func main() {
 	flag.StringVar(&o.listen, "listen", "127.0.0.1:8080", "the address of the routes")
 	flag.StringVar(&o.kafka, "kafka", "", "the brokers of a cluster, separated by commas; without it, the engine runs in this process")
 	flag.BoolVar(&o.isDemo, "demo", false, "send made-up events, print the results, and exit")
+	flag.BoolVar(&o.isReport, "report", false, "print the totals of the meter at -dir or -kafka, and exit")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -64,6 +66,9 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		return err
 	}
 	defer client.Close()
+	if o.isReport {
+		return report(ctx, client, out)
+	}
 
 	if o.isDemo {
 		o.listen = "127.0.0.1:0"
@@ -102,5 +107,5 @@ func connect(ctx context.Context, o options) (stream.Client, error) {
 	if o.kafka != "" {
 		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true})
 	}
-	return stream.Open(filepath.Join(o.dir, "log"), nil)
+	return stream.Open(filepath.Join(o.dir, "log"), &stream.Options{ReadOnly: o.isReport})
 }
