@@ -51,13 +51,14 @@ func (k *Kept) Path() string {
 	return filepath.FromSlash(name)
 }
 
-// use opens the cache for fn, unless there is none. It removes one that is of no use. The caller holds mu.
-func (k *Kept) use(fn func(cache.Cache, Mark) error) error {
+// use opens the cache for fn, unless there is none. It removes the cache after errStale. One that seems damaged may only be
+// unreadable for now, so it goes only with dropsDamaged. The caller holds mu.
+func (k *Kept) use(dropsDamaged bool, fn func(cache.Cache, Mark) error) error {
 	if k.Path() == "" {
 		return nil
 	}
 	err := k.open(fn)
-	if fault.IsAny(err, cache.ErrDamaged, errStale) {
+	if errors.Is(err, errStale) || (dropsDamaged && errors.Is(err, cache.ErrDamaged)) {
 		return k.remove(err.Error())
 	}
 	return err
@@ -90,7 +91,7 @@ func (k *Kept) take(own, last Mark, reason error) error {
 	defer k.mu.Unlock()
 	keys, hasOtherState := own.Checkpoint.Digest.Keys, last.Checkpoint.Digest.Keys > 0
 	var keptKeys int64
-	if err := k.use(func(_ cache.Cache, m Mark) error {
+	if err := k.use(true, func(_ cache.Cache, m Mark) error {
 		keptKeys = m.Checkpoint.Digest.Keys
 		return nil
 	}); err != nil {
@@ -141,7 +142,7 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 	if k.mu.reviewed == now {
 		return
 	}
-	err := k.use(func(c cache.Cache, m Mark) error {
+	err := k.use(present.Erasures > 0, func(c cache.Cache, m Mark) error {
 		if present.Origin == m.Checkpoint.ID {
 			return stale("its export has been imported")
 		}
@@ -155,7 +156,7 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 		return c.Apply([]cache.Pair{m.pair()})
 	})
 	if err != nil {
-		k.source.Logger.Error("processor cannot check the cache that it has kept aside for erased keys", "path", k.Path(), "error", err)
+		k.source.Logger.Error("processor cannot read the cache that it has kept aside", "path", k.Path(), "error", err)
 		return
 	}
 	k.mu.reviewed = now
@@ -190,7 +191,7 @@ func (k *Kept) Erase(next Eraser) error {
 		return fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}
 	shown := k.source.Status()
-	err := k.use(func(c cache.Cache, m Mark) (err error) {
+	err := k.use(true, func(c cache.Cache, m Mark) (err error) {
 		if err := m.reach(shown.TopicID, shown.Checkpoint.Erasures); err != nil {
 			return err
 		}
