@@ -147,6 +147,8 @@ func TestExportErrors(t *testing.T) {
 		fromCache := state.ExportOptions{Cache: r.config.Dir}
 		want(fromCache, stream.ErrInvalidConfig, "has no cache")
 		want(state.ExportOptions{Cache: r.config.Dir, AcceptLoss: true}, stream.ErrInvalidConfig, "either")
+		kit.Check(r, os.Mkdir(filepath.Join(r.config.Dir, "p.state"), 0o700))
+		want(fromCache, stream.ErrCorrupt, "it is empty")
 		r.book("a")
 		kit.Is(r, state.Export(r.Context(), r.client, "p", brokenFile{}, state.ExportOptions{}), errBroken)
 		in := r.start(script)
@@ -248,6 +250,45 @@ func FuzzReadExport(f *testing.F) {
 		if err != nil && !errors.Is(err, stream.ErrUnsupported) {
 			kit.Is(t, err, stream.ErrInvalidRecord)
 			kit.Eq(t, "has control characters", strings.ContainsFunc(err.Error(), kafka.IsControl), false)
+		}
+	})
+}
+
+// The cache of an instance that has not run since a deletion is not mixed with the new topic.
+func TestExportFromTheCacheOfAnotherTopic(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		dir := r.TempDir()
+		r.config.Dir = dir
+		r.book("old")
+		r.config.Dir = ""
+		r.deleteStateTopic()
+		r.book("a", "b", "c")
+		kit.Contains(r, kit.Must(r.tryExport(state.ExportOptions{Cache: dir}))(r), `"old"`)
+	})
+}
+
+// A reader in the exporting program may be behind the log, and the export is not.
+func TestExportThroughAReader(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.book("a")
+		r.startReader(script).wantSums("a:1")
+		for n := range 10 {
+			line := fmt.Sprintf(`"key":"a","value":%d}`, n)
+			r.mustImport("{"+line, state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
+			kit.Contains(r, r.export(), line)
+		}
+	})
+}
+
+// Tools hide an expired key as a View does, although no owner has deleted it.
+func TestLookHidesExpiredKeys(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.mustImport(`{"key":"a","due":"2000-01-01T00:01:00Z","wall_clock":true,"value":1}`, state.ImportOptions{Table: "t"})
+		for _, want := range []int64{1, 0} {
+			s := kit.Must(look.Open(r.Context(), r.client, "p", look.Options{}))(r)
+			kit.Eq(r, "keys", kit.Must(s.Count(r.Context(), look.Collection{Kind: form.KindTable, Name: "t"}, 0))(r), want)
+			s.Close()
+			kit.Advance(time.Minute)
 		}
 	})
 }

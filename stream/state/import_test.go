@@ -385,19 +385,24 @@ func (t dyingTxn) Commit(ctx ctxType) error {
 	return t.Txn.Commit(ctx)
 }
 
+// largeRows returns six lines that need two transactions.
+func largeRows() string {
+	var rows strings.Builder
+	for i := range 6 {
+		fmt.Fprintf(&rows, `{"table":"blobs","key":%d,"text":"%s"}`+"\n", i, strings.Repeat("v", state.MaxValue))
+	}
+	return rows.String()
+}
+
 // An import that is killed at any commit shows no part of itself, and the next one leaves nothing of it.
 func TestImportIsAllOrNothing(t *testing.T) {
-	var large strings.Builder
-	for i := range 6 { // two transactions
-		fmt.Fprintf(&large, `{"table":"blobs","key":%d,"text":"%s"}`+"\n", i, strings.Repeat("v", state.MaxValue))
-	}
-	large.WriteString(`{"key":"half","value":1}`)
+	large := largeRows() + `{"key":"half","value":1}`
 	for commits := range 4 {
 		t.Run(fmt.Sprint(commits), func(t *testing.T) {
 			everywhere(t, func(r *rig) {
 				r.book("old")
 				reader := r.startReader(script)
-				_, err := state.Import(r.Context(), &dying{r.connect(), commits}, "p", strings.NewReader(large.String()),
+				_, err := state.Import(r.Context(), &dying{r.connect(), commits}, "p", strings.NewReader(large),
 					state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
 				kit.Says(r, err, errBroken, "repeat it")
 				kit.Advance(time.Second)
@@ -408,6 +413,7 @@ func TestImportIsAllOrNothing(t *testing.T) {
 				if commits > 1 { // otherwise the next import meets the open transaction
 					kit.Says(r, r.start(summing).wait(), fault.ErrImporting, "runnel state import")
 					kit.Says(r, reader.viewForAMinute(), context.DeadlineExceeded, "has not finished")
+					kit.Check(r, look.History(r.Context(), r.client, "p", look.Under("half"), nil, func(look.Change) error { return errBroken }))
 					for _, o := range []state.ExportOptions{{}, {AcceptLoss: true}} {
 						_, err = r.tryExport(o)
 						kit.Is(r, err, fault.ErrImporting)
@@ -464,4 +470,88 @@ func TestImportAndExportInBoundedMemory(t *testing.T) {
 	snapshot := kit.Must(look.Open(t.Context(), eng, "p", look.Options{Progress: watch}))(t)
 	defer snapshot.Close()
 	kit.Check(t, export.Write(t.Context(), io.Discard, snapshot, watch))
+}
+
+// Damage neither counts as an empty state, nor as a source that has gone on.
+func TestImportBesideDamage(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.book("a")
+		file := r.export()
+		r.book("b")
+		r.loseOldest("b")
+		r.config.Name = "q"
+		kit.Contains(r, r.mustImport(file, state.ImportOptions{}), "lacks the last")
+
+		r.config.Name = "p"
+		r.deleteStateTopic()
+		r.settleLedger()
+		r.config.Name = "q"
+		r.mustImport(file, state.ImportOptions{}) // the source has started empty
+		r.config.Name = "p"
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, "t", "")), Value: []byte{0}})
+		r.wantRefused(file, state.ImportOptions{}, state.ErrImportConflict, "has a state")
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte("?")})
+		r.wantRefused(file, force, stream.ErrCorrupt, "runnel state delete")
+	})
+}
+
+// A group that has outlived its state topic can be deleted, or get the state back.
+func TestImportBesideAnOrphanedGroup(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.countThree()
+		file := r.export()
+		r.deleteStateTopic()
+		r.setOffset(1)
+		r.mustImport(file, state.ImportOptions{})
+		r.deleteStateTopic()
+		kit.Check(r, repair.Delete(r.Context(), r.client, "p"))
+		r.wantTotal(7)
+	})
+}
+
+// A tombstone would keep the name of an erased key in the log for longer.
+func TestImportDeletesOnlyLiveKeys(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.book("a")
+		in := r.start(script)
+		in.mustUpdate(func(tx *state.Tx) { sums.Delete(tx, "a") })
+		in.stop()
+		before := len(r.read(stateTopic))
+		r.mustImport(r.export(), replace)
+		kit.Eq(r, "new records, which are the checkpoints", len(r.read(stateTopic))-before, 2)
+	})
+}
+
+func TestImportFindsADistantRepetition(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		file := `{"key":"z","value":1}` + "\n" + largeRows() + `{"table":"blobs","key":0,"value":1}`
+		r.wantRefused(file, state.ImportOptions{Table: sums.Name}, stream.ErrInvalidRecord, "line 8: an earlier line")
+	})
+}
+
+func TestImportEndsWhenAnInstanceStarts(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		_, err := repair.Import(r.Context(), r.client, "p", strings.NewReader(largeRows()), repair.Options{Table: sums.Name},
+			func(stage string, _, _ int64) {
+				if stage == "writing the state" {
+					kit.Is(r, r.start(summing).wait(), fault.ErrImporting)
+				}
+			})
+		kit.Says(r, err, stream.ErrFenced, "has started meanwhile")
+	})
+}
+
+// An import that is cancelled leaves no transaction for which readers would wait.
+func TestImportIsCancelled(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		_, err := repair.Import(ctx, r.client, "p", strings.NewReader(largeRows()), repair.Options{Table: sums.Name},
+			func(string, int64, int64) { cancel() })
+		kit.Says(r, err, context.Canceled, "repeat it")
+		began := time.Now()
+		_, err = r.tryExport(state.ExportOptions{})
+		kit.Is(r, err, fault.ErrImporting)
+		kit.Eq(r, "has waited", time.Since(began) > 10*time.Second, false)
+	})
 }

@@ -4,13 +4,17 @@ import (
 	"crypto/rand"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 const keptAside = "that cache is kept aside"
@@ -46,6 +50,9 @@ func TestCacheIsKeptAside(t *testing.T) {
 		kit.Contains(r, r.log.String(), "a larger one is kept aside", "has a cache of an earlier state")
 		file := kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r)
 		r.mustImport(file, state.ImportOptions{Drop: []string{sums.Name}})
+		r.settleLedger()
+		r.wantKept(true)
+		r.mustImport(strings.Replace(without(file, `"key"`), "{", `{"accepts_loss":true,`, 1), state.ImportOptions{})
 		r.settleLedger()
 		r.wantKept(true)
 		r.mustImport(file, state.ImportOptions{})
@@ -112,27 +119,72 @@ func TestEraseReachesAKeptCache(t *testing.T) {
 		r.settleLedger()
 		kit.Eq(r, "the rest", bodyOf(bodyOf(r.exportKept())), `{"table":"sums","key":"anna","value":1}`+"\n"+`{"end":true}`+"\n")
 
-		r.config.Dir = ""
-		in = r.start(script)
-		kit.Check(r, in.Erase(r.Context(), "anna"))
-		in.stop()
-		r.config.Dir = dir
+		r.eraseElsewhere(1)
 		r.settleLedger()
 		r.wantKept(false)
 	})
 }
 
-// A service whose log has another state starts as well on a disk that has room for only one cache.
-func TestNothingIsKeptWithoutRoom(t *testing.T) {
+// On a disk with room for one cache, a service whose log has another state still starts. The cache of a deleted topic stays anyway.
+func TestKeptWithoutRoom(t *testing.T) {
+	for want, hasOtherState := range map[string]bool{"no room for two": true, keptAside: false} {
+		inBubble(t, false, func(r *rig) {
+			disk := vfs.NewSim(1)
+			in := r.startOn(disk)
+			kit.Check(r, in.putBlobs(20))
+			in.stop()
+			disk.SetFree(10 * blobBytes)
+			kit.Check(r, repair.Delete(r.Context(), r.client, "p"))
+			if hasOtherState {
+				r.mustImport(`{"key":"a","value":1}`, state.ImportOptions{Table: recent.Name})
+			}
+			r.startOn(disk).wantSums("")
+			kit.Contains(r, r.log.String(), want)
+		})
+	}
+}
+
+// eraseElsewhere lets an instance without the rig's Dir erase, so many times.
+func (r *rig) eraseElsewhere(times int) {
+	defer func(dir string) { r.config.Dir = dir }(r.config.Dir)
+	r.config.Dir = ""
+	in := r.start(script)
+	defer in.stop()
+	for range times {
+		kit.Check(r, in.Erase(r.Context(), "anna"))
+	}
+}
+
+// Only the erasures that a kept cache has missed make it go.
+func TestKeptCacheOfTheSameTopic(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		disk := vfs.NewSim(1)
-		in := r.startOn(disk)
-		kit.Check(r, in.putBlobs(20))
-		in.stop()
-		disk.SetFree(10 * blobBytes)
+		r.config.Dir = r.TempDir()
+		r.eraseElsewhere(1)
+		r.book("a")
+		file := r.export()
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, sums.Name, "a"))})
+		kit.Says(r, r.start(script).wait(), stream.ErrCorrupt, "p.kept")
+		r.mustImport(file, state.ImportOptions{Replace: true, Recompute: true})
+		r.settleLedger()
+		r.wantKept(true)
+		r.eraseElsewhere(2)
+		r.settleLedger()
+		r.wantKept(false)
+	})
+}
+
+func TestUnreadableKeptCache(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a")
 		r.deleteStateTopic()
-		r.mustImport(`{"key":"a","value":1}`, state.ImportOptions{Table: sums.Name})
-		r.startOn(disk).wantSums("a:1")
-		kit.Contains(r, r.log.String(), "no room for two")
+		r.settleLedger()
+		for _, table := range kit.Must(filepath.Glob(filepath.Join(r.keptDir(), "*.sst")))(r) {
+			kit.Check(r, os.Remove(table))
+		}
+		r.settleLedger()
+		r.wantKept(true)
+		kit.Check(r, r.start(script).Erase(r.Context(), "a"))
+		r.wantKept(false)
 	})
 }
