@@ -3,8 +3,11 @@ package ops
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -53,11 +56,21 @@ func (m *recordMatcher) matches(r *stream.Record) bool {
 		m.req.Hide(r)
 		r.Partition, r.Offset = partition, offset // the reader continues from these
 	}
-	if m.req.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, m.req.Key)) {
+	if m.req.Key != nil && !m.hasKey(r.Key) {
 		return false
 	}
 	inHeader := func(h stream.Header) bool { return m.hasText(h.Value) || m.hasText([]byte(h.Key)) }
 	return len(m.text) == 0 || m.hasText(r.Value) || m.hasText(r.Key) || slices.ContainsFunc(r.Headers, inHeader)
+}
+
+// hasKey reports whether a record's key is the wanted one. In a state topic, the application's key of an entry counts too.
+func (m *recordMatcher) hasKey(key []byte) bool {
+	if strings.HasPrefix(m.req.Topic, kafka.StateTopicPrefix) {
+		if own, isEntry := form.UserKey(string(key)); isEntry && own == string(m.req.Key) {
+			return true
+		}
+	}
+	return key != nil && bytes.Equal(key, m.req.Key)
 }
 
 func (m *recordMatcher) hasText(b []byte) bool { return bytes.Contains(m.lower(b), m.text) }
