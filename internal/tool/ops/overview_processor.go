@@ -19,6 +19,11 @@ type ProcessorSummary struct {
 	LoadLeft  int64  `json:"load_left"`
 	Error     string `json:"error,omitzero"`
 
+	IsReader bool `json:"reader,omitzero"`
+	// These are set only by SurveyProcessors.
+	IsAbsent bool `json:"absent,omitzero"`  // the program has no instance of it
+	Members  *int `json:"members,omitzero"` // of its group; nil: unknown
+
 	Lag   *int64 `json:"lag"`   // nil: unknown
 	Clock *int64 `json:"clock"` // in ms since 1970; nil: there has been no record
 	Keys  int64  `json:"keys"`
@@ -39,6 +44,7 @@ type InputSummary struct {
 	Newest       *int64 `json:"newest"` // in ms since 1970; nil: no event is known
 	BehindMillis int64  `json:"behind_ms"`
 	Slowest      int32  `json:"slowest_partition"`
+	Lag          *int64 `json:"lag,omitzero"` // set only by SurveyProcessors; nil: unknown
 }
 
 // StuckCall is the record, window or timer whose handler fails or does not return.
@@ -63,6 +69,20 @@ func (p ProcessorSummary) LateTopic() string { return p.Name + kafka.LateTopicSu
 
 // KnowsState reports whether the clock and the counts have been read.
 func (p ProcessorSummary) KnowsState() bool { return p.Keys > 0 || !p.IsLoading && p.Error == "" }
+
+// TakesPart reports whether the program has an instance that is the owner, or could become it.
+func (p ProcessorSummary) TakesPart() bool { return !p.IsAbsent && !p.IsReader }
+
+// HasLoaded reports whether an instance in the program has the state, so that reading it needs no copy.
+func (p ProcessorSummary) HasLoaded() bool { return !p.IsAbsent && !p.IsLoading && p.Error == "" }
+
+// smallState is the most keys of a state that is loaded without being asked for.
+const smallState = 50_000
+
+// IsQuickToRead reports whether the state is loaded, or is known to be small.
+func (p ProcessorSummary) IsQuickToRead() bool {
+	return p.HasLoaded() || (!p.IsLoading && p.KnowsState() && p.Keys <= smallState)
+}
 
 // Trouble returns one word for the problem that needs an operator, or "" if there is none.
 func (p ProcessorSummary) Trouble() string {
@@ -94,13 +114,13 @@ func summarizeProcessors(byName map[string]stream.ProcessorMetrics) (processors 
 
 func summarizeProcessor(name string, m stream.ProcessorMetrics) ProcessorSummary {
 	p := ProcessorSummary{
-		Name: name, IsOwner: m.IsOwner, Owner: Text(m.Owner), IsLoading: m.IsLoading, LoadLeft: m.LoadLeft,
+		Name: name, IsOwner: m.IsOwner, IsReader: m.IsReader, Owner: Text(m.Owner), IsLoading: m.IsLoading, LoadLeft: m.LoadLeft,
 		Keys: m.Keys, Late: m.Late, Dead: m.Dead, Unhandled: asTexts(m.Unhandled), IsDrained: m.IsDrained, Inputs: summarizeInputs(m.Inputs),
 	}
 	if m.Err != nil {
 		p.Error = m.Err.Error()
 	}
-	if m.Lag >= 0 {
+	if m.Lag >= 0 && !m.IsReader {
 		p.Lag = &m.Lag
 	}
 	if !m.Clock.IsZero() {
