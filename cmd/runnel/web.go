@@ -39,7 +39,7 @@ func (f *pageFlags) addOriginFlag(c *cobra.Command, name string) {
 
 func webCommand(a *app) *cobra.Command {
 	var f pageFlags
-	c := dirCommand("web", `Show the directory, or the queues of --servers, in the browser until interrupted
+	c := dirCommand("web", `Show the directory, or the queues and processors of --servers, in the browser until interrupted
 
 The page is served on loopback, at an address with a random token. Programs can start and stop meanwhile.
 From another machine, forward the port: ssh -L 7070:127.0.0.1:7070 HOST

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
@@ -14,6 +16,8 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/inspect"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // webPage is the page of a command that runs until the test ends.
@@ -88,6 +92,54 @@ func TestWeb(t *testing.T) {
 				kit.Check(t, kit.Must(stream.Open(f.dir, nil))(t).Close()) // the change has not kept the lock
 			}
 		})
+	}
+}
+
+// The page finds a processor's key and knows its lag, even beside a program that cannot be asked.
+func TestWebShowsAProcessor(t *testing.T) {
+	for _, m := range []mode{closed, socket, beside} {
+		t.Run(string(m), func(t *testing.T) {
+			p := newFixture(t, m, fillTill).servePage("web $DIR")
+			p.shows("?list=processors", "?processor=till")
+			p.shows("?processor=till&key=ann", "<bdi>1234</bdi>")
+			p.shows("?processor=till&key=ann", "Found 0 late records. The search is complete.")
+			p.shows("?processor=till&key=ann", "Found 1 dead letter. The search is complete.")
+			p.shows("?processor=till&table=totals&kind=table", "<bdi>1234</bdi>")
+			p.showsSoon("?find=ann", "<bdi>1234</bdi>")
+			p.showsSoon("?processor=till", "<dt>Lag</dt><dd>1</dd>")
+		})
+	}
+}
+
+// showsSoon is shows for a text that the page leaves out while the machine is slow.
+func (p webPage) showsSoon(query, text string) {
+	p.t.Helper()
+	for range 30 {
+		if _, body, _ := p.request("GET", query); strings.Contains(body, text) {
+			return
+		}
+	}
+	p.shows(query, text)
+}
+
+// fillTill leaves a stopped processor with a total, a dead letter and an unread record. Further dead letters are not committed.
+func fillTill(t *testing.T, e *stream.Engine) {
+	streamtest.CreateTopic(t, e, "sales", 1)
+	streamtest.Produce(t, e, "sales", "1234", "ann")
+	p := kit.Must(state.New(e, state.Config{Name: "till", Logger: slog.New(slog.DiscardHandler)}))(t)
+	state.Input[int]{Topic: "sales"}.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
+		state.Table[int]{Name: "totals"}.Put(tx, "ann", r.Value)
+		return nil
+	})
+	stop := streamtest.Go(t, p.Run)
+	kit.Check(t, p.CatchUp(t.Context()))
+	stop()
+	streamtest.Produce(t, e, "sales", "5")
+
+	producer := kit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "open"}))(t)
+	txn := kit.Must(producer.Begin(t.Context()))(t)
+	for range 40 {
+		kit.Must(txn.ProduceSync(t.Context(), &stream.Record{Topic: "till.dead", Value: []byte("ann")}))(t)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package web shows an engine in the browser: health, lag, records, groups and jobs.
+// Package web shows an engine in the browser: health, lag, records, groups, jobs and the state of processors.
 //
 //	http.Handle("/runnel/", web.Handler(eng, web.WithPassword(os.Getenv("PAGE_PASSWORD"))))
 //
@@ -50,12 +50,17 @@ type Options struct {
 	// a copy that it may overwrite and must not keep. Hide is also called for a job's result, progress, steps, signals and messages, each
 	// as the value of the job's record. With Hide, a job's screen leaves out the ids and results of other jobs, and its timeline leaves
 	// out values of 1024 bytes or more. Names, sizes on disk and the errors of jobs are not hidden.
+	//
+	// An entry of a processor's state is passed twice with the Topic _runnel_state.<Name>: as it is stored, and with the application's key
+	// and value and a header runnel.state, which has the Name of its table, window, timer or join. Its Offset and Timestamp may be zero. A
+	// late record or a dead letter is passed with its own Topic, and with that of its origin. A field that the two calls change differently
+	// is hidden whole.
 	Hide func(r *stream.Record)
 
 	// SearchBytes and SearchTime limit a search for records, which the visitor can then continue. SearchTime also limits a search for
 	// jobs. The defaults are 1 GiB, counted after decompression, and 20 s. A search also ends after 100 results. Each search keeps a core
 	// busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead jobs. The search in all queues reads
-	// the finished jobs too.
+	// the finished jobs too. The search for a processor's key gives half of both limits to its late records, and half to its dead letters.
 	SearchBytes int64
 	SearchTime  time.Duration
 }
@@ -67,6 +72,9 @@ type Options struct {
 // does not refresh. A screen takes longer the more partitions it covers. The live tail shows the newest 25 records at
 // each refresh, so it skips records of a busy topic. Lists and searches include the records of aborted and open
 // transactions. Dead jobs are grouped by error among the 1000 that died first, but a change applies to all with that error.
+//
+// To show the entries of a processor that does not run with this client, the page loads its state into a copy in os.TempDir. That load
+// continues if the browser leaves, and the copy is removed a minute after its last use.
 //
 // Changes are POSTs, and are refused from another origin. The page cannot be framed, and runs no script but its own. It
 // takes no header, such as X-Forwarded-User, as proof of a login.
@@ -80,7 +88,7 @@ func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler
 // For a cluster, the page shows the schedules, and all queues that the client may see, with their workers, jobs and keepers. A keeper is
 // the process that runs a queue for workers in other processes. The page has no screens for topics and consumer groups. For a share group
 // it shows only the backlog, and without cluster.Options.FullQueues it sees no other queues. An open page refreshes at least every ten
-// seconds.
+// seconds. It also shows each processor, with its state, late records and dead letters as far as the client may read their topics.
 //
 // Viewing a queue on Kafka that has no keeper costs as much as it does through a cluster.Monitor. A change makes the client the queue's
 // keeper for a minute, as any call of stream.Jobs does.

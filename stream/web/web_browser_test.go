@@ -18,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -44,6 +45,8 @@ func TestBrowser(t *testing.T) {
 		{"WorksByKeyboard", worksByKeyboard},
 		{"FitsAPhone", fitsAPhone},
 		{"ShowsACluster", showsACluster},
+		{"FindsAKeyOfAProcessor", findsAKeyOfAProcessor},
+		{"ShowsASlowState", showsASlowState},
 	} {
 		t.Run(scenario.name, func(t *testing.T) {
 			s := newScene(t, *shared)
@@ -60,6 +63,7 @@ type scene struct {
 	producer stream.Producer
 	mux      *http.ServeMux
 	origin   string
+	counter  *state.Processor // see runCounter
 }
 
 func newScene(t *testing.T, b browser) *scene {
@@ -426,6 +430,20 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 	visit("topic", topic, "partition", "0", "offset", "3")
 	s.see("#value.json", "json")
 	check()
+
+	s.runCounter(topic+"-counter", fill("table"), fill("refusal"))
+	s.count(fill("customer"), fill("amount"))
+	s.count(fill("customer"), "")
+	s.follow("nav a", "Processors")
+	checkLive()
+	s.follow("th a", "counter")
+	checkLive("table")
+	s.follow("#collections a", fill("table"))
+	check("table", "customer", "amount")
+	s.follow(".entry a", fill("customer"))
+	check("table", "customer", "amount", "refusal")
+	visit("find", fill("customer"))
+	check("table", "customer", "amount")
 
 	visit("queue", fill("unknown"))
 	s.see("h1", "Not Found")

@@ -42,13 +42,13 @@ func newMeter(t *testing.T, c stream.Client, address string) *state.Processor {
 func TestProcessor(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		h := web.Handler(eng, nil)
-		kit.Eq(t, "shown without a processor", strings.Contains(get(t, h, "?"), "Processor"), false)
+		kit.Eq(t, "shown without a processor", strings.Contains(get(t, h, "?"), "Processor "), false)
 		streamtest.CreateTopic(t, eng, "events", 1)
 		stop := streamtest.Go(t, newMeter(t, eng, "").Run)
 		streamtest.Produce(t, eng, "events", "1", "3600", "2", "bad")
 		time.Sleep(time.Second)
 		shows(t, get(t, h, "?"), "Healthy", "running", "this instance", "1970-01-01 01:00:00.000", "<b>forgotten</b>",
-			`1 in <a href="?topic=meter.late">`, `1 in <a href="?topic=meter.dead">`)
+			`1 in <a href="?processor=meter&records=late">`, `1 in <a href="?processor=meter&records=dead">`)
 		shows(t, get(t, h, "?topic=meter.dead"), "bad")
 
 		config := stream.ProducerConfig{TransactionalID: "slow", TransactionTimeout: 15 * time.Minute}
@@ -77,7 +77,7 @@ func TestProcessor(t *testing.T) {
 	})
 }
 
-// The page of a cluster has no screens to link to. A standby names the owner.
+// The page of a cluster has no screens of topics and groups to link to. A standby names the owner.
 func TestProcessorOnACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := streamtest.Kafka(t)
@@ -92,7 +92,7 @@ func TestProcessorOnACluster(t *testing.T) {
 			pages = append(pages, web.ClientHandler(c, nil))
 		}
 		owner, standby := get(t, pages[0], "?"), get(t, pages[1], "?")
-		shows(t, owner, "Processor stuck", "<dd>events-0 offset 1, for ", "1 in meter.dead")
+		shows(t, owner, "Processor stuck", "<dd>events-0 offset 1, for ", ">meter.dead</a>")
 		shows(t, standby, "All answer", "standing by", "<b>first</b>")
 		kit.Eq(t, "has links", strings.Contains(owner, "?topic=") || strings.Contains(owner, "?group="), false)
 		kit.Eq(t, "has a user's markup", strings.Contains(standby, "<b>first"), false)

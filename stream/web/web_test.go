@@ -259,9 +259,11 @@ func FuzzQuery(f *testing.F) {
 		"", "list=topics", "topic=t", "topic=t&partition=0", "topic=t&partition=0&offset=1", "topic=t&search=records",
 		"group=%22%5C%22..%5C%22%22", "queue=q", "queue=q&state=dead", "queue=q&search=jobs", "queue=q&change=cancel",
 		"queue=q&job=t&partition=0&offset=0", "queue=q&job=t&partition=0&offset=0&change=signal", "find=t", "schedule=s",
+		"list=processors", "processor=shop", "processor=shop&table=totals", "processor=shop&records=late",
 	}
 	names := strings.Fields("list filter topic partition offset previous next before page members as search text key " +
-		"since from group queue state id error change done jobs asset job name message undo find schedule scheduler")
+		"since from group queue state id error change done jobs asset job name message undo find schedule scheduler " +
+		"processor table kind records skip load")
 	values := []string{
 		odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`,
 		"9223372036854775807,16,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",
@@ -283,6 +285,8 @@ func FuzzQuery(f *testing.F) {
 	}
 	eng := streamtest.New(f)
 	fillOddly(f, eng)
+	sell(f, eng, sale{Customer: "ann", Second: 3600}, sale{Customer: "ann", Second: 1})
+	runShop(f, eng)
 	h := web.Handler(eng, &web.Options{AllowChanges: true})
 	f.Fuzz(func(t *testing.T, address string) {
 		if w := serve(t, h, request(t.Context(), http.MethodGet, address)); w.Code >= 500 {

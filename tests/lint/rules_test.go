@@ -175,7 +175,7 @@ var sameLayer = map[string][]string{
 	"internal/tool/ops":        append(processorParts("look", "export", "repair", "form", "advice"), "internal/tool/move", "stream/cron"),
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
-	"internal/tool/pages": {"internal/tool/ops"},
+	"internal/tool/pages": append(processorParts("look", "form"), "internal/tool/ops"),
 
 	"internal/test/backendtest": {"stream/cluster", "stream/wire", "internal/workers/elected", "internal/test/realkafka"},
 	"internal/test/storedflows": {"stream/job"},

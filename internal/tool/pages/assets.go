@@ -57,5 +57,7 @@ var templates = sync.OnceValue(func() *template.Template {
 		"size":      formatSize,
 		"age":       formatAge,
 		"timestamp": formatTimestamp,
+
+		"processorOf": processorOfTopic,
 	}).ParseFS(files, "templates/*.html"))
 })

@@ -14,7 +14,7 @@ const chartSide = 100
 type chart struct {
 	Title, Unit string
 	Value       string // the latest; "": there is none yet
-	Top         string // the value at the upper edge
+	Range       string // the values from the lower edge to the upper one
 	Span        string // the time from the left edge to the right one
 	Line, Area  string // SVG paths; "" with fewer than two points
 }
@@ -36,7 +36,7 @@ func newChart(title, unit string, points []point) chart {
 	}
 	top := roundUp(highest)
 	span := last.at.Sub(points[0].at)
-	c.Top, c.Span = formatCompact(top), span.Round(time.Second).String()
+	c.Range, c.Span = "0 to "+formatCompact(top), span.Round(time.Second).String()
 
 	var line strings.Builder
 	for _, p := range points {

@@ -7,9 +7,10 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// This file has the screens that differ for a client of a cluster, which shows only queues, jobs and schedules.
+// This file has the screens that differ for a client of a cluster, which shows only queues, jobs, processors and schedules.
 
-var errNotOfCluster = notFoundError("the page of a cluster shows its queues, jobs and schedules; for topics and consumer groups, use Kafka's tools")
+var errNotOfCluster = notFoundError("the page of a cluster shows its queues, jobs, processors and schedules; " +
+	"for topics and consumer groups, use Kafka's tools")
 
 // needsEngine reports whether the request is about topics or consumer groups.
 func (v *visit) needsEngine() bool {

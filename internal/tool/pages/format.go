@@ -91,12 +91,14 @@ func formatAge(ms int64) string {
 	return notation.FormatAge(ms)
 }
 
+const timestampLayout = "2006-01-02 15:04:05.000"
+
 // formatTimestamp formats a time in ms since 1970. It uses UTC, as the command does.
 func formatTimestamp(ms int64) string {
 	if ms == kafka.NoTimestamp {
 		return "no time"
 	}
-	return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05.000")
+	return time.UnixMilli(ms).UTC().Format(timestampLayout)
 }
 
 // formatCompact returns a number with about three digits, such as "12.3k".

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -14,6 +15,7 @@ type groupScreen struct {
 	Status      status
 	State       string
 	Processor   *processorCard // nil unless the group is that of a processor in the program
+	HasState    bool           // the group is that of a processor, wherever it runs
 	Chart       *chart         // nil if no program runs
 	Members     []ops.Member
 	MemberPager *pager
@@ -62,6 +64,7 @@ func (v *visit) showGroup() error {
 	if p := processorOf(o, name); p != nil {
 		s.Processor = new(v.cardOf(*p))
 	}
+	s.HasState = slices.ContainsFunc(o.Topics, func(t ops.TopicSummary) bool { return t.Topic == kafka.StateTopicPrefix+string(name) })
 	if o.Running {
 		s.Chart = new(newChart("Lag over time", "records", v.site.trends.backlogOf(name)))
 	}

@@ -179,7 +179,7 @@ func (v *visit) showList() error {
 		s.Title, s.Matches = "Queues", len(queues)
 		s.tables = v.tablesOf(nil, ops.Within(window, queues), nil)
 	default:
-		return notFoundError("there are lists of topics, groups, queues and schedules")
+		return notFoundError("there are lists of topics, groups, queues, processors and schedules")
 	}
 	if v.invalid != nil {
 		return v.invalid

@@ -52,10 +52,14 @@ func recordAddress(topic string, partition int32, offset int64) string {
 }
 
 func newRecordRow(topic string, r ops.Record) recordRow {
-	return recordRow{
+	row := recordRow{
 		Address: recordAddress(topic, r.Partition, r.Offset), Partition: r.Partition, Offset: r.Offset,
 		Timestamp: r.Timestamp, Key: shortened(r.Key, previewLength), preview: newPreview(r.Value),
 	}
+	if processorOfTopic(topic) != "" {
+		row.explainState(topic, r)
+	}
+	return row
 }
 
 func newPreview(value []byte) preview {
@@ -107,7 +111,8 @@ type recordScreen struct {
 	HasValue       bool
 	Format         string
 	IsCut          bool
-	SameKey        string // address of a search; "": the record has no key that a form could hold
+	SameKey        string     // address of a search; "": the record has no key that a form could hold
+	Entries        []entryRow // the one that a record of a state topic holds
 	Download       string
 	Previous, Next string
 	Job            string // the address of the job whose copy this is; "": it is from its topic
@@ -138,6 +143,11 @@ func (v *visit) showRecord() error {
 	s.Next = recordAddress(topic, r.Partition, r.Offset+1)
 	if len(r.Key) <= fieldLength && len(r.Key) > 0 {
 		s.SameKey = link("topic", topic, "search", "records", "key", s.Key)
+	}
+	if e, isEntry := entryOfRecord(topic, r); isEntry {
+		row := newEntryRow(processorOfTopic(topic), shownEntry{Entry: e}, excerptLength)
+		row.Collection = new(newCollectionRow(processorOfTopic(topic), e.Collection))
+		s.Entries = []entryRow{row}
 	}
 	return v.render(http.StatusOK, "record", s)
 }

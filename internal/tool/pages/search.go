@@ -49,17 +49,35 @@ type searchProgress struct {
 	IsOver      bool
 	IsFailed    bool
 	Notes       []string
+
+	// These are for the end of a section.
+	Error       string
+	Links       []action
+	First, Next string // addresses of pages
 }
+
+// beginSearch reports whether another search may run, which must then call endSearch.
+func (s *Site) beginSearch() bool {
+	select {
+	case s.searches <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s *Site) endSearch() { <-s.searches }
+
+// turnBufferingOff keeps nginx from holding a streamed answer back.
+func (v *visit) turnBufferingOff() { v.writer.Header().Set("X-Accel-Buffering", "no") }
 
 // streamSearch answers with a screen, and calls search to add its results. search returns its last progress.
 func (v *visit) streamSearch(name string, head screen, search func() (searchProgress, error)) error {
-	select {
-	case v.site.searches <- struct{}{}:
-		defer func() { <-v.site.searches }()
-	default:
+	if !v.site.beginSearch() {
 		return errBusy
 	}
-	v.writer.Header().Set("X-Accel-Buffering", "no") // nginx would hold the answer back
+	defer v.site.endSearch()
+	v.turnBufferingOff()
 	if err := v.render(http.StatusOK, name, head); err != nil {
 		return err
 	}
@@ -84,12 +102,16 @@ func (v *visit) streamSearch(name string, head screen, search func() (searchProg
 type searchPart struct {
 	Records  []recordRow
 	Jobs     []jobRow
+	Letters  []letterRow
 	Progress searchProgress
 }
 
-func (v *visit) sendPart(part searchPart) error {
+func (v *visit) sendPart(part searchPart) error { return v.send("search-part", part) }
+
+// send adds a template to an answer that has begun.
+func (v *visit) send(name string, data any) error {
 	var text bytes.Buffer
-	if err := templates().ExecuteTemplate(&text, "search-part", part); err != nil {
+	if err := templates().ExecuteTemplate(&text, name, data); err != nil {
 		return err
 	}
 	// Middleware may support neither call. The answer then comes later, and whole.
@@ -138,6 +160,9 @@ func (v *visit) searchRecords() error {
 			for _, r := range step.Records { // the search has applied Hide
 				row := newRecordRow(form.Topic, r)
 				if marked != nil {
+					if e, isEntry := entryOfRecord(form.Topic, r); isEntry {
+						r.Value = e.Value
+					}
 					row.markMatch(r.Value, marked)
 				}
 				part.Records = append(part.Records, row)

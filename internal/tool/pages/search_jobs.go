@@ -61,35 +61,48 @@ type findScreen struct {
 	Mistake string
 }
 
-// findJobs is the search in all queues.
-func (v *visit) findJobs() error {
-	if _, err := v.loadOverview(); err != nil {
+// findAnywhere is the search in all processors and queues.
+func (v *visit) findAnywhere() error {
+	o, err := v.loadOverview()
+	if err != nil {
 		return err
 	}
-	s := &findScreen{frame: frame{Title: "Find a job", Section: "queues", Find: strings.TrimSpace(v.typed("find"))}}
+	s := &findScreen{frame: frame{Title: "Find a job or a key", Find: strings.TrimSpace(v.typed("find"))}}
 	text := fromPrintable(s.Find)
 	if text == "" {
 		s.Mistake = "give an id, the beginning of one, or a key"
 		return v.render(http.StatusBadRequest, "find", s)
 	}
 	return v.streamSearch("find", s, func() (searchProgress, error) {
-		return v.sendJobs("runnel queues find", func(ctx context.Context, send func(jobRow) error) error {
-			// The outboxes come first, so that a row which is sent meanwhile is not missed.
-			request := ops.FindRequest{Text: ops.Text(text)}
-			outboxErr := v.findRows(ctx, request, send)
-			if outboxErr == errPageFull {
-				return outboxErr
+		ofProcessors := v.findInProcessors(ops.Text(parseKey(s.Find)))
+		if o.LogsOnly {
+			return searchProgress{Text: ofProcessors + "Jobs were not searched, since only the program knows them."}, nil
+		}
+		last, err := v.findJobs(text)
+		if ofProcessors != "" {
+			last.Text = ofProcessors + strings.Replace(last.Text, "The search is", "The search for jobs is", 1)
+		}
+		return last, err
+	})
+}
+
+func (v *visit) findJobs(text string) (searchProgress, error) {
+	return v.sendJobs("runnel queues find", func(ctx context.Context, send func(jobRow) error) error {
+		// The outboxes come first, so that a row which is sent meanwhile is not missed.
+		request := ops.FindRequest{Text: ops.Text(text)}
+		outboxErr := v.findRows(ctx, request, send)
+		if outboxErr == errPageFull {
+			return outboxErr
+		}
+		err := ops.FindJobs.Run(ctx, v.target, request, func(found ops.FoundJob) error {
+			if v.hidesText(text, found.Topic, found.Record) {
+				return nil
 			}
-			err := ops.FindJobs.Run(ctx, v.target, request, func(found ops.FoundJob) error {
-				if v.hidesText(text, found.Topic, found.Record) {
-					return nil
-				}
-				row := v.newFoundRow(ctx, found.Group, found.Job)
-				row.Queue = printableText(found.Group)
-				return send(row)
-			})
-			return cmp.Or(err, outboxErr)
+			row := v.newFoundRow(ctx, found.Group, found.Job)
+			row.Queue = printableText(found.Group)
+			return send(row)
 		})
+		return cmp.Or(err, outboxErr)
 	})
 }
 

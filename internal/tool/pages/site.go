@@ -4,8 +4,8 @@
 // A screen is chosen by the query alone, such as "?topic=orders", and each link is only a query. So the pages work
 // under any prefix and behind any proxy without configuration, and for names that are not valid in a path.
 //
-// Nothing runs between requests. An open page refreshes itself, and each response says how long it has to wait before
-// the next refresh.
+// Nothing runs between requests, but the load of a processor's state that one has begun. An open page refreshes itself, and each
+// response says how long it has to wait before the next refresh.
 package pages
 
 import (
@@ -39,16 +39,20 @@ type Config struct {
 
 // Site is the http.Handler of all pages.
 type Site struct {
-	config        Config
-	origins       http.CrossOriginProtection
-	invalidOrigin error // of Config.TrustedOrigins
-	trends        trends
-	searches      chan struct{} // has one element for each that runs
+	config          Config
+	origins         http.CrossOriginProtection
+	invalidOrigin   error // of Config.TrustedOrigins
+	trends          trends
+	processorTrends processorTrends
+	searches        chan struct{} // has one element for each that runs
 }
 
 // New returns a site. c.Use and c.Logger are required.
 func New(c Config) *Site {
 	c.Search.setDefaults()
+	if c.Hide != nil {
+		c.Hide = hook(c.Hide).withProcessors()
+	}
 	s := &Site{config: c, searches: make(chan struct{}, maxSearches)}
 	s.invalidOrigin = s.trustOrigins(c.TrustedOrigins)
 	return s
@@ -97,7 +101,7 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 	case has("schedule"):
 		return v.showSchedule, ops.ReadAll
 	case has("find"):
-		return v.findJobs, ops.ReadAll
+		return v.findAnywhere, ops.ReadLogs
 	case has("queue") && has("job") && has("change"):
 		return v.confirmRepair, ops.ReadAll
 	case has("queue") && has("change"):
@@ -118,6 +122,10 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 		return v.showRecord, ops.ReadLogs
 	case has("topic"):
 		return v.showTopic, ops.ReadLogs
+	case has("processor"):
+		return v.showProcessor, ops.ReadLogs
+	case v.query.Get("list") == "processors":
+		return v.showProcessors, ops.ReadLogs
 	case v.query.Get("list") == "schedules":
 		return v.showSchedules, ops.ReadLogs
 	case has("list"):

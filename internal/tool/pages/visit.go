@@ -31,6 +31,7 @@ type visit struct {
 	overview    *ops.Overview // nil until loadOverview
 	invalid     error         // the first parameter that could not be read
 	hasAnswered bool
+	hasWaited   bool          // for logs that other programs write, so its time says little about its cost
 	undoLookups time.Duration // that newFoundRow has taken
 
 	mu       sync.Mutex
@@ -220,7 +221,7 @@ func (v *visit) renderLive(name string, data screen) error {
 	if !v.isRefresh() {
 		wait = min(wait, longestFirstWait)
 	}
-	if v.isCluster() {
+	if v.isCluster() || v.hasWaited {
 		wait = min(wait, longestClusterWait)
 	}
 	data.frameOf().RefreshMillis = wait.Milliseconds()

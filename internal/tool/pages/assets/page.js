@@ -72,7 +72,7 @@ document.addEventListener("keydown", (event) => {
 
 function stopSearch() {
   window.stop();
-  document.getElementById("results")?.classList.add("halted");
+  document.querySelectorAll(".results").forEach((list) => list.classList.add("halted"));
 }
 
 document.addEventListener("click", (event) => {
