@@ -10,6 +10,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -88,7 +89,7 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 			return cmp.Or(ctx.Err(), fmt.Errorf("lost the connection to the running program (%v); "+
 				"the command may have been carried out in part", err))
 		case r.Error != nil:
-			return r.Error
+			return withOlderHint(op, r.Error)
 		case r.Done:
 			return nil
 		case r.Progress != nil:
@@ -101,6 +102,14 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 			}
 		}
 	}
+}
+
+// withOlderHint says how to reach the state of a program that has no operations for it.
+func withOlderHint(op string, err error) error {
+	if strings.HasPrefix(op, "state.") && errors.Is(err, stream.ErrUnsupported) && strings.Contains(err.Error(), "has no operation") {
+		return fmt.Errorf("%w; to read the state, add --no-socket, and to change it, stop the program", err)
+	}
+	return err
 }
 
 // closeWrite closes the sending side, which cancels the operation.

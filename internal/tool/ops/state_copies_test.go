@@ -83,6 +83,29 @@ func TestStateCopyIsKeptForAWhile(t *testing.T) {
 	}
 }
 
+// A load continues after its request has given up, and does not hold up Close.
+func TestStateLoadOutlastsItsRequest(t *testing.T) {
+	files := watchTemporaryFiles(t)
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		setBalance(t, e, 1)()
+		config := stream.ProducerConfig{TransactionalID: "slow", TransactionTimeout: 10 * time.Minute}
+		txn := kit.Must(kit.Must(e.NewProducer(t.Context(), config))(t).Begin(t.Context()))(t)
+		kit.Must(txn.ProduceSync(t.Context(), &stream.Record{Topic: "_runnel_state.bank", Key: []byte("k")}))(t)
+		c := kit.Must(cluster.Connect(t.Context(), []string{"127.0.0.1:9001"}, &cluster.Options{Dial: wire.Dialer(e)}))(t)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := readBalance(ctx, InProgram(c, silent{}))
+		kit.Is(t, err, context.DeadlineExceeded)
+		time.Sleep(copyLifetime + time.Second)
+		kit.Eq(t, "copies that are loading", len(files()), 1)
+		began := time.Now()
+		kit.Check(t, c.Close())
+		kit.Eq(t, "Close has waited for the transaction", time.Since(began) > time.Minute, false)
+		kit.Eq(t, "copies after Close", len(files()), 0)
+	})
+}
+
 // Beside a running program, a Directory keeps its copy while it replaces its engines.
 func TestStateCopyOutlastsTheEnginesOfADirectory(t *testing.T) {
 	files, dir := watchTemporaryFiles(t), t.TempDir()
