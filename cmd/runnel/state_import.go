@@ -37,9 +37,10 @@ Rows (--table):
 
 Types in CSV:
   12, -0.5 and 12.00 (as 12) are numbers. true, false, t and f are booleans. Objects, arrays and strings of JSON stay as
-  they are. An empty cell, NULL and \N are null. All else is a string, also 007 and times.
+  they are. An empty cell, NULL and \N are null. All else is a string, also 007. A time with a zone, such as
+  2026-03-01 04:00:00+01, is rewritten so that a time.Time decodes it.
   A column with cells of two types, or with numbers like 1,50 or $12, is an error. --text-columns keeps its cells as
-  strings. Use it too for digits that your program has as a string. A time.Time needs the form 2026-03-01T03:00:00Z.`
+  strings. Use it too for digits that your program has as a string.`
 
 // stateImporter is one run of state import.
 type stateImporter struct {

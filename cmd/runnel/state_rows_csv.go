@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,10 @@ var (
 	jsonNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$`)
 	// displayedNumber matches a number as a spreadsheet displays it, such as 1,50 or ($1,200.00).
 	displayedNumber = regexp.MustCompile(`^[-−(]?\p{Sc}?\pZ?-?(\d+|\d{1,3}([.,'’\pZ]\d{3})+|[.,]\d+)([.,]\d+)?\pZ?[\p{Sc}%]?[-)]?$`)
+	localTime       = regexp.MustCompile(`^\d{4}-\d\d-\d\d([ T][\d:.]+)?$`)
+	// zonedTime matches a time with a zone as SQL writes it.
+	zonedTime = regexp.MustCompile(`^(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d(?:\.\d+)?) ?(?:Z|UTC|([-+]\d\d):?(\d\d)?)$`)
+	sumLabel  = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum):?$`)
 )
 
 // withoutZeroFraction turns 12.00 into 12, which an integer decodes too. It leaves 12.000, which may mean twelve thousand.
@@ -55,7 +60,16 @@ func typedCell(cell string) ([]byte, cellType) {
 	if strings.ContainsAny(word[:1], `{["`) && json.Compact(&compact, []byte(word)) == nil {
 		return compact.Bytes(), jsonType
 	}
-	return jsonString(cell), textType
+	return jsonString(withRFC3339(cell)), textType
+}
+
+// withRFC3339 rewrites a zonedTime so that a time.Time decodes it, and leaves any other text.
+func withRFC3339(text string) string {
+	parts := zonedTime.FindStringSubmatch(text)
+	if parts == nil {
+		return text
+	}
+	return fmt.Sprintf("%sT%s%s:%s", parts[1], parts[2], cmp.Or(parts[3], "+00"), cmp.Or(parts[4], "00"))
 }
 
 func jsonString(s string) []byte {
@@ -70,8 +84,8 @@ type valueColumn struct {
 	encodedName []byte
 	isText      bool // by --text-columns
 
-	cellType  cellType // of its first cell that is not null
-	firstLine int      // of that cell
+	cellType cellType // of its first cell that is not null
+	first    string   // that cell and its line, for messages
 }
 
 // encode returns the JSON of the column's cell in a line.
@@ -80,8 +94,8 @@ func (c *valueColumn) encode(cell string, line int, notes *inputNotes) ([]byte, 
 		return jsonString(cell), nil
 	}
 	encoded, found := typedCell(cell)
-	if c.cellType == "" {
-		c.cellType, c.firstLine = found, line
+	if c.cellType == "" && found != "" {
+		c.cellType, c.first = found, fmt.Sprintf("%.40q in line %d", cell, line)
 	}
 	word := strings.TrimSpace(cell)
 	isCode := strings.Trim(word, "0123456789") == "" // such as 007
@@ -89,8 +103,10 @@ func (c *valueColumn) encode(cell string, line int, notes *inputNotes) ([]byte, 
 	case found == textType && !isCode && displayedNumber.MatchString(word):
 		return nil, fmt.Errorf("column %q has %.40q; write numbers like -1234.5, or keep them as strings with --text-columns", c.name, cell)
 	case found != "" && found != c.cellType:
-		return nil, fmt.Errorf("column %q has %.40q, which is %s, but %s in line %d; correct the cell, or name the column in --text-columns",
-			c.name, cell, found, c.cellType, c.firstLine)
+		return nil, fmt.Errorf("column %q has %.40q, which is %s, but %s is %s; correct the cell, or name the column in --text-columns",
+			c.name, cell, found, c.first, c.cellType)
+	case found == textType && localTime.MatchString(word):
+		notes.once("line %d: column %q has %s, which a time.Time does not decode, since it has no zone", line, c.name, word)
 	case found == numberType && bytes.ContainsAny(encoded, ".eE"):
 		notes.once("line %d: column %q has %.40s, which an integer does not decode", line, c.name, encoded)
 	}
@@ -180,6 +196,9 @@ func (r *csvRows) key(cells []string, line int) (string, error) {
 		}
 		if strings.TrimSpace(cell) != cell {
 			r.table.notes.once("line %d: the spaces around %.40q are part of the key", line, cell)
+		}
+		if sumLabel.MatchString(cell) {
+			r.table.notes.once("line %d is imported with the key %q, but may be the sum of the other rows", line, cell)
 		}
 		return cell, nil
 	})
