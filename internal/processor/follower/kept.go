@@ -151,7 +151,8 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 		}
 		if !k.mu.isReported {
 			k.mu.isReported = true
-			k.source.Logger.Warn("processor has a cache of an earlier state kept aside", "path", k.Path(), "advice", k.wayBack(false))
+			k.source.Logger.Warn("processor has a cache of an earlier state kept aside", "path", k.Path(),
+				"advice", k.wayBack(present.Digest.Keys > 0))
 		}
 		return c.Apply([]cache.Pair{m.pair()})
 	})
