@@ -9,7 +9,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/look"
 	"github.com/runnelmq/runnel/stream"
@@ -169,7 +168,7 @@ func progressTo(o Observer) look.Progress {
 
 // stateTopic describes the state topic of a processor. If there is none, the error names the processors that exist.
 func (b backendClient) stateTopic(ctx context.Context, name string) (stream.TopicInfo, error) {
-	if err := fault.CheckName(name); err != nil {
+	if err := kafka.CheckTopicName(name); err != nil {
 		return stream.TopicInfo{}, err
 	}
 	topics, err := b.client.Admin().Topics(client.WithOptionalSettings(ctx), kafka.StateTopicPrefix+name)
