@@ -314,6 +314,7 @@ func TestImportOfBadFiles(t *testing.T) {
 			{`{"table":"t","value":1}`, `it has no "key"`},
 			{`{"key":"a","value":1}`, `it needs one of "table"`},
 			{`{"table":"","key":"a","value":1}`, "a name has"},
+			{`{"table":"t","key":["a",7],"value":1}`, "the key's part 7 must be a string"},
 			{`{"table":"t","key":1.5,"value":1}`, "1.5 is neither"},
 			{`{"table":"t","key":“a”,"value":1}`, "it is not valid JSON"},
 			{`{"table":"t","key":"a","value":1}{}`, `"{}" follows`},
@@ -524,7 +525,7 @@ func TestImportDeletesOnlyLiveKeys(t *testing.T) {
 
 func TestImportFindsADistantRepetition(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		file := `{"key":"z","value":1}` + "\n" + largeRows() + `{"table":"blobs","key":0,"value":1}`
+		file := `{"table":"blobs","key":"z","value":1}` + "\n" + largeRows() + `{"table":"blobs","key":0,"value":1}`
 		r.wantRefused(file, state.ImportOptions{Table: sums.Name}, stream.ErrInvalidRecord, "line 8: an earlier line")
 	})
 }

@@ -116,7 +116,7 @@ func (t *text) UnmarshalJSON(encoded []byte) error {
 		return nil
 	case encoded[0] == '"':
 		return json.Unmarshal(encoded, (*string)(t))
-	case len(bytes.Trim(encoded, "-0123456789")) == 0:
+	case isWholeNumber(encoded):
 		*t = text(encoded)
 		return nil
 	}
@@ -127,6 +127,8 @@ func (t *text) UnmarshalJSON(encoded []byte) error {
 	*t = text(wrapped.Base64)
 	return nil
 }
+
+func isWholeNumber(encoded []byte) bool { return len(bytes.Trim(encoded, "-0123456789")) == 0 }
 
 // key is a text, or the array of its parts if it is a result of state.Key that has several.
 type key string
@@ -152,16 +154,21 @@ func (k *key) UnmarshalJSON(encoded []byte) error {
 	if encoded[0] != '[' {
 		return (*text)(k).UnmarshalJSON(encoded)
 	}
-	var texts []text
-	if err := json.Unmarshal(encoded, &texts); err != nil {
+	var given []json.RawMessage
+	if err := json.Unmarshal(encoded, &given); err != nil {
 		return err
 	}
-	if len(texts) == 0 {
+	if len(given) == 0 {
 		return errors.New("the key has no parts")
 	}
-	parts := make([]string, len(texts))
-	for i, part := range texts {
-		parts[i] = string(part)
+	parts := make([]string, len(given))
+	for i, part := range given {
+		if isWholeNumber(part) {
+			return fmt.Errorf("the key's part %.30s must be a string, with 19 digits if the program uses state.Number", part)
+		}
+		if err := (*text)(&parts[i]).UnmarshalJSON(part); err != nil {
+			return err
+		}
 	}
 	*k = key(form.JoinParts(parts))
 	return nil
