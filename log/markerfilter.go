@@ -72,8 +72,9 @@ func (f *MarkerFilter) outcomeByMarker(c *Cursor, b batch.Batch) (Outcome, error
 	search := f.searches[b.ProducerID()]
 	if base < search.From || base >= search.To {
 		maps.DeleteFunc(f.searches, func(_ int64, s markerSearch) bool { return base < s.From || base >= s.To })
-		// The search begins with b itself, whose checksum may not have been checked yet.
-		search = markerSearch{Range: Range{base, base}, producerID: b.ProducerID(), epoch: b.ProducerEpoch()}
+		// The search begins with b itself, whose checksum may not have been checked yet. The log may start within b.
+		first := max(base, min(c.l.start.Load(), b.LastOffset()))
+		search = markerSearch{Range: Range{base, first}, producerID: b.ProducerID(), epoch: b.ProducerEpoch()}
 	}
 	if search.outcome != Undecided {
 		return search.outcome, nil

@@ -171,6 +171,18 @@ func TestMarkerFilterDistrustsAReplacedSegment(t *testing.T) {
 	kit.Eq(t, "values", reader.readOn(), []string{"committed", "1"})
 }
 
+// The search for a marker does not begin before a log start that lies within a batch.
+func TestMarkerFilterAtTheLogStart(t *testing.T) {
+	m := newMarkerLog(memEnv(t))
+	mustAppend(t, m.l, txnBatch(1, 0, 0, kv("a", "deleted"), kv("b", "kept")))
+	mustMark(t, m.l, ending(1, 0, true))
+	wait(t, m.l)
+	kit.Check(t, m.l.TrimTo(t.Context(), 1))
+	reader := newMarkerReader(m.env, withoutCheckpoints)
+	reader.position = reader.l.StartOffset()
+	kit.Eq(t, "values", reader.readOn(), []string{"kept"})
+}
+
 // firstCommitted predicts a commit for producer 1, and an abort for the others.
 type firstCommitted struct{ changed error }
 
