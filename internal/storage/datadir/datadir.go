@@ -29,7 +29,8 @@ const (
 	Meta       = "meta"
 	Topics     = "topics"
 	Quarantine = "quarantine"
-	Repair     = "repair"       // what runnel repair has replaced; no engine reads it
+	Repair     = "repair"       // what runnel repair has replaced; no engine needs it
+	RepairOld  = "old"          // in each numbered directory of Repair: the replaced files
 	Staging    = "backup.new"   // in a destination: the backup that is being built
 	Pins       = "backup.links" // in a source: links that keep files until a backup has copied them
 	Extra      = "backup.extra" // files that were found in a backup, and are not part of it

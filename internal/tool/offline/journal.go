@@ -27,7 +27,7 @@ import (
 //  4. Restore RUNNEL.
 const (
 	dirNew      = "new"
-	dirOld      = "old"
+	dirOld      = datadir.RepairOld
 	fileJournal = "journal.json"
 	fileCleared = "cleared" // in new/: all old files are moved
 	fileReport  = "report.txt"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/broker"
@@ -62,6 +63,7 @@ type partition struct {
 	records, bytes int64
 	donors         []*donor
 	findings       []Finding
+	givenUp        []meta.Range // by this repair and earlier ones; only for a state topic
 
 	snapshots   []log.Snapshot        // the valid ones
 	lastMarkers map[int64]meta.TxnEnd // by producer id
@@ -84,7 +86,7 @@ func (s *survey) checkPartition(t meta.Topic, n int32) error {
 		p, err = s.scanPartition(t, n)
 	}
 	if err == nil {
-		err = errors.Join(p.useDonors(), p.checkCommitted())
+		err = errors.Join(p.useDonors(), p.checkCommitted(), p.listGivenUp())
 	}
 	if err != nil {
 		return err
@@ -178,6 +180,26 @@ func (p *partition) checkCommitted() error {
 		}
 		return nil
 	})
+}
+
+// listGivenUp lists the lost offsets of a processor's state topic, which the repaired store keeps as skipped ranges. In the log they
+// look like the gaps of compaction, so without them a later check would have to load every state.
+func (p *partition) listGivenUp() error {
+	if !strings.HasPrefix(p.tp.Topic, kafka.StateTopicPrefix) {
+		return nil
+	}
+	earlier, err := p.survey.store.Skips(p.id)
+	for _, r := range earlier {
+		if r.From < p.end {
+			p.givenUp = append(p.givenUp, meta.Range{From: r.From, To: min(r.To, p.end)})
+		}
+	}
+	for _, part := range p.pieces {
+		if part.hole != nil {
+			p.givenUp = append(p.givenUp, meta.Range{From: part.from, To: part.to})
+		}
+	}
+	return err
 }
 
 // checkOwner lists the directory's files, unless they are another partition's.

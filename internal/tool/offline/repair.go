@@ -102,6 +102,13 @@ func (s *survey) stage(root string) error {
 	if err := keys.Commit(true); err != nil {
 		return err
 	}
+	for _, p := range s.rebuild {
+		for _, r := range p.givenUp {
+			if err := s.store.SetSkip(p.id, r); err != nil {
+				return err
+			}
+		}
+	}
 	if s.metaLost {
 		if err := s.store.Distrust(s.maxEpoch, s.maxProducer); err != nil {
 			return err
