@@ -160,15 +160,20 @@ func (im *importer) checkSource(ctx context.Context) error {
 	return nil
 }
 
-// isIntact loads the state of a processor, and reports whether its topic adds up.
+// isIntact loads the state of a processor, and reports whether its topic adds up and has not lost its end.
 func (im *importer) isIntact(ctx context.Context, name string) (bool, error) {
 	loaded := look.NewCopy(im.target.Client, name, nil)
 	defer loaded.Close()
-	_, err := loaded.Snapshot(ctx, im.progress)
+	snapshot, err := loaded.Snapshot(ctx, im.progress)
 	if isDamage(err) {
 		return false, nil
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	defer snapshot.Close()
+	givenUp, err := look.FindGivenUp(ctx, im.target.Client, name)
+	return !givenUp.IsAfter(snapshot.Offset), err
 }
 
 func isDamage(err error) bool { return fault.IsAny(err, stream.ErrCorrupt, fault.ErrImporting) }
