@@ -1,15 +1,19 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"log/slog"
 	"os"
+	"path"
 
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/tool/offline"
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -22,29 +26,52 @@ func verifyCommand(a *app) *cobra.Command {
 	return dirCommand("verify", `Read everything and report damage
 
 It changes nothing. What a crash can leave is a note, not damage.
+A processor's lost state is damage, also after a repair, until it is mended.
 Beside a running program it checks less, and needs inspect.Serve for the metadata.
 Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
 		"runnel verify ./data",
 		func(dir string) error {
-			s, err := a.survey(dir, offline.Check, false)
+			s, err := a.survey(dir, toVerify)
 			if errors.Is(err, stream.ErrLocked) {
 				s, err = a.verifyRunning(dir)
 			}
 			if err == nil {
-				err = a.printSummary(s)
+				err = a.printSummary(s.Summary)
 			}
-			return withDamage(err, s.Damage, "'runnel repair' shows what can be done")
+			return s.withDamage(err, "'runnel repair' shows what can be done")
 		})
 }
 
-func (a *app) verifyRunning(dir string) (s offline.Summary, err error) {
-	s.Partitions = -1
-	err = run(a, dir, ops.Verify, struct{}{}, func(f ops.Finding) error {
+// checkSummary is the result of verify or repair.
+type checkSummary struct {
+	offline.Summary
+	lostStates int // how many of the damaged places are states of processors
+}
+
+// withDamage gives repairAdvice unless only states are lost.
+func (s checkSummary) withDamage(err error, repairAdvice string) error {
+	if s.Damage == s.lostStates {
+		return withDamage(err, s.Damage, "a repair cannot bring back a processor's state, so mend it as described above")
+	}
+	return withDamage(err, s.Damage, repairAdvice)
+}
+
+// countAndPrint returns a function that adds a finding to s, and prints it.
+func (a *app) countAndPrint(s *checkSummary) func(ops.Finding) error {
+	return func(f ops.Finding) error {
 		if f.Damage {
 			s.Damage++
 		}
+		if f.Processor != "" {
+			s.lostStates++
+		}
 		return a.printFinding(f)
-	})
+	}
+}
+
+func (a *app) verifyRunning(dir string) (s checkSummary, err error) {
+	s.Partitions = -1
+	err = run(a, dir, ops.Verify, struct{}{}, a.countAndPrint(&s))
 	if errors.Is(err, stream.ErrLocked) {
 		err = errors.New("the logs were checked, but the metadata cannot be read while the program runs")
 	}
@@ -63,6 +90,9 @@ Records:
   A transaction that may have lost its end is aborted, unless there is proof of its commit.
   A batch's header is restored if the checksum confirms it, and an index is written again.
   A renamed segment or directory is renamed back if its name is certain, and otherwise set aside.
+
+Processors:
+  State in records that are given up is lost. The findings say how to get it back from a cache, so delete none.
 
 The quarantine:
   Whole batches in DIR/quarantine go back to their offsets. If newer records may have taken those, the records that
@@ -83,23 +113,29 @@ func repairCommand(a *app) *cobra.Command {
 	c := dirCommand("repair", repairHelp,
 		"runnel repair ./data\nrunnel repair ./data --apply",
 		func(dir string) error {
-			tool := offline.Check
+			purpose := toPlan
 			if apply {
 				if err := ops.CheckOwner(dir); err != nil {
 					return err
 				}
-				tool = offline.Repair
+				purpose = toRepair
 			}
-			s, err := a.survey(dir, tool, true)
+			s, err := a.survey(dir, purpose)
 			if errors.Is(err, stream.ErrLocked) {
 				return fmt.Errorf("stop the program before a repair: %w", err)
 			}
 			if err == nil {
-				err = a.printSummary(s)
+				err = a.printSummary(s.Summary)
 			}
 			switch {
 			case err != nil:
 				return err
+			case s.lostStates > 0 && !apply:
+				return s.withDamage(nil, "nothing was changed; --apply repairs the files, and then says whether state is lost")
+			case s.lostStates > 0 && s.Actions == 0:
+				return a.out.textf("The files need no repair, but state is lost: mend it as described above.")
+			case s.lostStates > 0:
+				return a.out.textf("Repaired, but state is lost: mend it as described above. The old files and a report are in %s.", s.Kept)
 			case s.Actions == 0:
 				return a.out.textf("Nothing to repair.")
 			case apply:
@@ -113,16 +149,28 @@ func repairCommand(a *app) *cobra.Command {
 	return c
 }
 
-// survey runs offline.Check or offline.Repair, and prints the findings.
-func (a *app) survey(
-	dir string, tool func(context.Context, offline.Options) (offline.Summary, error), actions bool,
-) (offline.Summary, error) {
+// surveyPurpose says what a survey of a closed directory is for.
+type surveyPurpose int
+
+const (
+	toVerify surveyPurpose = iota
+	toPlan
+	toRepair
+)
+
+// survey checks or repairs the files, then checks the states of processors, and prints the findings.
+func (a *app) survey(dir string, purpose surveyPurpose) (s checkSummary, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return offline.Summary{}, ops.CheckDir(dir, ops.ReadAll)
+		return s, ops.CheckDir(dir, ops.ReadAll)
+	}
+	tool := offline.Check
+	if purpose == toRepair {
+		tool = offline.Repair
 	}
 	disk := vfs.NewDisk()
 	defer disk.Close()
-	return tool(a.ctx, offline.Options{
+	var states ops.StateCheck
+	s.Summary, err = tool(a.ctx, offline.Options{
 		FS: disk, Dir: vfs.NameOf(dir), Progress: a.bytesRead(),
 		Report: func(f offline.Finding) {
 			out := ops.Finding{
@@ -132,12 +180,42 @@ func (a *app) survey(
 			if f.Topic != "" {
 				out.Partition = &f.Partition
 			}
-			if actions {
+			if purpose != toVerify {
 				out.Action = f.Action
+			}
+			if purpose != toRepair {
+				states.Note(out)
 			}
 			_ = a.printFinding(out) // an error ends a.ctx
 		},
 	})
+	if err != nil {
+		return s, err
+	}
+
+	isVerdictKnown := s.Damage > 0 || purpose == toRepair
+	err = a.checkStates(dir, &states, a.countAndPrint(&s))
+	if err != nil && isVerdictKnown {
+		a.out.Notef("the states of processors were not all checked, so run 'runnel verify' after the repair: %v", err)
+		return s, a.ctx.Err()
+	}
+	return s, err
+}
+
+// checkStates runs a check on a closed directory. It opens an engine only if there is a state topic.
+func (a *app) checkStates(dir string, states *ops.StateCheck, each func(ops.Finding) error) error {
+	out := ops.Out[ops.Finding]{Observer: a.out, Send: each}
+	if err := states.ReportDamaged(out); err != nil {
+		return err
+	}
+	if found, err := fs.Glob(os.DirFS(dir), path.Join(datadir.Topics, kafka.StateTopicPrefix+"*")); len(found) == 0 {
+		return err
+	}
+	engine, err := stream.Open(dir, &stream.Options{ReadOnly: true, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	return errors.Join(states.ReportLost(a.ctx, engine, out), engine.Close())
 }
 
 // bytesRead returns a function that adds bytes to the progress line.

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,13 +21,15 @@ type Finding struct {
 	From      int64  `json:"from_offset"`
 	To        int64  `json:"to_offset"` // exclusive; equal to From if no records are affected, -1 if unknown
 	Problem   string `json:"problem"`
-	Action    string `json:"action,omitzero"` // of runnel repair
+	Action    string `json:"action,omitzero"`    // of runnel repair
+	Processor string `json:"processor,omitzero"` // whose state is lost, which runnel repair cannot mend
 }
 
-// Verify is Engine.Verify, and also notes the indexes that a crash has left incomplete.
+// Verify is Engine.Verify. It also notes the indexes that a crash has left incomplete, and runs a StateCheck.
 var Verify = define("verify", ReadLogs, verify)
 
 func verify(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding]) error {
+	var states StateCheck
 	err := internals.Broker(e).Verifier.Verify(ctx, func(d *stream.CorruptError) {
 		f := Finding{
 			Damage: !errors.Is(d, stream.ErrQuarantined), Topic: d.Topic,
@@ -41,7 +44,11 @@ func verify(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding])
 			f.From = d.From
 			f.To = d.To
 		}
+		states.Note(f)
 		_ = out.Send(f) // an error ends ctx
 	})
-	return kafka.Storage(err)
+	if err != nil && !errors.Is(err, stream.ErrLocked) {
+		return kafka.Storage(err)
+	}
+	return cmp.Or(states.ReportDamaged(out), states.ReportLost(ctx, e, out), kafka.Storage(err))
 }
