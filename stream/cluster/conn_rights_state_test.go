@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/processor/form"
-	"github.com/runnelmq/runnel/internal/processor/look"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -116,7 +114,7 @@ func (r rightsRun) importTwice() error {
 	const entry = `{"table":"counts"`
 	var padding strings.Builder // for more than one transaction
 	for i := range 100 {
-		fmt.Fprintf(&padding, `{"table":"padding","key":"%d","value":"%0*d"}`+"\n", i, form.MaxBatchBytes/64, 0)
+		fmt.Fprintf(&padding, `{"table":"padding","key":"%d","value":"%0*d"}`+"\n", i, 64<<10, 0)
 	}
 	padded := strings.Replace(file, entry, padding.String()+entry, 1)
 
@@ -131,6 +129,6 @@ func (r rightsRun) importTwice() error {
 		return cmp.Or(err, errors.New("the import was not interrupted"))
 	}
 	_, err = r.exportEdited()
-	kit.Is(r, err, look.ErrImporting)
+	kit.Contains(r, fmt.Sprint(err), "repeat 'runnel state import")
 	return r.importAndRead(r.name, file, state.ImportOptions{Replace: true})
 }

@@ -16,9 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/processor/follower"
-	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/stream"
@@ -36,8 +35,8 @@ func rigOn(t *testing.T, dir string, isReadOnly bool) *rig {
 
 // tailEvents returns a function that reads on to the end of the events, as a follower does, and returns their keys.
 func (r *rig) tailEvents() func() string {
-	source := follower.Source{Name: "p", Client: r.eng}
-	consumer := kit.Must(source.NewConsumer(r.Context(), poll.Config()))(r)
+	marked := client.ProcessorReader{Name: "p"}.Mark(r.Context())
+	consumer := kit.Must(r.eng.NewConsumer(marked, stream.ConsumerConfig{Isolation: stream.ReadCommitted}))(r)
 	tp := stream.TopicPartition{Topic: events.Topic}
 	kit.Check(r, consumer.Assign(tp))
 	kit.Check(r, consumer.SeekToStart())
@@ -71,7 +70,7 @@ func TestCommittedReadsBesideAWriter(t *testing.T) {
 		writer.send("c", 1)
 
 		beside := rigOn(t, dir, true)
-		_, err := beside.eng.NewConsumer(t.Context(), poll.Config())
+		_, err := beside.eng.NewConsumer(t.Context(), stream.ConsumerConfig{Isolation: stream.ReadCommitted})
 		kit.Is(t, err, stream.ErrLocked)
 		tail := beside.tailEvents()
 		kit.Eq(t, "keys before the commit", tail(), "a")

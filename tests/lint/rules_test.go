@@ -185,7 +185,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox",
+	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox", "internal/processor/repair",
 }
 
 // kitUsers are the packages that only tests link, and that import internal/test/kit outside their test files.
