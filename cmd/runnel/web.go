@@ -22,6 +22,7 @@ func init() { register(webCommand) }
 type pageFlags struct {
 	listen         string
 	allowChanges   bool
+	showState      bool
 	trustedOrigins []string
 	originFlag     string // the name of the flag for those
 }
@@ -44,10 +45,11 @@ func webCommand(a *app) *cobra.Command {
 The page is served on loopback, at an address with a random token. Programs can start and stop meanwhile.
 From another machine, forward the port: ssh -L 7070:127.0.0.1:7070 HOST
 A proxy needs --trusted-origin, and must ask for exactly the path of the printed address.`,
-		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes\nrunnel web --servers kafka1:9092",
+		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes\nrunnel web --servers kafka1:9092 --show-state",
 		func(dir string) error { return a.web(dir, f) })
 	c.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "the loopback `host:port` to listen on; port 0 picks a free one")
 	c.Flags().BoolVar(&f.allowChanges, "allow-changes", false, "let the page run, cancel and repair jobs, and pause queues")
+	c.Flags().BoolVar(&f.showState, "show-state", false, "with --servers, show the keys and values of processors; a directory's are always shown")
 	f.addOriginFlag(c, "trusted-origin")
 	return a.acceptServers(c)
 }
@@ -124,7 +126,7 @@ func (a *app) servePage(ln net.Listener, name string, use pages.UseFunc, f pageF
 		return false
 	}
 	site := pages.New(pages.Config{
-		Use: use, Logger: a.logger(), Name: name, AllowChanges: f.allowChanges, Authenticate: hasToken,
+		Use: use, Logger: a.logger(), Name: name, AllowChanges: f.allowChanges, ShowState: f.showState, Authenticate: hasToken,
 		AllowRemote: len(f.trustedOrigins) > 0, TrustedOrigins: f.trustedOrigins, OriginFlag: f.originFlag,
 	})
 	return "http://" + ln.Addr().String() + path, a.serveHTTP(ln, "the page", site)

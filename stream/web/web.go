@@ -63,6 +63,10 @@ type Options struct {
 	// the finished jobs too. The search for a processor's key gives half of both limits to its late records, and half to its dead letters.
 	SearchBytes int64
 	SearchTime  time.Duration
+
+	// ShowState lets the page of a cluster show the entries, late records and dead letters of all processors whose topics the client may
+	// read. The page of an engine always shows them, as it shows every topic.
+	ShowState bool
 }
 
 // Handler returns the page of an engine. o may be nil. The handler ignores the request's path, so it works under any prefix,
@@ -88,7 +92,7 @@ func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler
 // For a cluster, the page shows the schedules, and all queues that the client may see, with their workers, jobs and keepers. A keeper is
 // the process that runs a queue for workers in other processes. The page has no screens for topics and consumer groups. For a share group
 // it shows only the backlog, and without cluster.Options.FullQueues it sees no other queues. An open page refreshes at least every ten
-// seconds. It also shows each processor, with its state, late records and dead letters as far as the client may read their topics.
+// seconds. It also shows each processor, and with Options.ShowState its keys and values.
 //
 // Viewing a queue on Kafka that has no keeper costs as much as it does through a cluster.Monitor. A change makes the client the queue's
 // keeper for a minute, as any call of stream.Jobs does.
@@ -103,7 +107,7 @@ func ClientHandler(client stream.Client, o *Options) http.Handler {
 	return pages.New(pages.Config{
 		Use: pages.UseClient(client), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
 		AllowRemote: o.AllowRemote, Authenticate: o.Authenticate, TrustedOrigins: o.TrustedOrigins,
-		Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
+		ShowState: o.ShowState, Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
 	})
 }
 

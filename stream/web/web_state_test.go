@@ -113,7 +113,14 @@ func TestStateOfAKey(t *testing.T) {
 			shows(t, read(t, h, "?list=processors"), "shop "+status+" "+lag+" 2 2 1970-01-01 02:00")
 			shows(t, read(t, h, "?processor=shop"), "shop "+status, "Lag "+lag+" offsets", "Lag sales", "hours Size 1h, Step 1h 2 entries")
 		}
-		local, remote := web.Handler(eng, nil), web.ClientHandler(connect(t, eng), nil)
+		local, remote := web.Handler(eng, nil), web.ClientHandler(connect(t, eng), &web.Options{ShowState: true})
+		byDefault := web.ClientHandler(connect(t, eng), nil)
+		for _, address := range []string{"?find=ann", "?processor=shop", "?processor=shop&key=ann", "?processor=shop&table=totals",
+			"?processor=shop&records=dead"} {
+			page := serve(t, byDefault, request(t.Context(), http.MethodGet, address)).Body.String()
+			kit.Eq(t, address+" shows the state", strings.Contains(page, "totals") || strings.Contains(page, "not for sale"), false)
+			kit.Eq(t, address+" names the option", strings.Contains(page, "ShowState"), address != "?find=ann")
+		}
 		check(local, "running", "0")
 		check(remote, "runs elsewhere", "0")
 		stop()
@@ -217,7 +224,7 @@ func TestStateLettersAreSearchedInSteps(t *testing.T) {
 		lastLinks := regexp.MustCompile(`(?s)class="progress over".*?rel="next" href="([^"]*)"`)
 		for _, c := range []stream.Client{eng, connect(t, eng)} {
 			for _, limit := range []int64{1000, 0} {
-				h := web.ClientHandler(c, &web.Options{SearchBytes: limit})
+				h := web.ClientHandler(c, &web.Options{ShowState: true, SearchBytes: limit})
 				var found []string
 				for next := []string{"?processor=shop&records=dead&key=ann"}; len(next) > 0; {
 					page := get(t, h, next[0])
@@ -228,7 +235,7 @@ func TestStateLettersAreSearchedInSteps(t *testing.T) {
 				slices.Sort(found)
 				kit.Eq(t, "dead letters", found, want)
 			}
-			shows(t, read(t, web.ClientHandler(c, &web.Options{SearchBytes: 1}), "?processor=shop&key=eve"),
+			shows(t, read(t, web.ClientHandler(c, &web.Options{ShowState: true, SearchBytes: 1}), "?processor=shop&key=eve"),
 				"Found 0 dead letters in the newest 16 of 3,002 offsets. There may be older ones.", "an open transaction holds back")
 		}
 	})

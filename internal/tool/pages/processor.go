@@ -153,10 +153,11 @@ func (v *visit) showProcessors() error {
 // processorScreen is the beginning of each screen of one processor. Sections follow it.
 type processorScreen struct {
 	frame
-	Card     processorCard
-	Key      string // in the search field
-	Charts   []chart
-	HasGroup bool // with a screen
+	Card       processorCard
+	Key        string // in the search field
+	Charts     []chart
+	HasGroup   bool // with a screen
+	HidesState bool
 }
 
 // showProcessor answers all addresses of one processor.
@@ -166,6 +167,9 @@ func (v *visit) showProcessor() error {
 		return inputError("the address names no processor")
 	}
 	isMain := !v.query.Has("table") && !v.query.Has("records") && v.stateKey("key") == nil
+	if !isMain && !v.showsState() {
+		return notFoundError(stateIsOff)
+	}
 	survey, err := v.survey(ops.SurveyRequest{Name: name, LoadsSmall: isMain, LoadsAny: v.query.Has("load") && v.isRefresh()})
 	if err != nil {
 		return err
@@ -185,6 +189,7 @@ func (v *visit) showProcessor() error {
 	if v.overview != nil {
 		s.HasGroup = slices.ContainsFunc(v.overview.Groups, func(g ops.GroupSummary) bool { return string(g.Group) == name })
 	}
+	s.HidesState = !v.showsState()
 	s.Charts = []chart{v.site.processorTrends.lagChart(p), v.site.processorTrends.clockChart(p, survey.Now)}
 	if err := v.renderLive("processor-screen", s); err != nil {
 		return err

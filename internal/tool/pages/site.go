@@ -28,6 +28,7 @@ type Config struct {
 	Name         string
 	AllowChanges bool
 	AllowRemote  bool
+	ShowState    bool
 	Authenticate func(http.ResponseWriter, *http.Request) bool
 	Hide         func(*stream.Record)
 	Search       SearchLimits

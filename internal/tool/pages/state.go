@@ -24,9 +24,17 @@ const (
 	entriesOfKey = 10
 )
 
+const stateIsOff = "the page of a cluster shows the keys and values of a processor only with Options.ShowState or --show-state"
+
+// showsState reports whether visitors may see entries, late records and dead letters. On an engine they see all topics anyway.
+func (v *visit) showsState() bool { return !v.isCluster() || v.site.config.ShowState }
+
 // sendCollections sends the list of collections. If that needs a large load, it only offers it.
 func (v *visit) sendCollections(p ops.ProcessorSummary) {
 	v.sendSection(section{"collections", "Tables, windows and timers", "when this screen was opened"}, func() (searchProgress, error) {
+		if !v.showsState() {
+			return searchProgress{Text: capitalized(stateIsOff) + "."}, nil
+		}
 		if !p.IsQuickToRead() && !v.query.Has("load") {
 			return searchProgress{
 				Text:  "To show these, the page has to load the state into a temporary copy.",
@@ -233,8 +241,11 @@ type foundState struct {
 }
 
 // findInProcessors sends the entries of a key in each state that is quick to read, and a link to each processor's own search. It
-// returns a sentence about that, or "" if there is no processor.
+// returns a sentence about that, or "" if there is no state to show.
 func (v *visit) findInProcessors(key ops.Text) (summary string) {
+	if !v.showsState() {
+		return ""
+	}
 	survey, _, err := one(v, ops.SurveyProcessors, ops.SurveyRequest{Window: ops.Window{Count: rowsPerPage}})
 	if err != nil && !errors.Is(err, stream.ErrUnsupported) { // the program may have an older Runnel
 		v.Notef("the processors were not searched: %v", err)
