@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -186,5 +187,31 @@ func TestUnreadableKeptCache(t *testing.T) {
 		r.wantKept(true)
 		kit.Check(r, r.start(script).Erase(r.Context(), "a"))
 		r.wantKept(false)
+	})
+}
+
+// A cache that a kill has left behind the damage is kept too. The input supplies the rest.
+func TestKeptCacheFromBeforeTheDamage(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.countThree()
+		behind := r.copyOfCache()
+		in := r.start(summing)
+		kit.Check(r, in.Wait(r.Context(), r.send("b", 1)))
+		kit.Check(r, in.Wait(r.Context(), r.send("c", 1)))
+		in.stop()
+		records := r.read(stateTopic)
+		lost := records[slices.IndexFunc(records, func(s stream.Record) bool { return strings.HasSuffix(string(s.Key), "sumsb") })]
+		streamtest.FlipBit(r, r.eng, stateTopic, 0, lost.Offset)
+		var damage *stream.CorruptError
+		_ = r.eng.Verify(r.Context(), func(d *stream.CorruptError) { damage = d })
+		kit.Check(r, r.eng.SkipCorrupt(r.Context(), damage.TopicPartition, damage.From, damage.To))
+
+		r.config.Dir = behind
+		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "p.kept")
+		r.mustImport(r.exportKept(), replace)
+		in = r.start(summing)
+		r.settle()
+		in.wantSums("a:7 b:1 c:1")
 	})
 }

@@ -103,6 +103,9 @@ func (s *Store) open(ctx context.Context, topicID string) error {
 	if err == nil {
 		err = s.readMark(topicID)
 	}
+	if err == nil {
+		err = s.keepIfLossAhead(ctx)
+	}
 	if errors.Is(err, errStale) {
 		return s.replaceStale(ctx, topicID, err)
 	}
@@ -148,7 +151,14 @@ func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) 
 	if isMoved || last.Checkpoint.Origin == own.Checkpoint.ID {
 		return s.rebuild(topicID, reason)
 	}
+	if err := s.setAside(own, last, reason); err != nil {
+		return err
+	}
+	return s.rebuild(topicID, reason)
+}
 
+// setAside closes the cache, and offers it to the Kept.
+func (s *Store) setAside(own, last Mark, reason error) error {
 	s.hide()
 	if own.Purged != own.Checkpoint.Erasures {
 		if err := s.cache.Purge(); err != nil {
@@ -156,10 +166,7 @@ func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) 
 		}
 	}
 	s.Close()
-	if err := s.Kept.take(own, last, reason); err != nil {
-		return err
-	}
-	return s.rebuild(topicID, reason)
+	return s.Kept.take(own, last, reason)
 }
 
 // rebuild replaces the cache by an empty one.

@@ -172,7 +172,7 @@ func (im *importer) isIntact(ctx context.Context, name string) (bool, error) {
 		return false, err
 	}
 	defer snapshot.Close()
-	givenUp, err := look.FindGivenUp(ctx, im.target.Client, name)
+	givenUp, err := follower.FindGivenUp(ctx, im.target.Client, name)
 	return !givenUp.IsAfter(snapshot.Offset), err
 }
 
