@@ -180,7 +180,7 @@ func TestExportFromACache(t *testing.T) {
 		old := kit.Must(r.tryExport(state.ExportOptions{Cache: tooOld}))(r)
 		kit.Eq(r, "keys of a cache from before the gap", strings.Count(old, `"key"`), 1)
 		kit.Eq(r, "warnings", r.log.Count("may lack the last commits"), 1)
-		kit.Contains(r, r.mustImport(old, state.ImportOptions{Replace: true, DryRun: true}), "the file lacks the last 5 commits")
+		r.wantRefused(old, replace, state.ErrImportConflict, "the file lacks the last 5 commits")
 
 		files := kit.Must(filepath.Glob(behind + "/*/*"))(r)
 		file := kit.Must(r.tryExport(state.ExportOptions{Cache: behind}))(r)
@@ -264,6 +264,7 @@ func TestExportFromTheCacheOfAnotherTopic(t *testing.T) {
 		r.deleteStateTopic()
 		r.book("a", "b", "c")
 		kit.Contains(r, kit.Must(r.tryExport(state.ExportOptions{Cache: dir}))(r), `"old"`)
+		kit.Contains(r, r.log.String(), "its last minute")
 	})
 }
 

@@ -30,8 +30,7 @@ type ImportOptions struct {
 	ResetClock bool
 	Clock      time.Time
 
-	// Replace lets the file take the place of all state that the name has. It must be an export of that state, which may be edited, or
-	// of an earlier one if the state topic is damaged.
+	// Replace lets the file take the place of all state that the name has. It must be an export of that state, which may be edited.
 	Replace bool
 	// Force imports an export that its processor has passed since, and with Replace any file. What Update has written since is lost,
 	// and output repeats.

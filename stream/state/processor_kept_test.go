@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -120,6 +121,7 @@ func TestEraseReachesAKeptCache(t *testing.T) {
 		r.settleLedger()
 		kit.Eq(r, "the rest", bodyOf(bodyOf(r.exportKept())), `{"table":"sums","key":"anna","value":1}`+"\n"+`{"end":true}`+"\n")
 
+		kit.Eq(r, "notes", r.mustImport(r.exportKept(), state.ImportOptions{DryRun: true}), "")
 		r.eraseElsewhere(1)
 		r.settleLedger()
 		r.wantKept(false)
@@ -165,7 +167,7 @@ func TestKeptCacheOfTheSameTopic(t *testing.T) {
 		file := r.export()
 		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, sums.Name, "a"))})
 		kit.Says(r, r.start(script).wait(), stream.ErrCorrupt, "p.kept")
-		r.mustImport(file, state.ImportOptions{Replace: true, Recompute: true})
+		r.mustImport(file, state.ImportOptions{Replace: true, Drop: []string{sums.Name}})
 		r.settleLedger()
 		r.wantKept(true)
 		r.eraseElsewhere(2)
@@ -209,9 +211,53 @@ func TestKeptCacheFromBeforeTheDamage(t *testing.T) {
 
 		r.config.Dir = behind
 		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "p.kept")
-		r.mustImport(r.exportKept(), replace)
+		r.mustImport(r.exportKept(), force)
 		in = r.start(summing)
 		r.settle()
 		in.wantSums("a:7 b:1 c:1")
+	})
+}
+
+// An import that loses what the cache has does not take the cache along.
+func TestKeptAfterAnImportThatLosesState(t *testing.T) {
+	for _, mistake := range []string{"an old export", "an accepted loss", "rows", "rows, compacted"} {
+		t.Run(mistake, func(t *testing.T) {
+			everywhere(t, func(r *rig) {
+				r.config.Dir = r.TempDir()
+				r.book("a")
+				old := r.export()
+				r.book("b")
+				switch mistake {
+				case "an old export":
+					r.mustImport(old, force)
+				case "an accepted loss":
+					r.loseOldest("a")
+					r.mustImport(kit.Must(r.tryExport(state.ExportOptions{AcceptLoss: true}))(r), replace)
+				default:
+					r.mustImport(`{"key":"c","value":1}`, state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
+				}
+				if mistake == "rows, compacted" {
+					r.compact()
+				}
+				before := kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r)
+				r.settleLedger()
+				kit.Eq(r, "the kept cache", r.exportKept(), before)
+				r.mustImport(before, force)
+				r.wantLedger("a:1 b:1")
+			})
+		})
+	}
+}
+
+// The file of a killed import may have been a pipe, so a start leaves the cache as it is.
+func TestCacheOutlastsAnUnfinishedImport(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a")
+		file := r.export()
+		_, err := state.Import(r.Context(), &dying{r.connect(), 2}, "p", strings.NewReader(without(file, `"a"`)), replace)
+		kit.Is(r, err, errBroken)
+		kit.Is(r, r.start(script).wait(), fault.ErrImporting)
+		kit.Eq(r, "the cache", kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r), file)
 	})
 }

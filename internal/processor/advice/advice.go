@@ -14,6 +14,8 @@ import (
 type For struct {
 	Name     string
 	IsRemote bool // its topics are on a server or on Kafka
+
+	fileSuffix string
 }
 
 // Command returns a call of runnel state.
@@ -26,7 +28,7 @@ func (a For) Command(verb string, flags ...string) string {
 	return "'" + strings.Join(words, " ") + "'"
 }
 
-func (a For) file() string { return a.Name + ".jsonl" }
+func (a For) file() string { return a.Name + a.fileSuffix + ".jsonl" }
 
 func (a For) exporting(flags ...string) string {
 	return "stop all instances, run " + a.Command("export", append([]string{"--file", a.file()}, flags...)...)
@@ -58,6 +60,7 @@ func (a For) Recompute() string {
 
 // FromCache says how to get the state back from a cache. An empty path means that it is not known.
 func (a For) FromCache(path string, importFlags ...string) string {
+	a.fileSuffix = "-cache" // so that the file of an earlier correction is not imported by mistake
 	written := word(path, "CACHE")
 	text := a.exporting("--cache", written) + a.replacing(importFlags...)
 	switch {

@@ -23,10 +23,11 @@ const (
 
 // Follower fills a Store from the state topic. It is for one goroutine at a time.
 type Follower struct {
-	source       *Source
-	store        *Store
-	reader       *reader // nil: the next call makes one
-	failedBuilds int     // by Load, from an empty cache, in a row
+	source         *Source
+	store          *Store
+	reader         *reader // nil: the next call makes one
+	failedBuilds   int     // by Load, from an empty cache, in a row
+	passedImportAt uint64  // the ID of the checkpoint from which the cache may follow an import
 }
 
 // New returns a Follower, which reads nothing before Load or StandBy.
@@ -43,8 +44,10 @@ func (f *Follower) StandBy(outer context.Context) error {
 		ctx, stop := poll.EndingWith(outer, f.store.cache.Context()) // a view may be the first to meet damage
 		defer stop()
 		err := r.keepUp(ctx)
-		_, isPaused := errors.AsType[*stream.PartitionError](err) // withReader must learn of that
-		if ctx.Err() != nil && !isPaused {
+		// withReader must learn of these two, since the reader cannot continue after them.
+		_, isPaused := errors.AsType[*stream.PartitionError](err)
+		_, isAtImport := errors.AsType[*importAhead](err)
+		if ctx.Err() != nil && !isPaused && !isAtImport {
 			return context.Cause(ctx)
 		}
 		return err
@@ -62,6 +65,11 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 		}
 		r := f.reader
 		err := read(r)
+		if ahead, ok := errors.AsType[*importAhead](err); ok {
+			if err = f.passImport(ctx, ahead.saved); err == nil {
+				continue
+			}
+		}
 		if !r.isBuilding {
 			f.failedBuilds = 0
 		}
@@ -147,6 +155,7 @@ func (f *Follower) openReader(ctx context.Context) error {
 	f.reader = &reader{
 		source: f.source, store: f.store, consumer: consumer,
 		last: m.Checkpoint, lastOffset: m.Offset, isBuilding: isEmpty, isProved: isEmpty, isExact: true,
+		stopsAtImport: !isEmpty && !f.source.IsReader && !f.store.dir.isInMemory && m.Checkpoint.ID != f.passedImportAt,
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (k *Kept) take(own, last Mark, reason error) error {
 		return err
 	}
 
-	const loss = "the state topic no longer has the state that is in the processor's cache, as after a deletion, damage or a restore"
+	const loss = "the state topic no longer has the state of the processor's cache, as after a deletion, damage, a restore or an import"
 	logger := k.source.Logger.With("keys", keys, "reason", reason)
 	switch {
 	case k.dir.isInMemory:
@@ -112,8 +112,10 @@ func (k *Kept) take(own, last Mark, reason error) error {
 		return nil
 	}
 
-	if err := k.dir.remove(keptSuffix); err != nil {
-		return err
+	if k.Path() != "" {
+		if err := k.remove("another with at least as many keys takes its place"); err != nil {
+			return err
+		}
 	}
 	if err := k.dir.fs.Rename(k.dir.base+stateSuffix, k.dir.base+keptSuffix); err != nil {
 		return cache.Failure(err)

@@ -7,8 +7,11 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
+
+// This file keeps a load from spoiling a cache that has more than the log.
 
 // GivenUp is the offset after the last one that a state topic has lost to a repair or a deletion of records, or 0.
 type GivenUp int64
@@ -66,4 +69,26 @@ func (s *Store) keepIfLossAhead(ctx context.Context) error {
 		return err
 	}
 	return s.readMark(own.TopicID)
+}
+
+// importAhead means that a reader has stopped before an import.
+type importAhead struct{ saved form.Saved }
+
+func (*importAhead) Error() string { return "an import has replaced the state" }
+
+// passImport lets the next reader read into an import, if that has finished and its file has saved what the cache has. Errors:
+// fault.ErrImporting; errStale.
+func (f *Follower) passImport(ctx context.Context, saved form.Saved) error {
+	f.Close()
+	last, err := f.source.Last(ctx)
+	switch own := f.store.mark.Checkpoint; {
+	case err != nil:
+		return err
+	case last.Checkpoint.IsImporting:
+		return f.source.errImporting()
+	case own.Digest.Keys > 0 && !saved.Covers(own):
+		return stale("a file that was no whole export of its state has been imported")
+	}
+	f.passedImportAt = f.store.mark.Checkpoint.ID
+	return nil
 }

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,8 @@ type reader struct {
 	isExact    bool // the cache and the whole part of pending are the state at last
 	hasSpilled bool // the cache has records that come after last
 	sawGap     bool
+	// stopsAtImport makes the reader return an *importAhead, instead of giving up a state that may be nowhere else.
+	stopsAtImport bool
 }
 
 // keepUp tails the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
@@ -209,6 +212,10 @@ func (r *reader) take(record *stream.Record) error {
 		c, err := form.ParseCheckpoint(record.Value)
 		if err != nil {
 			return err
+		}
+		isOfImport := (c.IsImporting || c.Imported != 0) && c.ID != r.last.ID
+		if isOfImport && r.stopsAtImport && r.isExact {
+			return cmp.Or[error](r.apply(), &importAhead{c.Saved})
 		}
 		r.takeCheckpoint(c, record.Offset)
 	default:

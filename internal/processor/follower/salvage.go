@@ -62,21 +62,30 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 	if err != nil {
 		return err
 	}
-	if err := f.store.copyFrom(ctx, disk, name); err != nil || strings.HasSuffix(name, keptSuffix) {
+	if err := f.store.copyFrom(ctx, disk, name); err != nil {
 		return err
 	}
 
 	// The cache of a killed instance lacks the last commits, which the topic may still have.
 	own := f.store.mark
 	last, err := f.source.Last(ctx)
-	if errors.Is(err, stream.ErrUnknownTopic) || (err == nil && (last.TopicID != own.TopicID || last.Offset <= own.Offset)) {
+	if err == nil && last.Checkpoint.ID == own.Checkpoint.ID {
+		return nil
+	}
+	hasNoMore := errors.Is(err, stream.ErrUnknownTopic) || (err == nil && (last.TopicID != own.TopicID || last.Offset <= own.Offset))
+	if hasNoMore || strings.HasSuffix(name, keptSuffix) {
+		f.source.Logger.Warn("if the cache's instance was killed, the export can lack the commits of its last minute")
 		return nil
 	}
 	if err == nil {
 		err = f.openReader(ctx)
 	}
 	if err == nil {
+		f.reader.stopsAtImport = true
 		err = f.reader.catchUp(ctx)
+	}
+	if _, isReplaced := errors.AsType[*importAhead](err); isReplaced {
+		return nil
 	}
 	if !fault.IsAny(err, errStale, stream.ErrCorrupt, stream.ErrPartitionFailed, fault.ErrImporting) {
 		return err

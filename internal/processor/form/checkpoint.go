@@ -46,9 +46,20 @@ type Checkpoint struct {
 	IsImporting bool `json:"importing,omitzero"`
 	// Imported is set only in the checkpoint that ends an import. It is the ID of the exported checkpoint, or 1 for a plain file.
 	Imported uint64 `json:"imported,omitzero"`
+	// Saved is set in both checkpoints of an import, if its file is an export without loss.
+	Saved Saved `json:"saved,omitzero"`
 	// Origin is the ID of the checkpoint whose export was last imported without leaving anything out, or 0.
 	Origin uint64 `json:"origin,omitzero"`
 }
+
+// Saved says which state an imported file has been exported from. Number is 0 if that was another processor's.
+type Saved struct {
+	Number int64  `json:"number"`
+	Digest Digest `json:"digest"`
+}
+
+// Covers reports whether the export was of the state at a checkpoint, or of a later one.
+func (s Saved) Covers(c Checkpoint) bool { return c.Digest == s.Digest || c.Number < s.Number }
 
 // NewID returns an ID for a checkpoint, which is never 0.
 func NewID() uint64 { return rand.Uint64() | 1 }

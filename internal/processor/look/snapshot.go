@@ -35,6 +35,7 @@ func newSnapshot(source *follower.Source, state cache.Snapshot) (*Snapshot, erro
 		return nil, err
 	}
 	s := &Snapshot{Name: source.Name, Checkpoint: mark.Checkpoint, Offset: mark.Offset, source: source, state: state}
+	s.Checkpoint.Erasures = max(s.Checkpoint.Erasures, mark.Reached.Erasures) // a kept cache has had later ones too
 	s.wall = source.Wall()
 	return s, nil
 }

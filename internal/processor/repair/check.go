@@ -117,9 +117,12 @@ func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, 
 	}
 	if isSource {
 		isIntact, err := im.isIntact(ctx, name)
-		if !isIntact || err != nil {
-			im.noteLaterCommits(last)
+		if err != nil || (!isIntact && s.header.Number >= last.Number) {
 			return err
+		}
+		if !isIntact {
+			return fmt.Errorf("%w: the file lacks the last %d commits of processor %s, whose topic is damaged; export from a cache "+
+				"that has them, or to go on without them, %s", ErrConflict, last.Number-s.header.Number, name, forceHint)
 		}
 	}
 	return fmt.Errorf("%w: the file is no export of the present state of processor %s, all of which would be lost; run %s to "+

@@ -198,11 +198,23 @@ func (s *stage) fileID() uint64 {
 	return max(s.header.ID, 1)
 }
 
+// saved returns form.Checkpoint.Saved for the import into a processor.
+func (s *stage) saved(target string) form.Saved {
+	switch h := s.header; {
+	case h == nil || h.AcceptsLoss:
+		return form.Saved{}
+	case h.Processor != target:
+		return form.Saved{Digest: h.Digest()}
+	default:
+		return form.Saved{Number: h.Number, Digest: h.Digest()}
+	}
+}
+
 // checkpointAfter returns the checkpoint that ends the import, given the one that has begun it.
 func (s *stage) checkpointAfter(begun form.Checkpoint) form.Checkpoint {
 	c := form.Checkpoint{
 		Format: form.FirstFormat, Number: begun.Number + 1, ID: form.NewID(), Previous: begun.ID, Digest: s.digest, Clock: s.clock,
-		Erasures: begun.Erasures, Outputs: begun.Outputs, Imported: s.fileID(),
+		Erasures: begun.Erasures, Outputs: begun.Outputs, Imported: s.fileID(), Saved: begun.Saved,
 	}
 	if s.usesWall || s.clock.Drain != "" {
 		c.Format = form.TimeFormat
