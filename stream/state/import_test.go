@@ -199,7 +199,8 @@ func TestImportRecomputes(t *testing.T) {
 		o := state.ImportOptions{Replace: true, Keep: []string{limits.Name}}
 		r.wantRefused(r.export(), o, stream.ErrInvalidConfig, "needs --recompute")
 		o.Recompute = true
-		kit.Contains(r, r.mustImport(r.export(), o), "events-0: the oldest records have been removed")
+		r.wantRefused(without(r.export(), `"input"`), o, state.ErrImportConflict, `no input from which ["sums"]`)
+		kit.Contains(r, r.mustImport(r.export(), o), "events-0: the oldest records have been removed", `["sums"] begin empty`)
 		in = r.start(reporting)
 		kit.Advance(5 * time.Minute)
 		in.wantSums("a:2")
@@ -331,6 +332,7 @@ func TestImportOfBadFiles(t *testing.T) {
 			{`{"input":"events","partition":0,"offset":1}`, "an earlier line has events-0"},
 			{`{"input":"events","partition":1}`, "an input needs"},
 			{`{"clock":null}`, "an earlier line has the clock"},
+			{"\x1f\x8b\x08", "it is compressed"},
 			{file, "a second export"},
 		} {
 			r.wantRefused(start+bad[0]+"\n"+`{"end":true}`, force, stream.ErrInvalidRecord, "line 5: "+bad[1])

@@ -18,11 +18,14 @@ import (
 
 // parse fills the line from its text. table is as for Read.
 func (l *Line) parse(object []byte, table string) error {
+	if bytes.HasPrefix(object, []byte("\x1f\x8b")) {
+		return errors.New("it is compressed; unpack it with gunzip")
+	}
 	if !utf8.Valid(object) {
 		return errors.New("it is not UTF-8; save the file in that encoding")
 	}
 	if object[0] != '{' {
-		return fmt.Errorf("each line must be a JSON object, and this one begins with %.30q", object)
+		return fmt.Errorf("each line must be a JSON object, and this one begins with %.30q; the command reads CSV with --table", object)
 	}
 	var entry entryLine
 	asEntry := decodeStrictly(object, &entry)

@@ -45,6 +45,20 @@ func isOfProcessor(group stream.GroupInfo) bool {
 	return false
 }
 
+// checkRecomputable names what Recompute leaves out, and refuses that for a processor without inputs.
+func (im *importer) checkRecomputable() error {
+	names := im.stage.droppedNames
+	if !im.options.Recompute || len(names) == 0 {
+		return nil
+	}
+	if len(im.stage.inputs) == 0 && !im.options.Force {
+		return fmt.Errorf("%w: the file has no input from which %q could be computed again; name them in --keep (ImportOptions.Keep), or %s",
+			ErrConflict, names, forceHint)
+	}
+	im.notef("%q begin empty, also of all that Update has written there", names)
+	return nil
+}
+
 // checkGroups returns the groups of the target and of the source, unless one of them is running.
 func (im *importer) checkGroups(ctx context.Context) (target, source stream.GroupInfo, err error) {
 	target, err = stoppedGroup(ctx, im.target.Admin, im.target.Name)

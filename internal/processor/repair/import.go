@@ -104,6 +104,9 @@ func (im *importer) run(ctx context.Context, r io.Reader) error {
 	if err := im.stage.fill(ctx, r, im.progress); err != nil {
 		return err
 	}
+	if err := im.checkRecomputable(); err != nil {
+		return err
+	}
 	targetGroup, sourceGroup, err := im.checkGroups(ctx)
 	if err != nil {
 		return err

@@ -41,6 +41,7 @@ type stage struct {
 	usesWall  bool
 
 	entries, dropped int64
+	droppedNames     []string // the first of them
 	// futureEntries counts those that are due after a replaced clock that was in the future.
 	futureEntries int64
 }
@@ -142,7 +143,7 @@ func (s *stage) takeShape(line export.Line) error {
 func (s *stage) takeEntry(line export.Line) error {
 	e := line.Entry
 	if !s.isWanted(e.Declared()) {
-		s.dropped++
+		s.noteDropped(e.Declared())
 		return nil
 	}
 	if s.options.replacesClock() && form.IsJoinClosed(e.Name) {
@@ -166,6 +167,14 @@ func (s *stage) takeEntry(line export.Line) error {
 		return err
 	}
 	return s.add(form.ListingKey(entry.List(key), key, entry.Listed), form.ListingValue)
+}
+
+func (s *stage) noteDropped(name string) {
+	const mostNames = 50
+	s.dropped++
+	if len(s.droppedNames) < mostNames && !slices.Contains(s.droppedNames, name) {
+		s.droppedNames = append(s.droppedNames, name)
+	}
 }
 
 // addOnce is add for a key that the file may have twice. An export is sorted, so most keys need no look at the earlier ones.
