@@ -88,3 +88,16 @@ func TestReaderOfADamagedTopic(t *testing.T) {
 		reader.wantSums("a:1 b:1")
 	})
 }
+
+func TestReaderOfADeletedProcessor(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.book("a")
+		reader := r.startReader(script)
+		reader.wantSums("a:1")
+		r.deleteStateTopic()
+		kit.Advance(time.Minute)
+		kit.Says(r, reader.viewForAMinute(), context.DeadlineExceeded, "no processor named p")
+		r.book("b")
+		reader.wantSums("b:1")
+	})
+}

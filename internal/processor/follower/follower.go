@@ -123,6 +123,9 @@ func (f *Follower) errWrongDigest() error {
 func (f *Follower) openReader(ctx context.Context) error {
 	f.Close()
 	info, err := f.source.Describe(ctx)
+	if f.source.IsReader && errors.Is(err, stream.ErrUnknownTopic) { // after a rename, its values would stay old for ever
+		f.store.hide()
+	}
 	if err == nil && !f.source.IsReader {
 		err = f.source.CheckWritable(ctx)
 	}
