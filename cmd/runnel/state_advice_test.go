@@ -286,6 +286,15 @@ var adviceCases = []adviceCase{
 		},
 	},
 	{
+		name: "unfinished import in verify", words: "unless it is still running", want: asBefore, isLocal: true,
+		mishap: func(d *deployment) string {
+			d.command(exportOld, 0)
+			d.writeCheckpoint(form.Checkpoint{Format: form.FirstFormat, Number: 100, ID: 1, IsImporting: true}.Encode())
+			d.command("verify DIR", exitDamage)
+			return d.start()
+		},
+	},
+	{
 		name: "unreadable target", words: "; run", want: asBefore, isLocal: true,
 		mishap: func(d *deployment) string {
 			d.command(exportOld, 0)

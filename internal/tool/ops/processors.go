@@ -28,6 +28,7 @@ func noteStateDeleted(o Observer, topic string) {
 	if name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix); isState {
 		o.Notef("processor %s loses all its tables, windows and timers; it refuses to run while its group has offsets, and without them "+
 			"computes everything again from the records that its inputs still have, and repeats its output", name)
+		o.Notef("a processor without inputs goes on with empty tables, also if it is running now")
 		processor := advice.For{Name: name}
 		o.Notef("to delete its group too, %s", processor.Delete())
 		o.Notef("to get the state back after the deletion, %s", processor.FromCache(""))

@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/advice"
@@ -46,7 +47,7 @@ func (c *StateCheck) ReportDamaged(out Out[Finding]) error {
 	return nil
 }
 
-// ReportLost reports the other processors that have lost state. It loads only those whose topics have given up offsets.
+// ReportLost reports the other processors that have lost state. It loads only those whose topics have given up offsets, or end in an import.
 func (c *StateCheck) ReportLost(ctx context.Context, e *stream.Engine, out Out[Finding]) error {
 	names, err := look.Names(ctx, e)
 	if err != nil {
@@ -79,7 +80,7 @@ func stateFinding(name, problem string) Finding {
 // findLoss says what a processor has lost, or returns "".
 func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (problem string, _ error) {
 	givenUp, err := follower.FindGivenUp(ctx, e, name)
-	if err != nil || givenUp == 0 {
+	if err != nil || (givenUp == 0 && !isImporting(ctx, e, name)) {
 		return "", err
 	}
 
@@ -87,7 +88,7 @@ func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (p
 	checkpoint, err := loadToCheck(ctx, e, name, o)
 	switch {
 	case errors.Is(err, look.ErrImporting):
-		return "is not mended yet: " + err.Error(), nil
+		return "cannot run: " + err.Error(), nil
 	case errors.Is(err, stream.ErrCorrupt):
 		return "has lost state, since its records do not add up to its last checkpoint; " + mend, nil
 	case err != nil:
@@ -96,6 +97,14 @@ func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (p
 		return "has lost its last commits, and would start without them; " + mend, nil
 	}
 	return "", nil
+}
+
+// isImporting reports whether an import is known not to have finished. It does not wait long behind an open transaction.
+func isImporting(ctx context.Context, e *stream.Engine, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	last, _, err := look.Last(ctx, e, name)
+	return err == nil && last.IsImporting
 }
 
 // loadToCheck loads a state as an instance without a cache would, and returns the offset of its checkpoint, or -1.
