@@ -71,11 +71,14 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
 		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID, Records: len(b.changes),
-		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, Origin: last.Origin,
+		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)
+	}
+	if last.Number == 0 {
+		b.checkpoint.History = form.NewID()
 	}
 	if b.isErasure {
 		b.checkpoint.Erasures++

@@ -7,7 +7,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -34,7 +33,7 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 			return err
 		}
 		defer p.erasing.Unlock()
-		if err := s.kept.Erase(p.host.eraserOf(keys)); err != nil {
+		if err := s.kept.Erase(keys, p.host.eraseSome); err != nil {
 			return err
 		}
 	}
@@ -75,19 +74,17 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	return err
 }
 
-// eraserOf erases keys in a cache that no term works on.
-func (h *host) eraserOf(keys []string) follower.Eraser {
-	return func(c cache.Cache, digest form.Digest) ([]cache.Pair, form.Digest, bool, error) {
-		state, err := tables.New(&newProgram(h).schema, c, digest)
-		if err != nil {
-			return nil, digest, false, err
-		}
-		defer state.Rest()
-		call := state.Begin(form.None, form.None)
-		keys = keys[call.Erase(keys):]
-		changes, after := state.Seal()
-		return changes, after, len(keys) == 0, call.Reading.Err()
+// eraseSome is a follower.Eraser, for a cache that no term works on.
+func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) ([]cache.Pair, form.Digest, []string, error) {
+	state, err := tables.New(&newProgram(h).schema, c, digest)
+	if err != nil {
+		return nil, digest, keys, err
 	}
+	defer state.Rest()
+	call := state.Begin(form.None, form.None)
+	done := call.Erase(keys)
+	changes, after := state.Seal()
+	return changes, after, keys[done:], call.Reading.Err()
 }
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.

@@ -15,8 +15,8 @@ import (
 
 // ExportOptions configures Export. The zero value is for a state that is intact.
 type ExportOptions struct {
-	// Cache takes the state from the Config.Dir of a stopped instance, after the state topic was damaged or deleted. If that has both
-	// <Name>.state and <Name>.kept, give the path of one. The cache is checked against its digest, and is not changed.
+	// Cache takes the state from the Config.Dir of a stopped instance, after the state topic was damaged or deleted. If that has several
+	// caches, such as <Name>.state and <Name>.kept, give the path of one. The cache is checked against its digest, and is not changed.
 	Cache string
 	// AcceptLoss exports what a damaged state topic still has. Keys may then be missing, have older values, or be back after a deletion.
 	AcceptLoss bool

@@ -96,6 +96,7 @@ func TestCacheOlderThanTombstones(t *testing.T) {
 		r.config.Dir = old
 		r.start(summing).wantSums("b:1")
 		kit.Contains(r, r.log.String(), rebuilds, "older than tombstones")
+		r.wantKept(false)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -31,11 +30,10 @@ func (r *rig) exportKept() string {
 
 func (r *rig) wantKept(want bool) {
 	r.Helper()
-	_, err := os.Stat(r.keptDir())
-	kit.Eq(r, "a cache is kept", err == nil, want)
+	kit.Eq(r, "a cache is kept", len(kit.Must(filepath.Glob(filepath.Join(r.config.Dir, "p.[kp]*")))(r)) > 0, want)
 }
 
-// The cache of a deleted topic outlasts restarts and a second deletion, and goes once it has been imported.
+// The cache of a deleted topic outlasts restarts and further deletions, and goes once it has been imported.
 func TestCacheIsKeptAside(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		r.config.Dir = r.TempDir()
@@ -49,15 +47,20 @@ func TestCacheIsKeptAside(t *testing.T) {
 
 		r.deleteStateTopic()
 		r.settleLedger()
-		kit.Contains(r, r.log.String(), "a larger one is kept aside", "has a cache of an earlier state")
+		r.book("d")
+		r.deleteStateTopic()
+		r.settleLedger()
+		kit.Contains(r, r.exportKept(), `"d"`)
+		kit.Contains(r, r.log.String(), "only the latest and the largest", "has a cache of an earlier state")
+		kit.Check(r, os.RemoveAll(r.keptDir()))
 		file := kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r)
-		r.mustImport(file, state.ImportOptions{Drop: []string{sums.Name}})
+		r.mustImport(without(file, `"key"`), state.ImportOptions{})
 		r.settleLedger()
 		r.wantKept(true)
-		r.mustImport(strings.Replace(without(file, `"key"`), "{", `{"accepts_loss":true,`, 1), state.ImportOptions{})
+		r.mustImport(strings.Replace(file, "{", `{"accepts_loss":true,`, 1), state.ImportOptions{})
 		r.settleLedger()
 		r.wantKept(true)
-		r.mustImport(file, state.ImportOptions{})
+		r.mustImport(file, replace)
 		r.settleLedger()
 		r.wantKept(false)
 		r.wantLedger("a:1 b:1")
@@ -84,7 +87,7 @@ func TestDeletionUnderARunningProcessor(t *testing.T) {
 	})
 }
 
-// A topic that has the cache's state under another id, as after a move, is no loss.
+// A topic that has the cache's state or a later one under another id, as after a move, is no loss.
 func TestNothingIsKeptWithoutALoss(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.config.Dir = r.TempDir()
@@ -92,9 +95,12 @@ func TestNothingIsKeptWithoutALoss(t *testing.T) {
 		r.deleteStateTopic()
 		r.mustImport(`{"key":"a","value":1}`, state.ImportOptions{Table: sums.Name})
 		r.book("b")
+		r.eraseElsewhere(1)
 		file := r.export()
 		r.deleteStateTopic()
 		r.mustImport(without(file, `"b"`), replace)
+		kit.Contains(r, r.export(), `"erasures":1`)
+		r.mustImport(r.export(), replace)
 		r.settleLedger()
 		r.wantKept(false)
 		kit.Eq(r, "errors", r.log.Count("level=ERROR"), 0)
@@ -164,10 +170,7 @@ func TestKeptCacheOfTheSameTopic(t *testing.T) {
 		r.config.Dir = r.TempDir()
 		r.eraseElsewhere(1)
 		r.book("a")
-		file := r.export()
-		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, sums.Name, "a"))})
-		kit.Says(r, r.start(script).wait(), stream.ErrCorrupt, "p.kept")
-		r.mustImport(file, state.ImportOptions{Replace: true, Drop: []string{sums.Name}})
+		r.mustImport(`{"key":"b","value":1}`, state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
 		r.settleLedger()
 		r.wantKept(true)
 		r.eraseElsewhere(2)
@@ -194,7 +197,7 @@ func TestUnreadableKeptCache(t *testing.T) {
 
 // A cache that a kill has left behind the damage is kept too. The input supplies the rest.
 func TestKeptCacheFromBeforeTheDamage(t *testing.T) {
-	onEngine(t, func(r *rig) {
+	everywhere(t, func(r *rig) {
 		r.config.Dir = r.TempDir()
 		r.countThree()
 		behind := r.copyOfCache()
@@ -210,8 +213,9 @@ func TestKeptCacheFromBeforeTheDamage(t *testing.T) {
 		kit.Check(r, r.eng.SkipCorrupt(r.Context(), damage.TopicPartition, damage.From, damage.To))
 
 		r.config.Dir = behind
-		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "p.kept")
-		r.mustImport(r.exportKept(), force)
+		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "p.previous")
+		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "p.previous")
+		r.mustImport(kit.Must(r.tryExport(state.ExportOptions{Cache: filepath.Join(behind, "p.previous")}))(r), force)
 		in = r.start(summing)
 		r.settle()
 		in.wantSums("a:7 b:1 c:1")

@@ -20,6 +20,7 @@ type Header struct {
 	Processor string `json:"processor"`
 	Number    int64  `json:"commits"`
 	ID        uint64 `json:"id,string"`
+	History   uint64 `json:"history,string,omitzero"`
 	Keys      int64  `json:"records"`
 	Sum       uint64 `json:"sum,string"`
 	Late      int64  `json:"late,omitzero"`

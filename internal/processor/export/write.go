@@ -26,7 +26,7 @@ func Write(ctx context.Context, w io.Writer, s *look.Snapshot, progress look.Pro
 	lines := json.NewEncoder(out)
 	lines.SetEscapeHTML(false)
 	_ = lines.Encode(Header{
-		Format: Format, Processor: s.Name, Number: c.Number, ID: c.ID, Keys: c.Digest.Keys, Sum: c.Digest.Sum,
+		Format: Format, Processor: s.Name, Number: c.Number, ID: c.ID, History: c.History, Keys: c.Digest.Keys, Sum: c.Digest.Sum,
 		Late: c.Late, Dead: c.Dead, Erasures: c.Erasures, AcceptsLoss: s.AcceptsLoss,
 	})
 	_ = lines.Encode(lineOfClock(c.Clock))

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path"
+	"path/filepath"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -19,10 +22,12 @@ import (
 // The names in Config.Dir are the processor's name with these suffixes. So processors can share a directory, and nothing else in it is
 // ever removed.
 const (
-	lockSuffix    = ".lock"
-	stateSuffix   = ".state"
-	lookupsSuffix = ".lookups"
-	keptSuffix    = ".kept"
+	lockSuffix     = ".lock"
+	stateSuffix    = ".state"
+	lookupsSuffix  = ".lookups"
+	keptSuffix     = ".kept"
+	earlierSuffix  = ".kept-earlier"
+	previousSuffix = ".previous"
 	// readerSuffix comes before those of a reader, so that it never touches the files of a service. No name of a processor has an @.
 	readerSuffix = "@reader"
 )
@@ -100,6 +105,55 @@ func (d *Directory) remove(suffix string) error {
 		return cache.Failure(err)
 	}
 	return nil
+}
+
+// rename gives a closed cache a suffix that is free.
+func (d *Directory) rename(from, to string) error {
+	if err := d.fs.Rename(d.base+from, d.base+to); err != nil {
+		return cache.Failure(err)
+	}
+	_ = d.fs.SyncDir(path.Dir(d.base)) // after a crash it has one of the two names
+	return nil
+}
+
+// pathOf returns the directory of the cache with a suffix, or "" if there is none.
+func (d *Directory) pathOf(suffix string) string {
+	if _, err := d.fs.Stat(d.base + suffix); errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	return filepath.FromSlash(d.base + suffix)
+}
+
+// use opens a cache for fn. Errors: errStale if it has no whole state; those of the cache and of fn.
+func (d *Directory) use(suffix string, fn func(cache.Cache, Mark) error) error {
+	c, err := d.open(suffix)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	m, err := MarkOf(c)
+	if err != nil {
+		return err
+	}
+	if m.Offset < 0 {
+		return stale("it is empty")
+	}
+	return fn(c, m)
+}
+
+// markOf returns the mark of a closed cache. It is zero if that is missing or has no whole state.
+func (d *Directory) markOf(suffix string) (mark Mark, _ error) {
+	if d.pathOf(suffix) == "" {
+		return mark, nil
+	}
+	err := d.use(suffix, func(_ cache.Cache, m Mark) error {
+		mark = m
+		return nil
+	})
+	if fault.IsAny(err, errStale, cache.ErrDamaged) {
+		return mark, nil
+	}
+	return mark, err
 }
 
 // Close releases the directory. Its caches must be closed.

@@ -3,8 +3,9 @@
 //
 // A Directory has the files. A Store is the cache of the state with its mark, the key that says which checkpoint the cache holds. A
 // Follower fills the Store from the log, until the instance becomes the owner and advances the Store with its own commits. Each of
-// them shows in a Status which cache may be read. A cache whose state the log has lost becomes the Kept. Tools use the same parts in
-// a temporary Directory (scratch.go), which they can also fill from another cache or from a damaged topic (salvage.go).
+// them shows in a Status which cache may be read. A cache whose state the log has lost is kept aside (previous.go, kept.go).
+// Tools use the same parts in a temporary Directory (scratch.go), which they can also fill from another cache
+// or from a damaged topic (salvage.go).
 //
 // # Invariants
 //

@@ -23,11 +23,10 @@ const (
 
 // Follower fills a Store from the state topic. It is for one goroutine at a time.
 type Follower struct {
-	source         *Source
-	store          *Store
-	reader         *reader // nil: the next call makes one
-	failedBuilds   int     // by Load, from an empty cache, in a row
-	passedImportAt uint64  // the ID of the checkpoint from which the cache may follow an import
+	source       *Source
+	store        *Store
+	reader       *reader // nil: the next call makes one
+	failedBuilds int     // by Load, from an empty cache, in a row
 }
 
 // New returns a Follower, which reads nothing before Load or StandBy.
@@ -46,8 +45,7 @@ func (f *Follower) StandBy(outer context.Context) error {
 		err := r.keepUp(ctx)
 		// withReader must learn of these two, since the reader cannot continue after them.
 		_, isPaused := errors.AsType[*stream.PartitionError](err)
-		_, isAtImport := errors.AsType[*importAhead](err)
-		if ctx.Err() != nil && !isPaused && !isAtImport {
+		if ctx.Err() != nil && !isPaused && !errors.Is(err, errNeedsCopy) {
 			return context.Cause(ctx)
 		}
 		return err
@@ -65,10 +63,12 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 		}
 		r := f.reader
 		err := read(r)
-		if ahead, ok := errors.AsType[*importAhead](err); ok {
-			if err = f.passImport(ctx, ahead.saved); err == nil {
-				continue
+		if errors.Is(err, errNeedsCopy) {
+			f.Close()
+			if err := f.store.copyToPrevious(ctx); err != nil {
+				return err
 			}
+			continue
 		}
 		if !r.isBuilding {
 			f.failedBuilds = 0
@@ -111,7 +111,7 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 
 // errWrongDigest says what to do about a state topic from which no cache can be built.
 func (f *Follower) errWrongDigest() error {
-	wayOut := f.source.Advice().Mend(f.store.Kept.Path())
+	wayOut := f.source.Advice().Mend(f.store.dir.pathOf(previousSuffix))
 	if f.source.isRemote() {
 		wayOut = "if the topic has other replicas, make one of them its leader, for example by stopping the present one, since a " +
 			"broker that was away for longer than delete.retention.ms keeps deleted keys; otherwise " + wayOut
@@ -158,7 +158,6 @@ func (f *Follower) openReader(ctx context.Context) error {
 	f.reader = &reader{
 		source: f.source, store: f.store, consumer: consumer,
 		last: m.Checkpoint, lastOffset: m.Offset, isBuilding: isEmpty, isProved: isEmpty, isExact: true,
-		stopsAtImport: !isEmpty && !f.source.IsReader && !f.store.dir.isInMemory && m.Checkpoint.ID != f.passedImportAt,
 	}
 	return nil
 }

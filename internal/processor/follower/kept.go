@@ -1,11 +1,10 @@
 package follower
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"path"
-	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -14,22 +13,26 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Kept is the cache that an instance has set aside because the log no longer had its state. There is at most one. It stays until its
-// export has been imported, an erasure cannot reach it, or an operator deletes it. It is safe for concurrent use.
+// Kept is the caches that an instance has set aside because the log no longer had their state: the latest, and the largest of those
+// before it. Each stays until its export has been imported, an erasure cannot reach it, or an operator deletes it. It is safe for
+// concurrent use.
 type Kept struct {
 	source *Source
 	dir    *Directory
 	mu     struct {
 		sync.Mutex // it also guards the files
 		reviewed   reviewed
-		isReported bool
+		reported   []string // the suffixes that the log has named
 		isClosed   bool
 	}
 }
 
-// reached says which erasures a Kept is known to have had.
+func keptSuffixes() []string { return []string{keptSuffix, earlierSuffix} }
+
+// reached says which erasures of the log's state a kept cache is known to have had.
 type reached struct {
 	TopicID  string
+	History  uint64
 	Erasures int64
 	// HasNext says that it has also had the next one, which this instance was about to commit.
 	HasNext bool
@@ -37,180 +40,168 @@ type reached struct {
 
 // reviewed is what decides the outcome of a review.
 type reviewed struct {
-	topicID  string
-	erasures int64
-	origin   uint64
+	reached reached
+	origin  uint64
 }
 
-// Path returns its directory, or "" if there is none.
-func (k *Kept) Path() string {
-	name := k.dir.base + keptSuffix
-	if _, err := k.dir.fs.Stat(name); errors.Is(err, fs.ErrNotExist) {
-		return ""
+// Path returns the directory of the latest, or "" if there is none.
+func (k *Kept) Path() string { return cmp.Or(k.dir.pathOf(keptSuffix), k.dir.pathOf(earlierSuffix)) }
+
+// each opens each cache for fn, and removes it after errStale. One that seems damaged may only be unreadable for now, so it goes only
+// with dropsDamaged. The caller holds mu.
+func (k *Kept) each(dropsDamaged bool, fn func(suffix string, c cache.Cache, m Mark) error) error {
+	var errs []error
+	for _, suffix := range keptSuffixes() {
+		name := k.dir.pathOf(suffix)
+		if name == "" {
+			continue
+		}
+		err := k.dir.use(suffix, func(c cache.Cache, m Mark) error { return fn(suffix, c, m) })
+		if errors.Is(err, errStale) || (dropsDamaged && errors.Is(err, cache.ErrDamaged)) {
+			err = k.remove(suffix, err.Error())
+		}
+		errs = append(errs, fault.About("the cache that is kept aside in "+name, err))
 	}
-	return filepath.FromSlash(name)
+	return errors.Join(errs...)
 }
 
-// use opens the cache for fn, unless there is none. It removes the cache after errStale. One that seems damaged may only be
-// unreadable for now, so it goes only with dropsDamaged. The caller holds mu.
-func (k *Kept) use(dropsDamaged bool, fn func(cache.Cache, Mark) error) error {
-	if k.Path() == "" {
-		return nil
+func (k *Kept) remove(suffix, reason string) error {
+	if name := k.dir.pathOf(suffix); name != "" {
+		k.source.Logger.Warn("processor deletes a cache that it had kept aside", "path", name, "reason", reason)
 	}
-	err := k.open(fn)
-	if errors.Is(err, errStale) || (dropsDamaged && errors.Is(err, cache.ErrDamaged)) {
-		return k.remove(err.Error())
-	}
-	return err
+	return k.dir.remove(suffix)
 }
 
-func (k *Kept) open(fn func(cache.Cache, Mark) error) error {
-	c, err := k.dir.open(keptSuffix)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	m, err := MarkOf(c)
-	if err != nil {
-		return err
-	}
-	if m.Offset < 0 {
-		return stale("it is empty")
-	}
-	return fn(c, m)
-}
-
-func (k *Kept) remove(reason string) error {
-	k.source.Logger.Warn("processor deletes the cache that it had kept aside", "path", k.Path(), "reason", reason)
-	return k.dir.remove(keptSuffix)
-}
-
-// take sets the closed cache of the state aside, unless one with more keys is there. own is its mark, and last that of the log.
-func (k *Kept) take(own, last Mark, reason error) error {
+// takePrevious sets the previous cache aside, which has the checkpoint own. present is that of the log.
+func (k *Kept) takePrevious(own, present form.Checkpoint) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	keys, hasOtherState := own.Checkpoint.Digest.Keys, last.Checkpoint.Digest.Keys > 0
-	var keptKeys int64
-	if err := k.use(true, func(_ cache.Cache, m Mark) error {
-		keptKeys = m.Checkpoint.Digest.Keys
-		return nil
-	}); err != nil {
+	if err := k.makeRoom(); err != nil {
 		return err
 	}
-
-	const loss = "the state topic no longer has the state of the processor's cache, as after a deletion, damage, a restore or an import"
-	logger := k.source.Logger.With("keys", keys, "reason", reason)
-	switch {
-	case k.dir.isInMemory:
-		logger.Error(loss + "; without Config.Dir, only a backup can bring it back")
-		return nil
-	case keptKeys > keys:
-		logger.Error(loss+"; that cache is dropped, since a larger one is kept aside already", "path", k.Path())
-		return nil
-	case hasOtherState && keptKeys == 0 && !k.dir.fitsTwice(): // a restore must not need more space than the service had
-		logger.Error(loss + "; that cache is dropped, since the disk has no room for two")
-		return nil
+	if err := k.dir.rename(previousSuffix, keptSuffix); err != nil {
+		return err
 	}
-
-	if k.Path() != "" {
-		if err := k.remove("another with at least as many keys takes its place"); err != nil {
-			return err
-		}
-	}
-	if err := k.dir.fs.Rename(k.dir.base+stateSuffix, k.dir.base+keptSuffix); err != nil {
-		return cache.Failure(err)
-	}
-	_ = k.dir.fs.SyncDir(path.Dir(k.dir.base)) // after a crash it has one of the two names
 	k.mu.reviewed = reviewed{}
-	k.mu.isReported = true
-	logger.Error(loss+"; that cache is kept aside", "path", k.Path(), "advice", k.wayBack(hasOtherState))
+	k.mu.reported = []string{keptSuffix}
+	k.source.Logger.Error(lossText+"; that cache is kept aside", k.describe(keptSuffix, own, present)...)
 	return nil
 }
 
-func (k *Kept) wayBack(hasOtherState bool) string {
-	const otherwise = "; if it is not needed, delete that directory"
-	if hasOtherState {
-		return "to get it back in place of the present state, " + k.source.Advice().FromCache(k.Path(), "--force") + otherwise
+// makeRoom frees the name of the latest.
+func (k *Kept) makeRoom() error {
+	latest, latestErr := k.dir.markOf(keptSuffix)
+	earlier, earlierErr := k.dir.markOf(earlierSuffix)
+	if err := cmp.Or(latestErr, earlierErr); err != nil {
+		return err
 	}
-	return "to get it back, " + k.source.Advice().FromCache(k.Path()) + otherwise
+	const reason = "only the latest and the largest other one stay"
+	if keys := latest.Checkpoint.Digest.Keys; keys == 0 || keys < earlier.Checkpoint.Digest.Keys {
+		return k.remove(keptSuffix, reason)
+	}
+	if err := k.remove(earlierSuffix, reason); err != nil {
+		return err
+	}
+	return k.dir.rename(keptSuffix, earlierSuffix)
 }
 
-// review looks whether the cache may stay beside the present state, and reminds of it once. Only the instance on which Erase was called
-// knows the keys, so any other must delete the whole cache.
+// describe returns what the log says of a cache with the checkpoint own.
+func (k *Kept) describe(suffix string, own, present form.Checkpoint) []any {
+	name := k.dir.pathOf(suffix)
+	wayBack := "to get it back, " + k.source.Advice().FromCache(name)
+	if present.Digest.Keys > 0 {
+		wayBack = "to get it back in place of the present state, " + k.source.Advice().FromCache(name, "--force")
+	}
+	return []any{"path", name, "keys", own.Digest.Keys, "advice", wayBack + "; if it is not needed, delete that directory"}
+}
+
+// review looks whether the caches may stay beside the present state, and reminds of them once. Only the instance on which Erase was
+// called knows the keys, so any other must delete its caches whole.
 func (k *Kept) review(topicID string, present form.Checkpoint) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now := reviewed{topicID, present.Erasures, present.Origin}
+	now := reviewed{reachedAt(topicID, present), present.Origin}
 	if k.mu.reviewed == now {
 		return
 	}
-	err := k.use(present.Erasures > 0, func(c cache.Cache, m Mark) error {
+	err := k.each(present.Erasures > 0, func(suffix string, c cache.Cache, m Mark) error {
 		if present.Origin == m.Checkpoint.ID {
 			return stale("its export has been imported")
 		}
-		if err := m.reach(topicID, present.Erasures); err != nil {
+		if err := m.reach(now.reached); err != nil {
 			return err
 		}
-		if !k.mu.isReported {
-			k.mu.isReported = true
-			k.source.Logger.Warn("processor has a cache of an earlier state kept aside", "path", k.Path(),
-				"advice", k.wayBack(present.Digest.Keys > 0))
+		if !slices.Contains(k.mu.reported, suffix) {
+			k.mu.reported = append(k.mu.reported, suffix)
+			k.source.Logger.Warn("processor has a cache of an earlier state kept aside", k.describe(suffix, m.Checkpoint, present)...)
+		}
+		if m.Purged != m.Checkpoint.Erasures { // its instance may have stopped in the middle of an erasure
+			if err := c.Purge(); err != nil {
+				return err
+			}
+			m.Purged = m.Checkpoint.Erasures
 		}
 		return c.Apply([]cache.Pair{m.pair()})
 	})
 	if err != nil {
-		k.source.Logger.Error("processor cannot read the cache that it has kept aside", "path", k.Path(), "error", err)
+		k.source.Logger.Error("processor cannot read a cache that it has kept aside", "error", err)
 		return
 	}
 	k.mu.reviewed = now
 }
 
-// reach notes in the mark of a Kept how many erasures a topic has had. It returns errStale if the cache has missed one.
-func (m *Mark) reach(topicID string, erasures int64) error {
-	if m.Reached.TopicID != topicID {
-		m.Reached = reached{TopicID: topicID}
-		if m.TopicID == topicID {
-			m.Reached.Erasures = m.Checkpoint.Erasures
+func reachedAt(topicID string, c form.Checkpoint) reached {
+	return reached{TopicID: topicID, History: c.History, Erasures: c.Erasures}
+}
+
+// reach notes in the mark of a kept cache how many erasures the log's state has had. It returns errStale if the cache has missed one.
+func (m *Mark) reach(now reached) error {
+	known := m.Reached
+	if known.TopicID != now.TopicID || known.History != now.History {
+		// The count goes on within a topic, and within a history.
+		known.Erasures = 0
+		for _, r := range []reached{m.Reached, reachedAt(m.TopicID, m.Checkpoint)} {
+			if r.TopicID == now.TopicID || r.History == now.History {
+				known.Erasures = max(known.Erasures, r.Erasures)
+			}
 		}
 	}
-	added := erasures - m.Reached.Erasures
-	if added > 1 || (added == 1 && !m.Reached.HasNext) {
+	added := now.Erasures - known.Erasures
+	if added > 1 || (added == 1 && !known.HasNext) {
 		return stale("another instance has erased keys that it may have")
 	}
-	if added != 0 {
-		m.Reached = reached{TopicID: topicID, Erasures: erasures}
-	}
+	m.Reached = now
+	m.Reached.HasNext = known.HasNext && added == 0
 	return nil
 }
 
-// Eraser returns the next changes of an erasure in a cache with a digest, and the digest after them.
-type Eraser func(cache.Cache, form.Digest) (changes []cache.Pair, after form.Digest, isDone bool, err error)
+// Eraser returns changes that erase some of keys in a cache with a digest, the digest after them, and the keys that are left.
+type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes []cache.Pair, after form.Digest, left []string, err error)
 
-// Erase gives the cache the erasure that this instance commits next, and removes the old values from its files.
-func (k *Kept) Erase(next Eraser) error {
+// Erase gives the caches the erasure that this instance commits next, and removes the old values from their files.
+func (k *Kept) Erase(keys []string, eraseSome Eraser) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.mu.isClosed {
 		return fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}
 	shown := k.source.Status()
-	err := k.use(true, func(c cache.Cache, m Mark) (err error) {
-		if err := m.reach(shown.TopicID, shown.Checkpoint.Erasures); err != nil {
+	return k.each(true, func(_ string, c cache.Cache, m Mark) (err error) {
+		if err := m.reach(reachedAt(shown.TopicID, shown.Checkpoint)); err != nil {
 			return err
 		}
-		for isDone := false; !isDone; {
+		for left := keys; len(left) > 0; {
 			var changes []cache.Pair
-			if changes, m.Checkpoint.Digest, isDone, err = next(c, m.Checkpoint.Digest); err != nil {
+			if changes, m.Checkpoint.Digest, left, err = eraseSome(c, m.Checkpoint.Digest, left); err != nil {
 				return err
 			}
-			m.Reached.HasNext = isDone
+			m.Reached.HasNext = len(left) == 0
 			if err := c.Apply(append(changes, m.pair())); err != nil {
 				return err
 			}
 		}
 		return c.Purge()
 	})
-	return fault.About("the cache that is kept aside in "+k.Path(), err)
 }
 
 // Close waits for a running Erase, and refuses later ones, so that the Directory can be closed.

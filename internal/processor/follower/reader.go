@@ -1,7 +1,6 @@
 package follower
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,8 +45,6 @@ type reader struct {
 	isExact    bool // the cache and the whole part of pending are the state at last
 	hasSpilled bool // the cache has records that come after last
 	sawGap     bool
-	// stopsAtImport makes the reader return an *importAhead, instead of giving up a state that may be nowhere else.
-	stopsAtImport bool
 }
 
 // keepUp tails the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
@@ -105,7 +102,7 @@ func (r *reader) catchUp(ctx context.Context) error {
 	}
 	r.isBuilding = false
 	progress.finish()
-	return nil
+	return r.store.settlePrevious()
 }
 
 // readToEnd returns when the cache has all transactions that have begun before the call, and no part of another.
@@ -213,11 +210,7 @@ func (r *reader) take(record *stream.Record) error {
 		if err != nil {
 			return err
 		}
-		isOfImport := (c.IsImporting || c.Imported != 0) && c.ID != r.last.ID
-		if isOfImport && r.stopsAtImport && r.isExact {
-			return cmp.Or[error](r.apply(), &importAhead{c.Saved})
-		}
-		r.takeCheckpoint(c, record.Offset)
+		return r.takeCheckpoint(c, record.Offset)
 	default:
 		r.pending = append(r.pending, cache.Pair{Key: key, Value: record.Value})
 		r.pendingBytes += cache.PairSize(key, record.Value)
@@ -226,10 +219,13 @@ func (r *reader) take(record *stream.Record) error {
 	return nil
 }
 
-func (r *reader) takeCheckpoint(c form.Checkpoint, offset int64) {
+func (r *reader) takeCheckpoint(c form.Checkpoint, offset int64) error {
 	isOwn := !r.isProved && c.ID == r.last.ID
 	isNext := c.Previous == r.last.ID && c.Records == r.records
 	if !isOwn && !isNext {
+		if err := r.apply(); err != nil { // so that a copy of the cache has all before the gap
+			return err
+		}
 		r.isExact = false
 		r.sawGap = true
 	}
@@ -239,6 +235,7 @@ func (r *reader) takeCheckpoint(c form.Checkpoint, offset int64) {
 	r.whole = len(r.pending)
 	r.isProved = true
 	r.hasSpilled = false
+	return nil
 }
 
 // maxPending is above the size of any transaction. More records than that without a checkpoint are a compacted part of the log.
@@ -255,6 +252,8 @@ func (r *reader) apply() (err error) {
 	}
 	changes := slices.Clip(r.pending[:count])
 	switch {
+	case !r.isExact && !r.isBuilding && r.store.needsCopy():
+		return errNeedsCopy
 	case !r.isExact:
 		err = r.store.spill(changes)
 	case r.lastOffset != r.store.mark.Offset || count > 0:

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -72,8 +73,8 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 	if err == nil && last.Checkpoint.ID == own.Checkpoint.ID {
 		return nil
 	}
-	hasNoMore := errors.Is(err, stream.ErrUnknownTopic) || (err == nil && (last.TopicID != own.TopicID || last.Offset <= own.Offset))
-	if hasNoMore || strings.HasSuffix(name, keptSuffix) {
+	mayHaveMore := last.TopicID == own.TopicID && last.Checkpoint.Supersedes(own.Checkpoint)
+	if errors.Is(err, stream.ErrUnknownTopic) || (err == nil && !mayHaveMore) || slices.Contains(keptSuffixes(), path.Ext(name)) {
 		f.source.Logger.Warn("if the cache's instance was killed, the export can lack the commits of its last minute")
 		return nil
 	}
@@ -81,11 +82,7 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 		err = f.openReader(ctx)
 	}
 	if err == nil {
-		f.reader.stopsAtImport = true
 		err = f.reader.catchUp(ctx)
-	}
-	if _, isReplaced := errors.AsType[*importAhead](err); isReplaced {
-		return nil
 	}
 	if !fault.IsAny(err, errStale, stream.ErrCorrupt, stream.ErrPartitionFailed, fault.ErrImporting) {
 		return err
@@ -98,7 +95,11 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 // chooseCache returns the one cache at or in a directory that has a state.
 func (f *Follower) chooseCache(ctx context.Context, disk vfs.FS, dir string) (string, error) {
 	var found []string
-	for _, suffix := range []string{stateSuffix, keptSuffix, readerSuffix + stateSuffix, readerSuffix + keptSuffix} {
+	var suffixes []string
+	for _, suffix := range append(keptSuffixes(), stateSuffix, previousSuffix) {
+		suffixes = append(suffixes, suffix, readerSuffix+suffix)
+	}
+	for _, suffix := range suffixes {
 		name := path.Join(dir, f.source.Name+suffix)
 		if _, err := disk.Stat(name); err == nil {
 			found = append(found, name)
@@ -161,6 +162,7 @@ func (s *Store) copyFrom(ctx context.Context, disk vfs.FS, name string) error {
 	return err
 }
 
+// copyFiles copies a closed cache. If dst is src, it links the tables where it can, since they never change.
 func copyFiles(ctx context.Context, dst vfs.FS, to string, src vfs.FS, from string) error {
 	files, err := src.List(from)
 	if err != nil {
@@ -170,10 +172,12 @@ func copyFiles(ctx context.Context, dst vfs.FS, to string, src vfs.FS, from stri
 		return err
 	}
 	for _, file := range files {
-		if file.Dir {
+		original, copied := path.Join(from, file.Name), path.Join(to, file.Name)
+		isLinked := dst == src && path.Ext(file.Name) == ".sst" && vfs.Link(src, original, copied) == nil
+		if file.Dir || isLinked {
 			continue
 		}
-		err := pebblevfs.CopyAcrossFS(src.Pebble(), path.Join(from, file.Name), dst.Pebble(), path.Join(to, file.Name))
+		err := pebblevfs.CopyAcrossFS(src.Pebble(), original, dst.Pebble(), copied)
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}

@@ -67,6 +67,9 @@ type Store struct {
 	mark  Mark        // the last one that was stored
 	// wasUnreadable says that a read of these files has failed before. A second failure counts as damage.
 	wasUnreadable bool
+	// copiedAt is the ID of the checkpoint at which copyToPrevious was last called.
+	copiedAt uint64
+	previous *Mark // of the previous cache, if this Store has made it
 }
 
 // NewStore returns a Store whose cache is closed. A Follower opens it.
@@ -103,9 +106,6 @@ func (s *Store) open(ctx context.Context, topicID string) error {
 	if err == nil {
 		err = s.readMark(topicID)
 	}
-	if err == nil {
-		err = s.keepIfLossAhead(ctx)
-	}
 	if errors.Is(err, errStale) {
 		return s.replaceStale(ctx, topicID, err)
 	}
@@ -134,46 +134,14 @@ func (s *Store) readMark(topicID string) error {
 	return nil
 }
 
-// replaceStale is rebuild for a cache that does not lead to the state in the log. It may be the last good copy, and is then set aside.
-func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) error {
-	own, err := MarkOf(s.cache)
-	if err != nil && !errors.Is(err, errStale) {
-		return err
-	}
-	if own.Checkpoint.Digest.Keys == 0 || s.dir.isScratch {
-		return s.rebuild(topicID, reason)
-	}
-	last, err := s.source.Last(ctx)
-	if err != nil && !errors.Is(err, stream.ErrCorrupt) {
-		return err
-	}
-	isMoved := last.TopicID != own.TopicID && last.Checkpoint.Digest == own.Checkpoint.Digest
-	if isMoved || last.Checkpoint.Origin == own.Checkpoint.ID {
-		return s.rebuild(topicID, reason)
-	}
-	if err := s.setAside(own, last, reason); err != nil {
-		return err
-	}
-	return s.rebuild(topicID, reason)
-}
-
-// setAside closes the cache, and offers it to the Kept.
-func (s *Store) setAside(own, last Mark, reason error) error {
-	s.hide()
-	if own.Purged != own.Checkpoint.Erasures {
-		if err := s.cache.Purge(); err != nil {
-			return err
-		}
-	}
-	s.Close()
-	return s.Kept.take(own, last, reason)
-}
-
 // rebuild replaces the cache by an empty one.
 func (s *Store) rebuild(topicID string, reason error) (err error) {
 	s.source.Logger.Warn("processor rebuilds its cache from the state topic", "reason", reason)
 	s.Close()
 	s.source.Publish(func(shown *Status) { shown.Purged = 0 })
+	if errors.Is(reason, stream.ErrDiskFull) {
+		_ = s.dropPrevious() // the next shortage tries again
+	}
 	if err := s.dir.remove(stateSuffix); err != nil {
 		return err
 	}

@@ -28,6 +28,9 @@ type Checkpoint struct {
 	// ID is random, and Previous is the ID of the checkpoint before. So a history that has branched, as after a restore, has other ids.
 	ID       uint64 `json:"id"`
 	Previous uint64 `json:"previous"`
+	// History is random, and stays the same until the state starts empty, or an import replaces it by anything but its own latest
+	// export. It is 0 in a state that release 6 has written.
+	History uint64 `json:"history,omitzero"`
 	// Records counts the other records of the transaction in this topic. A reader that gets fewer knows that compaction was faster.
 	Records int `json:"records"`
 
@@ -46,20 +49,15 @@ type Checkpoint struct {
 	IsImporting bool `json:"importing,omitzero"`
 	// Imported is set only in the checkpoint that ends an import. It is the ID of the exported checkpoint, or 1 for a plain file.
 	Imported uint64 `json:"imported,omitzero"`
-	// Saved is set in both checkpoints of an import, if its file is an export without loss.
-	Saved Saved `json:"saved,omitzero"`
 	// Origin is the ID of the checkpoint whose export was last imported without leaving anything out, or 0.
 	Origin uint64 `json:"origin,omitzero"`
 }
 
-// Saved says which state an imported file has been exported from. Number is 0 if that was another processor's.
-type Saved struct {
-	Number int64  `json:"number"`
-	Digest Digest `json:"digest"`
+// Supersedes reports whether the state at c is the one at another checkpoint, or has grown from it. A state that was restored and has
+// since passed the other's Number counts too.
+func (c Checkpoint) Supersedes(other Checkpoint) bool {
+	return c.Digest == other.Digest || (c.History == other.History && c.Number > other.Number && !c.IsImporting)
 }
-
-// Covers reports whether the export was of the state at a checkpoint, or of a later one.
-func (s Saved) Covers(c Checkpoint) bool { return c.Digest == s.Digest || c.Number < s.Number }
 
 // NewID returns an ID for a checkpoint, which is never 0.
 func NewID() uint64 { return rand.Uint64() | 1 }

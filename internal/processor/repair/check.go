@@ -129,7 +129,7 @@ func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, 
 	if s.header != nil && (isFromFile || last.Digest == s.header.Digest()) {
 		return nil
 	}
-	if isSource {
+	if isSource && (last.History == s.header.History || last.Number == 0) {
 		isIntact, err := im.isIntact(ctx, name)
 		if err != nil || (!isIntact && s.header.Number >= last.Number) {
 			return err
@@ -189,7 +189,7 @@ func (im *importer) isIntact(ctx context.Context, name string) (bool, error) {
 		return false, err
 	}
 	defer snapshot.Close()
-	givenUp, err := follower.FindGivenUp(ctx, im.target.Client, name)
+	givenUp, err := look.FindGivenUp(ctx, im.target.Client, name)
 	return !givenUp.IsAfter(snapshot.Offset), err
 }
 

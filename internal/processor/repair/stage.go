@@ -207,33 +207,43 @@ func (s *stage) fileID() uint64 {
 	return max(s.header.ID, 1)
 }
 
-// saved returns form.Checkpoint.Saved for the import into a processor.
-func (s *stage) saved(target string) form.Saved {
-	switch h := s.header; {
-	case h == nil || h.AcceptsLoss:
-		return form.Saved{}
-	case h.Processor != target:
-		return form.Saved{Digest: h.Digest()}
-	default:
-		return form.Saved{Number: h.Number, Digest: h.Digest()}
-	}
-}
-
-// checkpointAfter returns the checkpoint that ends the import, given the one that has begun it.
-func (s *stage) checkpointAfter(begun form.Checkpoint) form.Checkpoint {
+// finalCheckpoint returns the checkpoint that ends the import, given the target's last one before it, and the ID of the one that has
+// begun it.
+func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpoint {
 	c := form.Checkpoint{
-		Format: form.FirstFormat, Number: begun.Number + 1, ID: form.NewID(), Previous: begun.ID, Digest: s.digest, Clock: s.clock,
-		Erasures: begun.Erasures, Outputs: begun.Outputs, Imported: s.fileID(), Saved: begun.Saved,
+		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: begun, History: s.historyAfter(last),
+		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, Outputs: last.Outputs, Imported: s.fileID(),
 	}
 	if s.usesWall || s.clock.Drain != "" {
 		c.Format = form.TimeFormat
 	}
-	if h := s.header; h != nil && !s.options.Recompute {
-		c.Number = max(c.Number, h.Number+1)
+	h := s.header
+	if h == nil {
+		return c
+	}
+	c.Number = max(c.Number, h.Number+1)
+	if c.History == h.History {
+		c.Erasures = max(c.Erasures, h.Erasures)
+	}
+	if !s.options.Recompute {
 		c.Late, c.Dead = h.Late, h.Dead
-		if s.dropped == 0 && !h.AcceptsLoss {
-			c.Origin = h.ID
-		}
+	}
+	if s.digest.Keys >= h.Keys && !h.AcceptsLoss {
+		c.Origin = h.ID
 	}
 	return c
+}
+
+// historyAfter continues the history of an export, unless the file lacks something of it. The caches are then kept aside.
+func (s *stage) historyAfter(last form.Checkpoint) uint64 {
+	switch h := s.header; {
+	case h == nil || h.AcceptsLoss:
+		return form.NewID()
+	case last.Imported == s.fileID():
+		return last.History
+	case last.History == h.History && last.Number > h.Number && last.Digest != h.Digest():
+		return form.NewID()
+	default:
+		return h.History
+	}
 }

@@ -44,8 +44,8 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 
 	// No state has this digest, and no checkpoint this Previous. So a release that does not know IsImporting refuses the topic too.
 	begun := form.Checkpoint{
-		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: form.NewID(), Digest: form.Digest{Keys: -1},
-		Clock: form.Empty().Clock, Erasures: last.Erasures, Outputs: last.Outputs, IsImporting: true, Saved: w.stage.saved(w.target.Name),
+		Format: form.FirstFormat, Number: last.Number, ID: form.NewID(), Previous: form.NewID(), Digest: form.Digest{Keys: -1},
+		Clock: form.Empty().Clock, Erasures: last.Erasures, Outputs: last.Outputs, IsImporting: true, History: last.History,
 	}
 	err := w.commitCheckpoint(ctx, begun)
 	if err == nil {
@@ -55,7 +55,7 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 		err = w.commitRecords(ctx)
 	}
 	if err == nil {
-		err = w.commitCheckpoint(ctx, w.stage.checkpointAfter(begun))
+		err = w.commitCheckpoint(ctx, w.stage.finalCheckpoint(last, begun.ID))
 	}
 	if errors.Is(err, stream.ErrFenced) {
 		err = fmt.Errorf("an instance or another import has started meanwhile: %w", err)

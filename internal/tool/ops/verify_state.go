@@ -12,7 +12,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/advice"
-	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/look"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/stream"
@@ -79,7 +78,7 @@ func stateFinding(name, problem string) Finding {
 
 // findLoss says what a processor has lost, or returns "".
 func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (problem string, _ error) {
-	givenUp, err := follower.FindGivenUp(ctx, e, name)
+	givenUp, err := look.FindGivenUp(ctx, e, name)
 	if err != nil || (givenUp == 0 && !isImporting(ctx, e, name)) {
 		return "", err
 	}

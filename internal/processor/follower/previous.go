@@ -1,0 +1,101 @@
+package follower
+
+import (
+	"context"
+	"errors"
+)
+
+// A load that cannot step from the cache's state to the next, as after a gap or in another topic, spoils what may be the last good
+// copy. So that cache stays as the previous one until a load has ended. It then goes if the log's state supersedes it, and is
+// otherwise kept aside.
+
+// errNeedsCopy means that a reader has stopped before it spoils the cache.
+var errNeedsCopy = errors.New("the cache has to be copied first")
+
+const lossText = "the state topic no longer has the state of the processor's cache, as after a deletion, damage, a restore or an import"
+
+func (s *Store) keepsPrevious() bool { return !s.dir.isInMemory && !s.dir.isScratch }
+
+func (s *Store) needsCopy() bool {
+	return s.keepsPrevious() && s.mark.Checkpoint.Digest.Keys > 0 && s.copiedAt != s.mark.Checkpoint.ID
+}
+
+// copyToPrevious makes a copy of the cache the previous one. The two share their tables. It may close the cache.
+func (s *Store) copyToPrevious(ctx context.Context) error {
+	isMoved, err := s.moveToPrevious(ctx, s.mark)
+	if err != nil {
+		return err
+	}
+	s.copiedAt = s.mark.Checkpoint.ID
+	disk := s.dir.fs
+	if isMoved && copyFiles(context.WithoutCancel(ctx), disk, s.dir.base+stateSuffix, disk, s.dir.base+previousSuffix) != nil {
+		return s.dir.remove(stateSuffix) // the load begins with an empty cache
+	}
+	return nil
+}
+
+// replaceStale is rebuild for a cache that does not lead to the state in the log.
+func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) error {
+	own, _ := MarkOf(s.cache) // it is empty if the cache is spoilt or cannot be read
+	switch {
+	case own.Checkpoint.Digest.Keys == 0:
+	case s.keepsPrevious():
+		if _, err := s.moveToPrevious(ctx, own); err != nil {
+			return err
+		}
+	case !s.source.IsReader:
+		s.source.Logger.Error(lossText+"; without Config.Dir, no cache is kept aside", "reason", reason)
+	}
+	return s.rebuild(topicID, reason)
+}
+
+// moveToPrevious closes the cache and makes it the previous one, unless an unfinished load has left one, or there is no room.
+func (s *Store) moveToPrevious(ctx context.Context, own Mark) (isMoved bool, _ error) {
+	if s.dir.pathOf(previousSuffix) != "" {
+		return false, nil
+	}
+	if !s.dir.fitsTwice() {
+		last, err := s.source.Last(ctx)
+		if err != nil {
+			return false, err
+		}
+		if last.Checkpoint.Digest.Keys > 0 { // its load must not need more space than the service has had
+			if !last.Checkpoint.Supersedes(own.Checkpoint) {
+				s.source.Logger.Error(lossText + "; that cache is dropped, since the disk has no room for two")
+			}
+			return false, nil
+		}
+	}
+	s.Close()
+	if err := s.dir.rename(stateSuffix, previousSuffix); err != nil {
+		return false, err
+	}
+	s.previous = &own
+	return true, nil
+}
+
+// settlePrevious drops the previous cache, or keeps it aside. The cache must have caught up.
+func (s *Store) settlePrevious() error {
+	if !s.keepsPrevious() || s.dir.pathOf(previousSuffix) == "" {
+		return nil
+	}
+	if s.previous == nil {
+		found, err := s.dir.markOf(previousSuffix)
+		if err != nil {
+			return err
+		}
+		s.previous = &found
+	}
+	previous, present := s.previous.Checkpoint, s.mark.Checkpoint
+	if previous.Digest.Keys > 0 && !present.Supersedes(previous) && present.Origin != previous.ID {
+		if err := s.Kept.takePrevious(previous, present); err != nil {
+			return err
+		}
+	}
+	return s.dropPrevious()
+}
+
+func (s *Store) dropPrevious() error {
+	s.previous = nil
+	return s.dir.remove(previousSuffix)
+}
