@@ -118,7 +118,7 @@ func (p *Processor) Run(ctx context.Context) error { return p.inner.Run(usercode
 
 // View calls fn with the state at one committed instant, and returns fn's error or the first one of its reads. It sees the effect of each
 // Update and Wait that has returned nil on this instance. Views run side by side, and a slow one holds up only Erase. If the
-// cache fails meanwhile, fn runs again. Other errors: stream.ErrDiskFull if there is no room for the cache.
+// cache fails or is replaced meanwhile, fn runs again. Other errors: stream.ErrDiskFull if there is no room for the cache.
 func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 	if fn == nil {
 		return errNilFunction

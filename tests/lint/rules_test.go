@@ -167,7 +167,7 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest":        {"stream/wire", "internal/test/history"},
 	"stream/outbox":            {"stream/job"},
-	"stream/state":             append(processorParts("tables", "look", "export", "repair", "cache", "form", "fault"), "internal/processor"),
+	"stream/state":             append(processorParts("tables", "look", "export", "repair", "follower", "cache", "form", "fault"), "internal/processor"),
 	"stream/inspect":           {"internal/tool/ops"},
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},

@@ -96,7 +96,11 @@ func (d *Directory) open(suffix string) (cache.Cache, error) {
 		return nil, cache.Failure(err)
 	}
 	_ = vfs.Restrict(d.fs, name, vfs.OwnerOnly) // some file systems have no permissions
-	return cache.Open(d.fs, name, d.space.keep)
+	c, err := cache.Open(d.fs, name, d.space.keep)
+	if errors.Is(err, cache.ErrDamaged) { // one failed read looks the same
+		return cache.Open(d.fs, name, d.space.keep)
+	}
+	return c, err
 }
 
 // remove removes a cache that is not open.

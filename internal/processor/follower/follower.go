@@ -43,9 +43,9 @@ func (f *Follower) StandBy(outer context.Context) error {
 		ctx, stop := poll.EndingWith(outer, f.store.cache.Context()) // a view may be the first to meet damage
 		defer stop()
 		err := r.keepUp(ctx)
-		// withReader must learn of these two, since the reader cannot continue after them.
+		// withReader must learn of these three, since the reader cannot continue after them.
 		_, isPaused := errors.AsType[*stream.PartitionError](err)
-		if ctx.Err() != nil && !isPaused && !errors.Is(err, errNeedsCopy) {
+		if ctx.Err() != nil && !isPaused && !fault.IsAny(err, errNeedsCopy, errStale) {
 			return context.Cause(ctx)
 		}
 		return err

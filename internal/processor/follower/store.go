@@ -93,7 +93,7 @@ func (s *Store) open(ctx context.Context, topicID string) error {
 			return s.rebuild(topicID, cause)
 		}
 		if s.isOutgrown(cause) {
-			return s.rebuild(topicID, cause)
+			return s.rebuildForSpace(ctx, topicID, cause)
 		}
 		s.wasUnreadable = s.wasUnreadable || isUnreadable
 		s.Close()
@@ -109,10 +109,30 @@ func (s *Store) open(ctx context.Context, topicID string) error {
 	if errors.Is(err, errStale) {
 		return s.replaceStale(ctx, topicID, err)
 	}
-	if errors.Is(err, cache.ErrDamaged) || s.isOutgrown(err) {
+	if s.isOutgrown(err) {
+		return s.rebuildForSpace(ctx, topicID, err)
+	}
+	if errors.Is(err, cache.ErrDamaged) {
 		return s.rebuild(topicID, err)
 	}
 	return err
+}
+
+// rebuildForSpace is rebuild, unless the log has no state to build from.
+func (s *Store) rebuildForSpace(ctx context.Context, topicID string, reason error) error {
+	last, err := s.source.Last(ctx)
+	if err != nil {
+		return err
+	}
+	if last.Offset < 0 || last.Checkpoint.IsImporting {
+		s.Close()
+		return reason
+	}
+	if s.previous != nil { // one from an earlier run stays, since the topic may be damaged
+		s.source.Logger.Warn("processor drops its previous cache for lack of space", "path", s.dir.pathOf(previousSuffix))
+		_ = s.dropPrevious() // the next load tries again
+	}
+	return s.rebuild(topicID, reason)
 }
 
 // isOutgrown notes an error of the cache, and reports whether the cache keeps failing for lack of space.
@@ -139,9 +159,6 @@ func (s *Store) rebuild(topicID string, reason error) (err error) {
 	s.source.Logger.Warn("processor rebuilds its cache from the state topic", "reason", reason)
 	s.Close()
 	s.source.Publish(func(shown *Status) { shown.Purged = 0 })
-	if errors.Is(reason, stream.ErrDiskFull) {
-		_ = s.dropPrevious() // the next shortage tries again
-	}
 	if err := s.dir.remove(stateSuffix); err != nil {
 		return err
 	}

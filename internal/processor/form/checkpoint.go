@@ -56,7 +56,8 @@ type Checkpoint struct {
 // Supersedes reports whether the state at c is the one at another checkpoint, or has grown from it. A state that was restored and has
 // since passed the other's Number counts too.
 func (c Checkpoint) Supersedes(other Checkpoint) bool {
-	return c.Digest == other.Digest || (c.History == other.History && c.Number > other.Number && !c.IsImporting)
+	isSameHistory := c.History == other.History || c.History == 0 // release 6 drops it
+	return c.Digest == other.Digest || (isSameHistory && c.Number > other.Number && !c.IsImporting)
 }
 
 // NewID returns an ID for a checkpoint, which is never 0.

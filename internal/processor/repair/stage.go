@@ -241,7 +241,7 @@ func (s *stage) historyAfter(last form.Checkpoint) uint64 {
 		return form.NewID()
 	case last.Imported == s.fileID():
 		return last.History
-	case last.History == h.History && last.Number > h.Number && last.Digest != h.Digest():
+	case last.Number > h.Number && last.Digest != h.Digest():
 		return form.NewID()
 	default:
 		return h.History

@@ -1,0 +1,213 @@
+package state_test
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/state"
+)
+
+// startLedgerOn runs a ledger whose cache is on a simulated disk.
+func (r *rig) startLedgerOn(disk *vfs.Sim) *instance {
+	r.config.Dir = "/cache"
+	return r.start(func(p *state.Processor) { p.UseDisk(disk) })
+}
+
+// bookOn is book on a simulated disk.
+func (r *rig) bookOn(disk *vfs.Sim, keys ...string) {
+	ledger := r.startLedgerOn(disk)
+	defer ledger.stop()
+	for _, key := range keys {
+		ledger.mustUpdate(func(tx *state.Tx) { sums.Put(tx, key, 1) })
+	}
+}
+
+// digestOn reads all of a closed cache, and checks it against its mark.
+func (r *rig) digestOn(disk *vfs.Sim, dir string) (digest form.Digest) {
+	c := kit.Must(cache.Open(disk.Crash(), dir, 0))(r)
+	defer c.Close()
+	kit.Check(r, cache.Each(c, follower.StateKeys, func(p cache.Pair) bool {
+		digest.Add(p.Key, p.Value)
+		return true
+	}))
+	kit.Eq(r, "the mark of "+dir, kit.Must(follower.MarkOf(c))(r).Checkpoint.Digest, digest)
+	return digest
+}
+
+// cachesOn returns the names of the caches on a disk.
+func (r *rig) cachesOn(disk *vfs.Sim) string {
+	var names []string
+	for _, file := range kit.Must(disk.List("/cache"))(r) {
+		if file.Dir {
+			names = append(names, file.Name)
+		}
+	}
+	return fmt.Sprint(names)
+}
+
+// eachFault runs a ledger on copies of a disk, where each file operation fails in turn, and demands the sums want. It starts again on
+// what that run has left, and on what a kill or a power cut before that operation would have left, and then calls check.
+func (r *rig) eachFault(before *vfs.Sim, want string, check func(fault string, disk *vfs.Sim)) {
+	run := func(disk *vfs.Sim) {
+		ledger := r.startLedgerOn(disk)
+		kit.Advance(time.Second)
+		ledger.wantSums(want)
+		ledger.stop()
+	}
+	lastChange := -1
+	step := kit.Size[int64](9, 1) // only -long tries every operation
+	for at := int64(1); ; at += step {
+		disk := before.Crash()
+		left := map[string]*vfs.Sim{}
+		var count atomic.Int64
+		disk.Inject(func(op vfs.Op) error {
+			isBeforeLock := op.Name == "/" || op.Name == "/cache/p.lock" || (op.Name == "/cache" && count.Load() == 0)
+			if isBeforeLock || count.Add(1) != at { // Run returns an error from before the lock
+				return nil
+			}
+			left[fmt.Sprint("failure ", at, " of ", op)] = disk
+			if op.N != lastChange {
+				lastChange = op.N
+				left[fmt.Sprint("a kill at ", op)] = disk.Crash()
+				left[fmt.Sprint("a power cut at ", op)] = disk.Cut(vfs.Cut{Seed: uint64(at), Keep: -1})
+			}
+			return errBroken
+		})
+		run(disk)
+		if len(left) == 0 {
+			return
+		}
+		for fault, disk := range left {
+			r.Log("after", fault)
+			run(disk)
+			check(fault, disk)
+		}
+	}
+}
+
+// No fault of the disk loses the cache of a deleted topic, or keeps one without a loss.
+func TestFaultsAroundThePreviousCache(t *testing.T) {
+	t.Run("a deletion", func(t *testing.T) {
+		onEngine(t, func(r *rig) {
+			disk := vfs.NewSim(1)
+			r.bookOn(disk, "a", "b")
+			whole := r.digestOn(disk, "/cache/p.state")
+			r.deleteStateTopic()
+			r.eachFault(disk, "", func(fault string, disk *vfs.Sim) {
+				if got := r.cachesOn(disk); got != "[p.kept p.state]" || r.digestOn(disk, "/cache/p.kept") != whole {
+					r.Errorf("the old cache is lost after %s: %s", fault, got)
+				}
+			})
+		})
+	})
+	t.Run("a gap", func(t *testing.T) {
+		onEngine(t, func(r *rig) {
+			disk := vfs.NewSim(1)
+			r.bookOn(disk, "a", "b")
+			r.bookOn(disk.Crash(), "c", "d")
+			r.compact()
+			r.eachFault(disk, "a:1 b:1 c:1 d:1", func(fault string, disk *vfs.Sim) {
+				kit.Eq(r, "the caches after "+fault, r.cachesOn(disk), "[p.state]")
+			})
+		})
+	})
+}
+
+// A second old export does not lead back into the history of the cache.
+func TestKeptAfterTwoOldExports(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a")
+		first := r.export()
+		r.book("b")
+		second := r.export()
+		r.book("c", "d", "e")
+		r.mustImport(first, force)
+		r.mustImport(second, force)
+		r.settleLedger()
+		r.wantKept(true)
+	})
+}
+
+// The cache of a deleted topic is not rebuilt for space.
+func TestKeptOnAFullDisk(t *testing.T) {
+	for _, free := range []int64{0, 3000} {
+		t.Run(fmt.Sprint(free), func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				disk := vfs.NewSim(1)
+				r.bookOn(disk, "a", "b")
+				r.deleteStateTopic()
+				disk.SetFree(free)
+				in := r.startLedgerOn(disk)
+				kit.Advance(time.Minute)
+				disk.SetFree(-1)
+				kit.Advance(time.Minute)
+				in.stop()
+				kit.Eq(r, "caches", r.cachesOn(disk), "[p.kept p.state]")
+			})
+		})
+	}
+}
+
+// The cache that can mend a damaged topic outlasts a full disk.
+func TestPreviousCacheOnAFullDisk(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.bookOn(disk, "a", "b")
+		r.bookOn(disk.Crash(), "c", "d")
+		r.loseOldest("c")
+		kit.Is(r, r.startLedgerOn(disk).wait(), stream.ErrCorrupt)
+		disk.SetFree(0)
+		r.startLedgerOn(disk)
+		kit.Advance(time.Minute)
+		kit.Eq(r, "caches", r.cachesOn(disk), "[p.previous p.state]")
+	})
+}
+
+// lateClient delays the error of an offset that is out of range.
+type lateClient struct{ stream.Client }
+type lateConsumer struct{ stream.Consumer }
+
+func (c lateClient) NewConsumer(ctx ctxType, config stream.ConsumerConfig) (stream.Consumer, error) {
+	result, err := c.Client.NewConsumer(ctx, config)
+	if err != nil || config.Group != "" {
+		return result, err
+	}
+	return lateConsumer{result}, nil
+}
+
+func (c lateConsumer) Poll(ctx ctxType, n int) ([]stream.Record, error) {
+	result, err := c.Consumer.Poll(ctx, n)
+	if errors.Is(err, stream.ErrOffsetOutOfRange) {
+		time.Sleep(8 * time.Second)
+	}
+	return result, err
+}
+
+// A standby that finds its cache stale just as it is elected does not read on with its paused consumer.
+func TestStaleCacheDuringAnElection(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.bookOn(disk, "a", "b")
+		ahead := disk.Crash()
+		r.bookOn(ahead, "c", "d")
+		r.loseOldest("c")
+		owner := r.startLedgerOn(ahead)
+		kit.Advance(time.Second)
+		r.client = lateClient{r.client}
+		r.startLedgerOn(disk)
+		kit.Advance(time.Second)
+		owner.stop()
+		kit.Advance(time.Minute)
+		kit.Eq(r, "hangs", r.log.Count("does not advance") > 0, false)
+	})
+}
