@@ -33,7 +33,7 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 			return err
 		}
 		defer p.erasing.Unlock()
-		if err := s.kept.Erase(keys, p.host.eraseSome); err != nil {
+		if err := s.kept.Erase(ctx, keys, p.host.eraseSome); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package state_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -209,5 +210,31 @@ func TestStaleCacheDuringAnElection(t *testing.T) {
 		owner.stop()
 		kit.Advance(time.Minute)
 		kit.Eq(r, "hangs", r.log.Count("does not advance") > 0, false)
+	})
+}
+
+// Virtual time goes on while a stop waits for an Erase that is busy with a kept cache.
+func TestStopDuringTheErasureOfAKeptCache(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.bookOn(disk, "a", "b")
+		r.deleteStateTopic()
+		in := r.startLedgerOn(disk)
+		kit.Advance(time.Minute)
+
+		var isBusy atomic.Bool
+		disk.Inject(func(op vfs.Op) error {
+			if strings.HasPrefix(op.Name, "cache/p.kept/") && !isBusy.Swap(true) {
+				time.Sleep(time.Hour)
+			}
+			return nil
+		})
+		erased := make(chan error)
+		go func() { erased <- in.Erase(r.Context(), "a") }()
+		kit.Advance(time.Minute)
+		kit.Eq(r, "Erase is busy", isBusy.Load(), true)
+		in.stop()
+		kit.Is(r, <-erased, stream.ErrClosed)
+		kit.Eq(r, "kept keys", r.digestOn(disk, "/cache/p.kept").Keys, 1)
 	})
 }

@@ -2,11 +2,12 @@ package follower
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -20,11 +21,17 @@ type Kept struct {
 	source *Source
 	dir    *Directory
 	mu     struct {
-		sync.Mutex // it also guards the files
-		reviewed   reviewed
-		reported   []string // the suffixes that the log has named
-		isClosed   bool
+		chans.Mutex // it also guards the files, and is held while a purge sleeps
+		reviewed    reviewed
+		reported    []string // the suffixes that the log has named
+		isClosed    bool
 	}
+}
+
+func newKept(source *Source, dir *Directory) *Kept {
+	k := &Kept{source: source, dir: dir}
+	k.mu.Mutex = make(chans.Mutex, 1)
+	return k
 }
 
 func keptSuffixes() []string { return []string{keptSuffix, earlierSuffix} }
@@ -179,8 +186,10 @@ func (m *Mark) reach(now reached) error {
 type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes []cache.Pair, after form.Digest, left []string, err error)
 
 // Erase gives the caches the erasure that this instance commits next, and removes the old values from their files.
-func (k *Kept) Erase(keys []string, eraseSome Eraser) error {
-	k.mu.Lock()
+func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) error {
+	if err := k.mu.LockWithin(ctx); err != nil {
+		return err
+	}
 	defer k.mu.Unlock()
 	if k.mu.isClosed {
 		return fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)

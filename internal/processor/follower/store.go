@@ -74,7 +74,7 @@ type Store struct {
 
 // NewStore returns a Store whose cache is closed. A Follower opens it.
 func NewStore(source *Source, dir *Directory) *Store {
-	return &Store{Kept: &Kept{source: source, dir: dir}, source: source, dir: dir, erased: make(chan struct{}, 1)}
+	return &Store{Kept: newKept(source, dir), source: source, dir: dir, erased: make(chan struct{}, 1)}
 }
 
 // Cache returns the cache, or nil if it is closed.
