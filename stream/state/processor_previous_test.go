@@ -238,3 +238,34 @@ func TestStopDuringTheErasureOfAKeptCache(t *testing.T) {
 		kit.Eq(r, "kept keys", r.digestOn(disk, "/cache/p.kept").Keys, 1)
 	})
 }
+
+// A gap in the state topic neither disturbs a running View nor waits for it.
+func TestViewOutlastsAGap(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.book("a", "b")
+		file := r.export()
+		r.config.Dir = r.TempDir()
+		r.config.ReadOnly = true
+		reader := r.start(script)
+		reader.wantSums("a:1 b:1")
+
+		runs := 0
+		viewed := make(chan error)
+		go func() {
+			viewed <- reader.View(r.Context(), func(v *state.View) error {
+				runs++
+				time.Sleep(time.Hour)
+				if _, isFound := sums.Get(v, "b"); !isFound {
+					return errBroken
+				}
+				return nil
+			})
+		}()
+		kit.Advance(time.Second)
+		r.mustImport(without(file, `"b"`), replace)
+		kit.Advance(time.Second)
+		reader.wantSums("a:1")
+		kit.Check(r, <-viewed)
+		kit.Eq(r, "runs", runs, 1)
+	})
+}

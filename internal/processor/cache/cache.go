@@ -57,6 +57,8 @@ type Cache interface {
 	Snapshot() (Snapshot, error)
 	// Flush writes what is only in memory.
 	Flush() error
+	// CopyTo makes a copy in a new directory of the same file system. The two share their tables where hard links work.
+	CopyTo(dir string) error
 	// Purge returns when no file has a value that was replaced or deleted before the call. It waits for older snapshots.
 	Purge() error
 	// Context ends when the cache has failed or is closed. Its cause matches ErrEnded.
@@ -138,7 +140,7 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 
 func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          c.guard,
+		FS:                          optionalLinks{c.guard},
 		FormatMajorVersion:          meta.PebbleFormat,
 		Logger:                      guard.Logger{FS: c.guard},
 		Cache:                       blocks,

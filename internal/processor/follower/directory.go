@@ -28,6 +28,7 @@ const (
 	keptSuffix     = ".kept"
 	earlierSuffix  = ".kept-earlier"
 	previousSuffix = ".previous"
+	copyingSuffix  = ".copying"
 	// readerSuffix comes before those of a reader, so that it never touches the files of a service. No name of a processor has an @.
 	readerSuffix = "@reader"
 )
@@ -91,17 +92,43 @@ func (d *Directory) awaitLock(ctx context.Context) (err error) {
 
 // open opens the cache with a suffix. None of its errors is permanent.
 func (d *Directory) open(suffix string) (cache.Cache, error) {
-	name := d.base + suffix
-	if err := datadir.MkdirAll(d.fs, name); err != nil {
-		return nil, cache.Failure(err)
+	if err := d.makePrivate(suffix); err != nil {
+		return nil, err
 	}
-	_ = vfs.Restrict(d.fs, name, vfs.OwnerOnly) // some file systems have no permissions
+	name := d.base + suffix
 	c, err := cache.Open(d.fs, name, d.space.keep)
 	if errors.Is(err, cache.ErrDamaged) { // one failed read looks the same
 		return cache.Open(d.fs, name, d.space.keep)
 	}
 	return c, err
 }
+
+// makePrivate creates the directory with a suffix if it is missing, and closes it to other users.
+func (d *Directory) makePrivate(suffix string) error {
+	if err := datadir.MkdirAll(d.fs, d.base+suffix); err != nil {
+		return cache.Failure(err)
+	}
+	_ = vfs.Restrict(d.fs, d.base+suffix, vfs.OwnerOnly) // some file systems have no permissions
+	return nil
+}
+
+// copy copies an open cache to a suffix that is free. The copy gets that name only when it is whole.
+func (d *Directory) copy(c cache.Cache, suffix string) error {
+	const unfinished = copyingSuffix + "/cache" // pebble creates it readable for all, so it needs a private parent
+	if err := d.makePrivate(copyingSuffix); err != nil {
+		return err
+	}
+	if err := c.CopyTo(d.base + unfinished); err != nil {
+		return err
+	}
+	if err := d.makePrivate(unfinished); err != nil {
+		return err
+	}
+	return d.rename(unfinished, suffix)
+}
+
+// removeUnfinishedCopy removes what copy has left.
+func (d *Directory) removeUnfinishedCopy() error { return d.remove(copyingSuffix) }
 
 // remove removes a cache that is not open.
 func (d *Directory) remove(suffix string) error {

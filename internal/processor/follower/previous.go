@@ -20,17 +20,19 @@ func (s *Store) needsCopy() bool {
 	return s.keepsPrevious() && s.mark.Checkpoint.Digest.Keys > 0 && s.copiedAt != s.mark.Checkpoint.ID
 }
 
-// copyToPrevious makes a copy of the cache the previous one. The two share their tables. It may close the cache.
+// copyToPrevious makes a copy of the cache the previous one. The cache stays open, since views may be reading it.
 func (s *Store) copyToPrevious(ctx context.Context) error {
-	isMoved, err := s.moveToPrevious(ctx, s.mark)
+	hasRoom, err := s.hasRoomForPrevious(ctx, s.mark)
 	if err != nil {
 		return err
 	}
-	s.copiedAt = s.mark.Checkpoint.ID
-	disk := s.dir.fs
-	if isMoved && copyFiles(context.WithoutCancel(ctx), disk, s.dir.base+stateSuffix, disk, s.dir.base+previousSuffix) != nil {
-		return s.dir.remove(stateSuffix) // the load begins with an empty cache
+	if hasRoom {
+		if err := s.dir.copy(s.cache, previousSuffix); err != nil {
+			return err
+		}
+		s.previous = new(s.mark)
 	}
+	s.copiedAt = s.mark.Checkpoint.ID
 	return nil
 }
 
@@ -40,7 +42,7 @@ func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) 
 	switch {
 	case own.Checkpoint.Digest.Keys == 0:
 	case s.keepsPrevious():
-		if _, err := s.moveToPrevious(ctx, own); err != nil {
+		if err := s.moveToPrevious(ctx, own); err != nil {
 			return err
 		}
 	case !s.source.IsReader:
@@ -49,29 +51,38 @@ func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) 
 	return s.rebuild(topicID, reason)
 }
 
-// moveToPrevious closes the cache and makes it the previous one, unless an unfinished load has left one, or there is no room.
-func (s *Store) moveToPrevious(ctx context.Context, own Mark) (isMoved bool, _ error) {
-	if s.dir.pathOf(previousSuffix) != "" {
-		return false, nil
-	}
-	if !s.dir.fitsTwice() {
-		last, err := s.source.Last(ctx)
-		if err != nil {
-			return false, err
-		}
-		if last.Checkpoint.Digest.Keys > 0 { // its load must not need more space than the service has had
-			if !last.Checkpoint.Supersedes(own.Checkpoint) {
-				s.source.Logger.Error(lossText + "; that cache is dropped, since the disk has no room for two")
-			}
-			return false, nil
-		}
+// moveToPrevious closes the cache and makes it the previous one, if there is room.
+func (s *Store) moveToPrevious(ctx context.Context, own Mark) error {
+	if hasRoom, err := s.hasRoomForPrevious(ctx, own); !hasRoom {
+		return err
 	}
 	s.Close()
 	if err := s.dir.rename(stateSuffix, previousSuffix); err != nil {
-		return false, err
+		return err
 	}
 	s.previous = &own
-	return true, nil
+	return nil
+}
+
+// hasRoomForPrevious reports false if an unfinished load has left a previous cache, or if the load needs the space on the disk.
+func (s *Store) hasRoomForPrevious(ctx context.Context, own Mark) (bool, error) {
+	if s.dir.pathOf(previousSuffix) != "" {
+		return false, nil
+	}
+	if s.dir.fitsTwice() {
+		return true, nil
+	}
+	last, err := s.source.Last(ctx)
+	if err != nil {
+		return false, err
+	}
+	if last.Checkpoint.Digest.Keys <= 0 {
+		return true, nil
+	}
+	if !last.Checkpoint.Supersedes(own.Checkpoint) {
+		s.source.Logger.Error(lossText + "; that cache is dropped, since the disk has no room for two")
+	}
+	return false, nil
 }
 
 // settlePrevious drops the previous cache, or keeps it aside. The cache must have caught up.

@@ -162,7 +162,7 @@ func (s *Store) copyFrom(ctx context.Context, disk vfs.FS, name string) error {
 	return err
 }
 
-// copyFiles copies a closed cache. If dst is src, it links the tables where it can, since they never change.
+// copyFiles copies a closed cache.
 func copyFiles(ctx context.Context, dst vfs.FS, to string, src vfs.FS, from string) error {
 	files, err := src.List(from)
 	if err != nil {
@@ -172,12 +172,10 @@ func copyFiles(ctx context.Context, dst vfs.FS, to string, src vfs.FS, from stri
 		return err
 	}
 	for _, file := range files {
-		original, copied := path.Join(from, file.Name), path.Join(to, file.Name)
-		isLinked := dst == src && path.Ext(file.Name) == ".sst" && vfs.Link(src, original, copied) == nil
-		if file.Dir || isLinked {
+		if file.Dir {
 			continue
 		}
-		err := pebblevfs.CopyAcrossFS(src.Pebble(), original, dst.Pebble(), copied)
+		err := pebblevfs.CopyAcrossFS(src.Pebble(), path.Join(from, file.Name), dst.Pebble(), path.Join(to, file.Name))
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}

@@ -85,6 +85,9 @@ func (s *Store) Mark() Mark { return s.mark }
 
 // open makes the cache usable for a topic. If it cannot say what it holds of that topic, it is emptied.
 func (s *Store) open(ctx context.Context, topicID string) error {
+	if err := s.dir.removeUnfinishedCopy(); err != nil {
+		return err
+	}
 	if s.cache != nil && s.cache.Context().Err() != nil {
 		cause := context.Cause(s.cache.Context())
 		isUnreadable := errors.Is(cause, cache.ErrUnreadable)

@@ -1,0 +1,27 @@
+package cache
+
+import (
+	"context"
+
+	"github.com/runnelmq/runnel/internal/storage/guard"
+)
+
+func (c *pebbleCache) CopyTo(dir string) error {
+	return c.use(func() error {
+		if err := c.flush(); err != nil {
+			return err
+		}
+		if err := c.db.Checkpoint(dir); err != nil {
+			return err
+		}
+		if c.guard.Err() != nil { // the guard has hidden a failure from pebble, and ends the cache
+			<-c.ctx.Done()
+		}
+		return context.Cause(c.ctx)
+	})
+}
+
+// optionalLinks lets pebble see that a hard link has failed, so that it copies the file instead. Some file systems have no links.
+type optionalLinks struct{ *guard.FS }
+
+func (o optionalLinks) Link(old, name string) error { return o.Unwrap().Link(old, name) }
