@@ -71,7 +71,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
 		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID, Records: len(b.changes),
-		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Origin: last.Origin,
+		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {

@@ -265,3 +265,21 @@ func TestCacheOutlastsAnUnfinishedImport(t *testing.T) {
 		kit.Eq(r, "the cache", kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r), file)
 	})
 }
+
+// An old export in a new topic does not supersede a later cache, however far another instance has taken it.
+func TestKeptAfterADeletionAndAnOldExport(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		dir := r.TempDir()
+		r.config.Dir = dir
+		r.book("a")
+		old := r.export()
+		r.book("b")
+		r.deleteStateTopic()
+		r.mustImport(old, replace)
+		r.config.Dir = ""
+		r.book("v", "w", "x", "y", "z")
+		r.config.Dir = dir
+		r.settleLedger()
+		kit.Contains(r, r.exportKept(), `"b"`)
+	})
+}

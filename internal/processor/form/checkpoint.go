@@ -28,9 +28,11 @@ type Checkpoint struct {
 	// ID is random, and Previous is the ID of the checkpoint before. So a history that has branched, as after a restore, has other ids.
 	ID       uint64 `json:"id"`
 	Previous uint64 `json:"previous"`
-	// History is random, and stays the same until the state starts empty, or an import replaces it by anything but its own latest
-	// export. It is 0 in a state that release 6 has written.
+	// History is random, and stays the same until the state starts empty, or is imported from anything but the export of the
+	// topic's last checkpoint. It is 0 in a state that release 6 has written.
 	History uint64 `json:"history,omitzero"`
+	// Parent is the export whose import has begun History, or zero.
+	Parent Parent `json:"parent,omitzero"`
 	// Records counts the other records of the transaction in this topic. A reader that gets fewer knows that compaction was faster.
 	Records int `json:"records"`
 
@@ -53,11 +55,19 @@ type Checkpoint struct {
 	Origin uint64 `json:"origin,omitzero"`
 }
 
+// Parent has the History and the Number of an exported checkpoint.
+type Parent struct {
+	History uint64 `json:"history"`
+	Number  int64  `json:"number"`
+}
+
 // Supersedes reports whether the state at c is the one at another checkpoint, or has grown from it. A state that was restored and has
 // since passed the other's Number counts too.
 func (c Checkpoint) Supersedes(other Checkpoint) bool {
 	isSameHistory := c.History == other.History || c.History == 0 // release 6 drops it
-	return c.Digest == other.Digest || (isSameHistory && c.Number > other.Number && !c.IsImporting)
+	isLater := isSameHistory && c.Number > other.Number
+	isDescendant := c.Parent.History == other.History && c.Parent.Number >= other.Number
+	return c.Digest == other.Digest || ((isLater || isDescendant) && !c.IsImporting)
 }
 
 // NewID returns an ID for a checkpoint, which is never 0.

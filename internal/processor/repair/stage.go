@@ -211,9 +211,10 @@ func (s *stage) fileID() uint64 {
 // begun it.
 func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpoint {
 	c := form.Checkpoint{
-		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: begun, History: s.historyAfter(last),
+		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: begun,
 		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, Outputs: last.Outputs, Imported: s.fileID(),
 	}
+	c.History, c.Parent = s.historyAfter(last)
 	if s.usesWall || s.clock.Drain != "" {
 		c.Format = form.TimeFormat
 	}
@@ -222,7 +223,7 @@ func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpo
 		return c
 	}
 	c.Number = max(c.Number, h.Number+1)
-	if c.History == h.History {
+	if c.History == h.History || last.Number == 0 {
 		c.Erasures = max(c.Erasures, h.Erasures)
 	}
 	if !s.options.Recompute {
@@ -234,16 +235,17 @@ func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpo
 	return c
 }
 
-// historyAfter continues the history of an export, unless the file lacks something of it. The caches are then kept aside.
-func (s *stage) historyAfter(last form.Checkpoint) uint64 {
-	switch h := s.header; {
-	case h == nil || h.AcceptsLoss:
-		return form.NewID()
-	case last.Imported == s.fileID():
-		return last.History
-	case last.Number > h.Number && last.Digest != h.Digest():
-		return form.NewID()
-	default:
-		return h.History
+// historyAfter continues the target's history if the file is the export of its last checkpoint. Otherwise a cache may have something
+// that the file lacks, and a new history makes its instance keep it aside.
+func (s *stage) historyAfter(last form.Checkpoint) (uint64, form.Parent) {
+	h := s.header
+	if h == nil || h.AcceptsLoss {
+		return form.NewID(), form.Parent{}
 	}
+	isOfTarget := last.Number > 0 && last.History == h.History
+	isLatest := isOfTarget && (last.Number == h.Number || last.Digest == h.Digest())
+	if isLatest || last.Imported == s.fileID() {
+		return last.History, last.Parent
+	}
+	return form.NewID(), form.Parent{History: h.History, Number: h.Number}
 }

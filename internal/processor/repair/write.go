@@ -45,7 +45,8 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 	// No state has this digest, and no checkpoint this Previous. So a release that does not know IsImporting refuses the topic too.
 	begun := form.Checkpoint{
 		Format: form.FirstFormat, Number: last.Number, ID: form.NewID(), Previous: form.NewID(), Digest: form.Digest{Keys: -1},
-		Clock: form.Empty().Clock, Erasures: last.Erasures, Outputs: last.Outputs, IsImporting: true, History: last.History,
+		Clock: form.Empty().Clock, Erasures: last.Erasures, Outputs: last.Outputs, IsImporting: true,
+		History: last.History, Parent: last.Parent,
 	}
 	err := w.commitCheckpoint(ctx, begun)
 	if err == nil {
