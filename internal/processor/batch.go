@@ -27,7 +27,7 @@ type batch struct {
 	topics       map[string]bool // of output, and to be created if they are missing
 	late, dead   int64
 	fired        int64
-	isErasure    bool
+	erasedAt     int64 // the latest of its calls, or 0
 	hasUpdates   bool
 	subject      subject // of the last handler
 	hasCopy      bool    // that call has copied its subject, as late or dead
@@ -72,7 +72,8 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	b.checkpoint = form.Checkpoint{
 		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID, Records: len(b.changes),
 		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
-		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, Outputs: t.recentOutputs(b, last.Outputs),
+		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
+		Outputs: t.recentOutputs(b, last.Outputs),
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)
@@ -80,8 +81,8 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	if last.Number == 0 {
 		b.checkpoint.History = form.NewID()
 	}
-	if b.isErasure {
-		b.checkpoint.Erasures++
+	if b.erasedAt != 0 {
+		b.checkpoint.CountErasure(b.erasedAt)
 	}
 	t.checkpoint = b.checkpoint
 	t.sealed, t.open = b, newBatch(limit)

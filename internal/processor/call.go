@@ -20,8 +20,8 @@ type Call struct {
 	outputBytes int
 	topics      []string // see batch
 	hasCopy     bool
-	isErasing   bool // it is one of the calls of an Erase
-	isErasure   bool // it is the last of them
+	isErasing   bool  // it is one of the calls of an Erase
+	erasedAt    int64 // see form.Checkpoint; 0 unless it is the last of them
 	isKept      bool
 }
 
@@ -30,7 +30,7 @@ func (t *term) beginCall(now, closed int64) *Call {
 }
 
 // hasEffect reports whether the call has changed or produced anything.
-func (c *Call) hasEffect() bool { return c.HasChanged() || len(c.output) > 0 || c.isErasure }
+func (c *Call) hasEffect() bool { return c.HasChanged() || len(c.output) > 0 || c.erasedAt != 0 }
 
 // keep adds the call to the open batch. s is nil for an Update.
 func (c *Call) keep(s subject) {
@@ -40,7 +40,7 @@ func (c *Call) keep(s subject) {
 	b.subject = s
 	b.hasCopy = c.hasCopy
 	b.hasUpdates = b.hasUpdates || s == nil
-	b.isErasure = b.isErasure || c.isErasure
+	b.erasedAt = max(b.erasedAt, c.erasedAt)
 	b.output = append(b.output, c.output...)
 	b.outputBytes += c.outputBytes
 	for _, topic := range c.topics {

@@ -28,12 +28,14 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
 	}
 
+	erasedAt := p.host.nextErasedAt()
 	if s := p.host.board.read(); s.kept != nil && s.kept.Path() != "" {
 		if err := p.erasing.LockWithin(ctx); err != nil {
 			return err
 		}
 		defer p.erasing.Unlock()
-		if err := s.kept.Erase(ctx, keys, p.host.eraseSome); err != nil {
+		erasedAt = p.host.nextErasedAt() // another call may have had its turn meanwhile
+		if err := s.kept.Erase(ctx, keys, erasedAt, p.host.eraseSome); err != nil {
 			return err
 		}
 	}
@@ -44,7 +46,9 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
 			done = c.Erase(left)
 			c.isErasing = true
-			c.isErasure = done == len(left)
+			if done == len(left) {
+				c.erasedAt = erasedAt
+			}
 			erasure = c.term.checkpoint.Erasures + 1
 			return nil
 		}); err != nil {
@@ -73,6 +77,8 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	}
 	return err
 }
+
+func (h *host) nextErasedAt() int64 { return h.board.read().Checkpoint.NextErasedAt(h.source.Wall()) }
 
 // eraseSome is a follower.Eraser, for a cache that no term works on.
 func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) ([]cache.Pair, form.Digest, []string, error) {

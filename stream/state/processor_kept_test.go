@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"context"
 	"crypto/rand"
 	"os"
 	"path/filepath"
@@ -160,6 +161,7 @@ func (r *rig) eraseElsewhere(times int) {
 	in := r.start(script)
 	defer in.stop()
 	for range times {
+		kit.Advance(time.Second)
 		kit.Check(r, in.Erase(r.Context(), "anna"))
 	}
 }
@@ -282,4 +284,68 @@ func TestKeptAfterADeletionAndAnOldExport(t *testing.T) {
 		r.settleLedger()
 		kit.Contains(r, r.exportKept(), `"b"`)
 	})
+}
+
+// A kept cache goes if it has missed an erasure, even if it has had as many as the log's state. Earlier ones leave it alone.
+func TestKeptCacheWithErasuresOfItsOwn(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.eraseElsewhere(1)
+		old := r.export()
+		r.eraseElsewhere(1)
+		r.book("anna")
+		r.deleteStateTopic()
+		r.mustImport(old, replace)
+		behind := r.copyOfCache()
+		r.settleLedger()
+		r.wantKept(true)
+
+		r.eraseElsewhere(1)
+		file := r.export()
+		r.deleteStateTopic()
+		r.mustImport(file, replace)
+		for _, r.config.Dir = range []string{r.config.Dir, behind} {
+			r.settleLedger()
+			r.wantKept(false)
+		}
+	})
+}
+
+// An Erase that has reached only the kept cache does not stand in for that of another instance.
+func TestKeptCacheAfterAFailedErase(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("anna", "bob")
+		r.deleteStateTopic()
+		in := r.start(script)
+		kit.Advance(time.Minute)
+		lift := streamtest.FillDisk(r, r.eng)
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		kit.Eq(r, "Erase fails", in.Erase(ctx, "bob") != nil, true)
+		in.stop()
+		lift()
+		r.settleLedger()
+		kit.Eq(r, "bob is kept", strings.Contains(r.exportKept(), "bob"), false)
+
+		r.eraseElsewhere(1)
+		r.settleLedger()
+		r.wantKept(false)
+	})
+}
+
+// The erasures of a file from elsewhere do not cost the cache that its import has displaced.
+func TestKeptAfterAForeignExport(t *testing.T) {
+	for _, name := range []string{"p", "other"} {
+		onEngine(t, func(r *rig) {
+			r.config.Dir = r.TempDir()
+			r.book("a")
+			if name == "other" {
+				r.deleteStateTopic()
+			}
+			r.mustImport(`{"runnel_export":1,"processor":"`+name+`","commits":99,"id":"5","history":"7","erasures":3}`+"\n"+`{"end":true}`, force)
+			r.settleLedger()
+			r.wantKept(true)
+		})
+	}
 }

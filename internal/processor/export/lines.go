@@ -26,6 +26,7 @@ type Header struct {
 	Late      int64  `json:"late,omitzero"`
 	Dead      int64  `json:"dead,omitzero"`
 	Erasures  int64  `json:"erasures,omitzero"`
+	ErasedAt  int64  `json:"erased_at,omitzero"`
 	// AcceptsLoss says that the lines may not be the state at that checkpoint.
 	AcceptsLoss bool `json:"accepts_loss,omitzero"`
 }

@@ -74,7 +74,7 @@ func (l *Line) parseHeader(object []byte) error {
 		return fmt.Errorf("%w: the export has format %d, and this release of Runnel reads up to %d", stream.ErrUnsupported, h.Format, Format)
 	case err != nil:
 		return err
-	case min(h.Number, h.Late, h.Dead, h.Erasures) < 0 || h.Number > math.MaxInt64/2 || h.Format < 1:
+	case min(h.Number, h.Late, h.Dead, h.Erasures, h.ErasedAt) < 0 || max(h.Number, h.Erasures, h.ErasedAt) > math.MaxInt64/2 || h.Format < 1:
 		return errors.New("it has a number that no export has")
 	}
 	return kafka.CheckTopicName(h.Processor)

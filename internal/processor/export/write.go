@@ -27,7 +27,7 @@ func Write(ctx context.Context, w io.Writer, s *look.Snapshot, progress look.Pro
 	lines.SetEscapeHTML(false)
 	_ = lines.Encode(Header{
 		Format: Format, Processor: s.Name, Number: c.Number, ID: c.ID, History: c.History, Keys: c.Digest.Keys, Sum: c.Digest.Sum,
-		Late: c.Late, Dead: c.Dead, Erasures: c.Erasures, AcceptsLoss: s.AcceptsLoss,
+		Late: c.Late, Dead: c.Dead, Erasures: c.Erasures, ErasedAt: c.ErasedAt, AcceptsLoss: s.AcceptsLoss,
 	})
 	_ = lines.Encode(lineOfClock(c.Clock))
 

@@ -14,6 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+var errMissedErasure = stale("another instance has erased keys that it may have")
+
 // Kept is the caches that an instance has set aside because the log no longer had their state: the latest, and the largest of those
 // before it. Each stays until its export has been imported, an erasure cannot reach it, or an operator deletes it. It is safe for
 // concurrent use.
@@ -36,19 +38,12 @@ func newKept(source *Source, dir *Directory) *Kept {
 
 func keptSuffixes() []string { return []string{keptSuffix, earlierSuffix} }
 
-// reached says which erasures of the log's state a kept cache is known to have had.
-type reached struct {
-	TopicID  string
-	History  uint64
-	Erasures int64
-	// HasNext says that it has also had the next one, which this instance was about to commit.
-	HasNext bool
-}
-
 // reviewed is what decides the outcome of a review.
 type reviewed struct {
-	reached reached
-	origin  uint64
+	topicID  string
+	erasures int64
+	erasedAt int64
+	origin   uint64
 }
 
 // Path returns the directory of the latest, or "" if there is none.
@@ -127,7 +122,7 @@ func (k *Kept) describe(suffix string, own, present form.Checkpoint) []any {
 func (k *Kept) review(topicID string, present form.Checkpoint) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now := reviewed{reachedAt(topicID, present), present.Origin}
+	now := reviewed{topicID, present.Erasures, present.ErasedAt, present.Origin}
 	if k.mu.reviewed == now {
 		return
 	}
@@ -135,20 +130,14 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 		if present.Origin == m.Checkpoint.ID {
 			return stale("its export has been imported")
 		}
-		if err := m.reach(now.reached); err != nil {
-			return err
+		if present.HasErasedSince(m.Checkpoint) {
+			return errMissedErasure
 		}
 		if !slices.Contains(k.mu.reported, suffix) {
 			k.mu.reported = append(k.mu.reported, suffix)
 			k.source.Logger.Warn("processor has a cache of an earlier state kept aside", k.describe(suffix, m.Checkpoint, present)...)
 		}
-		if m.Purged != m.Checkpoint.Erasures { // its instance may have stopped in the middle of an erasure
-			if err := c.Purge(); err != nil {
-				return err
-			}
-			m.Purged = m.Checkpoint.Erasures
-		}
-		return c.Apply([]cache.Pair{m.pair()})
+		return purge(c, m) // its instance may have stopped in the middle of an erasure
 	})
 	if err != nil {
 		k.source.Logger.Error("processor cannot read a cache that it has kept aside", "error", err)
@@ -157,36 +146,23 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 	k.mu.reviewed = now
 }
 
-func reachedAt(topicID string, c form.Checkpoint) reached {
-	return reached{TopicID: topicID, History: c.History, Erasures: c.Erasures}
-}
-
-// reach notes in the mark of a kept cache how many erasures the log's state has had. It returns errStale if the cache has missed one.
-func (m *Mark) reach(now reached) error {
-	known := m.Reached
-	if known.TopicID != now.TopicID || known.History != now.History {
-		// The count goes on within a topic, and within a history.
-		known.Erasures = 0
-		for _, r := range []reached{m.Reached, reachedAt(m.TopicID, m.Checkpoint)} {
-			if r.TopicID == now.TopicID || r.History == now.History {
-				known.Erasures = max(known.Erasures, r.Erasures)
-			}
-		}
+// purge removes erased values from the files of a cache, unless that has been done.
+func purge(c cache.Cache, m Mark) error {
+	if m.Purged == m.Checkpoint.Erasures {
+		return nil
 	}
-	added := now.Erasures - known.Erasures
-	if added > 1 || (added == 1 && !known.HasNext) {
-		return stale("another instance has erased keys that it may have")
+	if err := c.Purge(); err != nil {
+		return err
 	}
-	m.Reached = now
-	m.Reached.HasNext = known.HasNext && added == 0
-	return nil
+	m.Purged = m.Checkpoint.Erasures
+	return c.Apply([]cache.Pair{m.pair()})
 }
 
 // Eraser returns changes that erase some of keys in a cache with a digest, the digest after them, and the keys that are left.
 type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes []cache.Pair, after form.Digest, left []string, err error)
 
 // Erase gives the caches the erasure that this instance commits next, and removes the old values from their files.
-func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) error {
+func (k *Kept) Erase(ctx context.Context, keys []string, erasedAt int64, eraseSome Eraser) error {
 	if err := k.mu.LockWithin(ctx); err != nil {
 		return err
 	}
@@ -196,20 +172,23 @@ func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) error
 	}
 	shown := k.source.Status()
 	return k.each(true, func(_ string, c cache.Cache, m Mark) (err error) {
-		if err := m.reach(reachedAt(shown.TopicID, shown.Checkpoint)); err != nil {
-			return err
+		if shown.Checkpoint.HasErasedSince(m.Checkpoint) {
+			return errMissedErasure
 		}
 		for left := keys; len(left) > 0; {
 			var changes []cache.Pair
 			if changes, m.Checkpoint.Digest, left, err = eraseSome(c, m.Checkpoint.Digest, left); err != nil {
 				return err
 			}
-			m.Reached.HasNext = len(left) == 0
+			if len(left) == 0 {
+				m.Checkpoint.CountErasure(erasedAt)
+				m.Purged = 0 // after a restore, it can be ahead of the count
+			}
 			if err := c.Apply(append(changes, m.pair())); err != nil {
 				return err
 			}
 		}
-		return c.Purge()
+		return purge(c, m)
 	})
 }
 

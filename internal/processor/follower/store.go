@@ -22,8 +22,7 @@ type Mark struct {
 	TopicID    string
 	Offset     int64 // of the checkpoint, or -1 before the first
 	Checkpoint form.Checkpoint
-	Purged     int64   // see Status
-	Reached    reached `json:",omitzero"` // only in a Kept
+	Purged     int64 // see Status
 }
 
 func emptyMark(topicID string) Mark {

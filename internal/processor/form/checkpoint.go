@@ -44,6 +44,8 @@ type Checkpoint struct {
 	Late     int64 `json:"late,omitzero"`
 	Dead     int64 `json:"dead,omitzero"`
 	Erasures int64 `json:"erasures,omitzero"`
+	// ErasedAt is the wall time in ms of the last call of Erase, and rises with each. Release 6 drops it.
+	ErasedAt int64 `json:"erased_at,omitzero"`
 	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
 	Outputs []string `json:"outputs,omitempty"`
 
@@ -68,6 +70,21 @@ func (c Checkpoint) Supersedes(other Checkpoint) bool {
 	isLater := isSameHistory && c.Number > other.Number
 	isDescendant := c.Parent.History == other.History && c.Parent.Number >= other.Number
 	return c.Digest == other.Digest || ((isLater || isDescendant) && !c.IsImporting)
+}
+
+// HasErasedSince reports whether the state at c has had an erasure that another state lacks. The counts alone cannot tell that after
+// a restore or a deletion, which takes them back.
+func (c Checkpoint) HasErasedSince(other Checkpoint) bool {
+	return c.ErasedAt > other.ErasedAt || c.Erasures > other.Erasures
+}
+
+// NextErasedAt returns the ErasedAt of an erasure at a wall time.
+func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt+1) }
+
+// CountErasure notes an erasure at a wall time.
+func (c *Checkpoint) CountErasure(wall int64) {
+	c.Erasures++
+	c.ErasedAt = c.NextErasedAt(wall)
 }
 
 // NewID returns an ID for a checkpoint, which is never 0.

@@ -25,7 +25,6 @@ type Snapshot struct {
 	state  cache.Snapshot
 	wall   int64
 	owned  *Copy // is closed with it, or nil
-
 }
 
 func newSnapshot(source *follower.Source, state cache.Snapshot) (*Snapshot, error) {
@@ -35,7 +34,6 @@ func newSnapshot(source *follower.Source, state cache.Snapshot) (*Snapshot, erro
 		return nil, err
 	}
 	s := &Snapshot{Name: source.Name, Checkpoint: mark.Checkpoint, Offset: mark.Offset, source: source, state: state}
-	s.Checkpoint.Erasures = max(s.Checkpoint.Erasures, mark.Reached.Erasures) // a kept cache has had later ones too
 	s.wall = source.Wall()
 	return s, nil
 }

@@ -207,12 +207,12 @@ func (s *stage) fileID() uint64 {
 	return max(s.header.ID, 1)
 }
 
-// finalCheckpoint returns the checkpoint that ends the import, given the target's last one before it, and the ID of the one that has
-// begun it.
-func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpoint {
+// finalCheckpoint returns the checkpoint that ends the import, given the target's name, its last checkpoint before the import, and
+// the ID of the one that has begun it.
+func (s *stage) finalCheckpoint(name string, last form.Checkpoint, begun uint64) form.Checkpoint {
 	c := form.Checkpoint{
 		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: begun,
-		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, Outputs: last.Outputs, Imported: s.fileID(),
+		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, Imported: s.fileID(),
 	}
 	c.History, c.Parent = s.historyAfter(last)
 	if s.usesWall || s.clock.Drain != "" {
@@ -223,7 +223,9 @@ func (s *stage) finalCheckpoint(last form.Checkpoint, begun uint64) form.Checkpo
 		return c
 	}
 	c.Number = max(c.Number, h.Number+1)
-	if c.History == h.History || last.Number == 0 {
+	// The erasures of a state from elsewhere must not cost the target its kept caches.
+	if h.Processor == name && (last.History == h.History || last.Digest.Keys <= 0) {
+		c.ErasedAt = max(c.ErasedAt, h.ErasedAt)
 		c.Erasures = max(c.Erasures, h.Erasures)
 	}
 	if !s.options.Recompute {

@@ -45,7 +45,7 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 	// No state has this digest, and no checkpoint this Previous. So a release that does not know IsImporting refuses the topic too.
 	begun := form.Checkpoint{
 		Format: form.FirstFormat, Number: last.Number, ID: form.NewID(), Previous: form.NewID(), Digest: form.Digest{Keys: -1},
-		Clock: form.Empty().Clock, Erasures: last.Erasures, Outputs: last.Outputs, IsImporting: true,
+		Clock: form.Empty().Clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, IsImporting: true,
 		History: last.History, Parent: last.Parent,
 	}
 	err := w.commitCheckpoint(ctx, begun)
@@ -56,7 +56,7 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 		err = w.commitRecords(ctx)
 	}
 	if err == nil {
-		err = w.commitCheckpoint(ctx, w.stage.finalCheckpoint(last, begun.ID))
+		err = w.commitCheckpoint(ctx, w.stage.finalCheckpoint(w.target.Name, last, begun.ID))
 	}
 	if errors.Is(err, stream.ErrFenced) {
 		err = fmt.Errorf("an instance or another import has started meanwhile: %w", err)
