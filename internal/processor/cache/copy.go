@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"errors"
 
 	"github.com/runnelmq/runnel/internal/storage/guard"
 )
@@ -24,4 +25,9 @@ func (c *pebbleCache) CopyTo(dir string) error {
 // optionalLinks lets pebble see that a hard link has failed, so that it copies the file instead. Some file systems have no links.
 type optionalLinks struct{ *guard.FS }
 
-func (o optionalLinks) Link(old, name string) error { return o.Unwrap().Link(old, name) }
+func (o optionalLinks) Link(old, name string) error {
+	if o.Unwrap().Link(old, name) != nil {
+		return errors.ErrUnsupported // FAT reports EPERM, after which pebble would give up
+	}
+	return nil
+}
