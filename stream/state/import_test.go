@@ -355,6 +355,7 @@ func TestImportOfBadFiles(t *testing.T) {
 type dying struct {
 	stream.Client
 	commitsLeft int
+	canAbort    bool
 }
 
 type dyingProducer struct {
@@ -378,7 +379,13 @@ func (p dyingProducer) Begin(ctx ctxType) (stream.Txn, error) {
 }
 
 func (dyingProducer) Close(ctxType) error { return nil }
-func (dyingTxn) Abort(ctxType) error      { return nil }
+
+func (t dyingTxn) Abort(ctx ctxType) error {
+	if !t.producer.client.canAbort {
+		return nil
+	}
+	return t.Txn.Abort(ctx)
+}
 
 func (t dyingTxn) Commit(ctx ctxType) error {
 	if t.producer.client.commitsLeft == 0 {
@@ -405,7 +412,7 @@ func TestImportIsAllOrNothing(t *testing.T) {
 			everywhere(t, func(r *rig) {
 				r.book("old")
 				reader := r.startReader(script)
-				_, err := state.Import(r.Context(), &dying{r.connect(), commits}, "p", strings.NewReader(large),
+				_, err := state.Import(r.Context(), &dying{Client: r.connect(), commitsLeft: commits}, "p", strings.NewReader(large),
 					state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
 				kit.Says(r, err, errBroken, "repeat it")
 				kit.Advance(time.Second)
@@ -428,6 +435,27 @@ func TestImportIsAllOrNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A failed import leaves no open transaction for which a reader would wait.
+func TestFailedImportAborts(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.book("a")
+		file := r.export()
+		_, err := state.Import(r.Context(), &dying{Client: r.connect(), canAbort: true}, "p", strings.NewReader(file), replace)
+		kit.Is(r, err, errBroken)
+		began := time.Now()
+		kit.Eq(r, "the state", r.export(), file)
+		kit.Eq(r, "the export has waited", time.Since(began) > 5*time.Second, false)
+	})
+}
+
+func TestImportFindsADistantDuplicate(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const row = `{"key":"a","value":1}` + "\n"
+		file := `{"key":"z","value":1}` + "\n" + row + largeRows() + row
+		r.wantRefused(file, state.ImportOptions{Table: sums.Name}, stream.ErrInvalidRecord, "line 9")
+	})
 }
 
 func TestImportOnAFullDisk(t *testing.T) {

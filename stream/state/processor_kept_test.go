@@ -261,7 +261,7 @@ func TestCacheOutlastsAnUnfinishedImport(t *testing.T) {
 		r.config.Dir = r.TempDir()
 		r.book("a")
 		file := r.export()
-		_, err := state.Import(r.Context(), &dying{r.connect(), 2}, "p", strings.NewReader(without(file, `"a"`)), replace)
+		_, err := state.Import(r.Context(), &dying{Client: r.connect(), commitsLeft: 2}, "p", strings.NewReader(without(file, `"a"`)), replace)
 		kit.Is(r, err, errBroken)
 		kit.Is(r, r.start(script).wait(), fault.ErrImporting)
 		kit.Eq(r, "the cache", kit.Must(r.tryExport(state.ExportOptions{Cache: r.config.Dir}))(r), file)
@@ -337,7 +337,7 @@ func TestKeptCacheAfterAFailedErase(t *testing.T) {
 // The erasures of a file from elsewhere do not cost the cache that its import has displaced.
 func TestKeptAfterAForeignExport(t *testing.T) {
 	for _, name := range []string{"p", "other"} {
-		onEngine(t, func(r *rig) {
+		inBubble(t, false, func(r *rig) {
 			r.config.Dir = r.TempDir()
 			r.book("a")
 			if name == "other" {

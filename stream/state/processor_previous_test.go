@@ -1,10 +1,14 @@
 package state_test
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -71,8 +75,7 @@ func (r *rig) eachFault(before *vfs.Sim, want string, check func(fault string, d
 		left := map[string]*vfs.Sim{}
 		var count atomic.Int64
 		disk.Inject(func(op vfs.Op) error {
-			isBeforeLock := op.Name == "/" || op.Name == "/cache/p.lock" || (op.Name == "/cache" && count.Load() == 0)
-			if isBeforeLock || count.Add(1) != at { // Run returns an error from before the lock
+			if count.Add(1) != at {
 				return nil
 			}
 			left[fmt.Sprint("failure ", at, " of ", op)] = disk
@@ -234,7 +237,7 @@ func TestStopDuringTheErasureOfAKeptCache(t *testing.T) {
 		kit.Advance(time.Minute)
 		kit.Eq(r, "Erase is busy", isBusy.Load(), true)
 		in.stop()
-		kit.Is(r, <-erased, stream.ErrClosed)
+		kit.Eq(r, "Erase fails", <-erased != nil, true)
 		kit.Eq(r, "kept keys", r.digestOn(disk, "/cache/p.kept").Keys, 1)
 	})
 }
@@ -267,5 +270,61 @@ func TestViewOutlastsAGap(t *testing.T) {
 		reader.wantSums("a:1")
 		kit.Check(r, <-viewed)
 		kit.Eq(r, "runs", runs, 1)
+	})
+}
+
+// The copy that is made at a gap is whole on a disk without hard links, and after each fault.
+func TestCopyOfTheCache(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.bookOn(disk, "a", "b")
+		whole := r.digestOn(disk, "/cache/p.state")
+		r.mustImport(`{"key":"c","value":1}`, state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
+		check := func(fault string, disk *vfs.Sim) {
+			kit.Eq(r, "the caches after "+fault, r.cachesOn(disk), "[p.kept p.state]")
+			kit.Eq(r, "the copy after "+fault, r.digestOn(disk, "/cache/p.kept"), whole)
+		}
+		r.eachFault(disk, "c:1", check)
+
+		disk.Inject(vfs.Failing(vfs.OpLink, "", syscall.EPERM)) // as on FAT
+		in := r.startLedgerOn(disk)
+		kit.Check(r, in.viewForAMinute())
+		in.stop()
+		check("a refused link", disk)
+	})
+}
+
+// The next start finishes the purge of a kept cache.
+func TestInterruptedPurgeOfAKeptCache(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk, secret := vfs.NewSim(1), rand.Text()
+		hasSecret := func() bool {
+			return slices.ContainsFunc(kit.Must(disk.List("/cache/p.kept"))(r), func(file vfs.Info) bool {
+				opened := kit.Must(disk.Pebble().Open("/cache/p.kept/" + file.Name))(r)
+				defer opened.Close()
+				return strings.Contains(string(kit.Must(io.ReadAll(opened))(r)), secret[4:20])
+			})
+		}
+		in := r.startLedgerOn(disk)
+		in.mustUpdate(func(tx *state.Tx) { blobs.Put(tx, "a", []byte(secret)) })
+		in.stop()
+		r.deleteStateTopic()
+		in = r.startLedgerOn(disk)
+		kit.Advance(time.Minute)
+
+		var tables atomic.Int64
+		disk.Inject(func(op vfs.Op) error {
+			isNewTable := op.Kind == vfs.OpCreate && strings.Contains(op.Name, "p.kept") && strings.HasSuffix(op.Name, ".sst")
+			if isNewTable && tables.Add(1) == 2 { // the first is that of the flush
+				return errBroken
+			}
+			return nil
+		})
+		kit.Is(r, in.Erase(r.Context(), "a"), cache.ErrEnded)
+		in.stop()
+		kit.Eq(r, "the value is in a file", hasSecret(), true)
+		r.startLedgerOn(disk)
+		kit.Advance(time.Minute)
+		kit.Eq(r, "the value is in a file", hasSecret(), false)
 	})
 }

@@ -99,6 +99,9 @@ func (s *Store) settlePrevious() error {
 	}
 	previous, present := s.previous.Checkpoint, s.mark.Checkpoint
 	if previous.Digest.Keys > 0 && !present.Supersedes(previous) && present.Origin != previous.ID {
+		if err := s.cache.Flush(); err != nil { // or a kill would take the cache back, and the same state would be kept twice
+			return err
+		}
 		if err := s.Kept.takePrevious(previous, present); err != nil {
 			return err
 		}
