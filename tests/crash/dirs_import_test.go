@@ -19,7 +19,8 @@ const (
 	oldImports       = "imports"
 	firstWithImports = 21
 
-	oldExport = `{"runnel_export":1,"processor":"old","commits":9,"id":"11","records":1,"sum":"13"}
+	oldExport = `{"runnel_export":1,"processor":"whole","commits":9,"id":"11","history":"5","records":1,"sum":"13",` +
+		`"erasures":1,"erased_at":946684740000}
 {"table":"codes","key":"a","value":7}
 {"end":true}`
 )
@@ -44,9 +45,10 @@ func openOldImports(t *testing.T, dir string) {
 			if name == "half" {
 				kit.Contains(t, fmt.Sprint(err), "has not finished")
 			} else {
-				kit.Contains(t, file.String(), `"key":"a","value":7`)
+				kit.Contains(t, file.String(), `"key":"a","value":7`, `"erased_at":946684740000`)
 			}
-			kit.Must(state.Import(t.Context(), c, name, strings.NewReader(oldExport), state.ImportOptions{}))(t) // both can be repeated
+			own := strings.Replace(oldExport, "whole", name, 1)
+			kit.Must(state.Import(t.Context(), c, name, strings.NewReader(own), state.ImportOptions{}))(t) // both can be repeated
 
 			p := kit.Must(state.New(c, state.Config{Name: name, Logger: slog.New(slog.DiscardHandler)}))(t)
 			stop := streamtest.Go(t, p.Run)
