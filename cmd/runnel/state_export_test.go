@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -39,5 +40,17 @@ func TestExportFileIsAtomic(t *testing.T) {
 	expect("new")
 	if runtime.GOOS != "windows" {
 		kit.Eq(t, "mode", kit.Must(os.Stat(e.file))(t).Mode(), 0o600)
+	}
+}
+
+// An export shows no character that a terminal acts on.
+func TestStateExportOnTerminal(t *testing.T) {
+	f := newFixture(t, closed, fillShop)
+	for _, isTerminal := range []bool{false, true} {
+		var out strings.Builder
+		a := newApp(t.Context(), nil, &out, io.Discard)
+		a.out.terminal = isTerminal
+		kit.Eq(t, "status", a.execute(f.args("state export $DIR shop")), 0)
+		kit.Eq(t, "has a right-to-left override", strings.Contains(out.String(), "\u202e"), !isTerminal)
 	}
 }

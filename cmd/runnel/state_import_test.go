@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -96,4 +98,60 @@ func TestStateImportIsInterrupted(t *testing.T) {
 	kit.Eq(t, "status", interrupt(), exitInterrupted)
 	_, err := os.Stat(filepath.Join(f.tmp, "new"))
 	kit.Is(t, err, os.ErrNotExist)
+}
+
+// Plain rows have no last line, so only the error of a read shows that some are missing.
+func TestStateImportReportsAFailedRead(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	const row = `{"key":"a","value":1}` + "\n"
+	for _, c := range []struct{ flags, before string }{
+		{"", ""},
+		{"--table t", row},
+		{"--table t", row + strings.Repeat("\n", 2<<20)}, // more than is read to find the format
+	} {
+		var out strings.Builder
+		input := io.MultiReader(strings.NewReader(c.before), &failingOnce{})
+		status := newApp(t.Context(), input, &out, &out).execute(f.args("state import $DIR bank " + c.flags))
+		kit.Eq(t, "status", status, exitError)
+		kit.Contains(t, out.String(), io.ErrClosedPipe.Error())
+	}
+	f.expect("state list $DIR bank", exitError, "there is no state")
+}
+
+// failingOnce is an empty input whose first read fails.
+type failingOnce struct{ hasFailed bool }
+
+func (f *failingOnce) Read([]byte) (int, error) {
+	if f.hasFailed {
+		return 0, io.EOF
+	}
+	f.hasFailed = true
+	return 0, io.ErrClosedPipe
+}
+
+// A pipe, as in --file <(zcat export.gz), has no size and can be read only once.
+func TestStateImportReadsAPipeByName(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs /dev/fd")
+	}
+	f := newFixture(t, closed, fillShop)
+	r, w, err := os.Pipe()
+	kit.Check(t, err)
+	defer r.Close()
+	kit.Must(w.WriteString(f.feed("state export $DIR shop", "")))(t)
+	kit.Check(t, w.Close())
+	f.expect(fmt.Sprint("state import $DIR store --file /dev/fd/", r.Fd()), 0, "store imported")
+}
+
+// The members that a closed directory has stored, as after a kill, block neither an import nor a deletion.
+func TestStateChangesWithStoredMembers(t *testing.T) {
+	for _, line := range []string{"import $DIR shop --replace", "import $DIR store", "delete $DIR shop --execute"} {
+		f := newFixture(t, closed, func(t *testing.T, e *stream.Engine) {
+			fillShop(t, e)
+			config := stream.ConsumerConfig{Group: "shop", InstanceID: "static", Topics: []string{"_runnel_state.shop"}, ManualCommit: true}
+			member := kit.Must(e.NewConsumer(t.Context(), config))(t)
+			kit.Must(member.Poll(t.Context(), 1))(t)
+		})
+		f.feed("state "+line, f.feed("state export $DIR shop", ""))
+	}
 }

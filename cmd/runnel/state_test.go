@@ -113,3 +113,23 @@ func FuzzStateKey(f *testing.F) {
 func loseKey(t *testing.T, e *stream.Engine, table, key string) {
 	streamtest.ProduceRecords(t, e, "_runnel_state.meter", stream.Record{Key: []byte(form.Key(form.KindTable, table, key))})
 }
+
+// Each of these mistakes gets an error that names it.
+func TestStateRefusals(t *testing.T) {
+	f := newFixture(t, closed, func(t *testing.T, e *stream.Engine) {
+		fillShop(t, e)
+		begun := form.Checkpoint{Format: form.FirstFormat, Number: 100, ID: 1, IsImporting: true}
+		streamtest.ProduceRecords(t, e, "_runnel_state.shop", stream.Record{Key: []byte(form.CheckpointKey), Value: begun.Encode()})
+	})
+	for _, c := range []struct{ line, stdin, want string }{
+		{"list $DIR --brief", "", "import"},
+		{"get $DIR shop --key []", "", "the key has no part"},
+		{"delete $DIR shp", "", "only of shop"},
+		{"export $DIR shop --file $TMP/missing/export", "", "cannot write"},
+		{"import $DIR bank --clock soon", "", `"soon"`},
+		{"import $DIR bank --table t --value-field v", "", "needs --key-field"},
+		{"import $DIR bank --table t --key-field id", `{"id":1,"name":"Ren` + "\xe9" + `"}`, "line 1: the row is not UTF-8"},
+	} {
+		kit.Contains(t, f.record("state "+c.line, c.stdin), c.want, "exit status")
+	}
+}

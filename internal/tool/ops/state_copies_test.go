@@ -136,3 +136,36 @@ func TestStateCopyOutlastsTheEnginesOfADirectory(t *testing.T) {
 		kit.Eq(t, "copies after Close", len(files()), 0)
 	})
 }
+
+// A copy stays for as long as a request reads it.
+func TestStateCopyOutlastsASlowRequest(t *testing.T) {
+	files := watchTemporaryFiles(t)
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		setBalance(t, e, 1)()
+		req := StateScanRequest{StateSelection: StateSelection{Processor: "bank"}}
+		kit.Check(t, ScanState.Run(t.Context(), InProgram(e, silent{}), req, func(StateEntry) error {
+			time.Sleep(2 * copyLifetime)
+			kit.Eq(t, "copies", len(files()), 1)
+			return nil
+		}))
+	})
+}
+
+// A scan whose cache closes fails, so that a part does not pass for the whole.
+func TestStateScanReportsAFailedRead(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		p := kit.Must(state.New(e, state.Config{Name: "bank"}))(t)
+		stop := streamtest.Go(t, p.Run)
+		kit.Check(t, p.Update(t.Context(), func(_ context.Context, tx *state.Tx) error {
+			state.Table[int]{Name: "balances"}.Put(tx, "ann", 1)
+			state.Table[int]{Name: "limits"}.Put(tx, "ann", 2)
+			return nil
+		}))
+		req := StateScanRequest{StateSelection: StateSelection{Processor: "bank"}}
+		err := ScanState.Run(t.Context(), InProgram(e, silent{}), req, func(StateEntry) error {
+			stop()
+			return nil
+		})
+		kit.Eq(t, "the scan fails", err != nil, true)
+	})
+}
