@@ -2,6 +2,7 @@ package processor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -28,33 +29,12 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
 	}
 
-	erasedAt := p.host.nextErasedAt()
-	if s := p.host.board.read(); s.kept != nil && s.kept.Path() != "" {
-		if err := p.erasing.LockWithin(ctx); err != nil {
-			return err
-		}
-		defer p.erasing.Unlock()
-		erasedAt = p.host.nextErasedAt() // another call may have had its turn meanwhile
-		if err := s.kept.Erase(ctx, keys, erasedAt, p.host.eraseSome); err != nil {
-			return err
-		}
+	erasure, err := p.commitErasure(ctx, keys)
+	for errors.Is(err, errKeptMeanwhile) {
+		erasure, err = p.commitErasure(ctx, keys)
 	}
-
-	var erasure int64 // its number in the checkpoints
-	for left := keys; len(left) > 0; {
-		var done int
-		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
-			done = c.Erase(left)
-			c.isErasing = true
-			if done == len(left) {
-				c.erasedAt = erasedAt
-			}
-			erasure = c.term.checkpoint.Erasures + 1
-			return nil
-		}); err != nil {
-			return err
-		}
-		left = left[done:]
+	if err != nil {
+		return err
 	}
 	end, err := p.host.source.End(ctx) // later values are new ones
 	if err != nil {
@@ -78,7 +58,48 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	return err
 }
 
-func (h *host) nextErasedAt() int64 { return h.board.read().Checkpoint.NextErasedAt(h.source.Wall()) }
+var errKeptMeanwhile = errors.New("a cache has been set aside during the erasure")
+
+// commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
+// errKeptMeanwhile it must be called again, or the new kept cache would be deleted for having missed the erasure.
+func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
+	kept := p.host.board.read().kept
+	if kept == nil {
+		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
+	}
+	taken := kept.Taken()
+	erasedAt := p.host.source.Wall()
+	if kept.Path() != "" {
+		err := p.erasing.LockWithin(ctx)
+		if err != nil {
+			return 0, err
+		}
+		defer p.erasing.Unlock()
+		if erasedAt, err = kept.Erase(ctx, keys, p.host.eraseSome); err != nil {
+			return 0, err
+		}
+	}
+
+	for left := keys; len(left) > 0; {
+		var done int
+		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
+			if kept.Taken() != taken {
+				return errKeptMeanwhile
+			}
+			done = c.Erase(left)
+			c.isErasing = true
+			if done == len(left) {
+				c.erasedAt = c.term.checkpoint.NextErasedAt(erasedAt)
+			}
+			erasure = c.term.checkpoint.Erasures + 1
+			return nil
+		}); err != nil {
+			return 0, err
+		}
+		left = left[done:]
+	}
+	return erasure, nil
+}
 
 // eraseSome is a follower.Eraser, for a cache that no term works on.
 func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) ([]cache.Pair, form.Digest, []string, error) {

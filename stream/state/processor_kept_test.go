@@ -349,3 +349,19 @@ func TestKeptAfterAForeignExport(t *testing.T) {
 		})
 	}
 }
+
+// An Erase may be the call that finds the topic deleted.
+func TestEraseMeetsADeletion(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a", "b")
+		in := r.start(script)
+		kit.Advance(time.Minute)
+		r.deleteStateTopic()
+		kit.Check(r, in.Erase(r.Context(), "a"))
+		kit.Advance(time.Minute)
+		in.stop()
+		r.mustImport(r.exportKept(), replace)
+		r.wantLedger("b:1")
+	})
+}

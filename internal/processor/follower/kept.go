@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -22,10 +23,12 @@ var errMissedErasure = stale("another instance has erased keys that it may have"
 type Kept struct {
 	source *Source
 	dir    *Directory
+	taken  atomic.Int64
 	mu     struct {
 		chans.Mutex // it also guards the files, and is held while a purge sleeps
 		reviewed    reviewed
 		reported    []string // the suffixes that the log has named
+		erasedAt    int64    // the last result of Erase
 		isClosed    bool
 	}
 }
@@ -48,6 +51,9 @@ type reviewed struct {
 
 // Path returns the directory of the latest, or "" if there is none.
 func (k *Kept) Path() string { return cmp.Or(k.dir.pathOf(keptSuffix), k.dir.pathOf(earlierSuffix)) }
+
+// Taken counts the caches that have been set aside since the start.
+func (k *Kept) Taken() int64 { return k.taken.Load() }
 
 // each opens each cache for fn, and removes it after errStale. One that seems damaged may only be unreadable for now, so it goes only
 // with dropsDamaged. The caller holds mu.
@@ -84,6 +90,7 @@ func (k *Kept) takePrevious(own, present form.Checkpoint) error {
 	if err := k.dir.rename(previousSuffix, keptSuffix); err != nil {
 		return err
 	}
+	k.taken.Add(1)
 	k.mu.reviewed = reviewed{}
 	k.mu.reported = []string{keptSuffix}
 	k.source.Logger.Error(lossText+"; that cache is kept aside", k.describe(keptSuffix, own, present)...)
@@ -161,17 +168,20 @@ func purge(c cache.Cache, m Mark) error {
 // Eraser returns changes that erase some of keys in a cache with a digest, the digest after them, and the keys that are left.
 type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes []cache.Pair, after form.Digest, left []string, err error)
 
-// Erase gives the caches the erasure that this instance commits next, and removes the old values from their files.
-func (k *Kept) Erase(ctx context.Context, keys []string, erasedAt int64, eraseSome Eraser) error {
+// Erase gives the caches the erasure that this instance commits next, and removes the old values from their files. It returns the
+// ErasedAt for that commit.
+func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) (erasedAt int64, _ error) {
 	if err := k.mu.LockWithin(ctx); err != nil {
-		return err
+		return 0, err
 	}
 	defer k.mu.Unlock()
 	if k.mu.isClosed {
-		return fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
+		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}
 	shown := k.source.Status()
-	return k.each(true, func(_ string, c cache.Cache, m Mark) (err error) {
+	erasedAt = max(shown.Checkpoint.NextErasedAt(k.source.Wall()), k.mu.erasedAt+1) // the status may lack the last commit
+	k.mu.erasedAt = erasedAt
+	return erasedAt, k.each(true, func(_ string, c cache.Cache, m Mark) (err error) {
 		if shown.Checkpoint.HasErasedSince(m.Checkpoint) {
 			return errMissedErasure
 		}
