@@ -328,3 +328,32 @@ func TestInterruptedPurgeOfAKeptCache(t *testing.T) {
 		kit.Eq(r, "the value is in a file", hasSecret(), false)
 	})
 }
+
+// A disk on which the copy cannot be made, or cannot share open files, stops no load and loses no cache.
+func TestCopyOnUnusualDisks(t *testing.T) {
+	for name, prepare := range map[string]func(*vfs.Sim){
+		"Windows":      func(disk *vfs.Sim) { disk.UseWindowsRules() },
+		"no directory": func(disk *vfs.Sim) { disk.Inject(vfs.Failing(vfs.OpMkdir, "copying", errBroken)) },
+		"a quota":      func(disk *vfs.Sim) { disk.Inject(vfs.Failing(vfs.OpCreate, "copying", vfs.ErrNoSpace)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				disk := vfs.NewSim(1)
+				prepare(disk)
+				r.bookOn(disk, "a", "b")
+				r.bookOn(disk.Crash(), "c", "d")
+				r.compact()
+				in := r.startLedgerOn(disk)
+				kit.Check(r, in.viewForAMinute())
+				in.stop()
+				kit.Eq(r, "the caches after a gap", r.cachesOn(disk), "[p.state]")
+
+				r.mustImport(`{"key":"e","value":1}`, state.ImportOptions{Table: sums.Name, Replace: true, Force: true})
+				in = r.startLedgerOn(disk)
+				kit.Check(r, in.Erase(r.Context(), "a"))
+				in.stop()
+				kit.Eq(r, "kept keys", r.digestOn(disk, "/cache/p.kept").Keys, 3)
+			})
+		})
+	}
+}

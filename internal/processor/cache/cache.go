@@ -140,7 +140,7 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 
 func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          optionalLinks{c.guard},
+		FS:                          optionalLinks{FS: c.guard, isRefused: vfs.HasWindowsRules(c.fs)},
 		FormatMajorVersion:          meta.PebbleFormat,
 		Logger:                      guard.Logger{FS: c.guard},
 		Cache:                       blocks,

@@ -23,10 +23,14 @@ func (c *pebbleCache) CopyTo(dir string) error {
 }
 
 // optionalLinks lets pebble see that a hard link has failed, so that it copies the file instead. Some file systems have no links.
-type optionalLinks struct{ *guard.FS }
+type optionalLinks struct {
+	*guard.FS
+	// isRefused is for Windows, which removes no name of a file that is open under another.
+	isRefused bool
+}
 
 func (o optionalLinks) Link(old, name string) error {
-	if o.Unwrap().Link(old, name) != nil {
+	if o.isRefused || o.Unwrap().Link(old, name) != nil {
 		return errors.ErrUnsupported // FAT reports EPERM, after which pebble would give up
 	}
 	return nil

@@ -28,7 +28,8 @@ func (s *Store) copyToPrevious(ctx context.Context) error {
 	}
 	if hasRoom {
 		if err := s.dir.copy(s.cache, previousSuffix); err != nil {
-			return err
+			s.source.Logger.Warn("processor cannot copy its cache, so it moves that aside and builds a new one", "error", err)
+			return s.renameToPrevious(s.mark)
 		}
 		s.previous = new(s.mark)
 	}
@@ -56,6 +57,10 @@ func (s *Store) moveToPrevious(ctx context.Context, own Mark) error {
 	if hasRoom, err := s.hasRoomForPrevious(ctx, own); !hasRoom {
 		return err
 	}
+	return s.renameToPrevious(own)
+}
+
+func (s *Store) renameToPrevious(own Mark) error {
 	s.Close()
 	if err := s.dir.rename(stateSuffix, previousSuffix); err != nil {
 		return err
