@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -334,20 +335,16 @@ func TestKeptCacheAfterAFailedErase(t *testing.T) {
 	})
 }
 
-// The erasures of a file from elsewhere do not cost the cache that its import has displaced.
+// The erasures of another processor do not cost the cache that its export has displaced.
 func TestKeptAfterAForeignExport(t *testing.T) {
-	for _, name := range []string{"p", "other"} {
-		inBubble(t, false, func(r *rig) {
-			r.config.Dir = r.TempDir()
-			r.book("a")
-			if name == "other" {
-				r.deleteStateTopic()
-			}
-			r.mustImport(`{"runnel_export":1,"processor":"`+name+`","commits":99,"id":"5","history":"7","erasures":3}`+"\n"+`{"end":true}`, force)
-			r.settleLedger()
-			r.wantKept(true)
-		})
-	}
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a")
+		r.deleteStateTopic()
+		r.mustImport(`{"runnel_export":1,"processor":"other","commits":99,"id":"5","erasures":3}`+"\n"+`{"end":true}`, force)
+		r.settleLedger()
+		r.wantKept(true)
+	})
 }
 
 // An Erase may be the call that finds the topic deleted.
@@ -363,5 +360,60 @@ func TestEraseMeetsADeletion(t *testing.T) {
 		in.stop()
 		r.mustImport(r.exportKept(), replace)
 		r.wantLedger("b:1")
+	})
+}
+
+// An erasure that comes back with an import deletes the kept cache that has missed it, but not one whose state has begun later.
+func TestImportedErasure(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("anna", "bob")
+		r.eraseElsewhere(1)
+		file := r.export()
+		r.deleteStateTopic()
+		r.book("later")
+		kit.Contains(r, r.exportKept(), "anna")
+
+		r.mustImport(file, force)
+		r.settleLedger()
+		kit.Contains(r, r.exportKept(), "later")
+		kit.Eq(r, "files with the key", filesWith(r, r.config.Dir, "anna"), 0)
+	})
+}
+
+func TestErasureAfterAWrongClock(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		var lead atomic.Int64
+		lead.Store(int64(365 * day))
+		r.openOn(vfs.NewSim(1), stream.Options{WallClock: func() time.Time { return time.Now().Add(time.Duration(lead.Load())) }})
+		r.config.Dir = r.TempDir()
+		r.eraseElsewhere(1)
+		lead.Store(0)
+		r.book("anna")
+		r.deleteStateTopic()
+		in := r.start(script)
+		kit.Check(r, in.Erase(r.Context(), "bob"))
+		in.stop()
+		r.wantKept(true)
+		r.eraseElsewhere(1)
+		r.settleLedger()
+		r.wantKept(false)
+	})
+}
+
+// Bringing a cache back after a restore keeps the one with the calls since.
+func TestKeptAfterARestoreIsUndone(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{})
+		r.config.Dir = r.TempDir()
+		r.book("a")
+		backup := disk.Crash()
+		r.book("b", "c", "d", "e")
+		r.openOn(backup, stream.Options{})
+		r.book("later")
+		r.mustImport(r.exportKept(), force)
+		r.settleLedger()
+		kit.Contains(r, r.exportKept(), "later")
 	})
 }

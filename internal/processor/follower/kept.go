@@ -137,7 +137,7 @@ func (k *Kept) review(topicID string, present form.Checkpoint) {
 		if present.Origin == m.Checkpoint.ID {
 			return stale("its export has been imported")
 		}
-		if present.HasErasedSince(m.Checkpoint) {
+		if present.HasErasedSince(m.Checkpoint, k.source.Wall()) {
 			return errMissedErasure
 		}
 		if !slices.Contains(k.mu.reported, suffix) {
@@ -182,7 +182,7 @@ func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) (eras
 	erasedAt = max(shown.Checkpoint.NextErasedAt(k.source.Wall()), k.mu.erasedAt+1) // the status may lack the last commit
 	k.mu.erasedAt = erasedAt
 	return erasedAt, k.each(true, func(_ string, c cache.Cache, m Mark) (err error) {
-		if shown.Checkpoint.HasErasedSince(m.Checkpoint) {
+		if shown.Checkpoint.HasErasedSince(m.Checkpoint, k.source.Wall()) {
 			return errMissedErasure
 		}
 		for left := keys; len(left) > 0; {

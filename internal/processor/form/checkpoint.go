@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -31,8 +32,10 @@ type Checkpoint struct {
 	// History is random, and stays the same until the state starts empty, or is imported from anything but the export of the
 	// topic's last checkpoint. It is 0 in a state that release 6 has written.
 	History uint64 `json:"history,omitzero"`
-	// Parent is the export whose import has begun History, or zero.
+	// Parent is the export whose import has begun History, if that was the processor's own and the topic had no state.
 	Parent Parent `json:"parent,omitzero"`
+	// StartedAt is the wall time in ms at which History has begun with an empty state, or 0.
+	StartedAt int64 `json:"started_at,omitzero"`
 	// Records counts the other records of the transaction in this topic. A reader that gets fewer knows that compaction was faster.
 	Records int `json:"records"`
 
@@ -72,19 +75,26 @@ func (c Checkpoint) Supersedes(other Checkpoint) bool {
 	return c.Digest == other.Digest || ((isLater || isDescendant) && !c.IsImporting)
 }
 
-// HasErasedSince reports whether the state at c has had an erasure that another state lacks. The counts alone cannot tell that after
-// a restore or a deletion, which takes them back.
-func (c Checkpoint) HasErasedSince(other Checkpoint) bool {
-	return c.ErasedAt > other.ErasedAt || c.Erasures > other.Erasures
+// HasErasedSince reports whether the state at c may have had an erasure that another state lacks. It compares times, since a restore
+// or a deletion takes the count back.
+func (c Checkpoint) HasErasedSince(other Checkpoint, wall int64) bool {
+	if c.ErasedAt == 0 {
+		return c.Erasures > other.Erasures
+	}
+	cleanUpTo := max(other.ErasedAt, other.StartedAt)
+	if cleanUpTo > wall+time.Minute.Milliseconds() { // a wrong clock has set it, so it proves nothing
+		return c.ErasedAt != other.ErasedAt
+	}
+	return c.ErasedAt > cleanUpTo
 }
 
 // NextErasedAt returns the ErasedAt of an erasure at a wall time.
 func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt+1) }
 
-// CountErasure notes an erasure at a wall time.
-func (c *Checkpoint) CountErasure(wall int64) {
+// CountErasure notes an erasure with a result of NextErasedAt.
+func (c *Checkpoint) CountErasure(erasedAt int64) {
 	c.Erasures++
-	c.ErasedAt = c.NextErasedAt(wall)
+	c.ErasedAt = erasedAt
 }
 
 // NewID returns an ID for a checkpoint, which is never 0.

@@ -202,7 +202,7 @@ func (im *importer) noteLaterCommits(source form.Checkpoint) {
 }
 
 func (im *importer) noteErasures(source form.Checkpoint) {
-	if h := im.stage.header; source.HasErasedSince(form.Checkpoint{Erasures: h.Erasures, ErasedAt: h.ErasedAt}) {
+	if h := im.stage.header; source.HasErasedSince(form.Checkpoint{Erasures: h.Erasures, ErasedAt: h.ErasedAt}, im.stage.wall) {
 		im.notef("processor %s has erased keys after the commit that the file has; erase them again, and delete the file", h.Processor)
 	}
 }

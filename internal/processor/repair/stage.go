@@ -214,7 +214,7 @@ func (s *stage) finalCheckpoint(name string, last form.Checkpoint, begun uint64)
 		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: begun,
 		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, Imported: s.fileID(),
 	}
-	c.History, c.Parent = s.historyAfter(last)
+	c.History, c.Parent = s.historyAfter(name, last)
 	if s.usesWall || s.clock.Drain != "" {
 		c.Format = form.TimeFormat
 	}
@@ -223,8 +223,8 @@ func (s *stage) finalCheckpoint(name string, last form.Checkpoint, begun uint64)
 		return c
 	}
 	c.Number = max(c.Number, h.Number+1)
-	// The erasures of a state from elsewhere must not cost the target its kept caches.
-	if h.Processor == name && (last.History == h.History || last.Digest.Keys <= 0) {
+	// The erasures of another processor must not cost the target its kept caches.
+	if h.Processor == name {
 		c.ErasedAt = max(c.ErasedAt, h.ErasedAt)
 		c.Erasures = max(c.Erasures, h.Erasures)
 	}
@@ -239,7 +239,7 @@ func (s *stage) finalCheckpoint(name string, last form.Checkpoint, begun uint64)
 
 // historyAfter continues the target's history if the file is the export of its last checkpoint. Otherwise a cache may have something
 // that the file lacks, and a new history makes its instance keep it aside.
-func (s *stage) historyAfter(last form.Checkpoint) (uint64, form.Parent) {
+func (s *stage) historyAfter(name string, last form.Checkpoint) (uint64, form.Parent) {
 	h := s.header
 	if h == nil || h.AcceptsLoss {
 		return form.NewID(), form.Parent{}
@@ -248,6 +248,9 @@ func (s *stage) historyAfter(last form.Checkpoint) (uint64, form.Parent) {
 	isLatest := isOfTarget && (last.Number == h.Number || last.Digest == h.Digest())
 	if isLatest || last.Imported == s.fileID() {
 		return last.History, last.Parent
+	}
+	if h.Processor != name || last.Digest.Keys > 0 { // after a restore, the target's state is another branch of the same history
+		return form.NewID(), form.Parent{}
 	}
 	return form.NewID(), form.Parent{History: h.History, Number: h.Number}
 }
