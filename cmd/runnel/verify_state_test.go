@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -47,6 +48,7 @@ func (b *bank) withEngine(fn func(e *stream.Engine)) {
 func (b *bank) runLedger(cache string, fn func(p *state.Processor)) {
 	b.withEngine(func(e *stream.Engine) {
 		config := state.Config{Name: "ledger", Dir: filepath.Join(b.tmp, cache), Logger: b.log.Logger()}
+		config.Producer.Linger = 10 * time.Second // so that each commit is one batch, however the goroutines run
 		p := kit.Must(state.New(e, config))(b.t)
 		stop := streamtest.Go(b.t, p.Run)
 		defer stop()
