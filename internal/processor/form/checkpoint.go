@@ -89,7 +89,7 @@ func (c Checkpoint) HasErasedSince(other Checkpoint, wall int64) bool {
 }
 
 // NextErasedAt returns the ErasedAt of an erasure at a wall time.
-func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt+1) }
+func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt+1, c.StartedAt+1) }
 
 // CountErasure notes an erasure with a result of NextErasedAt.
 func (c *Checkpoint) CountErasure(erasedAt int64) {
