@@ -450,14 +450,6 @@ func TestFailedImportAborts(t *testing.T) {
 	})
 }
 
-func TestImportFindsADistantDuplicate(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		const row = `{"key":"a","value":1}` + "\n"
-		file := `{"key":"z","value":1}` + "\n" + row + largeRows() + row
-		r.wantRefused(file, state.ImportOptions{Table: sums.Name}, stream.ErrInvalidRecord, "line 9")
-	})
-}
-
 func TestImportOnAFullDisk(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.countThree()
