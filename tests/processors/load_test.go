@@ -181,6 +181,11 @@ func (l *load) probeAt(in *instance, at time.Time) {
 		return err == nil
 	})
 	l.acknowledged.Store(body, true)
+	l.awaitProbes(in)
+}
+
+// awaitProbes waits until an instance shows all probes so far.
+func (l *load) awaitProbes(in *instance) {
 	kit.Await(l.site, hangTime, in.name+" shows a new event", func() bool {
 		in.requireAlive()
 		total, err := in.total("probe")
@@ -203,5 +208,8 @@ func (l *load) end() {
 	l.senders.Wait()
 	for place := range l.site.instances {
 		l.probeAt(l.site.instances[place].Load(), l.timeOf(l.count.Load()+eventsPerHour))
+	}
+	for place := range l.site.instances {
+		l.awaitProbes(l.site.instances[place].Load())
 	}
 }
