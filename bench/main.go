@@ -3,6 +3,10 @@
 //	go run ./bench                       most rows, as Markdown tables
 //	go run ./bench -run '^P1$' -json     one of them, as a line of JSON
 //	go run ./bench -run '^P1$' -cpuprofile cpu.out
+//	go run ./bench -run ^state/          stream/state: sums, a meter, and a large state
+//	go run ./bench -run ^nexmark/        the queries of package nexmark
+//
+// The last two take minutes, so they run only if -run selects them. -records sets their number of events.
 //
 // The machine is the least code that does a row's work on the same records with the same durability. It is not a log
 // that a program could use. Rows of groups, commits and transactions have only Runnel.
@@ -13,7 +17,7 @@
 // except those that need a kill, which the profile leaves out.
 //
 // The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
-// with other systems added, also for the suites clients/, workers/, remote/, state/ and idle/. The program in
+// with other systems added, also for the suites clients/, workers/, remote/ and idle/. The program in
 // figures makes the figures of the manual.
 //
 // # Method

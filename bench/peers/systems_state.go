@@ -7,22 +7,12 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/bench/peers/systems/kafkastreams"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqliteusage"
-	"github.com/runnelmq/runnel/bench/systems/runnelstate"
 )
 
-func countsEvents(r catalog.Row) bool { return r.Kind == catalog.Events }
+func countsEvents(r catalog.Row) bool { return r.Kind == catalog.Events && !r.IsNexmark() }
 
-// stateSystems are those of the suite catalog.State.
+// stateSystems are the alternatives in the suite catalog.State.
 var stateSystems = []versus.System{
-	{
-		Name: "Runnel, state", Role: versus.Subject, Suite: catalog.State, Script: runnelstate.Measure, RunIfChild: runnelstate.RunIfChild,
-		How: "`stream/state` with a `Dir` and values in JSON, on an engine that syncs. Each minute goes to a handler when it closes.",
-	},
-	{
-		Name: "Runnel, no state", Role: versus.Limit, Suite: catalog.State, Script: runnelstate.MeasureLimit,
-		Only: func(r catalog.Row) bool { return r.Kind != catalog.Scripted },
-		How:  "`Process` decodes the events, in transactions of up to 10,000. Callers store their events with `ProduceSync`.",
-	},
 	{
 		Name: "Kafka Streams", Suite: catalog.State, Only: countsEvents, Script: kafkastreams.Measure, Remove: kafkastreams.Remove,
 		How: "Version 4.4.0 with `exactly_once_v2`, the Processor API, RocksDB behind the record cache, and values in JSON. " +

@@ -54,7 +54,7 @@ const (
 	Clients Suite = "clients" // franz-go talks to a broker
 	Workers Suite = "workers" // the workers of a queue are spread over instances
 	Remote  Suite = "remote"  // a copy is kept in an object store
-	State   Suite = "state"   // sums are kept for the keys of a stream
+	State   Suite = "state"   // a stream is processed with state; the keys begin with state/ or nexmark/
 	Idle    Suite = "idle"    // a service has nothing to do
 )
 
@@ -96,6 +96,7 @@ type Row struct {
 	Backlog   int             `json:"backlog,omitempty"`  // the most jobs that wait; default store.MaxBacklog
 	Keys      int             `json:"keys,omitempty"`     // that have a sum
 	Meter     bool            `json:"meter,omitempty"`    // ids are remembered, and there are sums for each minute too
+	Query     int             `json:"query,omitempty"`    // its number in Nexmark
 	Headline  harness.Metric  `json:"headline,omitempty"` // the figure by which the systems of a Scripted row are ranked
 
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with
@@ -114,6 +115,9 @@ type Timed struct {
 
 // Growth reports whether the row shows how Runnel's cost grows, and compares it with nothing.
 func (r Row) Growth() bool { return strings.HasPrefix(r.Name, "growth/") }
+
+// IsNexmark reports whether the row is a query of Nexmark.
+func (r Row) IsNexmark() bool { return r.Query != 0 }
 
 // Reads reports whether the row only reads the log of one partition that such rows share.
 func (r Row) Reads() bool { return r.Kind == Scan || r.Kind == Random }

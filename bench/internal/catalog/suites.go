@@ -136,6 +136,33 @@ func sums(sizes Sizes) []Row {
 	}}
 }
 
+// nexmark has a million events if -records has its default. They span 100 s.
+func nexmark(sizes Sizes) []Row {
+	const meanJSONBytes = 280
+	query := func(number int, title string) Row {
+		return Row{
+			Name: fmt.Sprint("nexmark/q", number), Title: title, Kind: Events, Suite: State, Synced: true, Query: number,
+			Records: sizes.Records, Size: meanJSONBytes, Timed: Timed{OnDemand: true},
+		}
+	}
+	return []Row{
+		query(1, "convert each bid's price"),
+		query(2, "select some bids"),
+		query(3, "join auctions with their sellers"),
+		query(4, "average winning price by category"),
+		query(5, "most bids in a hopping window"),
+		query(7, "highest bid in a tumbling window"),
+		query(8, "new sellers: a join in a window"),
+		query(9, "winning bid of each auction"),
+		query(11, "bids in each bidder's sessions"),
+		query(15, "distinct bidders and auctions by day"),
+		query(17, "statistics of each auction"),
+		query(18, "last bid by auction and bidder"),
+		query(19, "top ten bids of each auction"),
+		query(20, "join bids with their auctions"),
+	}
+}
+
 // idleService lasts for 30 s if -time has its default, so that it includes the engine's rarer chores.
 func idleService() []Row {
 	return []Row{{

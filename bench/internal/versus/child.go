@@ -34,7 +34,7 @@ type outcome struct {
 // RunTrialIfChild does not return in a process that Run has started. Such a child prints its outcome and waits to be
 // killed. It exits if its parent is gone.
 func RunTrialIfChild(peers []System) {
-	for _, s := range peers {
+	for _, s := range withOwnSystems(peers) {
 		if s.RunIfChild != nil {
 			s.RunIfChild()
 		}

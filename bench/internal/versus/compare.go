@@ -20,6 +20,8 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/outbox", "package outbox", "nooutbox"},
 	{"stream/cluster", "FullQueues", "nofullqueues"},
 	{"stream/state", "package state", "nostate"},
+	{"stream/state", ") Drain(", "nonexmark"},
+	{"stream/state", "Strict bool", "nonexmark"},
 }
 
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.

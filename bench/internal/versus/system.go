@@ -65,7 +65,7 @@ func withOwnSystems(peers []System) []System {
 		peer.Role = cmp.Or(peer.Role, Peer)
 		all = append(all, peer)
 	}
-	return all
+	return slices.Concat(all, stateSystems, nexmarkSystems)
 }
 
 const (

@@ -5,13 +5,12 @@ package versus
 import (
 	"errors"
 	"runtime"
-	"slices"
 	"testing"
 )
 
 // Runnel and the machine do every row that they take part in, and pass the verifier.
 func TestOwnSystems(t *testing.T) {
-	for _, s := range append(slices.Clip(ownSystems), consumerMode("Borrow")) {
+	for _, s := range append(withOwnSystems(nil), consumerMode("Borrow")) {
 		for _, key := range TriedRows {
 			err := Try(t.Context(), s, key, t.TempDir())
 			elsewhere := errors.Is(err, errors.ErrUnsupported) && runtime.GOOS != "linux"
