@@ -22,7 +22,7 @@ declare -A folders=(
   [crash]='tests/crash'
   [kafka]='stream/cluster'
   [machine]='internal/storage/vfs'
-  [modules]='stream/otel stream/watermill examples/outbox bench/peers :!*/go.mod'
+  [modules]='stream/otel stream/watermill examples/outbox bench/peers bench/nexmark :!*/go.mod'
   [outbox]='stream/outbox'
   [proxy]='stream/web'
   [remote]='stream/remote'
@@ -151,7 +151,7 @@ step_modules() {
   for dir in $(grep -Fvx -e . -e ./tests -e ./stream/outbox/drivers <<<"$modules"); do
     go test -C "$dir" -vet=off ./...
   done
-  (cd bench/peers && test_only ./systems/runnelwire)
+  (cd bench/peers && test_only ./systems/runnelwire ./nexmarksql)
 }
 
 # Kafka clients of other languages, against stream/wire.
