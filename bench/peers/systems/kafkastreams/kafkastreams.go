@@ -3,12 +3,10 @@
 package kafkastreams
 
 import (
-	"bytes"
 	"context"
 	"embed"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -18,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/usage"
+	"github.com/runnelmq/runnel/bench/peers/systems/jvm"
 	"github.com/runnelmq/runnel/bench/store"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -31,10 +30,7 @@ const warmUpSuffix = "-warm"
 
 // Measure is the script. Its error matches errors.ErrUnsupported if Java or Maven is missing.
 func Measure(ctx context.Context, r catalog.Row, c store.Config, _ time.Duration) (harness.Sample, error) {
-	classpath, err := prepare(ctx, c.Dir)
-	if errors.Is(err, exec.ErrNotFound) {
-		return nil, errors.Join(errors.ErrUnsupported, err)
-	}
+	classpath, err := jvm.Prepare(ctx, c.Dir, sources)
 	if err != nil {
 		return nil, err
 	}
@@ -58,67 +54,24 @@ func Measure(ctx context.Context, r catalog.Row, c store.Config, _ time.Duration
 	if _, err := java.StdinPipe(); err != nil { // the program ends with this one
 		return nil, err
 	}
-	output, err := run(java, c.Dir)
+	output, err := jvm.Run(java, c.Dir)
 	if err != nil {
 		return nil, err
 	}
 	return verify(r, output)
 }
 
-// prepare writes the sources to a directory, and has Maven fetch the jars.
-func prepare(ctx context.Context, dir string) (classpath string, _ error) {
-	if err := os.CopyFS(dir, sources); err != nil {
-		return "", err
-	}
-	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
-	if _, err := run(mvn, dir); err != nil {
-		return "", err
-	}
-	text, err := os.ReadFile(filepath.Join(dir, "classpath"))
-	return strings.TrimSpace(string(text)), err
-}
-
-func run(cmd *exec.Cmd, dir string) (string, error) {
-	var stderr bytes.Buffer
-	cmd.Dir = dir
-	cmd.Stderr = &stderr
-	output, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("%s: %w: %.2000s%.2000s", cmd.Args[0], err, &stderr, output)
-	}
-	return string(output), nil
-}
-
 // verify checks the output of Usage.java, and returns its figures.
 func verify(r catalog.Row, output string) (harness.Sample, error) {
-	var results usage.Results
+	times, results, _ := strings.Cut(output, "\n")
 	var took, cpu time.Duration
-	for line := range strings.Lines(output) {
-		var key string
-		var start int64
-		var sum usage.Sum
-		var err error
-		switch kind, fields, _ := strings.Cut(line, " "); kind {
-		case "took":
-			_, err = fmt.Sscan(fields, &took, &cpu)
-		case "id":
-			results.AddID(strings.TrimSpace(fields))
-		case "total":
-			_, err = fmt.Sscan(fields, &key, &sum.Count, &sum.Amount)
-			results.AddTotal(key, sum)
-		default:
-			_, err = fmt.Sscan(fields, &key, &start, &sum.Count, &sum.Amount)
-			results.AddMinute(key, start, sum)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("the line %q: %w", line, err)
-		}
+	if _, err := fmt.Sscanf(times, "took %d %d", &took, &cpu); err != nil {
+		return nil, fmt.Errorf("the line %q: %w", times, err)
 	}
 	sample := harness.Sample{harness.Verified: float64(r.Records)}
 	sample.SetRate(r.Records, took)
 	sample.SetRatio(harness.CPUPerRecord, int64(cpu), int64(r.Records))
-	return sample, results.Verify(r)
+	return sample, usage.VerifyLines(r, results)
 }
 
 // Remove deletes the topics and the groups of Measure.
