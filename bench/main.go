@@ -6,7 +6,7 @@
 //	go run ./bench -run ^state/          stream/state: sums, a meter, and a large state
 //	go run ./bench -run ^nexmark/        the queries of package nexmark
 //
-// The last two take minutes, so they run only if -run selects them. -records sets their number of events.
+// The last two take minutes, so they run only if -run selects them. -records sets the number of events, of which Nexmark has half.
 //
 // The machine is the least code that does a row's work on the same records with the same durability. It is not a log
 // that a program could use. Rows of groups, commits and transactions have only Runnel.

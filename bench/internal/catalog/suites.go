@@ -136,13 +136,13 @@ func sums(sizes Sizes) []Row {
 	}}
 }
 
-// nexmark has a million events if -records has its default. They span 100 s.
+// nexmark has half a million events if -records has its default. They span 50 s.
 func nexmark(sizes Sizes) []Row {
 	const meanJSONBytes = 280
 	query := func(number int, title string) Row {
 		return Row{
 			Name: fmt.Sprint("nexmark/q", number), Title: title, Kind: Events, Suite: State, Synced: true, Query: number,
-			Records: sizes.Records, Size: meanJSONBytes, Timed: Timed{OnDemand: true},
+			Records: max(sizes.Records/2, 1), Size: meanJSONBytes, Timed: Timed{OnDemand: true},
 		}
 	}
 	return []Row{
