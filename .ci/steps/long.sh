@@ -72,6 +72,7 @@ step_programs() {
   test_only -timeout 0 ./cmd/runnel -long -scale "$(size 1)"
   lint_module bench/peers
   go test -C bench/peers -vet=off ./...
+  (cd bench/peers && test_only -timeout 0 . -run TestFlinkRows -flink)
 }
 
 # At this scale, every operation of a history is followed by an image.

@@ -3,12 +3,15 @@
 // repository.
 //
 //	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
-//	go run ./bench/figures -state -kafka HOST:PORT          the same for the tables of stream/state alone
+//	go run ./bench/figures -state -kafka HOST:PORT          the same for the section "Tables and windows" alone
+//	go run ./bench/figures -nexmark                         the same for "Nexmark"
+//	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays, except with -state.
+// on the PATH. No figure of an earlier run stays, except with -state, -nexmark or -flink, which can be combined.
+// Flink needs a JDK and Maven.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -34,9 +37,11 @@ var pages = []string{"docs/reference/benchmarks.md", "README.md"}
 const chartsDir = "docs/reference/charts"
 
 func main() {
-	var p plan
+	p := plan{only: map[string]*bool{}}
 	flag.BoolVar(&p.tiny, "tiny", false, "try every step with little work; print the tables, and change no file")
-	flag.BoolVar(&p.onlyState, "state", false, "measure and rewrite only the tables of stream/state")
+	for _, pt := range parts {
+		p.only[pt.name] = flag.Bool(pt.name, false, "measure and rewrite only the tables of "+pt.about)
+	}
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
 	flag.StringVar(&p.postgres, "postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
 	flag.StringVar(&p.kafka, "kafka", "", "the `address` of a Kafka broker for the rows that need one")
@@ -72,7 +77,7 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		return err
 	}
 	all := tables
-	if p.onlyState {
+	if p.isPartial() {
 		all = tablesIn(texts)
 		maps.Copy(all, tables)
 	}
@@ -88,10 +93,13 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	for i, page := range pages {
 		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
 	}
-	if p.onlyState {
+	for _, pt := range p.parts() {
+		err = errors.Join(err, drawCharts(ctx, results, pt.file()))
+	}
+	if p.isPartial() {
 		return err
 	}
-	return errors.Join(err, drawCharts(ctx, results))
+	return errors.Join(err, drawCharts(ctx, results, diskFile))
 }
 
 func readPages() (texts []string, _ error) {
@@ -108,9 +116,16 @@ func readPages() (texts []string, _ error) {
 // tables returns the tables as Markdown, by the names of their marks.
 func (p plan) tables(results string) (map[string]string, error) {
 	file := func(name string) string { return filepath.Join(results, name) }
-	state, err := versus.StateTables(file(stateFile))
-	if err != nil || p.onlyState {
-		return map[string]string{"state": state}, err
+	ofParts := map[string]string{}
+	for _, pt := range p.parts() {
+		text, err := pt.tables(file(pt.file()))
+		if err != nil {
+			return nil, err
+		}
+		ofParts[pt.name] = text
+	}
+	if p.isPartial() {
+		return ofParts, nil
 	}
 	tables, err := versus.ManualTables(versus.ManualRuns{
 		Disk: file(diskFile), Memory: file(memoryFile), Clients: file(clientFile), Servers: file(serverFile),
@@ -122,7 +137,7 @@ func (p plan) tables(results string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	tables["state"] = state
+	maps.Copy(tables, ofParts)
 	tables["backlogs"] = benchmarks.backlogTable()
 	tables["tracing"] = benchmarks.tracingTable()
 	tables["testing"] = benchmarks.testingTable()

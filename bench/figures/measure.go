@@ -21,7 +21,6 @@ const (
 	memoryFile      = "memory.json"
 	clientFile      = "clients.json"
 	serverFile      = "servers.json"
-	stateFile       = "state.json"
 	benchmarkSuffix = ".txt"
 )
 
@@ -36,12 +35,15 @@ type step struct {
 // A plan is what the command line says about the measurements.
 type plan struct {
 	postgres, kafka string
-	tiny, onlyState bool
+	tiny            bool
+	only            map[string]*bool // the flags of the parts, by name
 }
 
 // hasRemotePrograms reports whether the rows of the remote copy can run.
-func hasRemotePrograms() bool {
-	return !slices.ContainsFunc([]string{"minio", "litestream", "sqlite3"}, func(name string) bool {
+func hasRemotePrograms() bool { return hasPrograms("minio", "litestream", "sqlite3") }
+
+func hasPrograms(names ...string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool {
 		_, err := exec.LookPath(name)
 		return err != nil
 	})
@@ -49,6 +51,9 @@ func hasRemotePrograms() bool {
 
 // measure runs all steps, and returns the directory of their results.
 func measure(ctx context.Context, p plan) (results string, err error) {
+	if err := p.checkPrograms(); err != nil {
+		return "", err
+	}
 	root, err := os.Getwd()
 	if err != nil {
 		return "", err
@@ -75,12 +80,14 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 	if err := inTurn(p.builds(programs)...); err != nil {
 		return "", err
 	}
-	lanes := [][]step{append(p.measurements(root, programs), p.withServers(root, programs), p.state(root, programs))}
+	first := p.measurements(root, programs)
+	second := append([]step{p.withServers(root, programs)}, p.partSteps(root, programs)...)
+	lanes := [][]step{slices.Concat(first, second)}
 	switch {
-	case p.onlyState:
-		lanes = [][]step{{p.state(root, programs)}}
+	case p.isPartial():
+		lanes = [][]step{p.partSteps(root, programs)}
 	case p.tiny: // its figures mean nothing, and the rows with servers mostly wait
-		lanes = [][]step{p.measurements(root, programs), {p.withServers(root, programs), p.state(root, programs)}}
+		lanes = [][]step{first, second}
 	}
 	if err := harness.Parallel(len(lanes), func(i int) error { return inTurn(lanes[i]...) }); err != nil {
 		return "", err
@@ -92,7 +99,7 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 // builds come first, so that the compiler does not run beside a measurement.
 func (p plan) builds(programs string) []step {
 	peers := step{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}}
-	if p.onlyState {
+	if p.isPartial() {
 		return []step{peers}
 	}
 	return []step{
@@ -155,14 +162,6 @@ func (p plan) withServers(root, programs string) step {
 	}}
 }
 
-// state measures stream/state.
-func (p plan) state(root, programs string) step {
-	return step{peersDir, stateFile, []string{
-		onExt4In(root), p.size("10", "1"), filepath.Join(programs, "peers"), "-json", "-kafka", p.kafka, "-run", "^state/",
-		"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"), "-records", p.size("1000000", "10000"),
-	}}
-}
-
 func (s step) run(ctx context.Context, results string) (err error) {
 	cmd := exec.CommandContext(ctx, s.command[0], s.command[1:]...)
 	cmd.Dir = s.dir
@@ -183,11 +182,12 @@ func (s step) run(ctx context.Context, results string) (err error) {
 	return nil
 }
 
-func drawCharts(ctx context.Context, results string) error {
+// drawCharts draws the charts that a file of the results has figures for, and leaves all its tables beside that file.
+func drawCharts(ctx context.Context, results, file string) error {
 	charts, err := filepath.Abs(chartsDir)
 	if err != nil {
 		return err
 	}
-	command := []string{"go", "run", ".", "-from", filepath.Join(results, diskFile), "-charts", charts}
-	return step{peersDir, "all-systems.md", command}.run(ctx, results)
+	command := []string{"go", "run", ".", "-from", filepath.Join(results, file), "-charts", charts}
+	return step{peersDir, strings.TrimSuffix(file, ".json") + ".md", command}.run(ctx, results)
 }

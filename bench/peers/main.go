@@ -12,11 +12,12 @@
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also River, DBOS and the outbox on a PostgreSQL server
 //
-// Five suites have systems of their own, and run only if -run selects them:
+// These suites have systems of their own, and run only if -run selects them:
 //
 //	go run -C bench/peers . -run ^clients/   franz-go on Runnel and on kfake; with -kafka, also on that broker
 //	go run -C bench/peers . -run ^workers/   workers with FullQueues; with -kafka also there, with -postgres beside River
-//	go run -C bench/peers . -run ^state/     stream/state beside SQLite; with -kafka, a JDK and Maven, also Kafka Streams
+//	go run -C bench/peers . -run ^state/     stream/state beside SQLite; with a JDK and Maven also Flink, and with -kafka Kafka Streams
+//	go run -C bench/peers . -run ^nexmark/   the queries of Nexmark; with a JDK and Maven, five of them also on Flink
 //	go run -C bench/peers . -run ^idle/      the CPU time of an idle service; it takes 45 s
 //	go run -C bench/peers . -run ^remote/    the remote copy beside Litestream
 //

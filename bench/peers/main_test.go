@@ -17,6 +17,8 @@ import (
 
 var withMinIO = flag.Bool("minio", false, "run the rows remote/, with the programs minio, litestream and sqlite3 of the PATH")
 
+var withFlink = flag.Bool("flink", false, "run the rows of Flink, with the JDK and Maven of the PATH")
+
 func TestMain(m *testing.M) {
 	versus.RunTrialIfChild(peers)
 	os.Exit(m.Run())
@@ -68,7 +70,9 @@ func TestRun(t *testing.T) {
 
 // The rows of a large state run with real processes and a kill, and give the figures of the manual.
 func TestStateRows(t *testing.T) {
-	args := []string{"-dir", t.TempDir(), "-run", "^state/", "-rounds", "1", "-time", "1ms", "-records", "500", "-json"}
+	args := []string{
+		"-dir", t.TempDir(), "-run", "^state/", "-systems", "Runnel|SQLite", "-rounds", "1", "-time", "1ms", "-records", "500", "-json",
+	}
 	var stdout, stderr strings.Builder
 	if status := versus.Run(t.Context(), peers, args, &stdout, &stderr); status != 0 {
 		t.Fatalf("exit status %d\n%s", status, &stderr)
@@ -76,6 +80,23 @@ func TestStateRows(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	kit.Check(t, os.WriteFile(file, []byte(stdout.String()), 0o666))
 	kit.Contains(t, kit.Must(versus.StateTables(file))(t), "| SQLite | No state |", "| 5,000 | the time to rebuild")
+}
+
+// Each job of Flink passes the verifier on both backends. The events fill more than one window.
+func TestFlinkRows(t *testing.T) {
+	if !*withFlink {
+		t.Skip("needs -flink")
+	}
+	verified := 0
+	for rows, records := range map[string]string{"^state/": "110000", "^nexmark/": "220000"} {
+		args := []string{"-dir", t.TempDir(), "-run", rows, "-systems", "Flink", "-rounds", "1", "-records", records}
+		var stdout, stderr strings.Builder
+		if status := versus.Run(t.Context(), peers, args, &stdout, &stderr); status != 0 {
+			t.Fatalf("exit status %d\n%s", status, &stderr)
+		}
+		verified += strings.Count(stdout.String(), "| 110,000")
+	}
+	kit.Eq(t, "verified entries", verified, 2*len(versus.FlinkKeys))
 }
 
 // Every row of the remote copy runs and leaves no files, and each of its figures is in some table.

@@ -1,10 +1,11 @@
-//go:build !nostate
+//go:build !nostate && !nonexmark
 
 package main
 
 import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/versus"
+	"github.com/runnelmq/runnel/bench/peers/systems/flink"
 	"github.com/runnelmq/runnel/bench/peers/systems/kafkastreams"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqliteusage"
 )
@@ -19,8 +20,18 @@ var stateSystems = []versus.System{
 			"The JVM first warms up with a fifth of the events. The broker does not sync. Ids never expire, and no minute is closed.",
 	},
 	{
-		Name: "SQLite, sums", Suite: catalog.State, Only: countsEvents, Script: sqliteusage.Measure,
+		Name: versus.SQLiteSums, Suite: catalog.State, Only: countsEvents, Script: sqliteusage.Measure,
 		How: "Pure Go, WAL mode, `synchronous=full`, a cache of 64 MiB, and upserts in transactions of 10,000 events, " +
 			"which are in a table of the same database. Each minute is read and deleted when it is over.",
+	},
+	{
+		Name: versus.FlinkOnRocksDB, Suite: catalog.State, Only: flink.Takes, Host: flink.Host{},
+		How: "Version 2.3.0 in one JVM that has warmed up, with the DataStream API, a parallelism of 1, object reuse and no Kryo. " +
+			"It takes an incremental, exactly-once checkpoint each second. RocksDB has 512 MiB and Bloom filters. The events are JSON " +
+			"in memory, and the results go to a file without a transaction. The CPU time leaves out the JIT compiler.",
+	},
+	{
+		Name: versus.FlinkOnHeap, Suite: catalog.State, Only: flink.Takes, Host: flink.Host{},
+		How: "The same with the state as objects on the heap, and full checkpoints.",
 	},
 }

@@ -92,5 +92,8 @@ func (rep *report) writeCharts(dir string) error {
 			return err
 		}
 	}
+	if groups := rep.flinkBars(); len(groups) > 0 {
+		return os.WriteFile(filepath.Join(dir, flinkChart), drawBars("Events for each core-second", groups), 0o666)
+	}
 	return nil
 }

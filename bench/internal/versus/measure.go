@@ -147,7 +147,7 @@ func (o *options) checkSpace() error {
 	return nil
 }
 
-// measure runs a row with the contenders that take part in it. It fails only if ctx ends.
+// measure runs a row with the contenders that take part in it. It fails only if ctx ends, or a session cannot be closed.
 func (r *runner) measure(ctx context.Context, row row) (result, error) {
 	taking := slices.DeleteFunc(slices.Clone(r.contenders), func(c *contender) bool { return !row.takes(c.System) })
 	run := r.takeTurns
@@ -178,7 +178,9 @@ func (r *runner) measure(ctx context.Context, row row) (result, error) {
 	return res, nil
 }
 
-func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([]harness.Outcome, error) {
+func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) (_ []harness.Outcome, err error) {
+	started := sessions{}
+	defer func() { err = errors.Join(err, started.close()) }()
 	rounds := r.rounds
 	if row.Timed.Once {
 		rounds = 1
@@ -187,12 +189,14 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 	for _, c := range taking {
 		sides = append(sides, harness.Side{Label: c.label, Run: func(ctx context.Context) (sample harness.Sample, _ error) {
 			err := r.withTrial(ctx, c, row, func(t trial) (err error) {
-				switch row.Kind {
-				case catalog.Embed:
+				switch {
+				case c.Host != nil:
+					sample, err = started.round(ctx, c.System, row, r.root)
+				case row.Kind == catalog.Embed:
 					sample, err = measureEmbedding(ctx, c, t)
-				case catalog.Scripted:
+				case row.Kind == catalog.Scripted:
 					sample, err = c.Script(ctx, row.Row, store.Config{Dir: t.Dir, Address: t.Address}, t.Time)
-				case catalog.Crash:
+				case row.Kind == catalog.Crash:
 					sample, err = t.spawnCrash(ctx, c.program)
 				default:
 					sample, err = r.runTrial(ctx, c, t)

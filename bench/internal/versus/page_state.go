@@ -31,7 +31,7 @@ func StateTables(file string) (string, error) {
 	rates := harness.Table{Head: []string{"Work", "Runnel", "Kafka Streams", "SQLite", "No state", "Key"}}
 	for _, key := range stateRateKeys {
 		r := rep.row(key)
-		streams, sqlite := r.entry("Kafka Streams"), r.entry("SQLite, sums")
+		streams, sqlite := r.entry("Kafka Streams"), r.entry(SQLiteSums)
 		rates.Add(r.Title, r.subjectFigure(), r.withCPU(streams), r.withCPU(sqlite), r.withCPU(r.best(Limit)), key)
 	}
 

@@ -52,6 +52,7 @@ func FuzzReport(f *testing.F) {
 		var rep report
 		if json.Unmarshal([]byte(text), &rep) == nil {
 			rep.markdown()
+			drawBars("", rep.flinkBars())
 			for _, panels := range rep.charts() {
 				drawSVG(panels)
 			}

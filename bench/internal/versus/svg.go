@@ -31,7 +31,10 @@ type point struct {
 }
 
 // The background is transparent. All colours are of medium lightness, so that they read on light and on dark pages.
-const ink = "#768390"
+const (
+	ink           = "#768390"
+	subjectColour = "#e5532b"
+)
 
 var palette = []string{
 	"#5f7fb8", "#a371f7", "#2f81f7", "#2b9a4c", "#b08800", "#149ca6", "#d957a0", "#a9785c", "#7c9417", "#c2662d", "#8f6fc0", "#4f8f7f",
@@ -41,7 +44,7 @@ var palette = []string{
 func (p point) style() (colour, attributes string) {
 	switch p.role {
 	case Subject:
-		return "#e5532b", `stroke-width="3.5"`
+		return subjectColour, `stroke-width="3.5"`
 	case Limit:
 		return ink, `stroke-width="1.5" stroke-dasharray="5 4"`
 	}
@@ -54,8 +57,7 @@ const chartWidth, panelHeight, lineHeight = 880, 360, 14
 func drawSVG(panels []panel) []byte {
 	var b bytes.Buffer
 	across := min(len(panels), 2)
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" `+
-		`font-family="sans-serif" font-size="12">`+"\n", chartWidth, (len(panels)+1)/2*panelHeight)
+	beginSVG(&b, (len(panels)+1)/2*panelHeight)
 	for i, p := range panels {
 		fmt.Fprintf(&b, `<g transform="translate(%d %d)">`+"\n", i%2*chartWidth/2, i/2*panelHeight)
 		p.draw(&b, float64(chartWidth/across))
@@ -63,6 +65,11 @@ func drawSVG(panels []panel) []byte {
 	}
 	b.WriteString("</svg>\n")
 	return b.Bytes()
+}
+
+func beginSVG(w io.Writer, height int) {
+	fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" `+
+		`font-family="sans-serif" font-size="12">`+"\n", chartWidth, height)
 }
 
 func drawText(w io.Writer, x, y float64, colour, attributes, text string) {

@@ -52,6 +52,8 @@ type System struct {
 	// runner's process, so that it can stop its servers after an interrupt. It also does the kinds catalog.Events
 	// and catalog.Updates, which run in a child as other trials do.
 	Script func(ctx context.Context, r catalog.Row, c store.Config, d time.Duration) (harness.Sample, error)
+	// Host takes the place of Script for a system that takes long to warm up.
+	Host Host
 	// RunIfChild does not return in a process that the system itself has started; nil: it starts none.
 	RunIfChild func()
 }

@@ -24,14 +24,14 @@ var TriedRows = []string{
 	"state/sum", "state/meter", "state/update", "nexmark/q5", "nexmark/q19",
 }
 
-// ErrNotTaken says that a system takes no part in a row, or needs a server for it.
+// ErrNotTaken says that a system takes no part in a row, or needs a server or a Session for it.
 var ErrNotTaken = errors.New("the system takes no part in the row")
 
 // Try checks an adapter. It runs a row in this process and in the empty directory dir, at a size that takes
 // milliseconds, and fails unless the records are verified and the row has its figure.
 func Try(ctx context.Context, s System, key, dir string) error {
 	t := tinyTrial(key, dir)
-	if s.remote() || s.Postgres || !t.takes(s) {
+	if s.remote() || s.Postgres || s.Host != nil || !t.takes(s) {
 		return ErrNotTaken
 	}
 	if err := t.runHere(ctx, s); err != nil {

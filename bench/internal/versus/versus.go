@@ -3,7 +3,7 @@
 // their own keeps away from Runnel's users.
 //
 // A System is an adapter to the interfaces of package store. A trial is one row by one system, in a new process and for
-// a fixed time. The systems take turns, and every figure is the median of the rounds.
+// a fixed time; only a Session keeps its process. The systems take turns, and every figure is the median of the rounds.
 //
 // Every record is read back and compared. A system that fails has no figures in that row, and the exit status is 1.
 package versus

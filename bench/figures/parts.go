@@ -1,0 +1,66 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/bench/internal/versus"
+)
+
+// A part is a run of bench/peers whose tables can be rewritten without the others.
+type part struct {
+	name          string // of its flag, its mark and its file of results
+	about         string
+	rows, systems string // the values of -run and -systems
+	imageGiB      string
+	programs      []string // that must be on the PATH
+	tables        func(file string) (string, error)
+}
+
+var parts = []part{{
+	name: "state", about: "stream/state beside Kafka Streams, and with many keys",
+	rows: "^state/", systems: "Runnel|Kafka Streams|SQLite", imageGiB: "10", tables: versus.StateTables,
+}, {
+	name: "nexmark", about: "all queries of Nexmark",
+	rows: "^nexmark/", systems: "Runnel", imageGiB: "4", tables: versus.NexmarkTable,
+}, {
+	name: "flink", about: "stream/state beside Flink",
+	rows: "^(" + strings.Join(versus.FlinkKeys, "|") + ")$", systems: "Runnel, (state|Nexmark)|Flink|SQLite", imageGiB: "4",
+	programs: []string{"java", "javac", "mvn"}, tables: versus.FlinkTables,
+}}
+
+func (pt part) file() string { return pt.name + ".json" }
+
+// isPartial reports whether the command line has chosen parts.
+func (p plan) isPartial() bool {
+	return slices.ContainsFunc(parts, func(pt part) bool { return *p.only[pt.name] })
+}
+
+// parts returns the chosen parts, or else all.
+func (p plan) parts() []part {
+	return slices.DeleteFunc(slices.Clone(parts), func(pt part) bool { return p.isPartial() && !*p.only[pt.name] })
+}
+
+// partSteps returns the steps that measure the parts.
+func (p plan) partSteps(root, programs string) (steps []step) {
+	for _, pt := range p.parts() {
+		steps = append(steps, step{peersDir, pt.file(), []string{
+			onExt4In(root), p.size(pt.imageGiB, "1"), filepath.Join(programs, "peers"), "-json", "-kafka", p.kafka,
+			"-run", pt.rows, "-systems", pt.systems,
+			"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"), "-records", p.size("1000000", "10000"),
+		}})
+	}
+	return steps
+}
+
+// checkPrograms fails before the run if a part would fail after it.
+func (p plan) checkPrograms() error {
+	for _, pt := range p.parts() {
+		if !hasPrograms(pt.programs...) {
+			return fmt.Errorf("the tables of %s need %s on the PATH", pt.about, strings.Join(pt.programs, ", "))
+		}
+	}
+	return nil
+}
