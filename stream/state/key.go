@@ -1,8 +1,8 @@
 package state
 
 import (
-	"fmt"
 	"math"
+	"strconv"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -20,9 +20,11 @@ func Parts(key string) []string { return form.SplitParts(key) }
 // sign, and the digits of n - math.MinInt64. For a time, pass its UnixMilli.
 func Number(n int64) string {
 	if n < 0 {
-		return fmt.Sprintf("-%019d", n-math.MinInt64)
+		return "-" + Number(n-math.MinInt64)
 	}
-	return fmt.Sprintf("%019d", n)
+	const zeros = "0000000000000000000"
+	digits := strconv.AppendInt(make([]byte, 0, len(zeros)), n, 10)
+	return zeros[len(digits):] + string(digits)
 }
 
 // Range is the keys from From up to, but without, To, in the order of their bytes. The zero value is all keys.
