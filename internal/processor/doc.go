@@ -9,6 +9,7 @@
 //	repair      the import of such a file
 //	advice      the commands that errors name
 //	cache       a cache, in pebble
+//	fastjson    JSON for plain types
 //	form        the stored form
 //	poll        how readers wait
 //	fault       the errors that all parts share
@@ -22,8 +23,9 @@
 // A run joins an election (run.go, election.go), and is a standby until it wins. A reader only follows (reader.go).
 // The owner fences the last one, loads the state,
 // finds the offsets at which the inputs continue, and begins a term (owner.go, positions.go, serve.go). The loop asks the merge what
-// is next, and calls the handler (loop.go, attempt.go) or lets the fetcher read (fetch.go, ends.go). The committer seals the calls as a
-// batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait (status.go).
+// is next, and calls the handler (loop.go, attempt.go) or lets the fetcher read (fetch.go, ends.go, ahead.go). The committer seals the
+// calls as a batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait
+// (status.go).
 //
 // There is one way to recover. Any failed commit ends the term and drops all that is not committed, and the next term begins at the log.
 // Some faults are waited out without blaming a record: a codec's outage (postpone.go), a topic that is unknown for a moment

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -35,6 +36,7 @@ type fetcher struct {
 	fullAt     time.Time // of the last poll that was full
 	recordSize int       // the mean of the last poll
 	holding    []stream.TopicPartition
+	decoding   sync.WaitGroup // see decodeAhead
 }
 
 func newFetcher(ctx context.Context, t *term) (*fetcher, error) {
@@ -79,6 +81,7 @@ func namesOf(partitions []*partition) (tps []stream.TopicPartition) {
 }
 
 func (f *fetcher) close() {
+	f.decoding.Wait()
 	if f.consumer != nil {
 		poll.Close(f.consumer)
 	}
@@ -209,6 +212,7 @@ func (f *fetcher) add(polled []stream.Record) error {
 		records[i] = record{Record: r, partition: p, merged: watermark.Record{Timestamp: form.Millis(r.Timestamp), Round: f.inputs.merge.Round}}
 		f.inputs.add(&records[i], wall)
 	}
+	f.decodeAhead(records)
 	return nil
 }
 

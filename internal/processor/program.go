@@ -13,8 +13,10 @@ import (
 
 // Input says how to read a topic.
 type Input struct {
-	// Decode decodes a record. It also returns the result of state.Input.Time, or zero.
-	Decode   func(r *stream.Record) (Decoded, time.Time, error)
+	// Prepare does the part of Decode that runs no code of the application, on any goroutine. It may be nil, and may return nil.
+	Prepare func(r *stream.Record) Decoded
+	// Decode decodes a record, given the result of Prepare or nil. It also returns the result of state.Input.Time, or zero.
+	Decode   func(r *stream.Record, prepared Decoded) (Decoded, time.Time, error)
 	HasTime  bool // state.Input.Time is set
 	MaxDelay time.Duration
 

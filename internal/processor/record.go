@@ -27,6 +27,7 @@ type record struct {
 	partition *partition
 	next      *record // in the partition
 	merged    watermark.Record
+	prepared  prepared
 
 	// decode sets these, and merged.At, when the record becomes the next event of its partition.
 	decoded Decoded // nil after an attempt, which may have changed the value
@@ -97,7 +98,7 @@ func (r *record) callDecoder() (at time.Time, err error) {
 			err = fmt.Errorf("panic: %v", v)
 		}
 	}()
-	r.decoded, at, err = r.partition.input.Decode(r.Record)
+	r.decoded, at, err = r.partition.input.Decode(r.Record, r.prepared.take())
 	if err != nil {
 		return at, fault.OfCodec(usercode.SafeError(err))
 	}

@@ -11,19 +11,24 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// unmarshal undoes store.marshal. The result shares no memory with encoded, even if the codec is careless.
-func unmarshal[V any](codec stream.Codec[V], encoded []byte) (value V, err error) {
-	if codec != nil {
-		value, err = codec.Decode(bytes.Clone(encoded))
-	} else {
-		err = json.Unmarshal(encoded, &value)
+func isJSON[V any](codec stream.Codec[V]) bool { return codec == nil || codec == stream.JSONCodec[V]() }
+
+// unmarshal undoes store.marshal, into a value that is zero. That then shares no memory with encoded, even if the codec is careless.
+func unmarshal[V any](codec stream.Codec[V], encoded []byte, value *V) (err error) {
+	switch {
+	case isJSON(codec) && fastjson.Unmarshal(encoded, value):
+	case codec == nil:
+		err = json.Unmarshal(encoded, value)
+	default:
+		*value, err = codec.Decode(bytes.Clone(encoded))
 	}
-	return value, usercode.SafeError(err)
+	return usercode.SafeError(err)
 }
 
 // store is where values of one type are kept, and how they are encoded.
@@ -46,6 +51,11 @@ func (s store[V]) check(instance processor.Instance) error {
 
 // marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
 func (s store[V]) marshal(instance processor.Instance, dst []byte, value V) ([]byte, error) {
+	if isJSON(s.codec) {
+		if encoded, ok := fastjson.Marshal(&value); ok && string(encoded) != "{}" { // CheckExported may refuse that
+			return encoded, nil
+		}
+	}
 	writer := jsonWriter{instance, s.noun, s.name}
 	switch s.codec {
 	case nil:
@@ -73,8 +83,8 @@ func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
 // decode returns a stored value. If the value does not decode, it fails the view or the call, and returns false.
 func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool) {
 	defer r.FailIfDecodingPanics(s.noun, s.name, key)
-	value, err := unmarshal(s.codec, encoded)
-	if err != nil {
+	var value V
+	if err := unmarshal(s.codec, encoded, &value); err != nil {
 		r.FailDecoding(s.noun, s.name, key, err)
 		return *new(V), false
 	}

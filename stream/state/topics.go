@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"reflect"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -55,38 +57,61 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
 		return
 	}
-	decode := func(raw *stream.Record) (processor.Decoded, time.Time, error) {
-		record, err := in.decode(raw)
-		own := record.Time
-		if own.IsZero() {
-			record.Time = record.Timestamp
+	input := processor.Input{HasTime: in.Time != nil, MaxDelay: in.MaxDelay}
+	if isJSON(in.Codec) && fastjson.IsPlain(reflect.TypeFor[V]()) {
+		input.Prepare = func(raw *stream.Record) processor.Decoded {
+			d := new(decoded[V])
+			if !fastjson.Unmarshal(raw.Value, &d.value) {
+				return nil
+			}
+			return d
 		}
-		return &decoded[V]{record, fn}, own, err
 	}
-	p.inner.HandleInput(in.Topic, processor.Input{Decode: decode, HasTime: in.Time != nil, MaxDelay: in.MaxDelay})
+	input.Decode = func(raw *stream.Record, prepared processor.Decoded) (processor.Decoded, time.Time, error) {
+		d, err := in.decode(raw, prepared)
+		d.raw = raw
+		d.handle = fn
+		return d, d.at, err
+	}
+	p.inner.HandleInput(in.Topic, input)
 }
 
-func (in Input[V]) decode(raw *stream.Record) (r Record[V], err error) {
-	r = Record[V]{
-		Key: string(raw.Key), IsTombstone: raw.Value == nil,
-		Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Timestamp: raw.Timestamp, Headers: raw.Headers,
+// decode returns a record's value and time.
+func (in Input[V]) decode(raw *stream.Record, prepared processor.Decoded) (_ *decoded[V], err error) {
+	if raw.Value == nil {
+		return new(decoded[V]), nil
 	}
-	if !r.IsTombstone {
-		if r.Value, err = unmarshal(in.Codec, raw.Value); err == nil && in.Time != nil {
-			r.Time = in.Time(r.Value)
-		}
+	d, isPrepared := prepared.(*decoded[V])
+	if !isPrepared {
+		d = new(decoded[V])
+		err = unmarshal(in.Codec, raw.Value, &d.value)
 	}
-	return r, err
+	if err == nil && in.Time != nil {
+		d.at = in.Time(d.value)
+	}
+	return d, err
 }
 
 // decoded is a record that waits for its handler.
 type decoded[V any] struct {
-	record Record[V]
+	raw    *stream.Record
+	value  V
+	at     time.Time // the result of Input.Time, or zero
+	tx     Tx
 	handle func(context.Context, *Tx, Record[V]) error
 }
 
 func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
-	return d.handle(ctx, &Tx{c}, d.record)
+	raw := d.raw
+	r := Record[V]{
+		Key: string(raw.Key), Value: d.value, IsTombstone: raw.Value == nil, Time: d.at,
+		Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Timestamp: raw.Timestamp, Headers: raw.Headers,
+	}
+	if r.Time.IsZero() {
+		r.Time = r.Timestamp
+	}
+	d.tx = Tx{c}
+	return d.handle(ctx, &d.tx, r)
 }
 
 // Send produces a record to the input, and returns when it is as durable as Config.Producer asks. Pass the receipt to Processor.Wait to

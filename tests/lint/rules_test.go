@@ -165,9 +165,10 @@ var sameLayer = map[string][]string{
 	"internal/processor/advice":    processorParts("form"),
 	"internal/processor/poll":      processorParts("fault"),
 
-	"stream/streamtest":        {"stream/wire", "internal/test/history"},
-	"stream/outbox":            {"stream/job"},
-	"stream/state":             append(processorParts("tables", "look", "export", "repair", "follower", "cache", "form", "fault"), "internal/processor"),
+	"stream/streamtest": {"stream/wire", "internal/test/history"},
+	"stream/outbox":     {"stream/job"},
+	"stream/state": append(processorParts("tables", "look", "export", "repair", "follower", "cache", "form", "fault", "fastjson"),
+		"internal/processor"),
 	"stream/inspect":           {"internal/tool/ops"},
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
