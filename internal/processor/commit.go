@@ -66,7 +66,6 @@ func (c *committer) awaitWork() bool {
 // commit runs a batch's transaction, and gives the cache its changes. After an error, the term must end.
 func (c *committer) commit(ctx context.Context, b *batch) error {
 	changes := b.changes
-	cache.Sort(changes) // the cache takes them faster then
 	offset, err := c.transact(ctx, b)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
@@ -85,7 +84,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 		s.Failure = nil
 	})
 	c.releaseCallers(b)
-	return c.store.Advance(changes, offset, b.checkpoint)
+	return c.store.Advance(cache.BatchOf(changes...), offset, b.checkpoint)
 }
 
 func (c *committer) releaseCallers(b *batch) {

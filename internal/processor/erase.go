@@ -102,7 +102,7 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 }
 
 // eraseSome is a follower.Eraser, for a cache that no term works on.
-func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) ([]cache.Pair, form.Digest, []string, error) {
+func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cache.Batch, form.Digest, []string, error) {
 	state, err := tables.New(&newProgram(h).schema, c, digest)
 	if err != nil {
 		return nil, digest, keys, err
@@ -111,7 +111,7 @@ func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) ([]ca
 	call := state.Begin(form.None, form.None)
 	done := call.Erase(keys)
 	changes, after := state.Seal()
-	return changes, after, keys[done:], call.Reading.Err()
+	return cache.BatchOf(changes...), after, keys[done:], call.Reading.Err()
 }
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.

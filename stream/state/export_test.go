@@ -158,7 +158,7 @@ func TestExportErrors(t *testing.T) {
 		disk := vfs.NewDisk()
 		defer disk.Close()
 		c := kit.Must(cache.Open(disk, vfs.NameOf(filepath.Join(r.config.Dir, "p.state")), 0))(r)
-		kit.Check(r, c.Apply([]cache.Pair{{Key: form.Key(form.KindTable, sums.Name, "a")}}))
+		kit.Check(r, c.Apply(cache.BatchOf(cache.Pair{Key: form.Key(form.KindTable, sums.Name, "a")})))
 		c.Close()
 		want(fromCache, stream.ErrCorrupt, "does not add up")
 	})

@@ -315,7 +315,7 @@ func TestInterruptedPurgeOfAKeptCache(t *testing.T) {
 		var tables atomic.Int64
 		disk.Inject(func(op vfs.Op) error {
 			isNewTable := op.Kind == vfs.OpCreate && strings.Contains(op.Name, "p.kept") && strings.HasSuffix(op.Name, ".sst")
-			if isNewTable && tables.Add(1) == 2 { // the first is that of the flush
+			if isNewTable && tables.Add(1) == 1 { // that of the compaction
 				return errBroken
 			}
 			return nil

@@ -1,5 +1,8 @@
 // Package cache keeps a copy of a processor's state in pebble, on a disk or in memory.
 //
+// Changes gather in a buffer (buffer.go, run.go), which goes to pebble as a whole (write.go, ingest.go). A scan merges the two, and
+// jumps over deleted keys that an earlier scan has passed (scan.go, gaps.go).
+//
 // The cache has no write-ahead log. After a crash it is as it was after some earlier call of Apply, and the state topic has the rest.
 // The first error of any kind ends a cache, and its owner then opens it again or removes it. No error ends the process.
 package cache
@@ -15,7 +18,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/guard"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -52,8 +57,8 @@ type Snapshot interface {
 // It is an interface to keep pebble's generic types from the packages above, each of which would compile them again.
 type Cache interface {
 	Reader
-	// Apply makes all changes at once, in their order. It is fastest if they are sorted.
-	Apply(changes []Pair) error
+	// Apply makes all changes at once.
+	Apply(changes *Batch) error
 	Snapshot() (Snapshot, error)
 	// Flush writes what is only in memory.
 	Flush() error
@@ -68,26 +73,22 @@ type Cache interface {
 }
 
 const (
-	// memTableBytes bounds what a crash loses, and so how much the next start reads from the log. It is over twice the size that pebble
-	// reckons for a processor's largest usual batch, or each such batch would become a file of its own.
-	memTableBytes = 16 << 20
-	maxMemTables  = 2
-	// blockCacheBytes includes the memtables.
-	blockCacheBytes = 64 << 20
+	// memTableBytes is small, since no write goes to a memtable.
+	memTableBytes   = 64 << 10
+	blockCacheBytes = 24 << 20
 	maxOpenFiles    = 256
-	// flushInterval keeps the files of a quiet cache from falling behind the compaction of the state topic.
-	flushInterval = time.Minute
 )
 
 type pebbleCache struct {
-	db          *pebble.DB
-	fs          vfs.FS
-	dir         string
-	keep        int64
-	guard       *guard.FS
-	compactions *guard.Scheduler
-	ctx         context.Context
-	end         context.CancelCauseFunc
+	db           *pebble.DB
+	fs           vfs.FS
+	dir          string
+	keep         int64
+	tableOptions sstable.WriterOptions
+	guard        *guard.FS
+	compactions  *guard.Scheduler
+	ctx          context.Context
+	end          context.CancelCauseFunc
 	// flusher runs flushInterval after the first change that it has not covered. isDirty says that it is set.
 	flusher *time.Timer
 	isDirty atomic.Bool
@@ -97,17 +98,32 @@ type pebbleCache struct {
 	// forced counts the running calls of compactAll.
 	forced atomic.Int32
 
+	// The locks are taken in the order in which they stand here.
+	//
 	// inUse is held for reading during each use of db, since pebble panics once it is closed.
 	inUse sync.RWMutex
-	mu    struct {
+	// flushing is held from the start of a flush until its file is written.
+	flushing chans.Mutex
+	// open has what was applied since the last flush began. It has a lock of its own, so that no read waits for a merge.
+	open struct {
 		sync.Mutex
-		snapshots map[*snapshot]struct{}
+		buffer  buffer
+		applied int // bytes, with those that were replaced
+	}
+	mu struct {
+		sync.Mutex
+		buffer      buffer // the open runs, and then the frozen ones
+		frozen      int    // how many runs the running flush writes
+		flushes     int64  // how often runs have left the buffer
+		storedBytes int64  // of the files, at the last flush
+		gaps        gaps
+		snapshots   map[*snapshot]struct{}
 	}
 }
 
 // Open opens the cache in a directory, or creates it. Its tables leave keep bytes of the disk free. Errors: ErrDamaged; those of Failure.
 func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
-	c := &pebbleCache{fs: fsys, dir: dir, keep: keep}
+	c := &pebbleCache{fs: fsys, dir: dir, keep: keep, flushing: make(chans.Mutex, 1)}
 	c.compactions = guard.NewScheduler(c.mayCompact)
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(Failure(c.guard.Err())) }}
@@ -123,7 +139,8 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 	defer files.Unref()
 	blocks := pebble.NewCache(blockCacheBytes)
 	defer blocks.Unref()
-	c.db, err = pebble.Open(dir, c.options(files, blocks))
+	options := c.options(files, blocks)
+	c.db, err = pebble.Open(dir, options)
 	if failure := c.guard.Err(); failure != nil {
 		if err == nil {
 			_ = c.db.Close()
@@ -133,6 +150,8 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
 	}
+	options.EnsureDefaults()
+	c.tableOptions = options.MakeWriterOptions(0, c.db.TableFormat())
 	c.compactions.Resume()
 	context.AfterFunc(c.ctx, c.Close) // until it is closed, pebble reads a damaged table again and again without a pause
 	return c, nil
@@ -140,24 +159,25 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 
 func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          optionalLinks{FS: c.guard, isRefused: vfs.HasWindowsRules(c.fs)},
-		FormatMajorVersion:          meta.PebbleFormat,
-		Logger:                      guard.Logger{FS: c.guard},
-		Cache:                       blocks,
-		FileCache:                   files,
-		DisableWAL:                  true,
-		MemTableSize:                memTableBytes,
-		MemTableStopWritesThreshold: maxMemTables,
-		L0StopWritesThreshold:       1000, // a stall would never end once a failure has paused the compactions
-		L0CompactionThreshold:       c.flushesPerCompaction(),
-		MaxManifestFileSize:         maxManifestBytes,
-		LBaseMaxBytes:               32 << 20,
+		FS:                    optionalLinks{FS: c.guard, isRefused: vfs.HasWindowsRules(c.fs)},
+		FormatMajorVersion:    meta.PebbleFormat,
+		Logger:                guard.Logger{FS: c.guard},
+		Cache:                 blocks,
+		FileCache:             files,
+		DisableWAL:            true,
+		MemTableSize:          memTableBytes,
+		L0StopWritesThreshold: 1000, // a stall would never end once a failure has paused the compactions
+		L0CompactionThreshold: c.flushesPerCompaction(),
+		MaxManifestFileSize:   maxManifestBytes,
+		LBaseMaxBytes:         32 << 20,
 		EventListener: &pebble.EventListener{
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { c.failReading(info.Details) },
 			BackgroundError: func(err error) { c.failReading(err) },
 		},
 	}
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
+	// Windows and timers put many deletions into each file. Scans jump over them, so they need no compaction of their own.
+	o.Experimental.TombstoneDenseCompactionThreshold = -1
 	o.Experimental.CompactionScheduler = c.compactions
 	return o
 }
@@ -186,6 +206,15 @@ func (c *pebbleCache) failReading(cause error) error {
 	return context.Cause(c.ctx)
 }
 
+// hiddenFailure returns the cause of the cache's end, if the guard has hidden a failure from pebble.
+func (c *pebbleCache) hiddenFailure() error {
+	if c.guard.Err() == nil {
+		return nil
+	}
+	<-c.ctx.Done() // the guard is about to end it
+	return context.Cause(c.ctx)
+}
+
 // use calls fn unless the cache has ended.
 func (c *pebbleCache) use(fn func() error) error {
 	c.inUse.RLock()
@@ -200,54 +229,6 @@ func (c *pebbleCache) use(fn func() error) error {
 }
 
 func (c *pebbleCache) Context() context.Context { return c.ctx }
-
-func (c *pebbleCache) Apply(changes []Pair) error {
-	return c.use(func() error {
-		batch := c.db.NewBatch()
-		defer batch.Close()
-		for _, change := range changes {
-			var op *pebble.DeferredBatchOp
-			if change.Value == nil {
-				op = batch.DeleteDeferred(len(change.Key))
-			} else {
-				op = batch.SetDeferred(len(change.Key), len(change.Value))
-				copy(op.Value, change.Value)
-			}
-			copy(op.Key, change.Key)
-			if err := op.Finish(); err != nil {
-				return err
-			}
-		}
-		err := batch.Commit(pebble.NoSync)
-		if !c.isDirty.Swap(true) {
-			c.flusher = time.AfterFunc(flushInterval, c.flushInBackground)
-		}
-		if !c.mayShrink.Swap(true) {
-			c.shrinker = time.AfterFunc(c.shrinkDelay(), c.shrink)
-		}
-		return err
-	})
-}
-
-func (c *pebbleCache) flushInBackground() {
-	c.isDirty.Store(false)
-	_ = c.Flush() // an error ends the cache
-}
-
-func (c *pebbleCache) Flush() error { return c.use(c.flush) }
-
-// flush writes the memtables, unless the cache ends first.
-func (c *pebbleCache) flush() error {
-	flushed, err := c.db.AsyncFlush()
-	if err != nil {
-		return err
-	}
-	select {
-	case <-flushed:
-	case <-c.ctx.Done():
-	}
-	return context.Cause(c.ctx)
-}
 
 func (c *pebbleCache) Close() {
 	_ = c.Flush() // the log has what is lost
@@ -266,6 +247,8 @@ func (c *pebbleCache) Close() {
 		_ = s.iterator.Close()
 	}
 	clear(c.mu.snapshots)
+	c.open.buffer = nil
+	c.mu.buffer = nil
 	_ = c.db.Close()
 	c.db = nil
 }

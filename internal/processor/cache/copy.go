@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -15,10 +16,7 @@ func (c *pebbleCache) CopyTo(dir string) error {
 		if err := c.db.Checkpoint(dir); err != nil {
 			return err
 		}
-		if c.guard.Err() != nil { // the guard has hidden a failure from pebble, and ends the cache
-			<-c.ctx.Done()
-		}
-		return context.Cause(c.ctx)
+		return cmp.Or(c.hiddenFailure(), context.Cause(c.ctx))
 	})
 }
 
@@ -30,6 +28,9 @@ type optionalLinks struct {
 }
 
 func (o optionalLinks) Link(old, name string) error {
+	if o.PathBase(old) == unfinishedTable { // it does not need its old name, and a copy would take twice the space
+		return o.Rename(old, name)
+	}
 	if o.isRefused || o.Unwrap().Link(old, name) != nil {
 		return errors.ErrUnsupported // FAT reports EPERM, after which pebble would give up
 	}

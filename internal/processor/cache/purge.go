@@ -44,7 +44,7 @@ func (c *pebbleCache) compactAll() error {
 	c.forced.Add(1)
 	defer c.forced.Add(-1)
 	done := make(chan error, 1)
-	go func() { done <- c.db.Compact(c.ctx, []byte{0}, []byte{0xff}, false) }()
+	go func() { done <- c.db.Compact(c.ctx, []byte(allKeys.From), []byte(allKeys.To), false) }()
 	for {
 		select {
 		case err := <-done:

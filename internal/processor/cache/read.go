@@ -8,11 +8,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// scanBytes ends a Scan before its limit, so that large values take little memory.
-const scanBytes = 1 << 20
-
 func (c *pebbleCache) Get(key string) (value []byte, _ error) {
 	err := c.use(func() error {
+		c.mu.Lock()
+		changes := c.mu.buffer
+		c.mu.Unlock()
+		if latest, isChanged := changes.get(key); isChanged {
+			value = latest
+			return nil
+		}
 		stored, closer, err := c.db.Get([]byte(key))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return nil
@@ -26,60 +30,41 @@ func (c *pebbleCache) Get(key string) (value []byte, _ error) {
 	return value, err
 }
 
-func (c *pebbleCache) Scan(s Span, limit int) (pairs []Pair, rest Span, _ error) {
-	err := c.use(func() error {
-		iterator, err := c.db.NewIter(nil)
-		if err != nil {
-			return err
-		}
-		pairs, rest, err = scan(iterator, s, limit)
-		return errors.Join(err, iterator.Close())
-	})
-	return pairs, rest, err
-}
-
-func scan(iterator *pebble.Iterator, s Span, limit int) (pairs []Pair, rest Span, _ error) {
-	if s.IsEmpty() {
-		return nil, Span{}, nil
+func (c *pebbleCache) Scan(span Span, limit int) (pairs []Pair, rest Span, _ error) {
+	s, err := c.Snapshot()
+	if err != nil {
+		return nil, rest, err
 	}
-	iterator.SetBounds([]byte(s.From), []byte(s.To))
-	first, next := iterator.First, iterator.Next
-	if s.IsBackward {
-		first, next = iterator.Last, iterator.Prev
-	}
-
-	size := 0
-	for isValid := first(); isValid; isValid = next() {
-		value, err := iterator.ValueAndErr()
-		if err != nil {
-			return nil, Span{}, err
-		}
-		pair := Pair{string(iterator.Key()), append([]byte{}, value...)}
-		pairs = append(pairs, pair)
-		size += len(pair.Key) + len(pair.Value)
-		if len(pairs) == limit || size >= scanBytes {
-			return pairs, s.After(pair.Key), nil
-		}
-	}
-	return pairs, Span{}, iterator.Error()
+	defer s.Close()
+	return s.Scan(span, limit)
 }
 
 // snapshot implements Snapshot with a pebble iterator, which keeps its files. A real pebble snapshot would make compactions copy
 // old values into new files, where Purge could not tell them from live values.
 type snapshot struct {
-	cache    *pebbleCache
-	iterator *pebble.Iterator
+	cache     *pebbleCache
+	iterator  *pebble.Iterator
+	buffer    buffer
+	flushes   int64 // of the cache, at the time of the snapshot
+	gaps      gaps
+	scanner   scanner
+	resumesAt Span // a Scan of this span continues the last one, without a seek
+	steps     int  // counts the keys that its reads have met
 }
 
 func (c *pebbleCache) Snapshot() (Snapshot, error) {
 	s := &snapshot{cache: c}
+	s.scanner.snapshot = s
 	err := c.use(func() (err error) {
-		// By default pebble takes each key for present, and skips the filters of the last level.
-		if s.iterator, err = c.db.NewIter(&pebble.IterOptions{UseL6Filters: true}); err != nil {
-			return err
-		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// By default pebble takes each key for present, and skips the filters of the last level.
+		if s.iterator, err = c.db.NewIter(&pebble.IterOptions{UseL6Filters: true, SkipPoint: s.countStep}); err != nil {
+			return err
+		}
+		s.buffer = c.mu.buffer
+		s.flushes = c.mu.flushes
+		s.gaps = gaps{c.mu.gaps.clone()}
 		c.mu.snapshots[s] = struct{}{}
 		return nil
 	})
@@ -89,8 +74,19 @@ func (c *pebbleCache) Snapshot() (Snapshot, error) {
 	return s, nil
 }
 
+// countStep is called by pebble for each key that it meets, also for a deleted one.
+func (s *snapshot) countStep([]byte) (isSkipped bool) {
+	s.steps++
+	return false
+}
+
 func (s *snapshot) Get(key string) (value []byte, _ error) {
 	err := s.cache.use(func() error {
+		if latest, isChanged := s.buffer.get(key); isChanged {
+			value = latest
+			return nil
+		}
+		s.resumesAt = Span{}
 		s.iterator.SetBounds(nil, nil)
 		if !s.iterator.SeekPrefixGE([]byte(key)) { // the prefix is the whole key, so the filters are used
 			return s.iterator.Error()
@@ -104,7 +100,7 @@ func (s *snapshot) Get(key string) (value []byte, _ error) {
 
 func (s *snapshot) Scan(span Span, limit int) (pairs []Pair, rest Span, _ error) {
 	err := s.cache.use(func() (err error) {
-		pairs, rest, err = scan(s.iterator, span, limit)
+		pairs, rest, err = s.scan(span, limit)
 		return err
 	})
 	return pairs, rest, err
@@ -125,7 +121,7 @@ func (s *snapshot) Close() {
 
 // The number of pairs that Each reads at a time. It begins low, because many loops want only the first pair.
 const (
-	firstScan   = 4
+	firstScan   = 2
 	longestScan = 1024
 )
 

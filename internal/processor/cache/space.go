@@ -21,7 +21,7 @@ const (
 	// maxManifestBytes bounds pebble's log of its own files, which grows with each flush.
 	maxManifestBytes = 64 << 10
 	// maxFlushes is how many flushes wait for a compaction, if the disk has room for them.
-	maxFlushes = 8
+	maxFlushes = 16
 	// maxCompactionBytes is about the most that one compaction writes.
 	maxCompactionBytes = 256 << 20
 	// Reads get slow with more than maxSmallFiles files of less than smallFileBytes.
@@ -65,7 +65,7 @@ func (c *pebbleCache) room() int64 {
 
 // flushesPerCompaction is low on a disk with little room, since each flush may repeat the same keys.
 func (c *pebbleCache) flushesPerCompaction() int {
-	return int(min(max(c.room()/(2*memTableBytes), 1), maxFlushes))
+	return int(min(max(c.room()/(3*flushBytes), 1), maxFlushes))
 }
 
 func (c *pebbleCache) shrinkDelay() time.Duration {
@@ -85,7 +85,8 @@ func (c *pebbleCache) shrink() {
 
 // limitTable makes a table file respect keep. The other files are small, and the cache could not be opened without them.
 func (c *pebbleCache) limitTable(name string, file pebblevfs.File) pebblevfs.File {
-	if c.keep == 0 || !strings.HasSuffix(name, ".sst") {
+	isTable := strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, unfinishedTable)
+	if c.keep == 0 || !isTable {
 		return file
 	}
 	return &limitedFile{File: file, cache: c}

@@ -1,10 +1,5 @@
 package cache
 
-import (
-	"slices"
-	"strings"
-)
-
 // Pair is a key with its value. Among changes, a nil value deletes the key.
 type Pair struct {
 	Key   string
@@ -17,16 +12,14 @@ func PairSize(key string, value []byte) int {
 	return len(key) + len(value) + overhead
 }
 
-// Sort sorts pairs by their keys.
-func Sort(pairs []Pair) {
-	slices.SortFunc(pairs, func(a, b Pair) int { return strings.Compare(a.Key, b.Key) })
-}
-
 // Span is the keys from From up to, but without, To, and the order in which to visit them. The zero value is empty.
 type Span struct {
 	From, To   string
 	IsBackward bool
 }
+
+// allKeys spans the keys that a cache can have.
+var allKeys = Span{From: "\x00", To: "\xff"}
 
 // Prefixed returns the span of all keys that begin with prefix, whose first byte must be below 0xff.
 func Prefixed(prefix string) Span {
@@ -43,6 +36,9 @@ func (s Span) IsEmpty() bool { return s.From >= s.To }
 
 // Contains reports whether a key is in the span.
 func (s Span) Contains(key string) bool { return s.From <= key && key < s.To }
+
+// Covers reports whether all keys of another span are in this one.
+func (s Span) Covers(other Span) bool { return s.From <= other.From && other.To <= s.To }
 
 // After returns what is left of the span when key has been visited.
 func (s Span) After(key string) Span {
@@ -64,4 +60,26 @@ func (s Span) Before(rest Span) Span {
 		s.To = rest.From
 	}
 	return s
+}
+
+// Beyond returns what is left of the span when a first part of it has been visited.
+func (s Span) Beyond(part Span) Span {
+	if s.IsBackward {
+		s.To = part.From
+	} else {
+		s.From = part.To
+	}
+	return s
+}
+
+// between returns the part of the span that is visited after one key and before another. Either may be "", for the span's own bound.
+func (s Span) between(after, before string) Span {
+	if after != "" {
+		s = s.After(after)
+	}
+	if before != "" {
+		s.IsBackward = !s.IsBackward
+		s = s.After(before)
+	}
+	return Span{From: s.From, To: s.To}
 }

@@ -162,11 +162,11 @@ func purge(c cache.Cache, m Mark) error {
 		return err
 	}
 	m.Purged = m.Checkpoint.Erasures
-	return c.Apply([]cache.Pair{m.pair()})
+	return c.Apply(m.addTo(new(cache.Batch)))
 }
 
 // Eraser returns changes that erase some of keys in a cache with a digest, the digest after them, and the keys that are left.
-type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes []cache.Pair, after form.Digest, left []string, err error)
+type Eraser func(c cache.Cache, digest form.Digest, keys []string) (changes *cache.Batch, after form.Digest, left []string, err error)
 
 // Erase gives the caches the erasure that this instance commits next, and removes the old values from their files. It returns the
 // ErasedAt for that commit.
@@ -186,7 +186,7 @@ func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) (eras
 			return errMissedErasure
 		}
 		for left := keys; len(left) > 0; {
-			var changes []cache.Pair
+			var changes *cache.Batch
 			if changes, m.Checkpoint.Digest, left, err = eraseSome(c, m.Checkpoint.Digest, left); err != nil {
 				return err
 			}
@@ -194,7 +194,7 @@ func (k *Kept) Erase(ctx context.Context, keys []string, eraseSome Eraser) (eras
 				m.Checkpoint.CountErasure(erasedAt)
 				m.Purged = 0 // after a restore, it can be ahead of the count
 			}
-			if err := c.Apply(append(changes, m.pair())); err != nil {
+			if err := c.Apply(m.addTo(changes)); err != nil {
 				return err
 			}
 		}

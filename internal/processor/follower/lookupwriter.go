@@ -4,8 +4,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -18,6 +16,8 @@ const (
 	// Such an entry is dropped after deletedMemory, as Kafka drops a tombstone. They are looked at once in each pruneInterval.
 	deletedMemory = 24 * time.Hour
 	pruneInterval = time.Hour
+	// seenBytes suits up to some million keys.
+	seenBytes = 2 << 20
 )
 
 // lookupWriter puts records into the cache of the lookups. A key can be in several partitions, as after the topic has got more. Its
@@ -31,13 +31,16 @@ type lookupWriter struct {
 
 	isSplit    map[string]bool // by topic: it has several partitions
 	hasWarned  map[string]bool // by topic
-	seen       keyFilter
+	seen       cache.Filter    // spares a load a read for each new key
 	hasDeleted bool
 	prunedAt   time.Time
 }
 
 func newLookupWriter(c cache.Cache, logger *slog.Logger) *lookupWriter {
-	return &lookupWriter{cache: c, logger: logger, isSplit: map[string]bool{}, hasWarned: map[string]bool{}, prunedAt: time.Now()}
+	return &lookupWriter{
+		cache: c, logger: logger, isSplit: map[string]bool{}, hasWarned: map[string]bool{}, prunedAt: time.Now(),
+		seen: cache.NewFilter(seenBytes),
+	}
 }
 
 func (w *lookupWriter) notePartition(tp stream.TopicPartition) {
@@ -56,7 +59,7 @@ func (w *lookupWriter) write(records []stream.Record) error {
 		}
 		key := form.LookupKey(r.Topic, string(r.Key))
 		entry := form.LookupEntry{Partition: r.Partition, Timestamp: form.Millis(r.Timestamp), Value: r.Value}
-		if mayExist := w.seen.add(key); mayExist && w.isSplit[r.Topic] {
+		if mayExist := w.seen.Add(key); mayExist && w.isSplit[r.Topic] {
 			old, exists, err := w.find(key, written)
 			if err != nil {
 				return err
@@ -82,7 +85,7 @@ func (w *lookupWriter) write(records []stream.Record) error {
 			changes = append(changes, cache.Pair{Key: key})
 		}
 	}
-	if err := w.cache.Apply(changes); err != nil {
+	if err := w.cache.Apply(cache.BatchOf(changes...)); err != nil {
 		return err
 	}
 	return w.prune()
@@ -136,23 +139,10 @@ func (w *lookupWriter) prune() error {
 				changes = append(changes, cache.Pair{Key: p.Key})
 			}
 		}
-		if err := w.cache.Apply(changes); err != nil {
+		if err := w.cache.Apply(cache.BatchOf(changes...)); err != nil {
 			return err
 		}
 		span = rest
 	}
 	return nil
-}
-
-// keyFilter is a Bloom filter, which spares a load a read for each new key. It suits up to some million keys.
-type keyFilter [1 << 18]uint64
-
-// add notes a key, and reports whether it may have been noted before.
-func (f *keyFilter) add(key string) (mayExist bool) {
-	hash := xxhash.Sum64String(key)
-	word := &f[hash%uint64(len(f))]
-	bits := uint64(1)<<(hash>>32%64) | uint64(1)<<(hash>>48%64)
-	mayExist = *word&bits == bits
-	*word |= bits
-	return mayExist
 }

@@ -174,7 +174,7 @@ func (r *reader) compareDigests(ctx context.Context) error {
 		return stale("it is from another history, or older than tombstones that compaction has removed")
 	}
 	r.isExact = true
-	return r.store.Advance(nil, r.lastOffset, r.last)
+	return r.store.Advance(new(cache.Batch), r.lastOffset, r.last)
 }
 
 // poll waits for some records, and takes them.
@@ -250,14 +250,14 @@ func (r *reader) apply() (err error) {
 		r.hasSpilled = true
 		r.isExact = false
 	}
-	changes := slices.Clip(r.pending[:count])
+	changes := r.pending[:count]
 	switch {
 	case !r.isExact && !r.isBuilding && r.store.needsCopy():
 		return errNeedsCopy
 	case !r.isExact:
-		err = r.store.spill(changes)
+		err = r.store.spill(cache.BatchOf(changes...))
 	case r.lastOffset != r.store.mark.Offset || count > 0:
-		err = r.store.Advance(changes, r.lastOffset, r.last)
+		err = r.store.Advance(cache.BatchOf(changes...), r.lastOffset, r.last)
 	}
 
 	for _, p := range changes {

@@ -44,14 +44,14 @@ func (f *Follower) LoadAsItIs(ctx context.Context) error {
 				changes = append(changes, cache.Pair{Key: key, Value: r.Value})
 			}
 		}
-		return f.store.spill(changes)
+		return f.store.spill(cache.BatchOf(changes...))
 	}); err != nil {
 		return err
 	}
 	if last.Checkpoint.IsImporting {
 		return f.source.errImporting()
 	}
-	return f.store.Advance(nil, last.Offset, last.Checkpoint)
+	return f.store.Advance(new(cache.Batch), last.Offset, last.Checkpoint)
 }
 
 // LoadCache fills a Store with a copy of a stopped instance's cache, which it does not change. given is that instance's Config.Dir,

@@ -49,9 +49,11 @@ func MarkOf(c cache.Reader) (Mark, error) {
 	return m, nil
 }
 
-func (m Mark) pair() cache.Pair {
+// addTo makes a batch store the mark, and returns the batch.
+func (m Mark) addTo(changes *cache.Batch) *cache.Batch {
 	encoded, _ := json.Marshal(m) // it has only numbers and strings
-	return cache.Pair{Key: markKey, Value: encoded}
+	changes.Set(markKey, encoded)
+	return changes
 }
 
 // Store is the cache of the state, with its mark. The follower and the committer of a term use it in turn.
@@ -170,11 +172,11 @@ func (s *Store) rebuild(topicID string, reason error) (err error) {
 	return s.readMark(topicID)
 }
 
-// Advance applies changes that lead exactly to a checkpoint. It may append to them.
-func (s *Store) Advance(changes []cache.Pair, offset int64, c form.Checkpoint) error {
+// Advance applies changes that lead exactly to a checkpoint. It adds to the batch.
+func (s *Store) Advance(changes *cache.Batch, offset int64, c form.Checkpoint) error {
 	next := Mark{TopicID: s.mark.TopicID, Offset: offset, Checkpoint: c}
 	next.Purged = s.source.Status().Purged
-	if err := s.cache.Apply(append(changes, next.pair())); err != nil {
+	if err := s.cache.Apply(next.addTo(changes)); err != nil {
 		s.hide()
 		return err
 	}
@@ -187,10 +189,11 @@ func (s *Store) Advance(changes []cache.Pair, offset int64, c form.Checkpoint) e
 	return nil
 }
 
-// spill applies changes that lead to no known state, so it takes the mark away. It may append to them.
-func (s *Store) spill(changes []cache.Pair) error {
+// spill applies changes that lead to no known state, so it takes the mark away. It adds to the batch.
+func (s *Store) spill(changes *cache.Batch) error {
 	s.hide()
-	return s.cache.Apply(append(changes, cache.Pair{Key: markKey}))
+	changes.Set(markKey, nil)
+	return s.cache.Apply(changes)
 }
 
 // digest computes the digest of the state by reading the whole cache.

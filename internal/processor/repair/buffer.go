@@ -5,7 +5,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// buffer collects the changes of a cache, which takes them faster in sorted batches.
+// buffer collects the changes of a cache, which takes them faster in large batches.
 type buffer struct {
 	cache    cache.Cache
 	snapshot cache.Snapshot // nil until has needs one
@@ -39,11 +39,10 @@ func (b *buffer) has(key string) (_ bool, err error) {
 }
 
 func (b *buffer) flush() error {
-	changes := make([]cache.Pair, 0, len(b.pending))
+	changes := new(cache.Batch)
 	for key, value := range b.pending {
-		changes = append(changes, cache.Pair{Key: key, Value: value})
+		changes.Set(key, value)
 	}
-	cache.Sort(changes)
 	clear(b.pending)
 	b.bytes = 0
 	if b.snapshot != nil {

@@ -3,6 +3,7 @@ package tables
 import (
 	"bytes"
 	"slices"
+	"strings"
 
 	"github.com/google/btree"
 
@@ -330,7 +331,7 @@ func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest c
 			pairs = append(pairs, p)
 		}
 	}
-	cache.Sort(pairs)
+	slices.SortFunc(pairs, func(a, b cache.Pair) int { return strings.Compare(a.Key, b.Key) })
 	if span.IsBackward {
 		slices.Reverse(pairs)
 	}
