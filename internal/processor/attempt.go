@@ -32,6 +32,7 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !l.isInterrupted(ctx, failure) {
 		failure = l.setAside(s, failure, omitsContent)
 	}
+	l.wall = l.host.wall()
 
 	switch {
 	case failure == nil:

@@ -7,12 +7,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // A batch takes no further call once it has reached one of these, or form.MaxBatchBytes.
 const (
-	maxBatchCalls = 10_000
+	maxBatchCalls = 50_000
 	// maxBatchAge bounds the delay of the output behind a backlog.
 	maxBatchAge = 100 * time.Millisecond
 )
@@ -24,7 +25,7 @@ type batch struct {
 	calls, limit int
 	output       []stream.Record
 	outputBytes  int
-	topics       map[string]bool // of output, and to be created if they are missing
+	topics       []string // of output, and to be created if they are missing
 	late, dead   int64
 	fired        int64
 	erasedAt     int64 // the latest of its calls, or 0
@@ -33,7 +34,8 @@ type batch struct {
 	hasCopy      bool    // that call has copied its subject, as late or dead
 
 	sealed       chan struct{} // closed when it takes no more calls
-	changes      []cache.Pair
+	changes      tables.Changes
+	records      *cache.Batch // of the changes; the committer makes them, and counts them in checkpoint
 	outputTopics []string
 	offsets      stream.Offsets
 	checkpoint   form.Checkpoint
@@ -64,14 +66,13 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	if b.offsets, err = t.inputs.storePositions(t.state); err != nil {
 		return nil, err
 	}
-	var digest form.Digest
-	b.changes, digest = t.state.Seal()
+	b.changes = t.state.Seal()
 	b.outputTopics = topicsOf(b.output)
 
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
-		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID, Records: len(b.changes),
-		Digest: digest, Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
+		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID,
+		Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
 		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs),
 	}
@@ -86,6 +87,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		b.checkpoint.CountErasure(b.erasedAt)
 	}
 	t.checkpoint = b.checkpoint
+	t.lastOutputs = len(b.output)
 	t.sealed, t.open = b, newBatch(limit)
 	t.callers.noteSeal()
 	close(b.sealed)

@@ -14,23 +14,29 @@ import (
 // Call is one call of a handler, or of the function of an Update: its changes to the state, and its output. It holds term.mu.
 type Call struct {
 	tables.Writing
+	*effects
 	term *term
+}
 
-	output      []stream.Record
-	outputBytes int
-	topics      []string // see batch
-	hasCopy     bool
-	isErasing   bool  // it is one of the calls of an Erase
-	erasedAt    int64 // see form.Checkpoint; 0 unless it is the last of them
-	isKept      bool
+// effects is the part of a Call that the next one reuses.
+type effects struct {
+	// The call's output goes straight into the open batch. These are the lengths of the batch's lists before the call.
+	outputsBefore, topicsBefore int
+	isKept                      bool
+	hasCopy                     bool
+	isErasing                   bool  // it is one of the calls of an Erase
+	erasedAt                    int64 // see form.Checkpoint; 0 unless it is the last of them
 }
 
 func (t *term) beginCall(now, closed int64) *Call {
-	return &Call{Writing: t.state.Begin(now, closed), term: t}
+	t.effects = effects{outputsBefore: len(t.open.output), topicsBefore: len(t.open.topics)}
+	return &Call{Writing: t.state.Begin(now, closed), effects: &t.effects, term: t}
 }
 
+func (c *Call) output() []stream.Record { return c.term.open.output[c.outputsBefore:] }
+
 // hasEffect reports whether the call has changed or produced anything.
-func (c *Call) hasEffect() bool { return c.HasChanged() || len(c.output) > 0 || c.erasedAt != 0 }
+func (c *Call) hasEffect() bool { return c.HasChanged() || len(c.output()) > 0 || c.erasedAt != 0 }
 
 // keep adds the call to the open batch. s is nil for an Update.
 func (c *Call) keep(s subject) {
@@ -41,15 +47,11 @@ func (c *Call) keep(s subject) {
 	b.hasCopy = c.hasCopy
 	b.hasUpdates = b.hasUpdates || s == nil
 	b.erasedAt = max(b.erasedAt, c.erasedAt)
-	b.output = append(b.output, c.output...)
-	b.outputBytes += c.outputBytes
-	for _, topic := range c.topics {
-		if b.topics == nil {
-			b.topics = map[string]bool{}
-		}
-		b.topics[topic] = true
+	for _, r := range c.output() {
+		b.outputBytes += outputSize(&r)
 	}
 	c.isKept = true
+	c.Keep()
 	t.noteWork()
 }
 
@@ -57,6 +59,10 @@ func (c *Call) keep(s subject) {
 func (c *Call) end() {
 	if !c.isKept && !sabotage.On(sabotage.FailedCallKept) {
 		c.RollBack()
+		clear(c.output())
+		b := c.term.open
+		b.output = b.output[:c.outputsBefore]
+		b.topics = b.topics[:c.topicsBefore]
 	}
 	c.Reading.End()
 }
@@ -78,10 +84,13 @@ func (c *Call) Produce(r stream.Record, createsTopic bool) {
 }
 
 func (c *Call) addOutput(r stream.Record, createsTopic bool) {
-	c.output = append(c.output, r)
-	c.outputBytes += outputSize(&r)
-	if createsTopic && !slices.Contains(c.topics, r.Topic) {
-		c.topics = append(c.topics, r.Topic)
+	b := c.term.open
+	if b.output == nil {
+		b.output = make([]stream.Record, 0, c.term.lastOutputs*5/4)
+	}
+	b.output = append(b.output, r)
+	if createsTopic && !slices.Contains(b.topics, r.Topic) {
+		b.topics = append(b.topics, r.Topic)
 	}
 }
 
@@ -95,7 +104,7 @@ func outputSize(r *stream.Record) int {
 
 // feedsBack reports whether the call has produced to one of the processor's own inputs.
 func (c *Call) feedsBack() bool {
-	return slices.ContainsFunc(c.output, func(r stream.Record) bool { return c.term.program.inputs[r.Topic] != nil })
+	return slices.ContainsFunc(c.output(), func(r stream.Record) bool { return c.term.program.inputs[r.Topic] != nil })
 }
 
 // cloneContent gives a record bytes of its own.

@@ -10,7 +10,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -65,7 +64,10 @@ func (c *committer) awaitWork() bool {
 
 // commit runs a batch's transaction, and gives the cache its changes. After an error, the term must end.
 func (c *committer) commit(ctx context.Context, b *batch) error {
-	changes := b.changes
+	records, digest := b.changes.Records(c.store.Mark().Checkpoint.Digest)
+	b.records = records
+	b.checkpoint.Records = records.Len()
+	b.checkpoint.Digest = digest
 	offset, err := c.transact(ctx, b)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
@@ -77,6 +79,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 
 	// The callers continue while the cache applies the changes. A view waits until they are applied.
 	c.hasCommitted = true
+	b.subject = nil // it keeps a whole poll in memory
 	c.outputs.noteWritten(b.outputTopics)
 	c.host.board.publish(func(s *status) {
 		s.Committed = b.checkpoint.Number
@@ -84,11 +87,11 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 		s.Failure = nil
 	})
 	c.releaseCallers(b)
-	return c.store.Advance(cache.BatchOf(changes...), offset, b.checkpoint)
+	return c.store.Advance(records, offset, b.checkpoint)
 }
 
 func (c *committer) releaseCallers(b *batch) {
-	b.changes, b.output = nil, nil
+	b.records, b.output = nil, nil
 	c.term.callers.noteOutcome()
 	close(b.done)
 }
@@ -134,7 +137,7 @@ func (c *committer) isRefusal(ctx context.Context, b *batch, err error) bool {
 }
 
 func (c *committer) createTopics(ctx context.Context, b *batch) error {
-	for topic := range b.topics {
+	for _, topic := range b.topics {
 		if c.knownTopics[topic] {
 			continue
 		}
@@ -158,9 +161,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, 
 		output.Produce(ctx, &b.output[i], callback)
 	}
 	record := stream.Record{Topic: c.host.config.StateTopic()}
-	for _, change := range b.changes {
-		record.Key = append(record.Key[:0], change.Key...)
-		record.Value = change.Value
+	for record.Key, record.Value = range b.records.All() {
 		txn.Produce(ctx, &record, nil)
 	}
 	if len(b.offsets) > 0 {
@@ -175,7 +176,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, 
 	if err != nil {
 		return 0, err
 	}
-	if first := receipt.Offset - int64(len(b.changes)); first <= c.store.Mark().Offset {
+	if first := receipt.Offset - int64(b.checkpoint.Records); first <= c.store.Mark().Offset {
 		return 0, fmt.Errorf("%s has lost its end: it goes on at offset %d, and had a checkpoint at %d",
 			record.Topic, first, c.store.Mark().Offset)
 	}

@@ -110,8 +110,8 @@ func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cac
 	defer state.Rest()
 	call := state.Begin(form.None, form.None)
 	done := call.Erase(keys)
-	changes, after := state.Seal()
-	return cache.BatchOf(changes...), after, keys[done:], call.Reading.Err()
+	changes, after := state.Seal().Records(digest)
+	return changes, after, keys[done:], call.Reading.Err()
 }
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.

@@ -37,7 +37,8 @@ type loop struct {
 	unhandled []string
 	awaited   []int // see watermark.Step
 
-	hasLoggedClock bool // see logClockAhead
+	wall           int64 // at the start of the turn, or after its last work
+	hasLoggedClock bool  // see logClockAhead
 }
 
 // run returns when ctx ends, or the term cannot continue. With needsCheckpoint, it causes a commit even if there is no work.
@@ -130,12 +131,12 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 	l.logClockAhead(began)
 	l.merge.NoteWall(began)
 	l.followDrain()
-	for steps, wall := 0, began; steps < turnSteps && wall-began < turnMillis; steps++ {
-		need, err = l.step(ctx, wall)
+	l.wall = began
+	for steps := 0; steps < turnSteps && l.wall-began < turnMillis; steps++ {
+		need, err = l.step(ctx, l.wall)
 		if need != nil || err != nil || ctx.Err() != nil || l.failures.stuck != nil || t.isBatchFull() {
 			break
 		}
-		wall = l.host.wall()
 	}
 	if err == nil {
 		err = l.planWake(need)
@@ -222,12 +223,13 @@ func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
 	t := l.term
 	r := t.inputs.earliest()
 	if r.flaw != nil && l.mayPass(r, wall) {
+		l.wall = l.host.wall()
 		return nil
 	}
 	dead := t.open.dead
 	isDone, err := l.attempt(ctx, r, now, t.clock.Closed)
 	if isDone {
-		t.inputs.take(l.host.wall(), t.open.dead > dead)
+		t.inputs.take(l.wall, t.open.dead > dead)
 	}
 	return err
 }
@@ -240,6 +242,7 @@ func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) erro
 		return err
 	}
 	if entry == nil {
+		l.wall = l.host.wall()
 		t.open.calls++
 		t.noteWork()
 		return nil

@@ -44,7 +44,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 		}); err != nil {
 			return err
 		}
-		t.state.Lookups = lookups
+		t.state.SetLookups(lookups)
 		defer t.endWith(lookups)()
 	}
 	if o.watching == 0 {

@@ -19,7 +19,7 @@ var handlerBackoff = kafka.Backoff{First: fault.ShortestPause, Longest: 30 * tim
 type stuck struct {
 	name     string
 	record   recordPlace
-	listing  string // of a window or a timer
+	due      *tables.DueEntry // nil for a record
 	since    time.Time
 	attempts int
 	cause    error
@@ -65,7 +65,7 @@ func (f *failures) getStuckOn(s subject) *stuck {
 	if f.stuckOn(s) == nil {
 		f.stuck = &stuck{name: s.String(), record: recordPlaceOf(s), since: time.Now()}
 		if due, ok := s.(*dueEntry); ok {
-			f.stuck.listing = due.Listing
+			f.stuck.due = due.DueEntry
 		}
 	}
 	return f.stuck
@@ -106,10 +106,10 @@ func (f *failures) noteRefusal(b *batch) {
 
 // forgetVanished forgets a stuck window or timer that an Update has removed. It needs term.mu.
 func (f *failures) forgetVanished(state *tables.State) error {
-	if f.stuck == nil || f.stuck.listing == "" {
+	if f.stuck == nil || f.stuck.due == nil {
 		return nil
 	}
-	isListed, err := state.Has(f.stuck.listing)
+	isListed, err := state.IsListed(f.stuck.due)
 	if !isListed && err == nil {
 		f.clear()
 	}

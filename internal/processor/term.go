@@ -28,15 +28,17 @@ type term struct {
 	// turn is held by the loop or by an Update, even while the holder waits for room in a batch. So they get their turns in order.
 	turn chans.Mutex
 	// mu guards the fields up to the next blank line. The committer takes it without turn.
-	mu         chans.Mutex
-	isClosed   bool // to further calls
-	state      *tables.State
-	clock      watermark.Clock
-	inputs     *inputs
-	open       *batch
-	sealed     *batch // the one before open, or nil
-	checkpoint form.Checkpoint
-	wake       wakePlan
+	mu          chans.Mutex
+	isClosed    bool // to further calls
+	state       *tables.State
+	clock       watermark.Clock
+	inputs      *inputs
+	open        *batch
+	sealed      *batch          // the one before open, or nil
+	checkpoint  form.Checkpoint // of sealed, but without its Records and Digest
+	wake        wakePlan
+	effects     effects // of the running call
+	lastOutputs int     // how many records sealed has produced
 
 	waker           *poll.Interrupter // of the loop
 	hasWork         chan struct{}     // tells the committer that the open batch has something to commit

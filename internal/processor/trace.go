@@ -34,7 +34,8 @@ func (c *Call) traceOutput(ctx context.Context) {
 	if c.term.tracer == nil {
 		return
 	}
-	for i := range c.output {
-		c.output[i].Headers = c.term.tracer.TraceOutput(ctx, c.output[i].Headers)
+	output := c.output()
+	for i := range output {
+		output[i].Headers = c.term.tracer.TraceOutput(ctx, output[i].Headers)
 	}
 }

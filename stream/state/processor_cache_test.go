@@ -349,3 +349,26 @@ func TestEraseKeysOfALookalike(t *testing.T) {
 		kit.Eq(r, "erased", info, stream.EraseInfo{Found: 1, Tombstones: 1})
 	})
 }
+
+// Fifty processors with 100 kB of state each stay small, after their keys have been overwritten, added and deleted many times.
+func TestManySmallProcessors(t *testing.T) {
+	kit.LongOnly(t, "it handles five million records")
+	inBubble(t, false, func(r *rig) {
+		r.sendMany(100_000, 2000)
+		before := kit.LiveHeap()
+		for i := range 50 {
+			r.config.Name = fmt.Sprint("p", i)
+			r.start(func(p *state.Processor) {
+				events.Handle(p, func(ctx ctxType, tx *state.Tx, in record) error {
+					sums.Put(tx, state.Number(in.Offset), 1)
+					sums.Delete(tx, state.Number(in.Offset-2000))
+					return addToSum(ctx, tx, in)
+				})
+			})
+			r.settle()
+		}
+		grown := (kit.LiveHeap() - before) >> 20
+		r.Logf("the heap has grown by %d MiB", grown)
+		kit.Eq(r, "within 300 MiB", grown <= 300, true)
+	})
+}

@@ -25,14 +25,6 @@ const (
 	wallEntry  = 2 // the same, with IsByWall
 )
 
-// List returns the prefix of the entry's listing, given its key.
-func (e Entry) List(key string) string {
-	if e.IsByWall {
-		return WallList
-	}
-	return ListOf(key)
-}
-
 // Encode returns the entry in memory of its own.
 func (e Entry) Encode() []byte {
 	var room [1 + 2*binary.MaxVarintLen64]byte
@@ -53,24 +45,36 @@ var errNoEntry = errors.New("the record is no entry of a table, a window or a ti
 
 // ParseEntry undoes Encode. The result's Value aliases encoded.
 func ParseEntry(encoded []byte) (Entry, error) {
-	if len(encoded) == 0 || encoded[0] > wallEntry {
+	due, listed, size := parseHeader(encoded)
+	if size == 0 {
 		return Entry{}, errNoEntry
 	}
-	rest := encoded[1:]
-	if encoded[0] == plainEntry {
-		return Entry{Due: Never, Listed: Never, Value: rest}, nil
-	}
+	return Entry{Due: due, Listed: listed, IsByWall: encoded[0] == wallEntry, Value: encoded[size:]}, nil
+}
 
-	var numbers [2]int64
-	for i := range numbers {
-		number, size := binary.Varint(rest)
-		if size <= 0 {
-			return Entry{}, errNoEntry
-		}
-		numbers[i] = number
-		rest = rest[size:]
+// ListedOf returns Listed and IsByWall of an encoded entry that has a listing, and otherwise Never and false.
+func ListedOf(encoded []byte) (listed int64, isByWall bool) {
+	_, listed, _ = parseHeader(encoded)
+	return listed, listed != Never && encoded[0] == wallEntry
+}
+
+// parseHeader returns an entry's times, and how many bytes come before its value. That is 0 if it is no entry.
+func parseHeader(encoded []byte) (due, listed int64, size int) {
+	if len(encoded) == 0 || encoded[0] > wallEntry {
+		return Never, Never, 0
 	}
-	return Entry{Due: numbers[0], Listed: numbers[0] - numbers[1], IsByWall: encoded[0] == wallEntry, Value: rest}, nil
+	if encoded[0] == plainEntry {
+		return Never, Never, 1
+	}
+	due, dueSize := binary.Varint(encoded[1:])
+	if dueSize <= 0 {
+		return Never, Never, 0
+	}
+	earlier, earlierSize := binary.Varint(encoded[1+dueSize:])
+	if earlierSize <= 0 {
+		return Never, Never, 0
+	}
+	return due, due - earlier, 1 + dueSize + earlierSize
 }
 
 // Shape is what the windows of one name have in common.
@@ -91,4 +95,12 @@ func ParseShape(encoded []byte) (Shape, error) {
 	}
 	text := string(encoded)
 	return Shape{Closed: parseSortable(text), Text: text[timeBytes:]}, nil
+}
+
+// ClosedOf returns the Closed of an encoded shape, if its Text is the given one. Unlike ParseShape, it does not allocate.
+func ClosedOf(encoded []byte, text string) (closed int64, ok bool) {
+	if len(encoded) < timeBytes || string(encoded[timeBytes:]) != text {
+		return None, false
+	}
+	return parseSortable(string(encoded[:timeBytes])), true
 }

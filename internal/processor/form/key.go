@@ -57,7 +57,17 @@ func (k Kind) Noun() string {
 
 // Key returns a key in the collection with this kind and name. The name's length comes first, so no name reaches into another.
 func Key(kind Kind, name, rest string) string {
-	return string([]byte{byte(kind), byte(len(name))}) + name + rest
+	return string(AppendKey(make([]byte, 0, UsualKeyBytes), kind, name, rest))
+}
+
+// UsualKeyBytes is the size of a buffer on the stack that has room for most keys.
+const UsualKeyBytes = 128
+
+// AppendKey appends the result of Key.
+func AppendKey(dst []byte, kind Kind, name, rest string) []byte {
+	dst = append(dst, byte(kind), byte(len(name)))
+	dst = append(dst, name...)
+	return append(dst, rest...)
 }
 
 // SplitKey undoes Key. It reports false if the key is too short for that.
@@ -67,6 +77,14 @@ func SplitKey(key string) (name, rest string, ok bool) {
 	}
 	end := 2 + int(key[1])
 	return key[2:end], key[end:], true
+}
+
+// CollectionOf returns the prefix of the collection that a key is in. If the key is too short to tell, it returns that of its kind.
+func CollectionOf(key string) string {
+	if _, rest, ok := SplitKey(key); ok {
+		return key[:len(key)-len(rest)]
+	}
+	return key[:1]
 }
 
 // PositionKey returns the key of a partition's Position.
@@ -88,7 +106,14 @@ func ShapeKey(name string) string { return Key(KindShape, name, "") }
 
 // WindowKey returns the key of a window. Windows sort by the application's key, and then by their start.
 func WindowKey(name, key string, start int64) string {
-	return Key(KindWindow, name, Escape(key)+Separator+sortable(start))
+	return string(AppendWindowKey(make([]byte, 0, UsualKeyBytes), name, key, start))
+}
+
+// AppendWindowKey appends the result of WindowKey.
+func AppendWindowKey(dst []byte, name, key string, start int64) []byte {
+	dst = AppendKey(dst, KindWindow, name, Escape(key))
+	dst = append(dst, Separator...)
+	return append(dst, sortable(start)...)
 }
 
 // SplitWindowKey returns the application's key and the start of a window. Its argument is the rest that SplitKey returns.
@@ -113,53 +138,51 @@ func UserKey(key string) (string, bool) {
 	return userKey, ok
 }
 
-// ListOf returns the prefix of an entry's listing, or "" if the key does not belong to an entry. Each name of windows or timers
-// has a list of its own, so that a name without a handler does not block the others. All tables share one list.
-func ListOf(key string) string {
-	_, rest, ok := SplitKey(key)
-	switch kind := KindOf(key); {
-	case !ok || !kind.HasEntries():
-		return ""
-	case kind == KindTable:
-		return KindListing.Prefix() + KindTable.Prefix()
-	}
-	return KindListing.Prefix() + key[:len(key)-len(rest)]
-}
-
 // WallList is the list of the keys of all tables that expire by the wall clock.
-const WallList = string(rune(KindListing)) + "\x00"
+const WallList = "\x00"
+
+// ListOf returns the name of the list that has an entry's listing. Each name of windows or timers has a list of its own, so that a
+// name without a handler does not block the others. All tables share one list, apart from the keys that expire by the wall clock.
+func ListOf(entryKey string, isByWall bool) string {
+	switch {
+	case isByWall:
+		return WallList
+	case KindOf(entryKey) == KindTable:
+		return entryKey[:1]
+	}
+	return CollectionOf(entryKey)
+}
 
 // ListingKey returns the key that lists an entry for a time.
 func ListingKey(list, entryKey string, at int64) string {
-	return list + sortable(at) + entryKey[len(list)-1:]
+	return KindListing.Prefix() + list + sortable(at) + entryKey[len(list):]
 }
+
+// ListingOverhead is by how many bytes the key of a listing is longer than that of its entry.
+const ListingOverhead = 1 + timeBytes
 
 // ListingValue is the value of every listing. It must not be changed.
 var ListingValue = []byte{0}
 
 // SplitListingKey undoes ListingKey. It reports false if the key is not that of a listing.
 func SplitListingKey(key string) (list string, at int64, entryKey string, ok bool) {
-	if KindOf(key) != KindListing || len(key) < 3 {
+	if KindOf(key) != KindListing || len(key) < 2 {
 		return "", 0, "", false
 	}
-	if rest, isByWall := strings.CutPrefix(key, WallList); isByWall {
-		_, at, entryKey, ok = SplitListingKey(KindListing.Prefix() + KindTable.Prefix() + rest)
-		return WallList, at, entryKey, ok
-	}
-	length := 2
-	if KindOf(key[1:]) != KindTable {
-		length = 3 + int(key[2])
-	}
-	if len(key) < length+timeBytes {
+	isByWall := key[1:2] == WallList
+	list = ListOf(key[1:], isByWall)
+	rest := key[1+len(list):]
+	if len(rest) < timeBytes {
 		return "", 0, "", false
 	}
-	list = key[:length]
-	entryKey = list[1:] + key[length+timeBytes:]
-	return list, TimeOfListing(list, key), entryKey, ListOf(entryKey) == list
+	start := list
+	if isByWall {
+		start = KindTable.Prefix()
+	}
+	entryKey = start + rest[timeBytes:]
+	_, _, ok = SplitKey(entryKey)
+	return list, parseSortable(rest), entryKey, ok && KindOf(entryKey).HasEntries() && ListOf(entryKey, isByWall) == list
 }
-
-// TimeOfListing returns the time in a valid key of that list.
-func TimeOfListing(list, key string) int64 { return parseSortable(key[len(list):]) }
 
 // Separator ends a part of a key. It sorts before every byte of an escaped part.
 const Separator = "\x00"
@@ -187,14 +210,14 @@ func Unescape(part string) string {
 
 // JoinParts is state.Key.
 func JoinParts(parts []string) string {
-	var key strings.Builder
+	key := make([]byte, 0, UsualKeyBytes)
 	for i, part := range parts {
 		if i > 0 {
-			key.WriteString(Separator)
+			key = append(key, Separator...)
 		}
-		key.WriteString(Escape(part))
+		key = append(key, Escape(part)...)
 	}
-	return key.String()
+	return string(key)
 }
 
 // SplitParts is state.Parts.

@@ -166,7 +166,7 @@ func (s *stage) takeEntry(line export.Line) error {
 	if err := s.addOnce(line, key, entry.Encode()); err != nil || entry.Listed == form.Never {
 		return err
 	}
-	return s.add(form.ListingKey(entry.List(key), key, entry.Listed), form.ListingValue)
+	return s.add(form.ListingKey(form.ListOf(key, entry.IsByWall), key, entry.Listed), form.ListingValue)
 }
 
 func (s *stage) noteDropped(name string) {

@@ -2,10 +2,11 @@
 // It knows no topics and no handlers, and is given the time.
 //
 // A view reads a cache's snapshot through a Reading. The owner has a State, which is a cache together with the changes that are not
-// committed yet (workspace.go). One call at a time changes the State through a Writing, and can be rolled back.
+// committed yet (workspace.go). One call at a time changes the State through a Writing, and can be rolled back (changes.go). Most reads
+// of a missing key, and most repeated scans, do not reach the cache (filter.go, order.go).
 //
-// A listing is a record whose key sorts a window, a timer or an expiry by its time. State.Next returns the earliest (duelist.go), and
-// State.Take acts on it (due.go).
+// A listing is a record whose key sorts a window, a timer or an expiry by its time. It follows from its entry (listing.go).
+// State.Next returns the earliest (duelist.go, list.go), and State.Take acts on it (due.go).
 //
 // # Invariants
 //

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor/form"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // Due is a window that closes, or a timer that fires.
@@ -19,10 +18,9 @@ type Due struct {
 type DueEntry struct {
 	Due     Due
 	Handled *Handled
-	Listing string // the key of its listing
 
-	key string
-	end int64
+	key         string
+	end, listed int64
 }
 
 func (d *DueEntry) String() string {
@@ -32,21 +30,17 @@ func (d *DueEntry) String() string {
 // Take acts on a listing whose time has come. It returns the entry if that is due for its handler, whose call must then Remove it.
 // Otherwise it has changed the state by itself, and returns nil.
 func (s *State) Take(l Listing) (*DueEntry, error) {
-	_, listed, key, _ := form.SplitListingKey(l.key)
+	key, listed := l.key, l.At-l.list.grace
 	stored, err := s.work.peek(key)
 	if err != nil {
 		return nil, err
 	}
-	entry, err := form.ParseEntry(stored)
-	if err != nil || entry.Listed != listed {
-		return nil, fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry",
-			stream.ErrCorrupt, key, form.FormatTime(listed))
-	}
+	entry, _ := form.ParseEntry(stored) // the list has just checked it
 	if l.list.handler == nil || entry.Due > listed {
 		return nil, s.expireOrPutOff(key, entry, listed)
 	}
 
-	d := &DueEntry{Handled: l.list.handler, Listing: l.key, key: key, end: entry.Due}
+	d := &DueEntry{Handled: l.list.handler, key: key, end: entry.Due, listed: listed}
 	_, rest, _ := form.SplitKey(key)
 	if d.Handled.Kind == form.KindTimer {
 		d.Due = Due{Key: rest, Start: form.Time(entry.Due), End: form.Time(entry.Due), Value: entry.Value}
@@ -58,9 +52,7 @@ func (s *State) Take(l Listing) (*DueEntry, error) {
 
 // expireOrPutOff deletes a table's key whose time has come, or lists an entry for its later time.
 func (s *State) expireOrPutOff(key string, entry form.Entry, at int64) error {
-	old := entry
 	var encoded []byte
-	entry.Listed = form.Never
 	if entry.Due > at {
 		entry.Listed = entry.Due
 		encoded = entry.Encode()
@@ -69,7 +61,7 @@ func (s *State) expireOrPutOff(key string, entry form.Entry, at int64) error {
 	if err := s.work.set(key, encoded); err != nil {
 		return err
 	}
-	s.due.relist(key, old, entry)
+	s.due.noteCall(s.work.undo)
 	return nil
 }
 

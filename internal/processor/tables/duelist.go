@@ -2,7 +2,6 @@ package tables
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -10,94 +9,13 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
-	"github.com/runnelmq/runnel/stream"
 )
-
-// listAhead is how many listings a list reads at a time. It keeps at most twice as many.
-const listAhead = 256
-
-// list yields the listings of one name of windows or timers, or of all tables, in the order of their times.
-type list struct {
-	prefix  string
-	handler *Handled // nil for the tables, and for a name without one
-	grace   int64    // by which its entries are due later than they are listed, in ms
-
-	// ahead is sorted, and has every listing that sorts before rest. It may also have listings that have been removed.
-	ahead []string
-	rest  cache.Span
-
-	isReported bool // as being due without a handler
-}
-
-func newList(prefix string, handler *Handled) *list {
-	l := &list{prefix: prefix, handler: handler, rest: cache.Prefixed(prefix)}
-	if handler != nil {
-		l.grace = handler.Grace.Milliseconds()
-	}
-	if sabotage.On(sabotage.TimerGraceIgnored) && handler != nil && handler.Kind == form.KindTimer {
-		l.grace = 0
-	}
-	return l
-}
-
-// first returns the earliest listing. Its time is form.Never if there is none.
-func (l *list) first(w *workspace) (Listing, error) {
-	for len(l.ahead) > 0 || !l.rest.IsEmpty() {
-		if len(l.ahead) == 0 {
-			if err := l.readAhead(w); err != nil {
-				return Listing{}, err
-			}
-			continue
-		}
-		key := l.ahead[0]
-		if value, err := w.peek(key); value != nil || err != nil {
-			return Listing{l, key, form.TimeOfListing(l.prefix, key) + l.grace}, err
-		}
-		l.ahead = l.ahead[1:]
-	}
-	return Listing{At: form.Never}, nil
-}
-
-func (l *list) readAhead(w *workspace) error {
-	pairs, rest, err := w.Scan(l.rest, listAhead)
-	if err != nil {
-		return err
-	}
-	for _, p := range pairs {
-		if _, _, _, ok := form.SplitListingKey(p.Key); !ok {
-			return errNoListing(p.Key)
-		}
-		w.assume(p.Key, p.Value)
-		l.ahead = append(l.ahead, p.Key)
-	}
-	l.rest = rest
-	return nil
-}
-
-func errNoListing(key string) error {
-	return fmt.Errorf("%w: the state has the key %.100q, which is no listing", stream.ErrCorrupt, key)
-}
-
-func (l *list) add(key string) {
-	if l.rest.Contains(key) {
-		return
-	}
-	at, isKnown := slices.BinarySearch(l.ahead, key)
-	if isKnown {
-		return
-	}
-	l.ahead = slices.Insert(l.ahead, at, key)
-	if len(l.ahead) > 2*listAhead {
-		l.rest = cache.Span{From: l.ahead[listAhead], To: cache.Prefixed(l.prefix).To}
-		l.ahead = l.ahead[:listAhead]
-	}
-}
 
 // Listing says that an entry may be due at a time.
 type Listing struct {
 	list *list
-	key  string
-	At   int64 // with the grace of its list
+	key  string // of its entry
+	At   int64  // with the grace of its list
 }
 
 // IsWith reports whether two listings have the same name and time.
@@ -107,8 +25,7 @@ func (l Listing) IsWith(other Listing) bool {
 
 // dueList knows what falls due next.
 type dueList struct {
-	work      *workspace
-	byPrefix  map[string]*list
+	byName    map[string]*list
 	handled   []*list // in the order in which they fire at one time: windows from short to long, and then timers
 	expiries  *list   // they come last, so that the other handlers still find the keys
 	byWall    *list   // the expiries that go by the wall clock
@@ -117,14 +34,14 @@ type dueList struct {
 	earliestAdded int64
 }
 
-func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, "")) }
+func listOf(kind form.Kind, name string) string { return form.ListOf(form.Key(kind, name, ""), false) }
 
 func newDueList(w *workspace, handlers []Handled) (*dueList, error) {
-	a := &dueList{work: w, expiries: newList(listOf(form.KindTable, ""), nil), byWall: newList(form.WallList, nil)}
-	a.byPrefix = map[string]*list{a.expiries.prefix: a.expiries, a.byWall.prefix: a.byWall}
+	a := &dueList{expiries: newList(listOf(form.KindTable, ""), nil), byWall: newList(form.WallList, nil)}
+	a.byName = map[string]*list{a.expiries.name: a.expiries, a.byWall.name: a.byWall}
 	for i := range handlers {
 		l := newList(listOf(handlers[i].Kind, handlers[i].Name), &handlers[i])
-		a.byPrefix[l.prefix] = l
+		a.byName[l.name] = l
 		a.handled = append(a.handled, l)
 	}
 	slices.SortStableFunc(a.handled, func(l, other *list) int { return cmp.Compare(l.handler.length(), other.handler.length()) })
@@ -135,12 +52,11 @@ func newDueList(w *workspace, handlers []Handled) (*dueList, error) {
 		if key == "" {
 			return a, err
 		}
-		prefix, _, _, ok := form.SplitListingKey(key)
+		name, _, _, ok := form.SplitListingKey(key)
 		if !ok {
 			return nil, errNoListing(key)
 		}
-		a.list(prefix)
-		span.From = cache.Prefixed(prefix).To
+		span.From = a.list(name).span().To
 	}
 }
 
@@ -154,11 +70,11 @@ func (h *Handled) length() time.Duration {
 	return h.Window.length()
 }
 
-func (a *dueList) list(prefix string) *list {
-	l := a.byPrefix[prefix]
+func (a *dueList) list(name string) *list {
+	l := a.byName[name]
 	if l == nil {
-		l = newList(prefix, nil)
-		a.byPrefix[prefix] = l
+		l = newList(name, nil)
+		a.byName[name] = l
 		a.unhandled = append(a.unhandled, l)
 	}
 	return l
@@ -167,23 +83,31 @@ func (a *dueList) list(prefix string) *list {
 // unlisted stands for an entry that does not exist.
 var unlisted = form.Entry{Due: form.Never, Listed: form.Never}
 
-// relist replaces the listing of a key's old entry by that of its new one. Either may have none.
-func (a *dueList) relist(entryKey string, from, to form.Entry) {
-	if from.Listed == to.Listed && from.IsByWall == to.IsByWall {
-		return
-	}
-	if from.Listed != form.Never {
-		key := form.ListingKey(from.List(entryKey), entryKey, from.Listed)
-		a.work.change(a.work.assume(key, form.ListingValue), nil)
-	}
-	if to.Listed != form.Never {
-		l := a.list(to.List(entryKey))
-		key := form.ListingKey(l.prefix, entryKey, to.Listed)
-		a.work.change(a.work.assume(key, nil), form.ListingValue)
-		l.add(key)
-		if !to.IsByWall {
-			a.earliestAdded = min(a.earliestAdded, to.Listed+l.grace)
+// noteCall tells the lists of the listings that a call has changed, given what its slots were before.
+func (a *dueList) noteCall(before []slotUndo) {
+	for _, u := range before {
+		key := u.slot.key
+		from, to := listingOf(key, u.value), listingOf(key, u.slot.value)
+		if from == to {
+			continue
 		}
+		if from != notListed {
+			a.list(form.ListOf(key, from.isByWall)).hasHead = false
+		}
+		if to != notListed {
+			a.add(u.slot, to)
+		}
+	}
+}
+
+func (a *dueList) add(s *slot, as listedAs) {
+	l := a.list(form.ListOf(s.key, as.isByWall))
+	l.open.add(listed{as.at, s.key, s})
+	if as.at+l.grace <= l.head.At {
+		l.hasHead = false
+	}
+	if !as.isByWall {
+		a.earliestAdded = min(a.earliestAdded, as.at+l.grace)
 	}
 }
 
@@ -214,15 +138,11 @@ func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
 func (s *State) LastDue() (int64, error) {
 	last := form.None
 	for _, l := range s.due.handled {
-		span := cache.Prefixed(l.prefix)
-		span.IsBackward = true
-		key, err := cache.First(s.work, span)
+		at, err := l.last(s.work)
 		if err != nil {
 			return 0, err
 		}
-		if _, at, _, ok := form.SplitListingKey(key); ok {
-			last = max(last, at+l.grace)
-		}
+		last = max(last, at)
 	}
 	return last, nil
 }
@@ -268,12 +188,11 @@ func (s *State) FindUnhandled(now int64, report func(name string)) (names []stri
 			next = min(next, first.At)
 			continue
 		}
-		collection := l.prefix[len(form.KindListing.Prefix()):]
-		name, _, _ := form.SplitKey(collection)
+		name, _, _ := form.SplitKey(l.name)
 		names = append(names, name)
 		if !l.isReported {
 			l.isReported = true
-			report(describe(form.KindOf(collection), name))
+			report(describe(form.KindOf(l.name), name))
 		}
 	}
 	return names, next, nil

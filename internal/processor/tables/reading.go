@@ -13,21 +13,25 @@ import (
 // Reading is what a view or a call reads through. Its methods return no errors. It keeps the first error, which fails the view or
 // the call, and from then on it finds nothing and changes nothing. The values that it returns must not be changed.
 type Reading struct {
+	*source
+	wall    int64 // 0 until wallClock is called
+	err     error
+	isEnded bool
 	// HidesExpired treats all keys with a Keep as if they expired by the wall clock.
 	HidesExpired bool
+}
 
+// source is what a Reading reads. All calls of a State share one.
+type source struct {
 	schema  *Schema
 	state   cache.Reader
 	lookups cache.Reader
 	work    *workspace // nil in a view
-	wall    int64      // 0 until wallClock is called
-	err     error
-	isEnded bool
 }
 
 // NewReading returns the Reading of a view. lookups is not used if the schema has none.
 func NewReading(schema *Schema, state, lookups cache.Reader) Reading {
-	return Reading{schema: schema, state: state, lookups: lookups}
+	return Reading{source: &source{schema: schema, state: state, lookups: lookups}}
 }
 
 // End says that the function of the view or the call has returned.
@@ -95,8 +99,16 @@ func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
 	if !r.canUse(kind, name) || len(key) > form.MaxKey {
 		return form.Entry{}, false
 	}
-	entry, ok := r.entry(form.Key(kind, name, key))
+	entry, ok := r.entry(r.key(kind, name, key))
 	return entry, ok && !r.hasExpired(kind, entry)
+}
+
+// key is form.Key.
+func (r *Reading) key(kind form.Kind, name, key string) string {
+	if r.work == nil {
+		return form.Key(kind, name, key)
+	}
+	return r.work.intern(form.AppendKey(make([]byte, 0, form.UsualKeyBytes), kind, name, key))
 }
 
 // hasExpired reports whether an entry only waits to be deleted.

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -50,3 +51,10 @@ func checkName(kind form.Kind, name string) error {
 
 // describe names a collection in messages.
 func describe(kind form.Kind, name string) string { return kind.Noun() + " " + kafka.Printable(name) }
+
+// describeKey names an entry in messages.
+func describeKey(key string) string {
+	name, _, _ := form.SplitKey(key)
+	userKey, _ := form.UserKey(key)
+	return fmt.Sprintf("%s, key %.200q", describe(form.KindOf(key), name), userKey)
+}

@@ -7,18 +7,17 @@ import (
 
 // State is the state that an owner works on.
 type State struct {
-	// Lookups is the cache of the lookups, if the Schema has any. Set it before the first call.
-	Lookups cache.Reader
 	// IsDraining says that no key expires by the processor's clock, and that timers which are set from now on never fire, except those
 	// of joins.
 	IsDraining bool
 
-	schema  *Schema
-	work    *workspace
+	source
+	running running
 	due     *dueList
 	windows map[string]*windowKind // by name
 	scratch []byte                 // for the codec of the running call
 
+	isGrowing   map[string]bool // by collection; see warnOfGrowth
 	hasUsedWall bool
 	nextClosing int64 // the last result of NextClosing
 }
@@ -26,8 +25,11 @@ type State struct {
 // New returns the state in a cache that has a digest. Errors: stream.ErrInvalidConfig if the open windows do not fit the schema;
 // stream.ErrCorrupt; those of the cache.
 func New(schema *Schema, c cache.Cache, digest form.Digest) (_ *State, err error) {
-	s := &State{schema: schema, work: newWorkspace(c, digest), windows: map[string]*windowKind{}, scratch: make([]byte, 0, 1024)}
-	s.nextClosing = form.None
+	work := newWorkspace(c, digest)
+	s := &State{
+		source: source{schema: schema, state: work, work: work}, windows: map[string]*windowKind{}, scratch: make([]byte, 0, 1024),
+		isGrowing: map[string]bool{}, nextClosing: form.None,
+	}
 	defer s.Rest()
 	if s.due, err = newDueList(s.work, schema.Handled); err != nil {
 		return nil, err
@@ -35,24 +37,25 @@ func New(schema *Schema, c cache.Cache, digest form.Digest) (_ *State, err error
 	return s, s.checkShapes()
 }
 
+// SetLookups must be called before the first call, if the Schema has lookups.
+func (s *State) SetLookups(lookups cache.Reader) { s.lookups = lookups }
+
 // Rest ends a use of the state. It must be called before the cache can get the next batch.
 func (s *State) Rest() { s.work.rest() }
 
 // Set stores a record that is no entry, such as a position. It retains value.
 func (s *State) Set(key string, value []byte) error { return s.work.set(key, value) }
 
-// Has reports whether a record exists.
-func (s *State) Has(key string) (bool, error) {
-	value, err := s.work.peek(key)
-	return value != nil, err
-}
-
 // ChangedBytes returns the size of the open batch's changes.
 func (s *State) ChangedBytes() int { return s.work.changedBytes }
 
-// Seal returns the changes of the open batch and the digest after them, and opens the next batch. The cache must already have the
-// changes of the previous one.
-func (s *State) Seal() ([]cache.Pair, form.Digest) { return s.work.seal(), s.work.digest }
+// Seal returns the changes of the open batch, and opens the next. The cache must already have the changes of the previous one.
+func (s *State) Seal() Changes {
+	for _, l := range s.due.byName {
+		l.seal(s.work)
+	}
+	return s.work.seal()
+}
 
 // UsesTime reports whether the program handles windows or timers, or has added to a window.
 func (s *State) UsesTime() bool { return len(s.schema.Handled) > 0 || len(s.windows) > 0 }

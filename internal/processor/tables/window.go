@@ -49,13 +49,16 @@ func (s *State) checkShapes() error {
 func (c *Writing) latestClosed(k *windowKind) int64 {
 	stored, err := c.state.work.Get(k.shapeKey)
 	c.Reading.Fail(err)
+	if closed, ok := form.ClosedOf(stored, k.shape); ok {
+		return closed
+	}
 	shape := form.Shape{Closed: form.None}
 	if stored != nil {
 		if shape, err = form.ParseShape(stored); err != nil {
 			c.Reading.FailDecoding("topic", c.state.schema.StateTopic, k.shapeKey, err)
 		}
 	}
-	if shape.Text == k.shape || c.Reading.err != nil {
+	if c.Reading.err != nil {
 		return shape.Closed
 	}
 
@@ -143,7 +146,9 @@ func (c *Writing) canRollUp(k *windowKind, at int64) bool {
 }
 
 // HasPassed reports whether all that was due up to a time has fired.
-func (c *Writing) HasPassed(at time.Time) bool { return form.Millis(at) <= c.closed }
+func (c *Writing) HasPassed(at time.Time) bool {
+	return !c.Reading.isEnded && form.Millis(at) <= c.closed
+}
 
 // NoteLate notes that the value for a key and a time has come too late for what, such as "window hourly". That fails the call, unless
 // there is a record that can be kept.
@@ -163,7 +168,7 @@ func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, upd
 			isLate = true
 			continue
 		}
-		stateKey := form.WindowKey(w.Name, key, start)
+		stateKey := c.windowKey(w.Name, key, start)
 		values := old[:0]
 		if entry, ok := c.Reading.entry(stateKey); ok {
 			values = append(values, entry.Value)
@@ -178,7 +183,7 @@ func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, upd
 // addToSession merges a time with the sessions that are less than Gap away from it.
 func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {
 	start, end := at, at+w.Gap.Milliseconds()
-	var keys []string
+	keys := make([]string, 0, 2)
 	var values [][]byte
 	nearby := cache.Span{From: form.WindowKey(w.Name, key, form.None), To: form.WindowKey(w.Name, key, end), IsBackward: true}
 	c.Reading.eachEntry(nearby, func(stateKey string, session form.Entry) bool {
@@ -196,7 +201,7 @@ func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, upd
 	}
 
 	slices.Reverse(values)
-	merged := form.WindowKey(w.Name, key, start)
+	merged := c.windowKey(w.Name, key, start)
 	for _, stateKey := range keys {
 		if stateKey != merged {
 			c.delete(stateKey)
@@ -204,6 +209,11 @@ func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, upd
 	}
 	c.putWindow(merged, end, values, update)
 	return false
+}
+
+// windowKey is form.WindowKey.
+func (c *Writing) windowKey(name, key string, start int64) string {
+	return c.state.work.intern(form.AppendWindowKey(make([]byte, 0, form.UsualKeyBytes), name, key, start))
 }
 
 func startOf(stateKey string) int64 {

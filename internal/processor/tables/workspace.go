@@ -1,28 +1,31 @@
 package tables
 
 import (
-	"bytes"
 	"slices"
-	"strings"
 
-	"github.com/google/btree"
-
-	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// slotBytes bounds the slots, apart from those with changes that the cache does not have yet.
-const slotBytes = 24 << 20
+const (
+	// slotBytes is the most that an eviction leaves of the slots, apart from those with changes that the cache does not have yet.
+	slotBytes = 28 << 20
+	// Slots without a value are dropped when there are more than leastAbsent, and more than of the others. So a small state takes
+	// little memory, however many keys come and go.
+	leastAbsent = 1024
+)
 
 // slot is the present value of a key.
 type slot struct {
 	key         string
 	value       []byte // nil: the key has none; it is replaced, and never changed
 	batch       int64  // the last one that changed it, or 0
-	wasAbsent   bool   // before that batch
+	change      int32  // its index in workspace.changed, if that batch is the open one
+	hash        uint32 // see slotMap
 	isHot       bool   // a call has read a value of the key, so it is not one that is only written once
+	isTimed     bool   // it was created with a listing, like an id that is kept to find repeats; most such keys are never read
 	isCandidate bool   // it is in workspace.candidates
+	isInUndo    bool   // the running call has changed it
 }
 
 // workspace is the state as calls see it: the cache, with the changes that are not committed yet. It also keeps recent values, so
@@ -31,51 +34,39 @@ type workspace struct {
 	cache cache.Cache
 	// snapshot serves the reads of the cache until rest is called, which is cheaper than starting each read anew. It may be nil.
 	snapshot cache.Snapshot
-	digest   form.Digest
+	keys     int64 // about how many the state has
+	filter   keyFilter
+	orders   []*order
 
-	slots   map[string]*slot
-	bytes   int
-	evictAt int
+	slots    slotMap
+	last     *slot // the one that was found last, since a write often follows a read; it may be nil
+	bytes    int
+	maxBytes int // slotBytes, except in tests
+	absent   int // how many slots have no value
+	evictAt  int // bytes
+	sweepAt  int // slots without a value
 	// candidates has all slots that are not hot, so that an eviction need not look at the others.
 	candidates []*slot
 
-	batch        int64   // the number of the open one
-	changed      []*slot // by the open batch
+	batch        int64       // the number of the open one
+	changed      []keyChange // by the open batch
 	changedBytes int
-	sealed       []*slot // changed by the batch before
-	// orders sort the keys of changed and sealed. One is made only when a kind is scanned, which many programs never do.
-	orders [form.Kinds]*order
+	digest       form.Digest // takes the values that changed has replaced out of the last digest
+	sealed       []keyChange // changed by the batch before
 
-	undo    []slotUndo // of the running call
+	undo    []slotUndo // what each slot was before the running call
 	atBegin struct {
 		digest                form.Digest
 		changed, changedBytes int
 	}
 }
 
-type slotUndo struct {
-	slot  *slot
-	value []byte
-	batch int64
-}
-
-// order has the changed keys of one kind. A key may be in it without having changed.
-type order struct {
-	keys  sortedKeys
-	taken int // from workspace.changed
-}
-
-// sortedKeys is a B-tree. The interface keeps its generic methods from being compiled again in the packages of users.
-type sortedKeys interface {
-	ReplaceOrInsert(key string) (string, bool)
-	Has(key string) bool
-	AscendGreaterOrEqual(from string, visit btree.ItemIteratorG[string])
-	DescendLessOrEqual(from string, visit btree.ItemIteratorG[string])
-}
-
 func newWorkspace(c cache.Cache, digest form.Digest) *workspace {
 	const firstBatch = 2 // so that batch 0 is never the sealed one
-	return &workspace{cache: c, digest: digest, slots: map[string]*slot{}, evictAt: slotBytes, batch: firstBatch}
+	return &workspace{
+		cache: c, keys: digest.Keys, slots: newSlotMap(), maxBytes: slotBytes, evictAt: slotBytes, sweepAt: leastAbsent,
+		batch: firstBatch,
+	}
 }
 
 // Get returns the value of a key, or nil. The caller must not change it.
@@ -99,14 +90,40 @@ func (w *workspace) peek(key string) ([]byte, error) {
 	return s.value, nil
 }
 
+// intern returns a key as a string. If the key has a slot, that needs no allocation, and the next find no lookup.
+func (w *workspace) intern(key []byte) string {
+	if w.last == nil || w.last.key != string(key) {
+		w.last = w.slots.getBytes(key)
+	}
+	if w.last == nil {
+		return string(key)
+	}
+	return w.last.key
+}
+
+// slotOf returns the slot of a key, or nil.
+func (w *workspace) slotOf(key string) *slot {
+	if w.last == nil || w.last.key != key {
+		w.last = w.slots.get(key)
+	}
+	return w.last
+}
+
+// find returns the slot of a key, and makes one if there is none.
 func (w *workspace) find(key string) (*slot, error) {
-	if s := w.slots[key]; s != nil {
+	if s := w.slotOf(key); s != nil {
 		return s, nil
+	}
+	if w.filter.lacks(key) {
+		return w.newSlot(key, nil), nil
 	}
 	if err := w.takeSnapshot(); err != nil {
 		return nil, err
 	}
 	value, err := w.snapshot.Get(key)
+	if err == nil && value == nil && form.KindOf(key).HasEntries() {
+		err = w.noteMiss()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -120,6 +137,14 @@ func (w *workspace) takeSnapshot() (err error) {
 	return err
 }
 
+// scanCache is Scan without the changes that the cache lacks.
+func (w *workspace) scanCache(span cache.Span, limit int) ([]cache.Pair, cache.Span, error) {
+	if err := w.takeSnapshot(); err != nil {
+		return nil, span, err
+	}
+	return w.snapshot.Scan(span, limit)
+}
+
 // rest closes the snapshot. Otherwise it would miss the next batch, and keep the cache's old files.
 func (w *workspace) rest() {
 	if w.snapshot != nil {
@@ -128,18 +153,19 @@ func (w *workspace) rest() {
 	}
 }
 
-// assume returns the slot of a key whose value the caller knows, which saves a read of the cache.
-func (w *workspace) assume(key string, value []byte) *slot {
-	if s := w.slots[key]; s != nil {
-		return s
-	}
-	return w.newSlot(key, value)
-}
-
 func (w *workspace) newSlot(key string, value []byte) *slot {
 	w.evictIfFull()
+	return w.addSlot(key, value)
+}
+
+// addSlot is newSlot without an eviction.
+func (w *workspace) addSlot(key string, value []byte) *slot {
 	s := &slot{key: key, value: value}
-	w.slots[key] = s
+	if value == nil {
+		w.absent++
+	}
+	w.slots.add(s)
+	w.last = s
 	w.bytes += cache.PairSize(key, value)
 	w.coolDown(s)
 	return s
@@ -153,24 +179,33 @@ func (w *workspace) coolDown(s *slot) {
 	}
 }
 
-// evictIfFull drops the slots that are not hot, and random others if those are not enough.
+// evictIfFull drops the oldest slots that are not hot, the timed ones first, and random others if those are not enough.
 func (w *workspace) evictIfFull() {
+	if w.absent > w.sweepAt && 2*w.absent > w.slots.count {
+		w.evictCandidates(func(s *slot) bool { return s.value == nil })
+		w.sweepAt = 2*w.absent + leastAbsent
+	}
 	if w.bytes < w.evictAt {
 		return
 	}
-	w.candidates = slices.DeleteFunc(w.candidates, func(s *slot) bool {
-		s.isCandidate = !s.isHot && !w.evict(s)
-		return !s.isCandidate
-	})
-	for _, s := range w.slots {
-		if w.bytes <= slotBytes*3/4 {
-			break
-		}
-		if !s.isCandidate {
+	w.evictCandidates(func(s *slot) bool { return s.value == nil || (s.isTimed && w.bytes > w.maxBytes*3/4) })
+	if w.bytes > w.maxBytes*7/8 {
+		w.evictCandidates(func(*slot) bool { return w.bytes > w.maxBytes*3/4 })
+	}
+	for tries := 2 * w.slots.count; tries > 0 && w.bytes > w.maxBytes; tries-- {
+		if s := w.slots.random(); !s.isCandidate {
 			w.evict(s)
 		}
 	}
-	w.evictAt = max(slotBytes, w.bytes+slotBytes/4)
+	w.evictAt = max(w.maxBytes, w.bytes+w.maxBytes/8)
+}
+
+func (w *workspace) evictCandidates(isUnwanted func(*slot) bool) {
+	w.candidates = slices.DeleteFunc(w.candidates, func(s *slot) bool {
+		isEvicted := !s.isHot && isUnwanted(s) && w.evict(s)
+		s.isCandidate = !s.isHot && !isEvicted
+		return !s.isCandidate
+	})
 }
 
 // evict drops a slot, and reports false instead if the cache may lack its value.
@@ -178,170 +213,35 @@ func (w *workspace) evict(s *slot) bool {
 	if s.batch >= w.batch-1 {
 		return false
 	}
-	delete(w.slots, s.key)
+	if s.value == nil {
+		w.absent--
+	} else {
+		w.dropOrders(func(o *order) bool { return o.domain.Contains(s.key) })
+	}
+	w.slots.remove(s)
 	w.bytes -= cache.PairSize(s.key, s.value)
+	s.value = nil // a list may still have the slot
+	w.last = nil
 	return true
 }
 
-// set gives a key a value, or deletes the key if value is nil. It retains value.
-func (w *workspace) set(key string, value []byte) error {
-	s, err := w.find(key)
-	if err == nil {
-		w.change(s, value)
-	}
-	return err
-}
-
-func (w *workspace) change(s *slot, value []byte) {
-	if (value == nil) == (s.value == nil) && bytes.Equal(value, s.value) {
-		return
-	}
-	w.undo = append(w.undo, slotUndo{s, s.value, s.batch})
-	if s.batch == w.batch {
-		w.changedBytes += len(value) - len(s.value)
-	} else {
-		s.batch = w.batch
-		s.wasAbsent = s.value == nil
-		w.changed = append(w.changed, s)
-		w.changedBytes += cache.PairSize(s.key, value)
-	}
-
-	if s.value != nil {
-		w.digest.Remove(s.key, s.value)
-	}
-	if value != nil {
-		w.digest.Add(s.key, value)
-	} else {
-		w.coolDown(s)
-	}
-	w.bytes += len(value) - len(s.value)
+// setValue replaces a slot's value, and tells all that keep track of which keys exist.
+func (w *workspace) setValue(s *slot, value []byte) {
+	old := s.value
 	s.value = value
-}
-
-// begin notes the point to which rollBack returns.
-func (w *workspace) begin() {
-	clear(w.undo)
-	w.undo = w.undo[:0]
-	w.atBegin.digest = w.digest
-	w.atBegin.changed = len(w.changed)
-	w.atBegin.changedBytes = w.changedBytes
-}
-
-// hasChanged reports whether rollBack would undo anything.
-func (w *workspace) hasChanged() bool { return len(w.undo) > 0 }
-
-// growth is by how many bytes the open batch has grown since begin.
-func (w *workspace) growth() int { return w.changedBytes - w.atBegin.changedBytes }
-
-func (w *workspace) rollBack() {
-	if !w.hasChanged() {
-		return
+	w.bytes += len(value) - len(old)
+	switch {
+	case old == nil && value != nil:
+		w.absent--
+		w.keys++
+		s.isHot = form.KindOf(s.key) == form.KindWindow // it is read at the latest when it closes
+		s.isTimed = listingOf(s.key, value) != notListed
+		w.filter.add(s.key)
+		w.reorder(s)
+	case old != nil && value == nil:
+		w.absent++
+		w.keys--
+		w.coolDown(s)
+		w.reorder(s)
 	}
-	for _, u := range slices.Backward(w.undo) {
-		w.bytes += len(u.value) - len(u.slot.value)
-		u.slot.value = u.value
-		u.slot.batch = u.batch
-	}
-	w.digest = w.atBegin.digest
-	w.changed = w.changed[:w.atBegin.changed]
-	w.changedBytes = w.atBegin.changedBytes
-	for kind, o := range w.orders {
-		if o != nil && len(w.changed) == 0 {
-			w.orders[kind] = nil // or calls that all fail would let it grow
-		} else if o != nil {
-			o.taken = min(o.taken, len(w.changed))
-		}
-	}
-	w.begin()
-}
-
-// seal returns the changes of the open batch, and opens the next. The cache must already have the changes of the previous batch.
-func (w *workspace) seal() []cache.Pair {
-	changes := make([]cache.Pair, 0, len(w.changed)+1) // with room for the mark
-	for _, s := range w.changed {
-		if s.value != nil || !s.wasAbsent {
-			changes = append(changes, cache.Pair{Key: s.key, Value: s.value})
-		}
-	}
-	clear(w.sealed)
-	w.sealed, w.changed = w.changed, w.sealed[:0]
-	w.changedBytes = 0
-	w.batch++
-	clear(w.orders[:])
-	w.begin()
-	w.evictIfFull() // values can grow without a new slot
-	return changes
-}
-
-func (w *workspace) sorted(kind form.Kind) sortedKeys {
-	o := w.orders[kind]
-	add := func(slots []*slot) {
-		for _, s := range slots {
-			if form.KindOf(s.key) == kind {
-				o.keys.ReplaceOrInsert(s.key)
-			}
-		}
-	}
-	if o == nil {
-		const degree = 16
-		o = &order{keys: btree.NewOrderedG[string](degree)}
-		w.orders[kind] = o
-		if !sabotage.On(sabotage.ScanMissesBatch) {
-			add(w.sealed)
-		}
-	}
-	add(w.changed[o.taken:])
-	o.taken = len(w.changed)
-	return o.keys
-}
-
-// Scan implements cache.Reader, for a span within one kind. The caller must not change the values.
-func (w *workspace) Scan(span cache.Span, limit int) (pairs []cache.Pair, rest cache.Span, _ error) {
-	if err := w.takeSnapshot(); err != nil {
-		return nil, rest, err
-	}
-	stored, rest, err := w.snapshot.Scan(span, limit)
-	if err != nil {
-		return nil, rest, err
-	}
-
-	keys := w.sorted(form.KindOf(span.From))
-	covered := span.Before(rest)
-	visit := func(key string) bool {
-		if !covered.Contains(key) {
-			return key == covered.To && span.IsBackward
-		}
-		if s := w.slots[key]; s != nil && s.value != nil {
-			pairs = append(pairs, cache.Pair{Key: key, Value: s.value})
-		}
-		if len(pairs) == limit {
-			rest = span.After(key)
-		}
-		return len(pairs) < limit
-	}
-	if span.IsBackward {
-		keys.DescendLessOrEqual(covered.To, visit)
-	} else {
-		keys.AscendGreaterOrEqual(covered.From, visit)
-	}
-
-	for _, p := range stored {
-		isReplaced := w.slots[p.Key] != nil && keys.Has(p.Key)
-		if !isReplaced && !rest.Contains(p.Key) {
-			pairs = append(pairs, p)
-		}
-	}
-	slices.SortFunc(pairs, func(a, b cache.Pair) int { return strings.Compare(a.Key, b.Key) })
-	if span.IsBackward {
-		slices.Reverse(pairs)
-	}
-	return pairs, rest, nil
-}
-
-// latest returns the value that a scanned key has now, since the loop over it may have changed it.
-func (w *workspace) latest(p cache.Pair) []byte {
-	if s := w.slots[p.Key]; s != nil {
-		return s.value
-	}
-	return p.Value
 }

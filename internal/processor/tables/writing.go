@@ -19,14 +19,19 @@ func roundExpiry(at int64) int64 { return floorTo(at+expiryStep-1, expiryStep) }
 // Writing is what one call reads and changes the State through. A failure goes to its Reading.
 type Writing struct {
 	Reading Reading
-	// IsInput says that the call is for a record. It may then be late without failing.
-	IsInput bool
-	// LateFor names the first window that the record was late for, or is "".
-	LateFor     string
-	HasSetTimer bool
+	*running
+	state *State
+	now   int64
+}
 
-	state   *State
-	now     int64
+// running is the part of a Writing that the next call reuses. The application can keep the rest, so each call allocates that.
+type running struct {
+	// IsInput says that the call is for a record. It may then be late without failing.
+	IsInput     bool
+	HasSetTimer bool
+	// LateFor names the first window that the record was late for, or is "".
+	LateFor string
+
 	closed  int64     // windows that close by then are late
 	closing *DueEntry // the window that the call is for, or nil
 	charged int       // bytes
@@ -35,11 +40,15 @@ type Writing struct {
 // Begin begins a call at the time now. Windows that close by the time closed take no more values.
 func (s *State) Begin(now, closed int64) Writing {
 	s.work.begin()
-	return Writing{Reading: Reading{schema: s.schema, state: s.work, lookups: s.Lookups, work: s.work}, state: s, now: now, closed: closed}
+	s.running = running{closed: closed}
+	return Writing{Reading: Reading{source: &s.source}, running: &s.running, state: s, now: now}
 }
 
 // HasChanged reports whether the call has changed anything.
 func (c *Writing) HasChanged() bool { return c.state.work.hasChanged() }
+
+// Keep makes the call's changes part of the open batch. Each call must end with Keep or RollBack.
+func (c *Writing) Keep() { c.state.due.noteCall(c.state.work.undo) }
 
 // RollBack undoes the call's changes.
 func (c *Writing) RollBack() { c.state.work.rollBack() }
@@ -90,13 +99,13 @@ func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value
 	case keep > 0:
 		entry.Due = roundExpiry(c.now + keep.Milliseconds())
 	}
-	c.put(form.Key(form.KindTable, name, key), entry)
+	c.put(c.Reading.key(form.KindTable, name, key), entry)
 }
 
 // Set sets a timer.
 func (c *Writing) Set(name, key string, at time.Time, value []byte) {
 	if c.canWrite(form.KindTimer, name, key) {
-		c.put(form.Key(form.KindTimer, name, key), form.Entry{Due: form.MillisUp(at), Value: value})
+		c.put(c.Reading.key(form.KindTimer, name, key), form.Entry{Due: form.MillisUp(at), Value: value})
 		c.HasSetTimer = true
 	}
 }
@@ -104,22 +113,37 @@ func (c *Writing) Set(name, key string, at time.Time, value []byte) {
 // Delete deletes a table's key or a timer.
 func (c *Writing) Delete(kind form.Kind, name, key string) {
 	if c.Reading.canUse(kind, name) && len(key) <= form.MaxKey {
-		c.delete(form.Key(kind, name, key))
+		c.delete(c.Reading.key(kind, name, key))
 	}
 }
 
-// put stores an entry, and updates its listing.
+// largeValue is the size from which the change of a value costs as much as hundreds of ordinary calls.
+const largeValue = 32 << 10
+
+const splitValue = "if it is a map or a list, give each element a key of its own; see Count distinct values in docs/guides/state.md"
+
+// warnOfGrowth warns once for a collection.
+func (s *State) warnOfGrowth(key string, bytes int) {
+	if collection := form.CollectionOf(key); !s.isGrowing[collection] {
+		s.isGrowing[collection] = true
+		s.schema.Logger.Warn("a value keeps growing, which makes each change slower, and fails at state.MaxValue; "+splitValue,
+			"of", describeKey(key), "bytes", bytes)
+	}
+}
+
+// put stores an entry, and decides on the time of its listing.
 func (c *Writing) put(key string, entry form.Entry) {
 	if len(entry.Value) > form.MaxValue {
-		name, _, _ := form.SplitKey(key)
-		userKey, _ := form.UserKey(key)
-		c.Reading.Fail(fmt.Errorf("%w: the value of %s, key %.200q, has %d bytes, and state.MaxValue is %d",
-			stream.ErrRecordTooLarge, describe(form.KindOf(key), name), userKey, len(entry.Value), form.MaxValue))
+		c.Reading.Fail(fmt.Errorf("%w: the value of %s, has %d bytes, and state.MaxValue is %d; %s",
+			stream.ErrRecordTooLarge, describeKey(key), len(entry.Value), form.MaxValue, splitValue))
 		return
 	}
 	s, old := c.find(key)
 	if s == nil {
 		return
+	}
+	if s.value != nil && len(entry.Value) > max(len(old.Value), largeValue) {
+		c.state.warnOfGrowth(key, len(entry.Value))
 	}
 	switch {
 	case c.state.IsDraining && form.KindOf(key) == form.KindTimer && !form.IsOfJoin(key): // a join ends as a window does
@@ -132,17 +156,15 @@ func (c *Writing) put(key string, entry form.Entry) {
 		entry.Listed = entry.Due
 	}
 	c.state.work.change(s, entry.Encode())
-	c.state.due.relist(key, old, entry)
 	c.checkSize()
 }
 
 func (c *Writing) delete(key string) {
-	s, old := c.find(key)
+	s, _ := c.find(key)
 	if s == nil {
 		return
 	}
 	c.state.work.change(s, nil)
-	c.state.due.relist(key, old, unlisted)
 	c.checkSize()
 }
 
