@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -277,3 +280,92 @@ func TestGuideSplitsTheWork(t *testing.T) {
 }
 
 func partOf(key string, parts uint32) int { return int(crc32.ChecksumIEEE([]byte(key)) % parts) }
+
+var (
+	Visited  = state.Window[int]{Name: "visits", Size: 24 * time.Hour}   // by visitor and page
+	Visitors = state.Window[int]{Name: "visitors", Size: 24 * time.Hour} // by page
+)
+
+func countVisit(tx *state.Tx, page, visitor string, at time.Time) {
+	visits, _ := Visited.Add(tx, state.Key(visitor, page), at, func(n *int) { *n++ })
+	if visits == 1 {
+		Visitors.Add(tx, page, at, func(n *int) { *n++ })
+	}
+}
+
+// The recipe counts more visitors than a value can hold, each once a day, and leaves nothing behind.
+func TestGuideDistinctValues(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const visitors = 1200
+		p := r.start(func(p *state.Processor) {
+			Visited.Handle(p, nil)
+			Visitors.Handle(p, func(_ ctxType, tx *state.Tx, w state.Windowed[int]) error {
+				sums.Put(tx, strconv.Itoa(w.Start.Day()), int64(w.Value))
+				return nil
+			})
+		})
+		for _, visits := range []int{2 * visitors, 3} {
+			p.mustUpdate(func(tx *state.Tx) {
+				for i := range visits {
+					countVisit(tx, "home", fmt.Sprintf("%01000d", i%visitors), tx.Now())
+				}
+			})
+			kit.Advance(day + time.Second)
+		}
+		p.wantSums("1:1200 2:3")
+		p.view(func(v *state.View) { kit.Eq(r, "open visits", len(slices.Collect(Visited.Scan(v, state.Range{}))), 0) })
+		kit.Eq(r, "a warning", strings.Contains(r.log.String(), "keeps growing"), false)
+	})
+}
+
+// A value that grows gets one warning long before its error, and both name the recipe. One that is merely large gets none.
+func TestGrowingValueLeadsToTheRecipe(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const section = "Count distinct values"
+		kit.Contains(r, string(kit.Must(os.ReadFile("../../docs/guides/state.md"))(r)), "## "+section+"\n")
+		ids := state.Window[map[string]bool]{Name: "ids", Size: day}
+		p := r.start(summing)
+		add := func(key string, bytes int) error {
+			kit.Advance(time.Hour) // the logger drops quick repeats by itself
+			return p.update(func(tx *state.Tx) {
+				ids.Add(tx, key, tx.Now(), func(seen *map[string]bool) { *seen = map[string]bool{strings.Repeat("x", bytes): true} })
+			})
+		}
+		warnings := func() int { return strings.Count(r.log.String(), section) }
+		kit.Check(r, errors.Join(add("large", 90_000), add("large", 90_000), add("home", 10), add("home", 30_000)))
+		kit.Eq(r, "warnings", warnings(), 0)
+		kit.Check(r, errors.Join(add("home", 40_000), add("home", 50_000)))
+		kit.Eq(r, "warnings", warnings(), 1)
+		kit.Contains(r, r.log.String(), "keeps growing", "window ids", "home")
+		kit.Says(r, add("home", state.MaxValue), stream.ErrRecordTooLarge, section)
+	})
+}
+
+// The handler of an old window with a map moves its ids to the recipe, and no visitor counts twice.
+func TestGuideFromAMapToKeys(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		old := state.Window[map[string]bool]{Name: "old", Size: day}
+		p := r.start(func(p *state.Processor) {
+			old.Handle(p, func(_ ctxType, tx *state.Tx, w state.Windowed[map[string]bool]) error {
+				for id := range w.Value {
+					countVisit(tx, w.Key, id, w.Start)
+				}
+				return nil
+			})
+			Visited.Handle(p, nil)
+			Visitors.Handle(p, func(_ ctxType, tx *state.Tx, w state.Windowed[int]) error {
+				sums.Put(tx, w.Key, int64(w.Value))
+				return nil
+			})
+		})
+		p.mustUpdate(func(tx *state.Tx) {
+			for _, page := range []string{"home", "shop"} {
+				old.Add(tx, page, tx.Now(), func(ids *map[string]bool) { *ids = map[string]bool{"a": true, "b": true} })
+				countVisit(tx, page, "b", tx.Now())
+				countVisit(tx, page, "c", tx.Now())
+			}
+		})
+		kit.Advance(day + time.Second)
+		p.wantSums("home:3 shop:3")
+	})
+}
