@@ -33,6 +33,9 @@ func setAll(t *testing.T, c Cache, first, end int, value []byte) {
 func firstPairs(t *testing.T, r Reader, span Span, limit int) (pairs []string) {
 	kit.Check(t, Each(r, span, func(p Pair) bool {
 		pairs = append(pairs, p.Key+"="+string(p.Value))
+		if len(p.Value) == 0 { // a read in between must not disturb the scan
+			kit.Must(r.Get(keyOf(0) + "-"))(t)
+		}
 		return len(pairs) < limit
 	}))
 	return pairs

@@ -261,6 +261,9 @@ func TestBusySession(t *testing.T) {
 	r := newRig(t)
 	sessions := Window{Name: "w", Gap: time.Second, CanMerge: true}
 	for at := range int64(100) {
+		if at == 50 {
+			r.restart()
+		}
 		r.cache.reads = 0
 		r.call(func(c *Writing) {
 			c.Add(sessions, "k", form.Time(at), func(old [][]byte) ([]byte, bool) {
@@ -271,6 +274,22 @@ func TestBusySession(t *testing.T) {
 		r.seal()
 	}
 	kit.Eq(t, "reads of the last call", r.cache.reads, 0)
+}
+
+// A key is read again after its slot was evicted, also if it was the last to be read.
+func TestReadAfterAnEviction(t *testing.T) {
+	r := newRig(t)
+	r.fill(1)
+	r.work.maxBytes = 0
+	for range 2 {
+		r.call(func(c *Writing) {
+			_, ok := c.Reading.Get(form.KindTable, "t", keyOf(0))
+			kit.Eq(t, "found", ok, true)
+		})
+		r.work.evictAt = 0
+		r.seal()
+	}
+	kit.Eq(t, "reads", r.cache.reads, 2)
 }
 
 // A call keeps only the first and the last value of a key.
@@ -308,7 +327,7 @@ func TestFilterOnAStoredState(t *testing.T) {
 			r.seal()
 		}
 	}
-	if inVain := r.cache.reads - keys; inVain > 3*keys/2 {
+	if inVain := r.cache.reads - keys; inVain > keys/5 {
 		t.Errorf("%d reads for %d new keys", inVain, 20*keys)
 	}
 }
@@ -323,6 +342,9 @@ func TestFailedReads(t *testing.T) {
 	for r.cache.failsAt = 1; ; r.cache.failsAt++ {
 		r.open()
 		_, _, nextErr := r.Next(true)
+		if next, _, err := r.Next(true); err == nil {
+			kit.Eq(t, "the next, also after a failure", next.At, 1)
+		}
 		_, lastErr := r.LastDue()
 		c := r.Begin(0, form.None)
 		put(&c, 0)
