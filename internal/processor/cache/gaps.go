@@ -5,6 +5,8 @@ const (
 	leastGapSteps = 16
 	// stepsPerJump is what a jump over a gap counts for, so that gaps with only deleted keys between them become one.
 	stepsPerJump = 4
+	// A gap that gets maxCuts values at once is not split at each. It keeps only what is before the first and after the last.
+	maxCuts = 16
 	// maxGapBytes bounds the gaps. Beyond it they are forgotten, and scans find those again that still matter.
 	maxGapBytes = 2 << 20
 )
@@ -24,8 +26,7 @@ func (g *gaps) forgetIfLarge() {
 	}
 }
 
-// fill takes the keys out of the gaps to which a span of a buffer gives values. Of each gap it keeps what is before the first such
-// key and after the last.
+// fill takes the keys out of the gaps to which a span of a buffer gives values.
 func (g *gaps) fill(b buffer, span Span) {
 	g.forgetIfLarge()
 	if g.Bytes() == 0 {
@@ -38,15 +39,23 @@ func (g *gaps) fill(b buffer, span Span) {
 			changes.next()
 			continue
 		}
-		first, last := changes.key, changes.key
-		part, isGap := g.Lead(Span{From: first, To: span.To})
+		part, isGap := g.Lead(Span{From: changes.key, To: span.To})
+		keys := make([]string, 0, maxCuts) // the first that get values in part
+		last := ""
 		for ; changes.isValid && changes.key < part.To; changes.next() {
-			if !changes.isDeletion {
+			if isGap && !changes.isDeletion {
 				last = changes.key
+				if len(keys) < maxCuts {
+					keys = append(keys, last)
+				}
 			}
 		}
-		if isGap {
-			g.cut(first, last)
+		if len(keys) == maxCuts {
+			g.cut(keys[0], last)
+			continue
+		}
+		for _, key := range keys {
+			g.cut(key, key)
 		}
 	}
 }
