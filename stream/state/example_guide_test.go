@@ -341,17 +341,22 @@ func TestGrowingValueLeadsToTheRecipe(t *testing.T) {
 	})
 }
 
-// The handler of an old window with a map moves its ids to the recipe, and no visitor counts twice.
+func closeOldDay(ctx context.Context, tx *state.Tx, old state.Windowed[map[string]bool]) error {
+	for visitor := range old.Value {
+		if _, isCounted := Visited.Get(tx, state.Key(visitor, old.Key), old.Start); !isCounted {
+			Visitors.Add(tx, old.Key, old.Start, func(n *int) { *n++ })
+		}
+	}
+	return nil
+}
+
+// The ids of an old window with a full map count too, and no visitor counts twice.
 func TestGuideFromAMapToKeys(t *testing.T) {
 	onEngine(t, func(r *rig) {
+		visitors := kit.Size(100, 77_000)
 		old := state.Window[map[string]bool]{Name: "old", Size: day}
 		p := r.start(func(p *state.Processor) {
-			old.Handle(p, func(_ ctxType, tx *state.Tx, w state.Windowed[map[string]bool]) error {
-				for id := range w.Value {
-					countVisit(tx, w.Key, id, w.Start)
-				}
-				return nil
-			})
+			old.Handle(p, closeOldDay)
 			Visited.Handle(p, nil)
 			Visitors.Handle(p, func(_ ctxType, tx *state.Tx, w state.Windowed[int]) error {
 				sums.Put(tx, w.Key, int64(w.Value))
@@ -359,13 +364,18 @@ func TestGuideFromAMapToKeys(t *testing.T) {
 			})
 		})
 		p.mustUpdate(func(tx *state.Tx) {
-			for _, page := range []string{"home", "shop"} {
-				old.Add(tx, page, tx.Now(), func(ids *map[string]bool) { *ids = map[string]bool{"a": true, "b": true} })
-				countVisit(tx, page, "b", tx.Now())
+			for page, count := range map[string]int{"home": visitors, "shop": 2} {
+				old.Add(tx, page, tx.Now(), func(ids *map[string]bool) {
+					*ids = map[string]bool{}
+					for id := range count {
+						(*ids)[strconv.Itoa(id)] = true
+					}
+				})
+				countVisit(tx, page, "1", tx.Now())
 				countVisit(tx, page, "c", tx.Now())
 			}
 		})
 		kit.Advance(day + time.Second)
-		p.wantSums("home:3 shop:3")
+		p.wantSums(fmt.Sprintf("home:%d shop:3", visitors+1))
 	})
 }
