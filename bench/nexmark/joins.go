@@ -25,7 +25,8 @@ var (
 	localItems      = state.Output[LocalItem]{Topic: ResultsTopic}
 )
 
-// Q3 finds the auctions of one category whose sellers live in Oregon, Idaho or California.
+// Q3 finds the auctions of one category whose sellers live in Oregon, Idaho or California. As in the join of SQL, the auctions of
+// other sellers wait for ever. Q20 shows how to avoid that.
 func Q3(p *state.Processor) {
 	Events.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[Event]) error {
 		switch person, auction := r.Value.Person, r.Value.Auction; {

@@ -31,7 +31,7 @@ var (
 )
 
 // Q5 reports every 2 s which auctions have had the most bids in the last 10 s. It counts each step first, so that a bid changes one
-// window and not five.
+// window and not five. A window of 1 ms collects the counts of all auctions whose period has just closed.
 func Q5(p *state.Processor) {
 	handleBids(p, func(tx *state.Tx, bid Bid, at time.Time) {
 		bidsInStep.Add(tx, state.Number(bid.Auction), at, func(bids *int64) { *bids++ })
