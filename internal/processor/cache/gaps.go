@@ -1,12 +1,17 @@
 package cache
 
+import (
+	"slices"
+	"strings"
+)
+
 const (
 	// leastGapSteps is how many steps between two values make a scan note a gap.
 	leastGapSteps = 16
 	// stepsPerJump is what a jump over a gap counts for, so that gaps with only deleted keys between them become one.
 	stepsPerJump = 4
-	// A gap that gets maxCuts values at once is not split at each. It keeps only what is before the first and after the last.
-	maxCuts = 16
+	// maxInnerGaps is how many parts of a gap are kept between the values that it gets at once.
+	maxInnerGaps = 32
 	// maxGapBytes bounds the gaps. Beyond it they are forgotten, and scans find those again that still matter.
 	maxGapBytes = 2 << 20
 )
@@ -40,24 +45,39 @@ func (g *gaps) fill(b buffer, span Span) {
 			continue
 		}
 		part, isGap := g.Lead(Span{From: changes.key, To: span.To})
-		keys := make([]string, 0, maxCuts) // the first that get values in part
-		last := ""
+		var keys []string
 		for ; changes.isValid && changes.key < part.To; changes.next() {
 			if isGap && !changes.isDeletion {
-				last = changes.key
-				if len(keys) < maxCuts {
-					keys = append(keys, last)
-				}
+				keys = append(keys, changes.key)
 			}
 		}
-		if len(keys) == maxCuts {
-			g.cut(keys[0], last)
-			continue
-		}
-		for _, key := range keys {
-			g.cut(key, key)
+		if isGap {
+			g.split(keys)
 		}
 	}
+}
+
+// split takes sorted keys out of one gap. Between them it keeps the widest parts, which most likely have the deleted keys.
+func (g *gaps) split(keys []string) {
+	type inner struct{ next, sharedBytes int } // the part before keys[next]
+	var parts []inner
+	for i := 1; i < len(keys); i++ {
+		parts = append(parts, inner{i, sharedBytes(keys[i-1], keys[i])})
+	}
+	slices.SortFunc(parts, func(a, b inner) int { return a.sharedBytes - b.sharedBytes })
+
+	g.cut(keys[0], keys[len(keys)-1])
+	for _, part := range parts[:min(len(parts), maxInnerGaps)] {
+		g.insert(Span{From: keys[part.next-1] + "\x00", To: strings.Clone(keys[part.next])})
+	}
+}
+
+// sharedBytes returns the length of the prefix that two keys have in common.
+func sharedBytes(a, b string) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // noteGap lets this snapshot and later ones jump over a span in which it has found no value.

@@ -37,6 +37,8 @@ func (c *pebbleCache) writeTable(name string, b buffer) error {
 	// Pebble puts a first table into the last level, where Purge would not rewrite it. So that must not name deleted keys.
 	isFirst := c.db.Metrics().Total().TablesCount == 0
 	table := sstable.NewWriter(objstorageprovider.NewFileWritable(file), c.tableOptions)
+	// With a key below all others, the table overlaps the older ones, and no erased key gets into the manifest as its lower bound.
+	err = table.Delete([]byte{0})
 
 	var changes cursor
 	var key, value []byte

@@ -62,16 +62,18 @@ func TestFlushWithoutRoom(t *testing.T) {
 	kit.Is(t, c.Flush(), kafka.ErrDiskFull)
 }
 
-// After Purge, no table names a key that was deleted before the first flush.
-func TestPurgeOfAFirstTable(t *testing.T) {
+// After Purge, no file names a key that was deleted in the first table, or in one whose keys are all higher.
+func TestPurgeOfDeletedKeys(t *testing.T) {
 	const secret = "q7Zx1Lw9Kd"
 	disk := vfs.NewMemory()
 	c := openOn(t, disk)
-	kit.Check(t, c.Apply(BatchOf(Pair{"a", []byte("v")}, Pair{Key: secret}, Pair{"z", []byte("v")})))
-	kit.Check(t, c.Purge())
-	for _, info := range kit.Must(disk.List("/cache"))(t) {
-		file := kit.Must(disk.Pebble().Open("/cache/" + info.Name))(t)
-		kit.Eq(t, "the key is in "+info.Name, strings.Contains(string(kit.Must(io.ReadAll(file))(t)), secret), false)
-		kit.Check(t, file.Close())
+	for _, prefix := range []string{"a", "b"} {
+		kit.Check(t, c.Apply(BatchOf(Pair{Key: prefix + secret}, Pair{prefix + "z", []byte("v")})))
+		kit.Check(t, c.Purge())
+		for _, info := range kit.Must(disk.List("/cache"))(t) {
+			file := kit.Must(disk.Pebble().Open("/cache/" + info.Name))(t)
+			kit.Eq(t, "the key is in "+info.Name, strings.Contains(string(kit.Must(io.ReadAll(file))(t)), secret), false)
+			kit.Check(t, file.Close())
+		}
 	}
 }

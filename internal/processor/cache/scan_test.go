@@ -154,16 +154,21 @@ func TestScansPassDeletedKeysOnce(t *testing.T) {
 	}
 }
 
-// Values that come and go all over a gap do not make scans pass its deleted keys again.
+// Values that come and go at both ends of a gap do not make scans pass its deleted keys again.
 func TestGapOutlastsScatteredValues(t *testing.T) {
 	c := openOn(t, vfs.NewMemory())
 	setAll(t, c, 0, 2000, nil)
 	stepsToFirst(t, c, false, func() {})
 	for _, value := range [][]byte{[]byte("v"), nil} {
-		kit.Check(t, c.Apply(BatchOf(Pair{keyOf(10), value}, Pair{keyOf(1990), value})))
+		changes := new(Batch)
+		for n := range 50 {
+			changes.Set(keyOf(n), value)
+			changes.Set(keyOf(1950+n), value)
+		}
+		kit.Check(t, c.Apply(changes))
 	}
 	_, steps := stepsToFirst(t, c, false, func() {})
-	kit.Eq(t, "steps", steps, 2+3*stepsPerJump)
+	kit.Eq(t, "steps", steps, 100+(2+maxInnerGaps)*stepsPerJump)
 }
 
 // A scan that ends in the buffer does not look at the deleted keys that pebble has behind that.

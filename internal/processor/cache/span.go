@@ -19,7 +19,7 @@ type Span struct {
 }
 
 // allKeys spans the keys that a cache can have.
-var allKeys = Span{From: "\x00", To: "\xff"}
+var allKeys = Span{From: "\x01", To: "\xff"}
 
 // Prefixed returns the span of all keys that begin with prefix, whose first byte must be below 0xff.
 func Prefixed(prefix string) Span {
