@@ -25,7 +25,7 @@ type batch struct {
 	calls, limit int
 	output       []stream.Record
 	outputBytes  int
-	topics       []string // of output, and to be created if they are missing
+	topics       map[string]bool // of output, and to be created if they are missing
 	late, dead   int64
 	fired        int64
 	erasedAt     int64 // the latest of its calls, or 0

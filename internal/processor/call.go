@@ -20,16 +20,16 @@ type Call struct {
 
 // effects is the part of a Call that the next one reuses.
 type effects struct {
-	// The call's output goes straight into the open batch. These are the lengths of the batch's lists before the call.
-	outputsBefore, topicsBefore int
-	isKept                      bool
-	hasCopy                     bool
-	isErasing                   bool  // it is one of the calls of an Erase
-	erasedAt                    int64 // see form.Checkpoint; 0 unless it is the last of them
+	outputsBefore int      // in the open batch, into which the call's output goes at once
+	topics        []string // see batch
+	isKept        bool
+	hasCopy       bool
+	isErasing     bool  // it is one of the calls of an Erase
+	erasedAt      int64 // see form.Checkpoint; 0 unless it is the last of them
 }
 
 func (t *term) beginCall(now, closed int64) *Call {
-	t.effects = effects{outputsBefore: len(t.open.output), topicsBefore: len(t.open.topics)}
+	t.effects = effects{outputsBefore: len(t.open.output), topics: t.effects.topics[:0]}
 	return &Call{Writing: t.state.Begin(now, closed), effects: &t.effects, term: t}
 }
 
@@ -50,6 +50,12 @@ func (c *Call) keep(s subject) {
 	for _, r := range c.output() {
 		b.outputBytes += outputSize(&r)
 	}
+	for _, topic := range c.topics {
+		if b.topics == nil {
+			b.topics = map[string]bool{}
+		}
+		b.topics[topic] = true
+	}
 	c.isKept = true
 	c.Keep()
 	t.noteWork()
@@ -62,7 +68,6 @@ func (c *Call) end() {
 		clear(c.output())
 		b := c.term.open
 		b.output = b.output[:c.outputsBefore]
-		b.topics = b.topics[:c.topicsBefore]
 	}
 	c.Reading.End()
 }
@@ -89,8 +94,8 @@ func (c *Call) addOutput(r stream.Record, createsTopic bool) {
 		b.output = make([]stream.Record, 0, c.term.lastOutputs*5/4)
 	}
 	b.output = append(b.output, r)
-	if createsTopic && !slices.Contains(b.topics, r.Topic) {
-		b.topics = append(b.topics, r.Topic)
+	if createsTopic && !slices.Contains(c.topics, r.Topic) {
+		c.topics = append(c.topics, r.Topic)
 	}
 }
 

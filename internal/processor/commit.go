@@ -137,7 +137,7 @@ func (c *committer) isRefusal(ctx context.Context, b *batch, err error) bool {
 }
 
 func (c *committer) createTopics(ctx context.Context, b *batch) error {
-	for _, topic := range b.topics {
+	for topic := range b.topics {
 		if c.knownTopics[topic] {
 			continue
 		}
