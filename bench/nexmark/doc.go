@@ -1,7 +1,7 @@
 // Package nexmark has queries of the Nexmark benchmark, written with stream/state. They are also examples: each is a function that
 // gives a processor its handlers.
 //
-// Nexmark models an auction site. One topic has its new persons, auctions and bids, in the order of their times. The numbers of the
+// Nexmark models an auction site. One partition has its new persons, auctions and bids, in the order of their times. The numbers of the
 // queries are those of github.com/nexmark/nexmark.
 //
 //	filters.go     Q1, Q2           convert and select records
