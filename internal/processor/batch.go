@@ -16,6 +16,9 @@ const (
 	maxBatchCalls = 50_000
 	// maxBatchAge bounds the delay of the output behind a backlog.
 	maxBatchAge = 100 * time.Millisecond
+	// An Update waits for all calls of its batch to be committed. So for updateMemory after one, batches have at most shortBatchAge.
+	shortBatchAge = 15 * time.Millisecond
+	updateMemory  = time.Minute
 )
 
 // batch is the calls that share a transaction.

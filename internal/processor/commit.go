@@ -56,7 +56,11 @@ func (c *committer) commitAll(ctx context.Context, limit int) {
 func (c *committer) awaitWork() bool {
 	select {
 	case <-c.term.hasWork:
-		return chans.SleepUnless(c.term.ctx, maxBatchAge, c.term.commitRequested)
+		age := maxBatchAge
+		if time.Since(c.term.callers.lastSeen) < updateMemory {
+			age = shortBatchAge
+		}
+		return chans.SleepUnless(c.term.ctx, age, c.term.commitRequested)
 	case <-c.term.ctx.Done():
 		return false
 	}

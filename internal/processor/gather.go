@@ -17,6 +17,7 @@ type callers struct {
 	// Only the committer uses these.
 	sealed     int64
 	sealedAt   time.Time
+	lastSeen   time.Time // when a batch with callers was last sealed
 	commitTime time.Duration
 }
 
@@ -30,6 +31,9 @@ func (c *callers) arrive() {
 func (c *callers) noteSeal() {
 	c.sealed = c.arrived.Swap(0)
 	c.sealedAt = time.Now()
+	if c.sealed > 0 {
+		c.lastSeen = c.sealedAt
+	}
 }
 
 // noteOutcome expects the callers of the sealed batch back, besides those that have come since.

@@ -454,3 +454,26 @@ func TestViewAfterALargeUpdate(t *testing.T) {
 		})
 	})
 }
+
+// Behind a backlog, transactions are short for a while after an Update, since the next one waits for a whole transaction.
+func TestShortBatchesAfterAnUpdate(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.sendMany(20_000, 1)
+		p := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctxType, *state.Tx, record) error {
+				time.Sleep(5 * time.Millisecond)
+				return nil
+			})
+		})
+		writesInASecond := func() int64 {
+			before := r.endOf(stateTopic)
+			kit.Advance(time.Second)
+			return r.endOf(stateTopic) - before
+		}
+		usual := writesInASecond()
+		p.mustUpdate(func(tx *state.Tx) { sums.Put(tx, "a", 1) })
+		kit.Eq(r, "shorter", writesInASecond() > 3*usual, true)
+		kit.Advance(time.Minute)
+		kit.Eq(r, "as usual again", writesInASecond() < 2*usual, true)
+	})
+}
