@@ -81,7 +81,22 @@ func (l *list) exists(w *workspace, item *listed) (_ bool, err error) {
 		return true, nil
 	}
 	item.slot, err = w.find(item.key) // the last one may have been evicted
-	return l.matchesSlot(*item), err
+	if err != nil || l.matchesSlot(*item) {
+		return err == nil, err
+	}
+	return false, l.checkRemoved(w, *item)
+}
+
+// checkRemoved returns an error if the cache has a listing, and no entry to which it belongs.
+func (l *list) checkRemoved(w *workspace, item listed) error {
+	if w.isPending(item.slot) {
+		return nil
+	}
+	stored, err := w.getCached(form.ListingKey(l.name, item.key, item.at))
+	if stored == nil {
+		return err
+	}
+	return fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry", stream.ErrCorrupt, item.key, form.FormatTime(item.at))
 }
 
 // first returns the earliest listing. Its time is form.Never if there is none.

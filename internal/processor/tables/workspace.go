@@ -90,6 +90,14 @@ func (w *workspace) peek(key string) ([]byte, error) {
 	return s.value, nil
 }
 
+// inMemory returns the value in a key's slot, or nil if there is none.
+func (w *workspace) inMemory(key string) []byte {
+	if s := w.slotOf(key); s != nil {
+		return s.value
+	}
+	return nil
+}
+
 // intern returns a key as a string. If the key has a slot, that needs no allocation, and the next find no lookup.
 func (w *workspace) intern(key []byte) string {
 	if w.last == nil || w.last.key != string(key) {
@@ -117,10 +125,7 @@ func (w *workspace) find(key string) (*slot, error) {
 	if w.filter.lacks(key) {
 		return w.newSlot(key, nil), nil
 	}
-	if err := w.takeSnapshot(); err != nil {
-		return nil, err
-	}
-	value, err := w.snapshot.Get(key)
+	value, err := w.getCached(key)
 	if err == nil && value == nil && form.KindOf(key).HasEntries() {
 		err = w.noteMiss()
 	}
@@ -135,6 +140,14 @@ func (w *workspace) takeSnapshot() (err error) {
 		w.snapshot, err = w.cache.Snapshot()
 	}
 	return err
+}
+
+// getCached is Get without the changes that the cache lacks.
+func (w *workspace) getCached(key string) ([]byte, error) {
+	if err := w.takeSnapshot(); err != nil {
+		return nil, err
+	}
+	return w.snapshot.Get(key)
 }
 
 // scanCache is Scan without the changes that the cache lacks.
@@ -208,9 +221,12 @@ func (w *workspace) evictCandidates(isUnwanted func(*slot) bool) {
 	})
 }
 
-// evict drops a slot, and reports false instead if the cache may lack its value.
+// isPending reports whether the cache may lack a slot's value.
+func (w *workspace) isPending(s *slot) bool { return s.batch >= w.batch-1 }
+
+// evict drops a slot, and reports false instead if it is pending.
 func (w *workspace) evict(s *slot) bool {
-	if s.batch >= w.batch-1 {
+	if w.isPending(s) {
 		return false
 	}
 	if s.value == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 )
 
 var errRead = errors.New("the read has failed")
@@ -353,5 +354,19 @@ func TestFailedReads(t *testing.T) {
 			return
 		}
 		kit.Is(t, errors.Join(nextErr, lastErr, c.Reading.Err()), errRead)
+	}
+}
+
+func TestListingWithoutItsEntry(t *testing.T) {
+	for name, entry := range map[string][]byte{"missing": nil, "listed later": form.Entry{Due: 9, Listed: 9}.Encode()} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.call(func(c *Writing) { c.Set("t", "a", form.Time(5), nil) })
+			r.restart()
+			r.sealed.Set(form.Key(form.KindTimer, "t", "a"), entry)
+			r.restart()
+			_, _, err := r.Next(true)
+			kit.Eq(t, fmt.Sprint(err), errors.Is(err, stream.ErrCorrupt), true)
+		})
 	}
 }
