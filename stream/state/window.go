@@ -105,14 +105,11 @@ func (w Window[V]) Delete(tx *Tx, key string) { tx.call.DeleteWindows(w.Name, ke
 
 // Get returns the oldest open window of a key that contains a time, and whether there is one.
 func (w Window[V]) Get(r Reader, key string, at time.Time) (window Windowed[V], ok bool) {
-	only := Range{From: key, To: key + "\x00"}
-	r.reading().EachWindow(w.inner(), only.span(), func(open tables.Due) bool {
-		if open.End.After(at) && !open.Start.After(at) {
-			window, ok = w.decode(r.reading(), open)
-		}
-		return !open.End.After(at)
-	})
-	return window, ok
+	open, ok := r.reading().WindowAt(w.inner(), key, at)
+	if !ok {
+		return window, false
+	}
+	return w.decode(r.reading(), open)
 }
 
 // Scan yields the open windows of a range of keys, by key and start. For the windows of one key, pass Under with its parts.

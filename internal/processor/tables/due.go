@@ -14,6 +14,8 @@ type Due struct {
 	Value      []byte
 }
 
+func (d Due) contains(at time.Time) bool { return d.End.After(at) && !d.Start.After(at) }
+
 // DueEntry is the entry of a window or a timer whose time has come.
 type DueEntry struct {
 	Due     Due

@@ -26,7 +26,9 @@ type source struct {
 	schema  *Schema
 	state   cache.Reader
 	lookups cache.Reader
-	work    *workspace // nil in a view
+	// These are nil in a view.
+	work    *workspace
+	windows map[string]*windowKind // by name
 }
 
 // NewReading returns the Reading of a view. lookups is not used if the schema has none.

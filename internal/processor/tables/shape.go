@@ -101,14 +101,21 @@ func (w Window) countIn(unit time.Duration, point int64, yield func(start, end i
 	}
 }
 
+// oldestContaining returns the first window that containing yields.
+func (w Window) oldestContaining(at int64) (start, end int64) {
+	for start, end := range w.containing(at) {
+		return start, end
+	}
+	return at, at + 1
+}
+
 // endAfter returns the first end of a window that is after a time. A session can end at any time.
 func (w Window) endAfter(at int64) int64 {
-	if w.Gap == 0 {
-		for _, end := range w.containing(at) {
-			return end
-		}
+	if w.Gap > 0 {
+		return at + 1
 	}
-	return at + 1
+	_, end := w.oldestContaining(at)
+	return end
 }
 
 func (w Window) step() time.Duration { return cmp.Or(w.Step, w.Size) }

@@ -14,8 +14,7 @@ type State struct {
 	source
 	running running
 	due     *dueList
-	windows map[string]*windowKind // by name
-	scratch []byte                 // for the codec of the running call
+	scratch []byte // for the codec of the running call
 
 	isGrowing   map[string]bool // by collection; see warnOfGrowth
 	hasUsedWall bool
@@ -27,7 +26,7 @@ type State struct {
 func New(schema *Schema, c cache.Cache, digest form.Digest) (_ *State, err error) {
 	work := newWorkspace(c, digest)
 	s := &State{
-		source: source{schema: schema, state: work, work: work}, windows: map[string]*windowKind{}, scratch: make([]byte, 0, 1024),
+		source: source{schema: schema, state: work, work: work, windows: map[string]*windowKind{}}, scratch: make([]byte, 0, 1024),
 		isGrowing: map[string]bool{}, nextClosing: form.None,
 	}
 	defer s.Rest()

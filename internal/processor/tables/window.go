@@ -168,7 +168,7 @@ func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, upd
 			isLate = true
 			continue
 		}
-		stateKey := c.windowKey(w.Name, key, start)
+		stateKey := c.Reading.windowKey(w.Name, key, start)
 		values := old[:0]
 		if entry, ok := c.Reading.entry(stateKey); ok {
 			values = append(values, entry.Value)
@@ -201,7 +201,7 @@ func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, upd
 	}
 
 	slices.Reverse(values)
-	merged := c.windowKey(w.Name, key, start)
+	merged := c.Reading.windowKey(w.Name, key, start)
 	for _, stateKey := range keys {
 		if stateKey != merged {
 			c.delete(stateKey)
@@ -211,9 +211,9 @@ func (c *Writing) addToSession(w Window, key string, at, latestClosed int64, upd
 	return false
 }
 
-// windowKey is form.WindowKey.
-func (c *Writing) windowKey(name, key string, start int64) string {
-	return c.state.work.intern(form.AppendWindowKey(make([]byte, 0, form.UsualKeyBytes), name, key, start))
+// windowKey is form.WindowKey, for a call.
+func (r *Reading) windowKey(name, key string, start int64) string {
+	return r.work.intern(form.AppendWindowKey(make([]byte, 0, form.UsualKeyBytes), name, key, start))
 }
 
 func startOf(stateKey string) int64 {
@@ -253,6 +253,37 @@ func (r *Reading) EachWindow(w Window, keys cache.Span, visit func(Due) bool) {
 	}
 	prefix := form.Key(form.KindWindow, w.Name, "")
 	r.eachEntry(SpanOf(prefix, keys), func(key string, e form.Entry) bool { return visit(w.describeEntry(key[len(prefix):], e)) })
+}
+
+// WindowAt returns the oldest open window of a key that contains a time.
+func (r *Reading) WindowAt(w Window, key string, at time.Time) (window Due, ok bool) {
+	if !r.canUse(form.KindWindow, w.Name) {
+		return window, false
+	}
+	if window, ok := r.oldestInMemory(w, key, form.Millis(at)); ok && window.contains(at) {
+		return window, true
+	}
+	r.EachWindow(w, cache.Span{From: key, To: key + "\x00"}, func(open Due) bool {
+		window, ok = open, open.contains(at)
+		return !open.End.After(at)
+	})
+	return window, ok
+}
+
+// oldestInMemory spares WindowAt its scan, if the oldest window that can contain a time has a slot. That needs the start of the
+// window, which is not known for a session, for another shape than the stored one, or for a zone, whose rules may have changed.
+func (r *Reading) oldestInMemory(w Window, key string, at int64) (Due, bool) {
+	k := r.windows[w.Name]
+	if k == nil || k.Window != w || w.Gap > 0 || w.Location != nil {
+		return Due{}, false
+	}
+	if _, isStored := form.ClosedOf(r.work.inMemory(k.shapeKey), k.shape); !isStored {
+		return Due{}, false
+	}
+	start, _ := w.oldestContaining(at)
+	stateKey := r.windowKey(w.Name, key, start)
+	entry, ok := r.parse(stateKey, r.work.inMemory(stateKey))
+	return Due{Key: key, Start: form.Time(start), End: form.Time(entry.Due), Value: entry.Value}, ok
 }
 
 // describeEntry converts a stored window to a Due. rest is the part of its key that form.SplitKey returns as rest.
