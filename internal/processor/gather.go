@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ type callers struct {
 	waiter   gather.Waiter
 	arrived  atomic.Int64 // in the open batch
 	expected atomic.Int64 // for that batch
+	waiting  atomic.Int64 // for the outcome of any batch
 
 	// Only the committer uses these.
 	sealed     int64
@@ -25,6 +27,14 @@ type callers struct {
 func (c *callers) arrive() {
 	if c.arrived.Add(1) == c.expected.Load() {
 		c.waiter.Wake()
+	}
+}
+
+// yield lets other goroutines run while a caller waits. With all cores busy, the committer would otherwise wait for the loop's time
+// slice of 10 ms after each sync.
+func (c *callers) yield() {
+	if c.waiting.Load() > 0 {
+		runtime.Gosched()
 	}
 }
 

@@ -78,6 +78,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		if err != nil {
 			return err
 		}
+		t.callers.yield()
 	}
 	return nil
 }

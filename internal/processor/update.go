@@ -44,7 +44,10 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 		}
 
 		b := u.batch
-		if err := t.awaitOutcome(ctx, b); err != nil && u.hasEffect {
+		t.callers.waiting.Add(1)
+		err = t.awaitOutcome(ctx, b)
+		t.callers.waiting.Add(-1)
+		if err != nil && u.hasEffect {
 			return kafka.OutcomeUnknown(err)
 		} else if err != nil {
 			return err
