@@ -63,8 +63,12 @@ func (c *Call) keep(s subject) {
 
 // end undoes the call unless it was kept.
 func (c *Call) end() {
-	if !c.isKept && !sabotage.On(sabotage.FailedCallKept) {
-		c.RollBack()
+	if !c.isKept {
+		if sabotage.On(sabotage.FailedCallKept) {
+			c.Keep()
+		} else {
+			c.RollBack()
+		}
 		clear(c.output())
 		b := c.term.open
 		b.output = b.output[:c.outputsBefore]
