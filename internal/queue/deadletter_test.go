@@ -10,6 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -91,5 +93,26 @@ func TestScanWaitsForTheCopiesOfPartitionsThatItLoads(t *testing.T) {
 		kit.Eq(f, "dead jobs", len(f.dead()), 2)
 		synctest.Wait()
 		kit.Eq(f, "dead letters", len(f.deadLetters()), 2)
+	})
+}
+
+// A job is brought back while it is copied, and dies again at the same time and attempt.
+func TestSecondDeathDuringACopy(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 1, func(f *fixture) {
+		f.engine.copyTime = time.Second
+		rejectAtOnce := func(reason string) {
+			kit.Check(f, f.queue.Flush(f.Context()))
+			kit.Must(f.member.Acknowledge(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject, Reason: reason}))(f)
+			kit.Check(f, f.queue.Flush(f.Context()))
+			synctest.Wait()
+		}
+		rejectAtOnce("first")
+		f.locked(func(p *ledger.Partition) {
+			job := kit.Must(p.Table.Get(0))(f)
+			kit.Must(p.Apply(job, job, rules.Event{Kind: rules.RanNow}))(f)
+		})
+		rejectAtOnce("second")
+		time.Sleep(time.Minute)
+		kit.Contains(f, fmt.Sprint(f.deadLetters()), "message=first", "message=second")
 	})
 }

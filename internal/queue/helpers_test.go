@@ -20,6 +20,8 @@ var fakeTopics = []string{"jobs", "more"}
 
 // fakeEngine is a Host with the topic "jobs" of two partitions, and "more" of one. It serves one queue.
 type fakeEngine struct {
+	copyTime time.Duration // set before the first copy
+
 	mu      sync.Mutex // also guards the logs
 	logs    [][]*fakeLog
 	space   ledger.Space
@@ -82,6 +84,7 @@ func (e *fakeEngine) Log(id meta.PartitionID, wake func()) ledger.Log {
 }
 
 func (e *fakeEngine) Copy(_ string, copies []deadletter.Copy) []error {
+	time.Sleep(e.copyTime)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.copyErr == nil {

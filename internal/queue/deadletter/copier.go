@@ -132,6 +132,9 @@ func (c *Copier) endCopy(job *deadJob, topic string, copyErr error) {
 		fail(p, err)
 		return
 	}
+	if span.Reason != job.status.Reason { // it has died again within the millisecond, and the next step copies that
+		return
+	}
 
 	e := rules.Event{Kind: rules.Copied}
 	switch {
