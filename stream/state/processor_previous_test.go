@@ -216,6 +216,35 @@ func TestStaleCacheDuringAnElection(t *testing.T) {
 	})
 }
 
+// A cache that ends just before it is found stale, as after a failed compaction, is not taken for an empty one.
+func TestStaleCacheThatHasEnded(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.bookOn(disk, "a", "b")
+		whole := r.digestOn(disk, "/cache/p.state")
+		r.bookOn(disk.Crash(), "c", "d")
+		r.loseOldest("c")
+
+		source := follower.NewSource(lateClient{r.client}, "p", nil, nil)
+		source.IsReader = false
+		dir := kit.Must(follower.OpenDirectory(r.Context(), source, "/cache", disk))(r)
+		defer dir.Close()
+		store := follower.NewStore(source, dir)
+		defer store.Close()
+		loader := follower.New(store)
+		defer loader.Close()
+
+		loaded := make(chan error)
+		go func() { loaded <- loader.Load(r.Context()) }()
+		kit.Advance(time.Second)
+		store.Cache().Close()
+		kit.Is(r, <-loaded, cache.ErrEnded)
+
+		kit.Is(r, loader.Load(r.Context()), stream.ErrCorrupt)
+		kit.Eq(r, "the previous cache", r.digestOn(disk, "/cache/p.previous"), whole)
+	})
+}
+
 // Virtual time goes on while a stop waits for an Erase that is busy with a kept cache.
 func TestStopDuringTheErasureOfAKeptCache(t *testing.T) {
 	onEngine(t, func(r *rig) {

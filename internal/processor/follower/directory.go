@@ -13,7 +13,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -181,7 +180,7 @@ func (d *Directory) markOf(suffix string) (mark Mark, _ error) {
 		mark = m
 		return nil
 	})
-	if fault.IsAny(err, errStale, cache.ErrDamaged) {
+	if hasNoWholeState(err) {
 		return mark, nil
 	}
 	return mark, err

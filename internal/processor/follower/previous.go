@@ -39,7 +39,10 @@ func (s *Store) copyToPrevious(ctx context.Context) error {
 
 // replaceStale is rebuild for a cache that does not lead to the state in the log.
 func (s *Store) replaceStale(ctx context.Context, topicID string, reason error) error {
-	own, _ := MarkOf(s.cache) // it is empty if the cache is spoilt or cannot be read
+	own, err := MarkOf(s.cache)
+	if err != nil && !hasNoWholeState(err) {
+		return err // the next attempt opens the cache again
+	}
 	switch {
 	case own.Checkpoint.Digest.Keys == 0:
 	case s.keepsPrevious():

@@ -156,7 +156,7 @@ func (s *Store) copyFrom(ctx context.Context, disk vfs.FS, name string) error {
 	if err == nil && s.mark.Offset < 0 {
 		err = stale("it is empty")
 	}
-	if fault.IsAny(err, errStale, cache.ErrDamaged) {
+	if hasNoWholeState(err) {
 		return fmt.Errorf("%w: %s has no whole state: %v", stream.ErrCorrupt, name, err)
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -48,6 +49,10 @@ func MarkOf(c cache.Reader) (Mark, error) {
 	}
 	return m, nil
 }
+
+// hasNoWholeState reports whether an error in reading a mark shows that the cache is of no use. After any other error, such as that of
+// a failed compaction, its files may be the last good copy of the state.
+func hasNoWholeState(err error) bool { return fault.IsAny(err, errStale, cache.ErrDamaged) }
 
 // addTo makes a batch store the mark, and returns the batch.
 func (m Mark) addTo(changes *cache.Batch) *cache.Batch {
