@@ -57,12 +57,40 @@ func TestStateTopicWithRetention(t *testing.T) {
 	})
 }
 
+// hesitantClient can delay one transaction by a second. Unlike streamtest.SlowRecord, it also works in front of a cluster.
+type hesitantClient struct {
+	stream.Client
+	delaysNext atomic.Bool
+}
+
+type hesitantProducer struct {
+	stream.Producer
+	client *hesitantClient
+}
+
+func (c *hesitantClient) NewProducer(ctx ctxType, config stream.ProducerConfig) (stream.Producer, error) {
+	producer, err := c.Client.NewProducer(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	return hesitantProducer{producer, c}, nil
+}
+
+func (p hesitantProducer) Begin(ctx ctxType) (stream.Txn, error) {
+	if p.client.delaysNext.Swap(false) {
+		time.Sleep(time.Second)
+	}
+	return p.Producer.Begin(ctx)
+}
+
 // Concurrent updates share transactions, none is lost, and each caller's View sees its own.
 func TestConcurrentUpdates(t *testing.T) {
 	everywhere(t, func(r *rig) {
+		hesitant := &hesitantClient{Client: r.client}
+		r.client = hesitant
 		p := r.start(summing)
 		r.settle()
-		streamtest.SlowRecord(r, r.eng, stateTopic, 1, time.Second)
+		hesitant.delaysNext.Store(true)
 		end := r.endOf(stateTopic)
 		together(32, func(int) { _ = p.update(increment) })
 		kit.Eq(r, "at most two transactions of three offsets", r.endOf(stateTopic)-end <= 6, true)
