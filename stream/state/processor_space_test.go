@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -203,7 +204,21 @@ func TestReserveIsOnlyForFreeingInput(t *testing.T) {
 	}
 }
 
-// Producers do not take the space that a rebuilt cache needs.
+// interruptedClient fails one read of the state topic, as soon as isTime says so.
+type interruptedClient struct {
+	stream.Client
+	isTime    func() bool
+	hasFailed atomic.Bool
+}
+
+func (c *interruptedClient) NewConsumer(ctx ctxType, config stream.ConsumerConfig) (stream.Consumer, error) {
+	if config.Group == "" && c.isTime() && !c.hasFailed.Swap(true) {
+		return nil, errBroken
+	}
+	return c.Client.NewConsumer(ctx, config)
+}
+
+// Producers do not take the space that a rebuilt cache needs. A rebuild that cannot begin is tried again.
 func TestRebuiltCacheKeepsItsSpace(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		const minFree = 8 * blobBytes
@@ -215,6 +230,8 @@ func TestRebuiltCacheKeepsItsSpace(t *testing.T) {
 			_, err := producer.ProduceSync(r.Context(), &stream.Record{Topic: "other", Value: make([]byte, blobBytes)})
 			return err
 		}
+		isRebuildDue := func() bool { return r.log.Count("are kept for the engine") == 3 }
+		r.client = &interruptedClient{Client: r.client, isTime: isRebuildDue}
 		in := r.startOn(disk)
 		for range 3 {
 			kit.Advance(2 * time.Minute)

@@ -40,8 +40,7 @@ func newSpace(fsys vfs.FS, dir string, c stream.Client) space {
 	return space{engine: b, keep: b.KeptFromCaches()}
 }
 
-// noteShortage counts that the state's cache has lacked space, and reports whether to rebuild it. If so, the engine's producers do not
-// get the space of the old cache, or the new one might never fit.
+// noteShortage counts that the state's cache has lacked space, and reports whether to rebuild it.
 func (d *Directory) noteShortage() (needsRebuild bool) {
 	s := &d.space
 	if time.Since(s.lastShortage) > shortageMemory {
@@ -53,14 +52,17 @@ func (d *Directory) noteShortage() (needsRebuild bool) {
 	size := cache.Size(d.fs, d.base+stateSuffix)
 	free, _, err := d.fs.Free(path.Dir(d.base))
 	mayHelp := err == nil && free > s.keep-size
-	if s.shortages < maxShortages || !mayHelp {
-		return false
-	}
+	return s.shortages >= maxShortages && mayHelp
+}
+
+// noteRebuild keeps the space of the state's cache from the engine's producers, or the new cache might never fit. The caller removes
+// the old one next, since no commit may fit until then.
+func (d *Directory) noteRebuild() {
+	s := &d.space
 	s.shortages = 0
 	s.isRebuilding = true
 	s.needsCompaction = true
-	s.hold(max(s.held, size))
-	return true
+	s.hold(max(s.held, cache.Size(d.fs, d.base+stateSuffix)))
 }
 
 // compactForRebuild compacts an engine's state topic before a rebuild for lack of space. Its old values would fill the cache again.

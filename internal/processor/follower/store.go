@@ -141,6 +141,7 @@ func (s *Store) rebuildForSpace(ctx context.Context, topicID string, reason erro
 		s.source.Logger.Warn("processor drops its previous cache for lack of space", "path", s.dir.pathOf(previousSuffix))
 		_ = s.dropPrevious() // the next load tries again
 	}
+	s.dir.noteRebuild()
 	return s.rebuild(topicID, reason)
 }
 
