@@ -30,7 +30,7 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	}
 
 	erasure, err := p.commitErasure(ctx, keys)
-	for errors.Is(err, errKeptMeanwhile) {
+	for errors.Is(err, errKeptBehind) {
 		erasure, err = p.commitErasure(ctx, keys)
 	}
 	if err != nil {
@@ -58,10 +58,10 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	return err
 }
 
-var errKeptMeanwhile = errors.New("a cache has been set aside during the erasure")
+var errKeptBehind = errors.New("a kept cache does not have this erasure")
 
 // commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
-// errKeptMeanwhile it must be called again, or the new kept cache would be deleted for having missed the erasure.
+// errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.
 func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
 	kept := p.host.board.read().kept
 	if kept == nil {
@@ -69,7 +69,8 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 	}
 	taken := kept.Taken()
 	erasedAt := p.host.source.Wall()
-	if kept.Path() != "" {
+	hasKept := kept.Path() != ""
+	if hasKept {
 		err := p.erasing.LockWithin(ctx)
 		if err != nil {
 			return 0, err
@@ -83,13 +84,15 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 	for left := keys; len(left) > 0; {
 		var done int
 		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
-			if kept.Taken() != taken {
-				return errKeptMeanwhile
+			next := c.term.checkpoint.NextErasedAt(erasedAt)
+			isDatedEarlier := hasKept && erasedAt < next // the state's first commit has come in between
+			if kept.Taken() != taken || isDatedEarlier {
+				return errKeptBehind
 			}
 			done = c.Erase(left)
 			c.isErasing = true
 			if done == len(left) {
-				c.erasedAt = c.term.checkpoint.NextErasedAt(erasedAt)
+				c.erasedAt = next
 			}
 			erasure = c.term.checkpoint.Erasures + 1
 			return nil

@@ -363,6 +363,24 @@ func TestEraseMeetsADeletion(t *testing.T) {
 	})
 }
 
+// A kept cache outlasts an Erase that is called before the new state's first commit has ended.
+func TestEraseDuringTheFirstCommit(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.config.Dir = r.TempDir()
+		r.book("a", "b")
+		r.deleteStateTopic()
+		hesitant := &hesitantClient{Client: r.client}
+		hesitant.delaysNext.Store(true)
+		r.client = hesitant
+		in := r.start(script)
+		kit.Check(r, in.Erase(r.Context(), "a"))
+		kit.Advance(time.Minute)
+		in.stop()
+		r.mustImport(r.exportKept(), replace)
+		r.wantLedger("b:1")
+	})
+}
+
 // An erasure that comes back with an import deletes the kept cache that has missed it, but not one whose state has begun later.
 func TestImportedErasure(t *testing.T) {
 	onEngine(t, func(r *rig) {
