@@ -336,6 +336,7 @@ func TestInterruptedPurgeOfAKeptCache(t *testing.T) {
 		}
 		in := r.startLedgerOn(disk)
 		in.mustUpdate(func(tx *state.Tx) { blobs.Put(tx, "a", []byte(secret)) })
+		kit.Advance(time.Hour) // so that pebble has no compaction of its own left
 		in.stop()
 		r.deleteStateTopic()
 		in = r.startLedgerOn(disk)
