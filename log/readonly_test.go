@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -103,5 +104,62 @@ func TestOffsetForTimeBesideAWriter(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// watchedFS calls changed after each change to the names in a directory.
+type watchedFS struct {
+	vfs.FS
+	changed func(step string)
+}
+
+func (w watchedFS) Create(name string, capacity int64) (vfs.File, error) {
+	defer w.changed("create " + name)
+	return w.FS.Create(name, capacity)
+}
+
+func (w watchedFS) Rename(from, to string) error {
+	defer w.changed("rename " + from)
+	return w.FS.Rename(from, to)
+}
+
+func (w watchedFS) Remove(name string) error {
+	defer w.changed("remove " + name)
+	return w.FS.Remove(name)
+}
+
+// A read-only log takes no step of the writer for damage, whether it is opened after that step or before it.
+func TestVerifyAtEachStepOfAWriter(t *testing.T) {
+	e := cleanEnv(t)
+	openReader := func() *Log {
+		return e.readOnly(func(o *Options) { o.LogStart, o.RecoveryPoint = UnknownStart, 0 })
+	}
+	var earlier *Log
+	options := e.options()
+	options.FS = watchedFS{e.fs, func(step string) {
+		if earlier == nil {
+			return
+		}
+		for _, reader := range []*Log{earlier, openReader()} {
+			kit.Check(t, reader.Verify(t.Context(), func(d *kafka.CorruptError) { t.Errorf("after %s: %v", step, d) }))
+			reader.Abandon()
+		}
+		earlier = openReader()
+	}}
+	l := kit.Must(Open(options))(t)
+	defer l.Abandon()
+	put(t, l, "x=1")
+	earlier = openReader()
+	defer func() { earlier.Abandon() }()
+
+	put(t, l, "a=1", "b=1", "b=2", "c=1", "a=2", "b=3", "d=1", "c=2")
+	wait(t, l)
+	mustCompact(t, l, 10_000)
+	kit.Check(t, l.TrimTo(t.Context(), 2))
+	put(t, l, "d=2", "e=1")
+	wait(t, l)
+	l.Configure(Settings{SegmentBytes: 64 << 10})
+	if merged := mustCompact(t, l, 10_000); merged.Segments < 2 {
+		t.Fatalf("no segments were merged: %+v", merged)
 	}
 }

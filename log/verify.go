@@ -195,6 +195,10 @@ func (v *verifier) indexes(s *segment, f vfs.File) {
 			return // it is built on demand
 		}
 	}
+	// A compaction or a rebuild creates the time index before it fills it, so an empty file is no damage.
+	info, err := v.l.o.FS.Stat(s.name(suffixTimeIndex))
+	isUnfilled := err == nil && info.Size == 0
+
 	offsets, oerr := readOffsets(v.l.o.FS, s)
 	times, terr := readTimes(v.l.o.FS, s)
 	at, pos := s.base, int64(0)
@@ -214,7 +218,7 @@ func (v *verifier) indexes(s *segment, f vfs.File) {
 	if oerr != nil {
 		v.hint(s.name(suffixIndex), at, at, pos, oerr)
 	}
-	if terr != nil {
+	if terr != nil && !isUnfilled {
 		v.hint(s.name(suffixTimeIndex), s.base, s.base, 0, terr)
 	}
 	if t := s.txns.Load(); t != nil && t.Entries > 0 {
