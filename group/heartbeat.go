@@ -42,6 +42,7 @@ type HeartbeatRequest struct {
 // Local connects the coordinator with a member in this process. Its functions must not block or call the coordinator.
 type Local struct {
 	Assignors []Assignor // in the order of preference; at least one
+	Planner   Planner    // belongs to the only assignor, or is nil
 	// Notify asks for a heartbeat. surplus says that the member has partitions to give up.
 	Notify func(surplus bool)
 	// Busy returns how long the member has been running the application's code; 0 while it polls.
@@ -58,6 +59,7 @@ type HeartbeatResponse struct {
 	// Assignment lists the partitions that the member may use, sorted. It must give up all others, and report that in its next
 	// HeartbeatRequest.Owned.
 	Assignment []kafka.TopicPartition
+	Plan       []byte           // see Planner
 	Changed    bool             // Assignment or Epoch may be new to the member
 	Waiting    bool             // the member has not reached its target yet, or a small group waits for one
 	Topics     map[string]Topic // the topics that the names in Assignment stand for
@@ -109,7 +111,7 @@ func (c *Coordinator) ConsumerHeartbeat(req HeartbeatRequest) (resp HeartbeatRes
 	}
 
 	resp = HeartbeatResponse{
-		MemberID: m.id, Epoch: m.epoch, Assignment: m.usable(), Topics: g.topics, Since: g.since,
+		MemberID: m.id, Epoch: m.epoch, Assignment: m.usable(), Plan: g.plan, Topics: g.topics, Since: g.since,
 		Changed: m.mustBeTold || req.Generation != m.epoch,
 		Waiting: !m.atTarget() || (g.needsTarget() && !g.isLarge()),
 	}

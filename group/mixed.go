@@ -146,6 +146,9 @@ func (g *group) joinMixed(m *member, req *JoinRequest, done func(Joined)) (membe
 	}
 
 	m = g.addOrReplace(m, cmp.Or(req.MemberID, NewMemberID(req.InstanceID)), req.InstanceID, kindClassic)
+	if g.hasNewReport(m, subscription) {
+		g.outdateTarget()
+	}
 	g.updateMember(m, req)
 	m.namedTopics = sortedSet(subscription.Topics)
 	m.pattern = nil
@@ -188,7 +191,7 @@ func (g *group) syncMixed(m *member, req *SyncRequest) Synced {
 	m.synced = true
 	m.rejoinTimer.cancel()
 	return Synced{
-		ProtocolType: ConsumerProtocol, Protocol: protocol, Assignment: AppendAssignment(nil, m.usable()),
+		ProtocolType: ConsumerProtocol, Protocol: protocol, Assignment: AppendPlanned(nil, m.usable(), g.plan),
 	}
 }
 
@@ -238,6 +241,7 @@ func (g *group) tryDowngrade() bool {
 	clear(g.owners)
 	g.protocol = g.selectProtocol()
 	g.incremental = false
+	g.plan = nil
 	g.reassigned = nil
 	g.orphans = nil
 	g.prepareRebalance()

@@ -60,6 +60,7 @@ type group struct {
 	owners        map[kafka.TopicPartition][]*member // only an application's assignor or an upgrade gives several
 	topics        map[string]Topic                   // see lookUpTopics; replaced, never changed
 	topicChanges  int64                              // Topics.Changes when topics was read
+	plan          []byte                             // that goes with the target; nil without a Planner
 	targetTime    time.Time                          // when the last target was set
 	targetTimer   deadline                           // runs while the target is postponed
 	reassigning

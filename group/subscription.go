@@ -78,25 +78,36 @@ func ParseSubscription(b []byte) (s Subscription, err error) {
 
 // AppendAssignment appends a member's assignment in Kafka's encoding (ConsumerProtocolAssignment).
 func AppendAssignment(dst []byte, tps []kafka.TopicPartition) []byte {
+	return AppendPlanned(dst, tps, nil)
+}
+
+// AppendPlanned is AppendAssignment with user data; see Planner.
+func AppendPlanned(dst []byte, tps []kafka.TopicPartition, plan []byte) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, 0) // version
 	dst = appendPartitions(dst, tps)
-	return appendBytes(dst, nil) // user data
+	return appendBytes(dst, plan)
 }
 
 // ParseAssignment reads an assignment of any version. Empty input is an empty assignment. The error matches
 // kafka.ErrInconsistentProtocol.
 func ParseAssignment(b []byte) ([]kafka.TopicPartition, error) {
+	tps, _, err := ParsePlanned(b)
+	return tps, err
+}
+
+// ParsePlanned is ParseAssignment, and also returns the user data, which aliases b.
+func ParsePlanned(b []byte) (tps []kafka.TopicPartition, plan []byte, _ error) {
 	if len(b) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	r := reader{rest: b}
 	r.int16() // version
-	tps := r.partitions()
-	r.bytes() // user data
+	tps = r.partitions()
+	plan = r.bytes()
 	if err := r.err("assignment"); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return tps, nil
+	return tps, plan, nil
 }
 
 func appendString(dst []byte, s string) []byte {

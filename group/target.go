@@ -39,10 +39,10 @@ func (g *group) updateTarget(caller *member) error {
 		case assignor == nil: // all members are away
 			return nil
 		case onlyBalances(assignor):
-			g.setTarget(assignor, g.balanceAroundBusy(assignor))
+			g.setTarget(assignor, g.balanceAroundBusy(assignor), nil)
 		case isBuiltin(assignor):
 			members, counts := g.assignorInput(assignor.Name())
-			g.setTarget(assignor, assignor.Assign(members, counts))
+			g.setTarget(assignor, assignor.Assign(members, counts), nil)
 		case caller == nil:
 			g.notifyAll() // the next heartbeat runs the application's assignor
 			return nil
@@ -65,6 +65,7 @@ func (g *group) notifyAll() {
 type assignorRun struct {
 	caller *member // its request makes the call
 	owner  *member // the assignor is from its configuration
+	plan   []byte  // the result of its Planner
 }
 
 // assignUnlocked runs an application's assignor, and releases the lock meanwhile. The result is used only if the group has not changed.
@@ -78,7 +79,7 @@ func (g *group) assignUnlocked(assignor Assignor, caller *member) (ok bool, err 
 	run := &assignorRun{caller: caller, owner: g.assignorOwner(caller)}
 	target, err := g.runAssignor(assignor, run)
 	if target != nil && g.generation == epoch {
-		g.setTarget(assignor, target)
+		g.setTarget(assignor, target, run.plan)
 	}
 
 	// The lock was released, so anything may have happened to the caller.
@@ -106,6 +107,7 @@ func (g *group) assignUnlocked(assignor Assignor, caller *member) (ok bool, err 
 // runAssignor calls Assign without the lock. The target is nil after a panic, or if the run was abandoned.
 func (g *group) runAssignor(assignor Assignor, run *assignorRun) (target map[string][]kafka.TopicPartition, err error) {
 	members, counts := g.assignorInput(assignor.Name())
+	planner := run.owner.local.Planner
 	g.assigning = run
 	g.unlock()
 
@@ -126,6 +128,9 @@ func (g *group) runAssignor(assignor Assignor, run *assignorRun) (target map[str
 		}
 	}()
 	result := assignor.Assign(members, counts)
+	if planner != nil {
+		run.plan = planner.Plan(members)
+	}
 	return maps.Collect(maps.All(result)), nil // a copy, which is not nil even if result is
 }
 
@@ -154,6 +159,9 @@ func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 			subscription, _ := ParseSubscription(p.Metadata) // if it is malformed, there is no user data
 			input.UserData = slices.Clone(subscription.UserData)
 		}
+		if isLocal(m) && m.local.Planner != nil {
+			input.UserData = m.local.Planner.Report()
+		}
 		members[i] = input
 	}
 	sortMembers(members)
@@ -170,8 +178,9 @@ func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 }
 
 // setTarget installs an assignor's result, without members and partitions that do not exist.
-func (g *group) setTarget(assignor Assignor, target map[string][]kafka.TopicPartition) {
+func (g *group) setTarget(assignor Assignor, target map[string][]kafka.TopicPartition, plan []byte) {
 	g.protocol = assignor.Name()
+	g.setPlan(plan)
 	g.targetTime = time.Now()
 
 	// The members' epochs change, and the group's may have been saved before, so an amendment is not enough.

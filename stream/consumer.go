@@ -58,6 +58,7 @@ type consumer struct {
 	pollTimer           wheel.Timer
 	backoffTimer        wheel.Timer                    // wakes the poll when the heartbeat's backoff ends
 	needsHeartbeat      atomic.Bool                    // the next poll sends one
+	needsRebalance      atomic.Bool                    // a group.Planner has asked for one
 	hasSurplus          atomic.Bool                    // there may be work for revokeIdle
 	inHand              atomic.Pointer[TopicPartition] // of the last record of the running loop body
 	created             time.Time
@@ -137,6 +138,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	co.commitTimer.Init(co.checkCommitInterval)
 	co.bufferTimer.Init(co.dropIdleBuffers)
 	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
+	co.attachPlanner()
 	co.revokesInBackground = (co.autoCommitEnabled() || forProcess) && c.Listener == nil && len(c.Interceptors) == 0
 	if co.revokesInBackground {
 		co.local.InHand = co.inHand.Load

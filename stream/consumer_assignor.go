@@ -60,6 +60,19 @@ func toGroupAssignors(as []Assignor) (converted []group.Assignor) {
 	return converted
 }
 
+// attachPlanner connects an assignor that is a group.Planner with the coordinator.
+func (c *consumer) attachPlanner() {
+	for _, a := range c.c.Assignors {
+		if planner, ok := a.(group.Planner); ok {
+			c.local.Planner = planner
+			planner.Attach(func() {
+				c.needsRebalance.Store(true)
+				c.requestHeartbeat(false)
+			})
+		}
+	}
+}
+
 // builtinAssignor adapts a group.Assignor to Assignor.
 type builtinAssignor struct{ group.Assignor }
 

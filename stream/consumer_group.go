@@ -170,6 +170,9 @@ func (c *consumer) heartbeat(ctx context.Context) error {
 	}
 	m.backoff = 0
 	c.mu.Unlock()
+	if c.local.Planner != nil {
+		c.local.Planner.Follow(resp.Plan)
+	}
 	return c.reconcile(ctx, &resp)
 }
 
@@ -188,6 +191,9 @@ func (c *consumer) heartbeatRequest() group.HeartbeatRequest {
 		SessionTimeout: c.c.SessionTimeout, RebalanceTimeout: c.c.MaxPollInterval,
 		Topics: append([]string{}, m.topics...), Since: c.mu.sub.subscribedSince(m.topics),
 		Owned: append([]TopicPartition{}, c.assigned()...),
+	}
+	if c.needsRebalance.Swap(false) {
+		r.Rebalance = true
 	}
 	r.Generation = max(r.Generation, group.JoinEpoch)
 	return r

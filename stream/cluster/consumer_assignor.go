@@ -49,15 +49,21 @@ func (b balancer) JoinGroupMetadata(topics []string, owned map[string][]int32, g
 	// A sticky assignor's user data names the last assignment, which an eager member has given up by now.
 	s := group.NewSubscription(toGroupAssignor(b.assignor), topics, m.lastAssignment, generation)
 	s.Owned = flatten(owned)
+	if planner, ok := b.assignor.(group.Planner); ok {
+		s.UserData = planner.Report()
+	}
 	return s.Append(nil)
 }
 
 func (b balancer) ParseSyncAssignment(encoded []byte) (map[string][]int32, error) {
-	tps, err := group.ParseAssignment(encoded)
+	tps, userData, err := group.ParsePlanned(encoded)
 	c := b.member.consumer
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	b.member.lastAssignment = tps
+	if planner, ok := b.assignor.(group.Planner); ok && b.member.current() {
+		planner.Follow(userData)
+	}
 	return byTopic(tps), err
 }
 
@@ -111,7 +117,7 @@ func (b balancer) keptPlan(counts map[string]int32) (plan, error) {
 
 	kept := plan{}
 	for _, m := range g.Members {
-		kept[m.MemberID] = m.Assignment
+		kept[m.MemberID] = group.AppendAssignment(nil, m.Assignment)
 		for _, tp := range m.Assignment {
 			counts[tp.Topic] = max(counts[tp.Topic], tp.Partition+1)
 		}
@@ -135,16 +141,20 @@ func (b balancer) newPlan(members []group.Member, counts map[string]int32) (plan
 	var assigned plan
 	c.client.callRecovering(func() {
 		result := group.Assign(toGroupAssignor(b.assignor), members, existing)
+		var userData []byte
+		if planner, ok := b.assignor.(group.Planner); ok {
+			userData = planner.Plan(members)
+		}
 		assigned = plan{}
 		for _, m := range members {
-			assigned[m.ID] = result[m.ID]
+			assigned[m.ID] = group.AppendPlanned(nil, result[m.ID], userData)
 		}
 	})
 	return assigned, nil
 }
 
-// plan holds each member's partitions. It is nil if the assignor has panicked.
-type plan map[string][]stream.TopicPartition
+// plan holds each member's encoded assignment. It is nil if the assignor has panicked.
+type plan map[string][]byte
 
 var errAssignorPanicked = fmt.Errorf("%w: the assignor has panicked", kafka.ErrInconsistentProtocol)
 
@@ -159,12 +169,19 @@ func (p plan) BalanceOrError(map[string]int32) (kgo.IntoSyncAssignment, error) {
 }
 
 func (p plan) IntoSyncAssignment() (encoded []kmsg.SyncGroupRequestGroupAssignment) {
-	for id, tps := range p {
-		encoded = append(encoded, kmsg.SyncGroupRequestGroupAssignment{
-			MemberID: id, MemberAssignment: group.AppendAssignment(nil, tps),
-		})
+	for id, assignment := range p {
+		encoded = append(encoded, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: assignment})
 	}
 	return encoded
+}
+
+// attachPlanner lets an assignor that is a group.Planner ask for rebalances. It takes no lock.
+func (m *member) attachPlanner() {
+	for _, a := range m.consumer.config.Assignors {
+		if planner, ok := a.(group.Planner); ok {
+			planner.Attach(m.group.ForceRebalance)
+		}
+	}
 }
 
 // toGroupAssignor converts a. The sticky assignors exchange user data, which stream.Assignor does not show.

@@ -107,6 +107,7 @@ func (c *consumer) newMember(classic bool) (*member, error) {
 		return nil, err
 	}
 	m.group = group.Client
+	m.attachPlanner()
 	return m, nil
 }
 
