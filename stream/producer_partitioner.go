@@ -1,6 +1,8 @@
 package stream
 
 import (
+	"hash/crc32"
+	"hash/fnv"
 	"math/rand/v2"
 	"sync/atomic"
 )
@@ -85,6 +87,34 @@ type roundRobinPartitioner struct{ n atomic.Uint32 }
 
 func (p *roundRobinPartitioner) Partition(_ *Record, partitions int) int32 {
 	return int32((p.n.Add(1) - 1) % uint32(partitions))
+}
+
+// CRC32Partitioner places a key as librdkafka does by default (consistent_random), and so Confluent's clients for Go, Python and .NET.
+// Records with no key or an empty one stick to a partition for about a batch.
+func CRC32Partitioner() Partitioner { return &hashPartitioner{crc32.ChecksumIEEE, KeyPartitioner()} }
+
+// FNV1aPartitioner places a key as sarama does by default (NewHashPartitioner). Records with no key or an empty one stick to a
+// partition for about a batch.
+func FNV1aPartitioner() Partitioner { return &hashPartitioner{absoluteFNV1a, KeyPartitioner()} }
+
+type hashPartitioner struct {
+	hash    func(key []byte) uint32
+	keyless Partitioner
+}
+
+func (p *hashPartitioner) Partition(r *Record, partitions int) int32 {
+	if len(r.Key) == 0 {
+		return p.keyless.Partition(&Record{Value: r.Value}, partitions)
+	}
+	return int32(p.hash(r.Key) % uint32(partitions))
+}
+
+// absoluteFNV1a takes the hash for a signed number, and drops the sign.
+func absoluteFNV1a(key []byte) uint32 {
+	hash := fnv.New32a()
+	_, _ = hash.Write(key) // it cannot fail
+	signed := int64(int32(hash.Sum32()))
+	return uint32(max(signed, -signed))
 }
 
 // murmur2 is the 32-bit MurmurHash2 with Kafka's seed, bit-equal to org.apache.kafka.common.utils.Utils.murmur2.
