@@ -265,7 +265,7 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 	v, here := x.snapshots[m.ID]
 	id := kafka.Printable(m.ID)
 	switch {
-	case x.d.Protocol == kafka.ProcessorAssignor:
+	case kafka.IsProcessorAssignor(x.d.Protocol):
 		return x.explainProcessor(p, m)
 	case m.Away || !here && m.Local:
 		return fmt.Sprintf("static member %s has closed and has not come back; %s",

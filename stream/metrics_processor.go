@@ -53,6 +53,13 @@ type ProcessorMetrics struct {
 	// Err says why the instance cannot work for now, or why Run has returned. It is also set while Clock is over a minute
 	// ahead of the wall clock. It is nil otherwise.
 	Err error
+
+	// Shards has the same for each shard, by its number. It is nil for a processor without shards. The fields above then sum up
+	// the shards: IsOwner says that the instance owns any, Clock is the earliest, and Stuck is of the one that has been stuck longest.
+	Shards []ProcessorMetrics
+	// IsElsewhere says that this instance has no copy of the shard, and knows only its Owner and its Lag. For a whole processor it says
+	// that there is such a shard, which Keys, Late, Dead, Clock and Inputs then leave out.
+	IsElsewhere bool
 }
 
 // InputMetrics says how far one input of a processor has come in event time.

@@ -39,6 +39,7 @@ func (b *Broker) freesInput(bt batch.Batch) bool {
 	if !isProcessor {
 		return false
 	}
+	name, _, _ = strings.Cut(name, kafka.ShardMark)
 	group, err := b.groups.Describe(name)
 	if err != nil {
 		return false

@@ -22,8 +22,8 @@ type Processor interface {
 
 // Settlement says how far an instance of a processor has come.
 type Settlement struct {
-	Checkpoint int64 // the number of the last checkpoint that its views see
-	Fired      int64 // windows that it has closed, and timers that it has fired
+	Checkpoints map[int]int64 // by shard, the number of the last checkpoint that its views see
+	Fired       int64         // windows that it has closed, and timers that it has fired
 }
 
 // Processors holds the processors that run with a client, and those that have ended with an error. The zero value is empty. It is safe

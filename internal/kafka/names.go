@@ -51,6 +51,17 @@ const CheckpointKey = "\x01"
 // ProcessorAssignor is the name of the assignor by which the instances of a processor elect their owner.
 const ProcessorAssignor = "runnel-state"
 
+// ShardsAssignor is the name of the assignor that spreads a processor's shards over its instances.
+const ShardsAssignor = "runnel-shards"
+
+// IsProcessorAssignor reports whether a group with this assignor belongs to a processor.
+func IsProcessorAssignor(name string) bool {
+	return name == ProcessorAssignor || name == ShardsAssignor
+}
+
+// ShardMark comes between the name of a processor and the number of a shard, in transactional ids and in the names of caches.
+const ShardMark = "@"
+
 // IsRunnelTopic reports whether Runnel keeps state of its own under this name, such as that of cron or of the outbox.
 func IsRunnelTopic(name string) bool { return strings.HasPrefix(name, "_runnel") }
 

@@ -38,7 +38,9 @@ func (p *prepared) take() Decoded {
 
 // decodeAhead starts to prepare the records of a poll, if that is worth a goroutine.
 func (f *fetcher) decodeAhead(records []record) {
-	if len(records) < 2*headStart || f.inputs.bytes > maxAheadBytes || runtime.GOMAXPROCS(0) == 1 {
+	budget := f.host.source.Budget
+	hasSpareCore := budget.Share(runtime.GOMAXPROCS(0)) > 1
+	if len(records) < 2*headStart || f.inputs.bytes > budget.Share(maxAheadBytes) || !hasSpareCore {
 		return
 	}
 	if !slices.ContainsFunc(f.inputs.partitions, func(p *partition) bool { return p.input.Prepare != nil }) {

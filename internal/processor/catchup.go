@@ -22,10 +22,17 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	if p.host.config.ReadOnly {
-		return p.withReason(ctx, p.host.catchUpAsReader(ctx))
-	}
-	return p.withReason(ctx, p.host.catchUp(ctx, false))
+	return p.withReason(ctx, p.host.inRole(ctx, func(ctx context.Context, r *role) error {
+		switch {
+		case r.parts != nil:
+			return r.parts.CatchUp(ctx)
+		case r.duty == dutyNone:
+			return p.host.catchUpByGroup(ctx)
+		case p.host.config.ReadOnly:
+			return p.host.catchUpAsReader(ctx)
+		}
+		return p.host.catchUp(ctx, false)
+	}))
 }
 
 // withReason adds to the error of a context what has kept the processor from its work.
@@ -47,14 +54,14 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		limited, cancel := context.WithTimeout(ctx, probeBackoff.After(idleWaits+1))
 		var hasAdvanced, isDrained, isReplaced bool
 		_ = h.board.await(limited, func(s *status) bool { // an error that matters is returned below
-			left, hasAdvanced = s.advance(left)
+			left, hasAdvanced = advance(left, s.position)
 			isDrained = s.isDrained()
-			isReplaced = needsOwner && s.isStandby && s.State != nil
+			isReplaced = needsOwner && s.knowsOtherOwner()
 			return hasAdvanced || isReplaced
 		})
 		cancel()
 		if isReplaced {
-			return NotOwner("")
+			return h.notOwner()
 		}
 		if hasAdvanced {
 			idleWaits = 0
@@ -74,7 +81,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	if err != nil {
 		return err
 	}
-	return h.board.awaitLookups(ctx)
+	return h.whole.board.awaitLookups(ctx)
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
@@ -83,6 +90,9 @@ func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 		loaded, err := h.board.awaitState(ctx)
 		if err != nil {
 			return nil, err
+		}
+		if loaded.isElsewhere() {
+			return nil, h.refusalAt(&loaded)
 		}
 		left, err := h.stretchesOfAll(ctx, &loaded)
 		if !isOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
@@ -94,10 +104,13 @@ func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 	}
 }
 
-// advance moves stretches to the positions that views see, and drops those that have been read.
-func (s *status) advance(stretches []stretch) (left []stretch, hasAdvanced bool) {
+// positions says up to which offset a partition has been handled.
+type positions func(stream.TopicPartition) (offset int64, isKnown bool)
+
+// advance moves stretches to their positions, and drops those that have been read.
+func advance(stretches []stretch, position positions) (left []stretch, hasAdvanced bool) {
 	for _, st := range stretches {
-		if offset, isKnown := s.position(st.tp); isKnown && offset > st.from {
+		if offset, isKnown := position(st.tp); isKnown && offset > st.from {
 			st.from = offset
 			hasAdvanced = true
 		}

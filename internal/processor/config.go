@@ -20,9 +20,10 @@ type Config struct {
 	Logger      *slog.Logger
 	Strict      bool
 	ReadOnly    bool
+	Partitioner stream.Partitioner
 }
 
-// StateTopic returns the name of the state topic, which is also the transactional id.
+// StateTopic returns the name of the state topic.
 func (c *Config) StateTopic() string { return kafka.StateTopicPrefix + c.Name }
 
 func (c *Config) deadTopic() string { return c.Name + kafka.DeadTopicSuffix }

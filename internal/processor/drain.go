@@ -19,13 +19,18 @@ func (p *Processor) Drain(ctx context.Context) error {
 	return p.withReason(ctx, p.drain(ctx))
 }
 
-func (p *Processor) drain(ctx context.Context) error {
+// awaitHandlers returns nil if this instance is the owner, and can drain.
+func (p *Processor) awaitHandlers(ctx context.Context) error {
 	t, err := p.awaitTerm(ctx)
-	if err != nil {
-		return err
-	}
-	if !t.program.hasHandlers() {
+	if err == nil && !t.program.hasHandlers() {
 		return fault.Invalid("Drain needs the instance that has the handlers")
+	}
+	return err
+}
+
+func (p *Processor) drain(ctx context.Context) error {
+	if err := p.awaitHandlers(ctx); err != nil {
+		return err
 	}
 	// Catching up first also covers partitions that the owner has not noticed yet.
 	defer p.host.drains.add(watermark.Complete)()
@@ -35,9 +40,9 @@ func (p *Processor) drain(ctx context.Context) error {
 	defer p.host.drains.add(watermark.CaughtUp)()
 
 	var last status
-	err = p.host.board.await(ctx, func(s *status) bool {
+	err := p.host.board.await(ctx, func(s *status) bool {
 		last = *s
-		return s.isDrained() || len(s.unhandled) > 0 || (s.isStandby && s.State != nil)
+		return s.isDrained() || len(s.unhandled) > 0 || s.knowsOtherOwner()
 	})
 	switch {
 	case err != nil:
@@ -46,7 +51,7 @@ func (p *Processor) drain(ctx context.Context) error {
 		return fault.Invalid("Drain cannot finish the windows or timers %q, which have no handler; call Handle for them before Run, "+
 			"and drain again", last.unhandled)
 	case !last.isDrained():
-		return NotOwner("")
+		return p.host.notOwner()
 	case last.Checkpoint.Clock.Drain == form.DrainEndless:
 		return errEndlessDrain
 	}

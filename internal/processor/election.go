@@ -24,45 +24,58 @@ var errNotOwner = errors.New("this instance is no longer the owner")
 // election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
 type election struct {
-	host     *host
-	consumer stream.Consumer
+	host *host
+	mandate
 
 	ctx  context.Context // ends with the membership
 	end  context.CancelCauseFunc
 	won  context.Context // ends when the instance gets partitions
 	win  context.CancelFunc
 	done chan struct{}
-	// assigned is signalled each time that the instance gets partitions.
+}
+
+// mandate is what an owner needs of its group.
+type mandate struct {
+	consumer stream.Consumer
+	// assigned is signalled each time that the owner gets partitions.
 	assigned chan struct{}
+}
+
+// groupTopics returns the topics to which an instance subscribes.
+func (h *host) groupTopics(p *program) []string {
+	if len(p.inputs) == 0 {
+		return []string{h.config.lateTopic()} // which stays empty then, so the group has no lag
+	}
+	return slices.Sorted(maps.Keys(p.inputs))
+}
+
+func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream.RebalanceListener) stream.ConsumerConfig {
+	return stream.ConsumerConfig{
+		Group: h.config.Name, Topics: h.groupTopics(p), Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
+		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{assignor}, Listener: listener,
+	}
 }
 
 // joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
 func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
-	topics := slices.Sorted(maps.Keys(p.inputs))
-	if len(topics) == 0 {
-		topics = []string{h.config.lateTopic()} // which stays empty then, so the group has no lag
-	}
-	e := &election{host: h, done: make(chan struct{}), assigned: make(chan struct{}, 1)}
+	e := &election{host: h, done: make(chan struct{}), mandate: mandate{assigned: make(chan struct{}, 1)}}
 	var err error
-	e.consumer, err = h.client.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: h.config.Name, Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
-		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{oneOwner{h.config.lateTopic()}}, Listener: e,
-	})
+	e.consumer, err = h.client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.config.lateTopic()}, e))
 	if err != nil {
-		return nil, e.explain(err)
+		return nil, h.explainGroup(err)
 	}
 	e.ctx, e.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	e.won, e.win = context.WithCancel(context.Background())
 	go func() {
 		defer close(e.done)
-		e.end(e.explain(e.poll()))
+		e.end(h.explainGroup(e.poll()))
 	}()
 	return e, nil
 }
 
-func (e *election) explain(err error) error {
+func (h *host) explainGroup(err error) error {
 	if errors.Is(err, stream.ErrInconsistentProtocol) {
-		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", e.host.config.Name, err)
+		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", h.config.Name, err)
 	}
 	return err
 }
@@ -70,14 +83,18 @@ func (e *election) explain(err error) error {
 func (e *election) poll() error {
 	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
 	for wait := poll.FirstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, poll.LongestCheck) {
-		if _, err := poll.For(e.ctx, e.consumer, 1, wait); err != nil && !e.backOff(err) {
+		if _, err := poll.For(e.ctx, e.consumer, 1, wait); err != nil && !backOff(e.ctx, err) {
 			return err
 		}
 	}
 	e.host.board.publish(func(s *status) { s.isStandby = !s.isOwner })
+	return stayInGroup(e.ctx, e.consumer)
+}
 
-	for _, err := range e.consumer.Records(e.ctx) {
-		if err != nil && !e.backOff(err) {
+// stayInGroup polls a member whose partitions are paused, until ctx ends or it fails.
+func stayInGroup(ctx context.Context, member stream.Consumer) error {
+	for _, err := range member.Records(ctx) {
+		if err != nil && !backOff(ctx, err) {
 			return err
 		}
 	}
@@ -85,8 +102,8 @@ func (e *election) poll() error {
 }
 
 // backOff pauses if an error is retriable. It reports whether the caller should retry.
-func (e *election) backOff(err error) bool {
-	return stream.IsRetriable(err) && chans.Sleep(e.ctx, retryBackoff.First)
+func backOff(ctx context.Context, err error) bool {
+	return stream.IsRetriable(err) && chans.Sleep(ctx, retryBackoff.First)
 }
 
 func (e *election) hasOtherOwner() bool {

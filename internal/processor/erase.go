@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/internals"
@@ -25,35 +26,84 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	if _, err := p.awaitTerm(ctx); err != nil {
 		return err
 	}
-	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
-		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
-	}
+	return p.host.erase(ctx, keys, []*Processor{p}, nil)
+}
 
-	erasure, err := p.commitErasure(ctx, keys)
-	for errors.Is(err, errKeptBehind) {
-		erasure, err = p.commitErasure(ctx, keys)
-	}
-	if err != nil {
-		return err
-	}
-	end, err := p.host.source.End(ctx) // later values are new ones
-	if err != nil {
-		return err
+// erase erases keys in the shards that this instance owns, and checks that the others do not have them.
+func (h *host) erase(ctx context.Context, keys []string, own, others []*Processor) error {
+	erasures := map[*Processor]int64{}
+	ends := map[*Processor]int64{} // later values are new ones
+	all := slices.Concat(own, others)
+	for i, p := range all {
+		var err error
+		if i < len(own) {
+			erasures[p], err = p.eraseInState(ctx, keys)
+		} else {
+			err = p.checkErased(ctx, keys)
+		}
+		if err == nil {
+			ends[p], err = p.host.source.End(ctx)
+		}
+		if err != nil {
+			return p.host.about(err)
+		}
 	}
 
 	cause := "the cluster removes them when it next compacts the topic, which MaxCompactionLag hastens"
-	if engine := internals.EngineOf(p.host.client); engine != nil {
-		if _, err := engine.Compact(ctx, p.host.config.StateTopic()); err != nil {
+	if engine := internals.EngineOf(h.client); engine != nil {
+		if _, err := engine.Compact(ctx, h.config.StateTopic()); err != nil {
 			return err
 		}
 		cause = "min.compaction.lag.ms keeps them for now, or a call has written them meanwhile"
 	}
-	if err := p.host.board.await(ctx, func(s *status) bool { return s.State != nil && s.Purged >= erasure }); err != nil {
-		return err
+	for p, erasure := range erasures {
+		isPurged := func(s *status) bool { return (s.State != nil && s.Purged >= erasure) || s.isElsewhere() }
+		if err := p.host.board.await(ctx, isPurged); err != nil {
+			return err
+		}
 	}
-	left, err := p.countValues(ctx, keys, end)
-	if left > 0 && err == nil {
-		return fmt.Errorf("%w: %d in %s; %s", stream.ErrNotErased, left, p.host.config.StateTopic(), cause)
+	var left int64
+	for _, p := range all {
+		count, err := p.countValues(ctx, keys, ends[p])
+		if err != nil {
+			return err
+		}
+		left += count
+	}
+	if left > 0 {
+		return fmt.Errorf("%w: %d in %s; %s", stream.ErrNotErased, left, h.config.StateTopic(), cause)
+	}
+	return nil
+}
+
+// eraseInState returns the erasure's number in the checkpoints.
+func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, error) {
+	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
+		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
+	}
+	for {
+		if erasure, err := p.commitErasure(ctx, keys); !errors.Is(err, errKeptBehind) {
+			return erasure, err
+		}
+	}
+}
+
+// checkErased returns NotOwner if the shard of another instance has one of the keys.
+func (p *Processor) checkErased(ctx context.Context, keys []string) error {
+	isErased := matcherOf(keys)
+	live := map[string]bool{}
+	err := p.host.source.ReadAll(ctx, func(records []stream.Record) error {
+		for _, r := range records {
+			if r.Value == nil {
+				delete(live, string(r.Key))
+			} else if isErased(r.Key) {
+				live[string(r.Key)] = true
+			}
+		}
+		return nil
+	})
+	if err == nil && len(live) > 0 {
+		return p.host.notOwner()
 	}
 	return err
 }
@@ -119,10 +169,7 @@ func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cac
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.
 func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (count int64, _ error) {
-	isErased := map[string]bool{}
-	for _, key := range keys {
-		isErased[key] = true
-	}
+	isErased := matcherOf(keys)
 	consumer, err := p.host.source.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: poll.LongestWait})
 	if err != nil {
 		return 0, err
@@ -135,7 +182,7 @@ func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (
 	read := internals.CatchUp{Admin: p.host.admin, Consumer: consumer, IsTailing: true}
 	read.Visit = func(records []stream.Record) error {
 		for _, r := range records {
-			if key, ok := form.UserKey(string(r.Key)); ok && r.Value != nil && r.Offset < end && isUnder(key, isErased) {
+			if r.Value != nil && r.Offset < end && isErased(r.Key) {
 				count++
 			}
 		}
@@ -143,6 +190,18 @@ func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (
 	}
 	err = read.To(ctx, stream.Offsets{p.host.source.Partition(): {Offset: end}})
 	return count, err
+}
+
+// matcherOf returns a function that reports whether an erasure of keys covers a record of the state topic.
+func matcherOf(keys []string) func(stored []byte) bool {
+	isErased := map[string]bool{}
+	for _, key := range keys {
+		isErased[key] = true
+	}
+	return func(stored []byte) bool {
+		key, ok := form.UserKey(string(stored))
+		return ok && isUnder(key, isErased)
+	}
 }
 
 // isUnder reports whether a key, or its first parts, are among keys.

@@ -16,23 +16,27 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	s := p.host.board.read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
-	subject := "the processor"
-	if !s.isOwner {
-		subject = "the processor's instance in this program"
+	name := "the processor"
+	if p.host.shard.IsOfMany() {
+		name = fmt.Sprint("shard ", p.host.shard.Index)
 	}
-	switch failure := cmp.Or(s.Failure, s.LookupsFailure, s.refused); {
+	subject := name
+	if !s.isOwner {
+		subject += "'s instance in this program"
+	}
+	switch failure := cmp.Or(s.groupFailure, s.Failure, s.LookupsFailure, s.refused); {
 	case s.ended != nil:
 		add("%s has stopped: %s", subject, printable(s.ended))
 	case failure != nil:
 		add("%s cannot work for now: %s", subject, printable(failure))
 	case s.isLoading() && s.isOwner:
-		add("the processor is loading its state or its lookups")
+		add("%s is loading its state or its lookups", name)
 	}
 	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.stuck; st.name != "" {
-		add("the processor has been stuck on %s for %v: %s", st.name, time.Since(st.since).Round(time.Millisecond), printable(st.cause))
+		add("%s has been stuck on %s for %v: %s", name, st.name, time.Since(st.since).Round(time.Millisecond), printable(st.cause))
 	}
 
 	const cause = "is offline or behind an open transaction"

@@ -31,6 +31,7 @@ type fetcher struct {
 	term       *term
 	inputs     *inputs
 	consumer   stream.Consumer // nil if there are no inputs
+	pollBytes  int             // its MaxBytes
 	swept      time.Time
 	wasFull    bool      // the last poll
 	fullAt     time.Time // of the last poll that was full
@@ -48,12 +49,14 @@ func newFetcher(ctx context.Context, t *term) (*fetcher, error) {
 
 	// A partition that fails can lose records that are not synced, and then give their offsets to others. A cluster refuses this
 	// setting, and shows only replicated records anyway.
-	config := poll.Config()
+	config := t.host.source.PollConfig()
+	f.pollBytes = config.MaxBytes
 	config.Visibility = stream.Durable
 	ctx = t.reader.Mark(ctx)
 	consumer, err := t.host.client.NewConsumer(ctx, config)
 	if errors.Is(err, stream.ErrUnsupported) {
-		consumer, err = t.host.client.NewConsumer(ctx, poll.Config())
+		config.Visibility = stream.Published
+		consumer, err = t.host.client.NewConsumer(ctx, config)
 	}
 	if err != nil {
 		return nil, err
@@ -117,7 +120,7 @@ func (f *fetcher) fetch(ctx context.Context, step watermark.Step) (err error) {
 	}
 	mayCall := count > 0 || (hasReached && step.Ends.Wall != form.None)
 	if mayCall && !sabotage.On(sabotage.LookupNotAwaited) {
-		return f.host.board.awaitLookups(ctx)
+		return f.host.whole.board.awaitLookups(ctx)
 	}
 	return nil
 }
@@ -153,7 +156,7 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 		f.term.requestCommit()
 	}
 	limit := inputPoll
-	isTight := f.inputs.bytes > inputBytes
+	isTight := f.inputs.bytes > f.maxBytes()
 	if isTight {
 		limit = min(max(f.share()/f.recordSize, 1), inputPoll)
 	}
@@ -181,14 +184,17 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 	}
 	added := f.inputs.bytes - before
 	f.recordSize = added / len(polled)
-	if f.wasFull = len(polled) == limit || added >= poll.MaxBytes/2; f.wasFull {
+	if f.wasFull = len(polled) == limit || added >= f.pollBytes/2; f.wasFull {
 		f.fullAt = time.Now()
 	}
 	return len(polled), nil
 }
 
-// share is a partition's part of inputBytes.
-func (f *fetcher) share() int { return inputBytes / len(f.inputs.partitions) }
+// maxBytes is the shard's part of inputBytes.
+func (f *fetcher) maxBytes() int { return f.host.source.Budget.Share(inputBytes) }
+
+// share is a partition's part of maxBytes.
+func (f *fetcher) share() int { return f.maxBytes() / len(f.inputs.partitions) }
 
 // add lets the records of a poll wait in their partitions.
 func (f *fetcher) add(polled []stream.Record) error {
@@ -240,7 +246,7 @@ func (f *fetcher) pauseFullPartitions() {
 	share := f.share()
 	for _, p := range f.inputs.partitions {
 		switch {
-		case !p.isPaused && p.bytes > share && f.inputs.bytes > inputBytes:
+		case !p.isPaused && p.bytes > share && f.inputs.bytes > f.maxBytes():
 			p.isPaused = true
 			f.consumer.Pause(p.tp)
 			f.inputs.showFirst(p)

@@ -32,6 +32,11 @@ type host struct {
 	// latestWall returns the latest time that the engine's wall clock is known to have shown. On a cluster it returns form.None.
 	latestWall func() int64
 
+	shard form.Shard
+	// family is nil without shards. whole is the host of all shards together, and otherwise this one.
+	family *Shards
+	whole  *host
+
 	board  *board
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
@@ -52,17 +57,75 @@ func newHost(c stream.Client, config Config) *host {
 		h.wall = internals.Broker(engine).NowMillis
 		h.latestWall = internals.Broker(engine).LatestMillis
 	}
+	h.whole = h
 	h.source = &follower.Source{
 		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,
-		Publish: func(change func(*follower.Status)) { h.board.publish(func(s *status) { change(&s.Status) }) },
-		Status:  func() follower.Status { return h.board.read().Status },
+		Check: h.checkState, Publish: h.publishFollower,
+		Status: func() follower.Status { return h.board.read().Status },
 	}
 	return h
 }
 
+// newShard returns the host of one shard of a whole.
+func (h *host) newShard(shard form.Shard) *host {
+	part := newHost(h.client, h.config)
+	part.shard = shard
+	part.family = h.family
+	part.whole = h
+	part.logger = h.logger.With("shard", shard.Index)
+	part.board.warmthChanged = h.family.changed
+	part.source.Shard = shard
+	part.source.Budget = h.family.budget
+	part.source.Logger = part.logger
+	return part
+}
+
+// about names the shard in an error. NotOwner stays as it is, for package state to convert.
+func (h *host) about(err error) error {
+	if _, isRefusal := err.(NotOwner); isRefusal {
+		return err
+	}
+	return h.shard.About(err)
+}
+
+// parts returns the shards if this is the host of all of them, and otherwise nil.
+func (h *host) parts() []*Processor {
+	if h.family == nil || h.whole != h {
+		return nil
+	}
+	return h.family.shards
+}
+
+// publishToAll changes the status of the host and of its parts.
+func (h *host) publishToAll(change func(*status)) {
+	h.board.publish(change)
+	for _, p := range h.parts() {
+		p.host.board.publish(change)
+	}
+}
+
+// publishFollower passes the condition of the lookups on to the parts. That seldom changes, although each poll of a shard asks for them.
+func (h *host) publishFollower(change func(*follower.Status)) {
+	var now follower.Status
+	isSame := true
+	h.board.publish(func(s *status) {
+		lookups, wasTroubled := s.Lookups, s.hasLookupTrouble()
+		change(&s.Status)
+		now = s.Status
+		isSame = s.Lookups == lookups && !wasTroubled && !s.hasLookupTrouble()
+	})
+	if !isSame && h.parts() != nil {
+		h.publishToAll(func(s *status) {
+			s.Lookups = now.Lookups
+			s.HeldLookups = now.HeldLookups
+			s.LookupsFailure = now.LookupsFailure
+		})
+	}
+}
+
 // warnOnce logs a warning, unless this instance has logged one with the same key.
 func (h *host) warnOnce(key, message string, args ...any) {
-	if _, hasWarned := h.warned.LoadOrStore(key, true); !hasWarned {
+	if _, hasWarned := h.whole.warned.LoadOrStore(key, true); !hasWarned {
 		h.logger.Warn(message, args...)
 	}
 }
@@ -71,13 +134,13 @@ func (h *host) warnOnce(key, message string, args ...any) {
 type callKey struct{ h *host }
 
 func (h *host) markAsCall(ctx context.Context) context.Context {
-	return context.WithValue(ctx, callKey{h}, true)
+	return context.WithValue(ctx, callKey{h.whole}, true)
 }
 
 // checkCaller refuses a call from inside a handler or an Update, which would wait for its own commit, or see the state without
 // its own changes.
 func (h *host) checkCaller(ctx context.Context, method string) error {
-	if ctx.Value(callKey{h}) != nil {
+	if ctx.Value(callKey{h.whole}) != nil {
 		return fmt.Errorf("%w: a handler or an Update cannot call %s; use its Tx", stream.ErrUnsupported, method)
 	}
 	return ctx.Err()

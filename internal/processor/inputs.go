@@ -13,8 +13,9 @@ import (
 
 // partition is a partition of an input.
 type partition struct {
-	tp    stream.TopicPartition
-	input *Input
+	tp       stream.TopicPartition
+	siblings int // the partitions of its topic
+	input    *Input
 
 	// term.mu guards these two. The rest belongs to the loop.
 	position form.Position
@@ -80,6 +81,9 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
 	r.merged.IsTimeless = r.Value == nil && in.host.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	if r.merged.IsTimeless && r.checkPlace(in.host) != nil { // decode finds the flaw, and skips timeless records
+		r.merged.IsTimeless = false
+	}
 	in.noteArrival(r, wall)
 	p := r.partition
 	p.bytes += r.size()

@@ -229,10 +229,15 @@ func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
 	}
 	dead := t.open.dead
 	isDone, err := l.attempt(ctx, r, now, t.clock.Closed)
-	if isDone {
-		t.inputs.take(l.wall, t.open.dead > dead)
+	if !isDone {
+		return err
 	}
-	return err
+	isDeadLetter := t.open.dead > dead
+	if !isDeadLetter {
+		t.notePlaced(r)
+	}
+	t.inputs.take(l.wall, isDeadLetter)
+	return nil
 }
 
 // fire acts on a listing whose time has come.

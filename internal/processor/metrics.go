@@ -9,7 +9,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/form"
-	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,8 +20,18 @@ func (p *Processor) HasEnded() bool { return p.host.board.read().ended != nil }
 
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	s := p.host.board.read()
+	m := p.metricsOf(&s)
+	if s.State != nil && !m.IsReader {
+		tps := p.host.inputPartitions(&s)
+		m.Lag = lagOf(tps, s.position, p.host.endsOf(ctx, tps))
+	}
+	return m
+}
+
+// metricsOf returns all but the Lag, which needs a request.
+func (p *Processor) metricsOf(s *status) stream.ProcessorMetrics {
 	m := stream.ProcessorMetrics{
-		IsOwner: s.isOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: p.lag(ctx, &s),
+		IsOwner: s.isOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: -1,
 		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.isDrained(),
 		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
 		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
@@ -36,7 +45,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		}
 	}
 	if !m.IsLoading && !m.IsReader {
-		m.Inputs = s.inputMetrics()
+		m.Inputs = s.inputMetrics(p.host.shard)
 	}
 	if s.State == nil {
 		m.LoadLeft += s.StateLeft
@@ -51,7 +60,7 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 }
 
 // inputMetrics says how far each input is behind the clock, as far as that is committed.
-func (s *status) inputMetrics() map[string]stream.InputMetrics {
+func (s *status) inputMetrics(shard form.Shard) map[string]stream.InputMetrics {
 	if s.State == nil {
 		return nil
 	}
@@ -59,7 +68,7 @@ func (s *status) inputMetrics() map[string]stream.InputMetrics {
 	for _, topic := range s.inputs {
 		var m stream.InputMetrics
 		oldest, newest := form.Never, form.None
-		for _, tp := range poll.Partitions(topic.Name, topic.Partitions) {
+		for _, tp := range shard.Partitions(topic.Name, topic.Partitions) {
 			stored, err := storedPosition(s.State, tp)
 			if stored == nil || err != nil || stored.Newest == 0 {
 				continue
@@ -78,33 +87,34 @@ func (s *status) inputMetrics() map[string]stream.InputMetrics {
 	return all
 }
 
-// lag returns the number of offsets between the positions that views see and the ends of the inputs, or -1 if it is not known.
-func (p *Processor) lag(ctx context.Context, s *status) (lag int64) {
-	if s.State == nil || p.host.config.ReadOnly {
-		return -1
-	}
-	positions := map[stream.TopicPartition]int64{}
-	var tps []stream.TopicPartition
+// inputPartitions returns the host's partitions of the inputs that a status knows.
+func (h *host) inputPartitions(s *status) (tps []stream.TopicPartition) {
 	for _, topic := range s.inputs {
-		for _, tp := range poll.Partitions(topic.Name, topic.Partitions) {
-			offset, isKnown := s.position(tp)
-			if !isKnown {
-				return -1
-			}
-			positions[tp] = offset
-			tps = append(tps, tp)
-		}
+		tps = append(tps, h.shard.Partitions(topic.Name, topic.Partitions)...)
 	}
-	if len(tps) == 0 {
-		return 0
-	}
+	return tps
+}
 
-	ends, err := p.host.admin.EndOffsets(ctx, tps...)
-	if err != nil {
-		return -1
+// endsOf returns nil after an error.
+func (h *host) endsOf(ctx context.Context, tps []stream.TopicPartition) stream.Offsets {
+	if len(tps) == 0 {
+		return nil
 	}
-	for tp, end := range ends {
-		lag += max(end.Offset-positions[tp], 0)
+	ends, err := h.admin.EndOffsets(ctx, tps...)
+	if err != nil {
+		return nil
+	}
+	return ends
+}
+
+// lagOf returns the number of offsets between the positions and the ends of some partitions, or -1 if it is not known.
+func lagOf(tps []stream.TopicPartition, position positions, ends stream.Offsets) (lag int64) {
+	for _, tp := range tps {
+		offset, isKnown := position(tp)
+		if !isKnown || ends == nil {
+			return -1
+		}
+		lag += max(ends[tp].Offset-offset, 0)
 	}
 	return lag
 }
@@ -117,7 +127,8 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 	case s.stuck.name != "":
 		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.stuck.name, s.stuck.cause)
 	case s.isLoading() || (s.term == nil && !s.isStandby && !p.host.config.ReadOnly):
-		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v", cmp.Or(s.Failure, s.LookupsFailure))
+		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v",
+			cmp.Or(s.groupFailure, s.Failure, s.LookupsFailure))
 	case s.term != nil:
 		if err := s.term.settle(ctx); err != nil {
 			return client.Settlement{}, err
@@ -125,7 +136,7 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 	}
 	var settled client.Settlement
 	err := p.host.board.await(ctx, func(s *status) bool {
-		settled = client.Settlement{Checkpoint: s.Checkpoint.Number, Fired: s.fired}
+		settled = client.Settlement{Checkpoints: map[int]int64{p.host.shard.Index: s.Checkpoint.Number}, Fired: s.fired}
 		return s.Checkpoint.Number >= s.Committed
 	})
 	if err != nil {

@@ -22,7 +22,7 @@ type owner struct {
 	follower *follower.Follower
 	outputs  expectedOutputs
 	wallWait *wallWait
-	election *election
+	mandate  mandate
 	producer stream.Producer
 
 	watching int64 // see watermark.Clock; 0: it begins with the next term
@@ -76,7 +76,8 @@ func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 
 func (o *owner) transactionalConfig() stream.ProducerConfig {
 	config := o.host.config.Producer
-	config.TransactionalID = o.host.config.StateTopic()
+	config.TransactionalID = o.host.source.TransactionalID()
+	config.Partitioner = o.partitioner()
 	if sabotage.On(sabotage.OwnerNotFenced) {
 		config.TransactionalID += o.host.config.Address
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
-	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -34,8 +33,8 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 }
 
 func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
-	tps := poll.Partitions(topic.Name, topic.Partitions)
-	committed, err := o.election.consumer.Committed(ctx, tps...)
+	tps := o.host.shard.Partitions(topic.Name, topic.Partitions)
+	committed, err := o.mandate.consumer.Committed(ctx, tps...)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +64,9 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		}
 		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
 			s.committed.Offset == offset
-		partitions = append(partitions, &partition{tp: tp, position: position, hasMoved: !isStored, input: o.program.inputs[tp.Topic]})
+		partitions = append(partitions, &partition{
+			tp: tp, siblings: topic.Partitions, position: position, hasMoved: !isStored, input: o.program.inputs[tp.Topic],
+		})
 	}
 	return partitions, nil
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -30,32 +31,45 @@ type Processor struct {
 }
 
 // New returns a processor that does nothing before Run.
-func New(c stream.Client, config Config) *Processor {
-	p := &Processor{host: newHost(c, config), erasing: make(chans.Mutex, 1)}
+func New(c stream.Client, config Config) *Processor { return newProcessor(newHost(c, config)) }
+
+func newProcessor(h *host) *Processor {
+	p := &Processor{host: h, erasing: make(chans.Mutex, 1)}
 	p.mu.program = newProgram(p.host)
 	return p
 }
 
 // Run is state.Processor.Run.
-func (p *Processor) Run(ctx context.Context) (err error) {
+func (p *Processor) Run(ctx context.Context) error {
+	if p.host.shard.IsOfMany() {
+		return fault.Invalid("a shard does not run by itself; call Run of its Shards")
+	}
+	if p.host.config.ReadOnly {
+		return p.runAs(ctx, p, func(r *run) error { return p.serveReader(ctx, r) })
+	}
+	return p.runAs(ctx, p, func(r *run) error { return r.serve(ctx, p.Disk) })
+}
+
+// runAs calls serve, and shows an instance to the client meanwhile. One that has failed stays there.
+func (p *Processor) runAs(ctx context.Context, instance client.Processor, serve func(*run) error) (err error) {
 	r, err := p.beginRun()
 	if err != nil {
 		p.host.logger.Error("processor does not run", "error", err) // go p.Run(ctx) drops the error
 		return err
 	}
 	instances := internals.ProcessorsOf(p.host.client)
-	instances.Add(p.host.config.Name, p)
+	instances.Add(p.host.config.Name, instance)
 
 	err = errExited
 	defer func() {
 		if ctx.Err() != nil || errors.Is(err, stream.ErrClosed) {
-			instances.Remove(p.host.config.Name, p)
+			instances.Remove(p.host.config.Name, instance)
 		} else {
 			p.host.logger.Error("processor has stopped", "error", err)
 		}
 		p.endRun(err)
 	}()
-	return r.serve(ctx, p.Disk)
+	return serve(r)
 }
 
 func (p *Processor) beginRun() (*run, error) {

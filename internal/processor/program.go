@@ -16,9 +16,11 @@ type Input struct {
 	// Prepare does the part of Decode that runs no code of the application, on any goroutine. It may be nil, and may return nil.
 	Prepare func(r *stream.Record) Decoded
 	// Decode decodes a record, given the result of Prepare or nil. It also returns the result of state.Input.Time, or zero.
-	Decode   func(r *stream.Record, prepared Decoded) (Decoded, time.Time, error)
-	HasTime  bool // state.Input.Time is set
-	MaxDelay time.Duration
+	Decode    func(r *stream.Record, prepared Decoded) (Decoded, time.Time, error)
+	HasTime   bool // state.Input.Time is set
+	MaxDelay  time.Duration
+	Misplaced Misplaced
+	Keyless   bool
 
 	rank int // in the order of registration
 }
@@ -57,6 +59,12 @@ func (p *program) clone() *program {
 	schema.Lookups = maps.Clone(schema.Lookups)
 	schema.Handled = slices.Clone(schema.Handled)
 	return &program{schema, maps.Clone(p.inputs), maps.Clone(p.due)}
+}
+
+// readsSameAs reports whether two programs have the same inputs and lookups.
+func (p *program) readsSameAs(other *program) bool {
+	hasSameInputs := maps.EqualFunc(p.inputs, other.inputs, func(_, _ *Input) bool { return true })
+	return hasSameInputs && maps.Equal(p.schema.Lookups, other.schema.Lookups)
 }
 
 func (p *program) hasLookups() bool  { return len(p.schema.Lookups) > 0 }

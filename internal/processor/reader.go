@@ -32,7 +32,7 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 	if err != nil {
 		return err
 	}
-	first := stream.TopicPartition{Topic: topic}
+	first := stream.TopicPartition{Topic: topic, Partition: int32(h.shard.Index)}
 	if _, isKnown := s.position(first); isKnown {
 		return nil
 	}

@@ -53,6 +53,9 @@ func (r *record) decode(h *host, wall int64) {
 		r.flaw = fmt.Errorf("it does not decode: %w", err)
 		return
 	}
+	if r.flaw = r.checkPlace(h); r.flaw != nil {
+		return
+	}
 	if at.IsZero() {
 		if r.flaw = r.checkWithoutTime(h); r.flaw != nil {
 			return

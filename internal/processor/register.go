@@ -18,6 +18,9 @@ func (p *Processor) HandleInput(topic string, input Input) {
 		if input.MaxDelay < 0 {
 			return fault.Invalid("MaxDelay of input %s is %v", topic, input.MaxDelay)
 		}
+		if input.Misplaced < WaitIfMisplaced || input.Misplaced > HandleMisplaced {
+			return fault.Invalid("Misplaced of input %s is %d", topic, input.Misplaced)
+		}
 		input.rank = len(next.inputs)
 		next.inputs[topic] = &input
 		return nil

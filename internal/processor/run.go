@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -32,25 +33,15 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 		return err
 	}
 	defer dir.Close()
-	r.store = follower.NewStore(r.host.source, dir)
-	r.follower = follower.New(r.store)
-	r.host.board.publish(func(s *status) { s.kept = r.store.Kept })
+	defer r.host.closeSender()
 
-	ctx, stop := context.WithCancelCause(outer)
 	var background sync.WaitGroup
-	defer func() {
-		stop(nil)
-		r.follower.Close()
-		r.store.Close() // which ends a purge
-		background.Wait()
-		r.store.Kept.Close()
-		r.host.closeSender()
-	}()
-	background.Go(func() { r.store.PurgeAfterErasures(ctx) })
+	defer background.Wait()
+	ctx, stop := context.WithCancelCause(outer)
+	defer r.openStore(ctx, dir)()
+	defer stop(nil)
 	if r.program.hasLookups() {
-		lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
-		r.host.board.publish(func(s *status) { s.lookups = lookups })
-		background.Go(func() { stop(r.retry(ctx, showLookupsFailure, lookups.Follow)) })
+		background.Go(func() { stop(r.followLookups(ctx, dir)) })
 	}
 
 	work := r.runElection
@@ -58,10 +49,42 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 		work = r.follower.StandBy
 	}
 	stop(r.retry(ctx, showFailure, work))
-	if outer.Err() != nil {
-		return outer.Err()
+	return cmp.Or(outer.Err(), context.Cause(ctx))
+}
+
+// openStore prepares the cache of the state. Its result must be called once ctx has ended.
+func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStore func()) {
+	r.store = follower.NewStore(r.host.source, dir)
+	r.follower = follower.New(r.store)
+	hasFiles := r.host.shard.IsOfMany() && r.store.HasFiles()
+	r.host.board.publish(func(s *status) {
+		s.kept = r.store.Kept
+		s.hasFiles = hasFiles
+	})
+	var purging sync.WaitGroup
+	purging.Go(func() { r.store.PurgeAfterErasures(ctx) })
+	return func() {
+		r.follower.Close()
+		r.store.Close() // which ends a purge
+		purging.Wait()
+		r.store.Kept.Close()
 	}
-	return context.Cause(ctx)
+}
+
+func (r *run) followLookups(ctx context.Context, dir *follower.Directory) error {
+	lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
+	r.host.board.publish(func(s *status) {
+		s.lookups = lookups
+		s.LookupsServed = 0
+	})
+	return r.retry(ctx, showLookupsFailure, lookups.Follow)
+}
+
+func (r *run) newOwner(m mandate) *owner {
+	return &owner{
+		host: r.host, program: r.program, store: r.store, follower: r.follower, mandate: m, outputs: r.outputs, wallWait: &r.wallWait,
+		failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
+	}
 }
 
 // runElection takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
@@ -81,11 +104,7 @@ func (r *run) runElection(outer context.Context) error {
 	defer stopStanding()
 	err = r.retry(untilWon, showFailure, r.follower.StandBy)
 	if ctx.Err() == nil && e.won.Err() != nil {
-		o := &owner{
-			host: r.host, program: r.program, store: r.store, follower: r.follower, election: e, outputs: r.outputs, wallWait: &r.wallWait,
-			failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
-		}
-		err = o.runTerms(ctx)
+		err = r.newOwner(e.mandate).runTerms(ctx)
 	}
 	if e.ctx.Err() != nil {
 		return context.Cause(e.ctx)
@@ -107,7 +126,7 @@ func (r *run) retry(ctx context.Context, show func(*status, error), work func(co
 			r.host.logger.Info("processor joins the election again", "cause", err)
 		default:
 			r.host.logger.Warn("processor cannot work for now, and will try again", "error", err)
-			r.host.board.publish(func(s *status) { show(s, err) })
+			r.host.publishToAll(func(s *status) { show(s, err) })
 		}
 		if time.Since(began) > failureMemory {
 			failures = 1
@@ -118,3 +137,4 @@ func (r *run) retry(ctx context.Context, show func(*status, error), work func(co
 
 func showFailure(s *status, err error)        { s.Failure = err }
 func showLookupsFailure(s *status, err error) { s.LookupsFailure = err }
+func showGroupFailure(s *status, err error)   { s.groupFailure = err }

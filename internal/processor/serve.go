@@ -53,7 +53,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	t.clock.Watching = o.watching
 
 	c := &committer{
-		host: o.host, term: t, producer: o.producer, member: o.election.consumer, store: o.store, outputs: o.outputs,
+		host: o.host, term: t, producer: o.producer, member: o.mandate.consumer, store: o.store, outputs: o.outputs,
 		knownTopics: map[string]bool{},
 	}
 	cause := o.serve(t, c)
@@ -68,13 +68,16 @@ func (t *term) endWith(c cache.Cache) (stop func() bool) {
 // loadTerm loads the state, and checks it against the program.
 func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	select {
-	case <-o.election.assigned: // the partitions are looked up below
+	case <-o.mandate.assigned: // the partitions are looked up below
 	default:
 	}
 	if err := o.loadPastHangingTxns(ctx); err != nil {
 		return nil, err
 	}
 	o.follower.Close() // the committer keeps the cache up to date from here on
+	if err := o.checkLoaded(ctx); err != nil {
+		return nil, err
+	}
 
 	partitions, err := o.findPositions(ctx)
 	if err != nil {
@@ -97,8 +100,19 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		return nil, err
 	}
 	t.state.IsDraining = t.clock.Drain != ""
-	o.store.Show()
+	o.store.Show(true)
 	return t, nil
+}
+
+// checkLoaded checks that the state is one for this number of shards.
+func (o *owner) checkLoaded(ctx context.Context) error {
+	switch mark := o.store.Mark(); {
+	case mark.Offset >= 0:
+		return o.host.checkState(mark.Checkpoint)
+	case o.host.shard.Index > 0:
+		return o.host.source.CheckFirstShard(ctx)
+	}
+	return nil
 }
 
 // loadClock returns the stored clock, with the rules that this program has for it.
@@ -162,7 +176,7 @@ func (o *owner) admitUpdates(t *term) {
 func (o *owner) endAtNewPartitions(t *term) {
 	select {
 	case <-t.ctx.Done():
-	case <-o.election.assigned:
+	case <-o.mandate.assigned:
 		t.end(errNewPartitions)
 	}
 }
@@ -172,13 +186,24 @@ const rollInterval = follower.CompactionLag + time.Minute
 
 // rollStateTopic lets an owner on Kafka commit checkpoints, even if it is idle. Kafka ends a segment only at a write, and does not
 // compact it before. An engine ends it by itself. If the term ends instead, the next owner writes a checkpoint anyway.
+//
+// A shard stops once its last work is in a segment that has ended, which takes up to two of these checkpoints.
 func (t *term) rollStateTopic() {
+	var expected int64 // the number of the last checkpoint, unless there was work
+	rollsLeft := 0
 	for chans.Sleep(t.ctx, rollInterval) {
 		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.host.client); !isOnKafka && err == nil {
 			return
 		}
 		t.mu.Lock()
-		t.noteWork()
+		if t.checkpoint.Number != expected || !t.host.shard.IsOfMany() {
+			rollsLeft = 2
+		}
+		if rollsLeft > 0 {
+			rollsLeft--
+			expected = t.checkpoint.Number + 1
+			t.noteWork()
+		}
 		t.mu.Unlock()
 	}
 }

@@ -31,6 +31,15 @@ type status struct {
 	term               *term // nil unless it takes calls
 	fired              int64
 
+	role *role // of a shard or a reader; nil until it is known
+	// These are for shards.
+	member       stream.Consumer // of the whole; nil while it is not in the group
+	groupFailure error
+	plannedOwner string // its address
+	isMoving     bool   // this instance gets the shard once it is warm
+	isWriting    bool   // it may have a producer, even if it is no longer the owner
+	hasFiles     bool   // from an earlier run
+
 	heldInputs []stream.TopicPartition
 	awaited    []stream.TopicPartition
 	refused    error // of a record that has come after a drain
@@ -59,6 +68,8 @@ func (s *status) isLoading() bool {
 	}
 	return s.State == nil || (s.program.hasLookups() && s.Lookups == nil)
 }
+
+func (s *status) hasLookupTrouble() bool { return s.LookupsFailure != nil || len(s.HeldLookups) > 0 }
 
 // isDrained reports whether views see the final state.
 func (s *status) isDrained() bool { return s.State != nil && s.Checkpoint.Clock.Drain.IsOver() }
@@ -90,9 +101,10 @@ func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Positio
 
 // board holds the status, and lets goroutines wait for it to change.
 type board struct {
-	name     string // of the processor
-	isReader bool
-	mu       struct {
+	name          string // of the processor
+	isReader      bool
+	warmthChanged chan struct{} // is signalled when a shard gets warm or cold; nil for all else
+	mu            struct {
 		sync.Mutex
 		changed chans.Change
 		status  status
@@ -116,7 +128,11 @@ func (b *board) read() status {
 func (b *board) publish(change func(s *status)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	wasWarm := b.mu.status.isWarm()
 	change(&b.mu.status)
+	if b.mu.status.isWarm() != wasWarm {
+		chans.Signal(b.warmthChanged)
+	}
 	b.mu.changed.Broadcast()
 }
 
@@ -148,7 +164,7 @@ func (b *board) awaitLoaded(ctx context.Context, isReady func(s *status) bool) e
 		if isReady(s) {
 			return true
 		}
-		for _, failure := range []error{s.Failure, s.LookupsFailure} {
+		for _, failure := range []error{s.Failure, s.LookupsFailure, s.groupFailure} {
 			isLasting := errors.Is(failure, stream.ErrDiskFull) || (b.isReader && errors.Is(failure, stream.ErrCorrupt))
 			if s.isLoading() && isLasting {
 				obstacle = withoutEffect(failure)
@@ -183,11 +199,11 @@ func (b *board) awaitLookups(ctx context.Context) error {
 	})
 }
 
-// awaitState returns a status that has a State.
+// awaitState returns a status that has a State, or that of a shard which has left the instance.
 func (b *board) awaitState(ctx context.Context) (loaded status, _ error) {
 	err := b.awaitLoaded(ctx, func(s *status) bool {
 		loaded = *s
-		return s.State != nil
+		return s.State != nil || s.isElsewhere()
 	})
 	return loaded, err
 }

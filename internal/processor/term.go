@@ -35,7 +35,7 @@ type term struct {
 	inputs      *inputs
 	open        *batch
 	sealed      *batch          // the one before open, or nil
-	checkpoint  form.Checkpoint // of sealed, but without its Records and Digest
+	checkpoint  form.Checkpoint // of sealed, but without its Records and Digest, and with the present RuledOut
 	wake        wakePlan
 	effects     effects // of the running call
 	lastOutputs int     // how many records sealed has produced
@@ -137,7 +137,8 @@ func (t *term) awaitOutcome(ctx context.Context, b *batch) error {
 
 // isBatchFull reports whether the open batch has reached its limit of calls or of bytes. The caller holds mu.
 func (t *term) isBatchFull() bool {
-	return t.open.calls >= t.open.limit || t.open.outputBytes+t.state.ChangedBytes() >= form.MaxBatchBytes
+	bytes := t.open.outputBytes + t.state.ChangedBytes()
+	return t.open.calls >= t.open.limit || bytes >= t.host.source.Budget.ShareOfBatch(form.MaxBatchBytes)
 }
 
 // restartIdle says that the time until now was no idle time, since records could not be seen. It takes mu.

@@ -1,16 +1,22 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // prepareTopics creates the topics that are missing, and the producer of Send.
 func (h *host) prepareTopics(ctx context.Context, p *program) error {
+	if err := h.checkShards(ctx, p); err != nil {
+		return err
+	}
 	if err := h.prepareStateTopic(ctx); err != nil {
 		return fault.About("topic "+h.config.StateTopic(), err)
 	}
@@ -24,15 +30,63 @@ func (h *host) prepareTopics(ctx context.Context, p *program) error {
 			return fault.About("topic "+topic, err)
 		}
 	}
+	if len(p.inputs) == 0 && h.family != nil { // the group hands each shard over as a partition
+		if err := h.ensureAtLeast(ctx, h.config.lateTopic(), stream.TopicConfig{Partitions: h.shardCount()}); err != nil {
+			return fault.About("topic "+h.config.lateTopic(), err)
+		}
+	}
 	if _, err := h.describeInputs(ctx, p); err != nil {
 		return err
 	}
 	return h.openSender(ctx)
 }
 
-// ensureInput gives an input the settings of Config.Topic, and accepts the partitions that an operator has added.
+func (h *host) shardCount() int {
+	if h.family == nil {
+		return 1
+	}
+	return len(h.family.shards)
+}
+
+func (h *host) firstShard() *follower.Source {
+	return h.source.OfShard(form.Shard{Count: h.shardCount()})
+}
+
+// checkShards refuses a wrong number of shards before any topic gets partitions, which cannot be taken away again.
+func (h *host) checkShards(ctx context.Context, p *program) error {
+	info, err := h.source.Describe(ctx) // prepareStateTopic reports any error
+	if err == nil && info.Partitions != h.shardCount() {
+		return h.firstShard().CheckWritable(ctx)
+	}
+	if h.family == nil {
+		return nil
+	}
+	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+		return err
+	}
+	for topic := range p.inputs {
+		infos, err := h.admin.Topics(ctx, topic)
+		if err == nil {
+			err = h.source.CheckInput(topic, max(infos[0].Partitions, h.config.Topic.Partitions), h.shardCount())
+		}
+		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+			return err
+		}
+	}
+	return nil
+}
+
+// ensureInput gives an input the settings of Config.Topic.
 func (h *host) ensureInput(ctx context.Context, topic string) error {
 	config := h.config.Topic
+	if h.family != nil {
+		config.Partitions = cmp.Or(config.Partitions, h.shardCount())
+	}
+	return h.ensureAtLeast(ctx, topic, config)
+}
+
+// ensureAtLeast is Admin.EnsureTopic, but accepts the partitions that an operator has added.
+func (h *host) ensureAtLeast(ctx context.Context, topic string, config stream.TopicConfig) error {
 	if infos, err := h.admin.Topics(ctx, topic); err == nil && config.Partitions > 0 { // EnsureTopic reports any error
 		config.Partitions = max(config.Partitions, infos[0].Partitions)
 	}
@@ -41,7 +95,7 @@ func (h *host) ensureInput(ctx context.Context, topic string) error {
 }
 
 func (h *host) prepareStateTopic(ctx context.Context) error {
-	topic := h.source.Topic()
+	topic := h.firstShard().Topic()
 	if err := topic.Create(ctx, h.client); err != nil {
 		return err
 	}
@@ -65,9 +119,12 @@ func (h *host) describeInputs(ctx context.Context, p *program) (map[string]strea
 		if err != nil {
 			return nil, err
 		}
+		if err := h.source.CheckInput(topic, infos[0].Partitions, h.shardCount()); err != nil {
+			return nil, err
+		}
 		byName[topic] = infos[0]
 	}
-	h.board.publish(func(s *status) { s.inputs = byName })
+	h.whole.publishToAll(func(s *status) { s.inputs = byName })
 	return byName, nil
 }
 
@@ -77,9 +134,12 @@ func (h *host) openSender(ctx context.Context) error {
 	}
 	config := h.config.Producer
 	config.TransactionTimeout = 0
+	if h.config.Partitioner != nil {
+		config.Partitioner = h.config.Partitioner
+	}
 	sender, err := h.client.NewProducer(ctx, config)
 	if err == nil {
-		h.board.publish(func(s *status) { s.sender = sender })
+		h.publishToAll(func(s *status) { s.sender = sender })
 	}
 	return err
 }
@@ -88,7 +148,7 @@ func (h *host) sender() stream.Producer { return h.board.read().sender }
 
 func (h *host) closeSender() {
 	if sender := h.sender(); sender != nil {
-		h.board.publish(func(s *status) { s.sender = nil })
+		h.publishToAll(func(s *status) { s.sender = nil })
 		poll.Close(sender)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -19,6 +18,12 @@ import (
 // This file tells from outside the loop whether the inputs have records that the committed state lacks.
 
 var errUnread = errors.New("has not been handled")
+
+// unreadError names a record, and matches errUnread.
+type unreadError recordPlace
+
+func (e unreadError) Error() string { return fmt.Sprintf("%s offset %d %v", e.tp, e.offset, errUnread) }
+func (e unreadError) Unwrap() error { return errUnread }
 
 // stretch is the offsets of a partition from the state's position up to an end.
 type stretch struct {
@@ -81,7 +86,10 @@ func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string
 	if err != nil {
 		return nil, err
 	}
-	tps := poll.Partitions(topic, infos[0].Partitions)
+	tps := h.shard.Partitions(topic, infos[0].Partitions)
+	if len(tps) == 0 {
+		return nil, nil
+	}
 	ends, err := h.admin.EndOffsets(ctx, tps...)
 	if err != nil {
 		return nil, err
@@ -112,40 +120,13 @@ func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string
 // checkEmpty returns errUnread if a stretch has a committed record. It must read for that, since markers and aborted records have
 // offsets too. Behind an open transaction, it returns a timeout.
 func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
-	ends := stream.Offsets{}
+	starts, ends := stream.Offsets{}, stream.Offsets{}
 	for _, s := range stretches {
+		starts[s.tp] = stream.OffsetMetadata{Offset: s.from}
 		ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
 	}
-	if len(ends) == 0 {
-		return nil
-	}
-
-	config := poll.Config()
-	config.Reset = stream.ResetEarliest
-	config.MaxBytes = 64 << 10 // one record is enough
-	consumer, err := h.source.NewConsumer(ctx, config)
-	if err != nil {
-		return err
-	}
-	defer poll.Close(consumer)
-	err = consumer.Assign(slices.Collect(maps.Keys(ends))...)
-	for _, s := range stretches {
-		if err == nil {
-			err = consumer.Seek(s.tp, s.from)
-		}
-	}
-	if err != nil {
-		return err
-	}
-
-	read := internals.CatchUp{Admin: h.admin, Consumer: consumer, IsTailing: true, Patience: poll.Patience}
-	read.Visit = func(records []stream.Record) error {
-		for _, r := range records {
-			if tp := (stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}); r.Offset < ends[tp].Offset {
-				return fmt.Errorf("%s offset %d %w", tp, r.Offset, errUnread)
-			}
-		}
-		return nil
-	}
-	return read.To(ctx, ends)
+	const maxBytes = 64 << 10 // one record is enough
+	return h.source.ReadInputs(ctx, starts, ends, maxBytes, func(r *stream.Record) error {
+		return unreadError{stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}, r.Offset}
+	})
 }

@@ -18,6 +18,25 @@ type NotOwner string
 
 func (NotOwner) Error() string { return "another instance is the processor's owner" }
 
+// knowsOtherOwner reports whether calls should be sent to another instance. A shard knows that from the plan, without a state.
+func (s *status) knowsOtherOwner() bool { return s.isStandby && (s.State != nil || s.role != nil) }
+
+func (h *host) refusalAt(s *status) NotOwner {
+	address := s.Checkpoint.Owner
+	if h.shard.IsOfMany() {
+		address = s.plannedOwner
+	}
+	if address == h.config.Address { // this instance before a restart, so the new owner is not known yet
+		return ""
+	}
+	return NotOwner(address)
+}
+
+func (h *host) notOwner() NotOwner {
+	s := h.board.read()
+	return h.refusalAt(&s)
+}
+
 // maxUpdateTries is how many commits of an Update may fail before it returns their error.
 const maxUpdateTries = 5
 
@@ -76,13 +95,10 @@ func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 		if t = s.term; t != nil && t.ctx.Err() == nil {
 			return true
 		}
-		if !s.isStandby || s.State == nil {
+		if !s.knowsOtherOwner() {
 			return false
 		}
-		refusal = NotOwner(s.Checkpoint.Owner)
-		if s.Checkpoint.Owner == p.host.config.Address { // this instance before a restart, so the new owner has not committed yet
-			refusal = NotOwner("")
-		}
+		refusal = p.host.refusalAt(s)
 		return true
 	})
 	if err == nil {
@@ -126,6 +142,9 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	}
 	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
 		c.traceOutput(ctx)
+		if t.host.shard.IsOfMany() && !c.isErasing && c.HasChanged() {
+			t.checkpoint.RuledOut = t.host.family.rule.RuleOutOthers()
+		}
 		c.keep(nil)
 		isSooner := t.clock.NoteUpdate(now, c.HasSetTimer)
 		if isSooner || t.outdatesWake() {

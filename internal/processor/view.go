@@ -1,9 +1,11 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/look"
@@ -16,14 +18,26 @@ func (p *Processor) View(ctx context.Context, fn func(*tables.Reading) error) er
 	if err := p.host.checkCaller(ctx, "View"); err != nil {
 		return err
 	}
+	if !p.host.config.ReadOnly || p.host.shard.IsOfMany() {
+		return viewOf(ctx, []*Processor{p}, fn)
+	}
+	return p.host.inRole(ctx, func(ctx context.Context, r *role) error {
+		if r.parts != nil {
+			return viewOf(ctx, r.parts.shards, fn)
+		}
+		return viewOf(ctx, []*Processor{p}, fn)
+	})
+}
+
+// viewOf runs a View on one state, or on those of all shards.
+func viewOf(ctx context.Context, shards []*Processor, fn func(*tables.Reading) error) error {
 	for {
 		v := &view{}
-		committed := int64(math.MaxInt64) // before the call
-		if err := p.host.board.awaitLoaded(ctx, func(s *status) bool {
-			committed = min(committed, s.Committed)
-			return s.Checkpoint.Number >= committed && v.open(p.host, s)
-		}); err != nil {
-			return p.explainToReader(ctx, err)
+		for _, p := range shards {
+			if err := v.add(ctx, p.host); err != nil {
+				v.closeSnapshots()
+				return p.explainToReader(ctx, err)
+			}
 		}
 		err := v.read(fn)
 		if !errors.Is(v.reading.Err(), cache.ErrEnded) { // otherwise it runs again on the next cache
@@ -36,27 +50,52 @@ func (p *Processor) View(ctx context.Context, fn func(*tables.Reading) error) er
 type view struct {
 	reading   tables.Reading
 	snapshots []cache.Snapshot
+	states    []cache.Reader
+	lookups   cache.Reader
+}
+
+// add waits until it can take a snapshot of a host's state. It does not wait for a shard that another instance owns.
+func (v *view) add(ctx context.Context, h *host) error {
+	var refusal error
+	committed := int64(math.MaxInt64) // before the call
+	err := h.board.awaitLoaded(ctx, func(s *status) bool {
+		if h.shard.IsOfMany() && s.isStandby && (s.isLoading() || s.isElsewhere()) {
+			refusal = h.refusalAt(s)
+			return true
+		}
+		committed = min(committed, s.Committed)
+		return s.Checkpoint.Number >= committed && v.open(h, s)
+	})
+	return cmp.Or(err, refusal)
 }
 
 // open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds the board's lock, so that no cache
-// is hidden meanwhile.
+// is hidden meanwhile. The goroutine of Run handles a cache that has failed.
 func (v *view) open(h *host, s *status) bool {
-	caches := []cache.Cache{s.State}
-	if s.program.hasLookups() {
-		caches = append(caches, s.Lookups)
+	if s.isLoading() {
+		return false
 	}
-	for _, c := range caches {
-		var snapshot cache.Snapshot
-		if c != nil {
-			snapshot, _ = c.Snapshot() // the goroutine of Run handles a cache that has failed
-		}
-		if snapshot == nil {
-			v.closeSnapshots()
+	state, err := s.State.Snapshot()
+	if err != nil {
+		return false
+	}
+	if s.program.hasLookups() && v.lookups == nil {
+		lookups, err := s.Lookups.Snapshot()
+		if err != nil {
+			state.Close()
 			return false
 		}
-		v.snapshots = append(v.snapshots, snapshot)
+		v.lookups = lookups
+		v.snapshots = append(v.snapshots, lookups)
 	}
-	v.reading = tables.NewReading(&s.program.schema, v.snapshots[0], v.snapshots[len(caches)-1])
+	v.snapshots = append(v.snapshots, state)
+	v.states = append(v.states, state)
+
+	var all cache.Reader = state
+	if len(v.states) > 1 {
+		all = mergedState{v.states, cache.NewMerge(v.states)}
+	}
+	v.reading = tables.NewReading(&s.program.schema, all, v.lookups)
 	v.reading.HidesExpired = s.isOwner && h.hidesExpired(s.program)
 	return true
 }
@@ -78,12 +117,31 @@ func (v *view) read(fn func(*tables.Reading) error) error {
 
 var _ look.Instance = (*Processor)(nil)
 
-// Snapshot implements look.Instance. An instance that is not the owner gets a moment to read the last commit.
-func (p *Processor) Snapshot(ctx context.Context) (state cache.Snapshot, _ error) {
-	before := p.host.board.read()
-	if before.State == nil {
+// Snapshots implements look.Instance.
+func (p *Processor) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
+	return snapshotsOf(ctx, []*Processor{p})
+}
+
+func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot, _ error) {
+	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.board.read().State == nil }) {
 		return nil, nil
 	}
+	for _, p := range shards {
+		state := p.latestSnapshot(ctx)
+		if state == nil {
+			for _, taken := range all {
+				taken.Close()
+			}
+			return nil, ctx.Err()
+		}
+		all = append(all, state)
+	}
+	return all, nil
+}
+
+// latestSnapshot may return nil. An instance that is not the owner gets a moment to read the last commit.
+func (p *Processor) latestSnapshot(ctx context.Context) (state cache.Snapshot) {
+	before := p.host.board.read()
 	limited, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
 	wanted := before.Committed
@@ -98,8 +156,5 @@ func (p *Processor) Snapshot(ctx context.Context) (state cache.Snapshot, _ error
 		}
 		return state != nil || s.State == nil
 	})
-	if state == nil {
-		return nil, ctx.Err()
-	}
-	return state, nil
+	return state
 }

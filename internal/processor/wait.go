@@ -41,6 +41,18 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 	if receipt.Offset < 0 {
 		return fault.Invalid("the receipt has no offset, as after AcksNone")
 	}
+	if family := p.host.family; family != nil {
+		p = family.ofPartition(receipt.Partition)
+	}
+	return p.host.inRole(ctx, func(ctx context.Context, r *role) error {
+		if r.parts != nil {
+			return r.parts.whole.Wait(ctx, receipt)
+		}
+		return p.wait(ctx, receipt, r)
+	})
+}
+
+func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) error {
 	var running *program
 	if err := p.host.board.await(ctx, func(s *status) bool {
 		running = s.program
@@ -54,11 +66,14 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 		return p.host.errNotRead(receipt.Topic)
 	}
 	if isLookup {
-		if err := p.host.board.awaitLookups(ctx); err != nil || !isInput {
+		if err := p.host.whole.board.awaitLookups(ctx); err != nil || !isInput {
 			return err
 		}
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
+	if as.duty == dutyNone {
+		return p.host.awaitGroup(ctx, []stretch{{tp, receipt.Offset, receipt.Offset + 1}})
+	}
 	if p.host.config.ReadOnly {
 		if err := p.host.learnInput(ctx, receipt.Topic); err != nil {
 			return p.explainToReader(ctx, err)

@@ -122,7 +122,7 @@ func (g *groupReport) explain(tp stream.TopicPartition) string {
 		if _, committed := g.Offsets[tp]; !committed {
 			return text + "nothing is committed"
 		}
-	} else if g.Assignor == kafka.ProcessorAssignor {
+	} else if kafka.IsProcessorAssignor(g.Assignor) {
 		text = "its member " + client.ExplainProcessor(g.Group, tp) + "; "
 	}
 

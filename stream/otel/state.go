@@ -22,6 +22,7 @@ type stateProducer struct {
 
 func (c *Client) newStateProducer(p *producer, transactionalID string) *stateProducer {
 	name := strings.TrimPrefix(transactionalID, statePrefix)
+	name, _, _ = strings.Cut(name, "@") // the number of a shard follows
 	return &stateProducer{p, c.newOperation("process", semconv.MessagingOperationTypeProcess, name)}
 }
 

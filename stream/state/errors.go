@@ -10,7 +10,8 @@ import (
 )
 
 var (
-	// ErrNotOwner means that Update, Erase or Drain was called on a standby. The error is a *NotOwnerError.
+	// ErrNotOwner means that Update, Erase or Drain was called on a standby, or View on an instance without a copy of the shard. The
+	// error is a *NotOwnerError.
 	ErrNotOwner = errors.New("another instance is the processor's owner")
 	// ErrPosition means that Run cannot continue without counting a record twice or not at all: input was removed before it was read, the
 	// group's offsets were moved back, or the offsets and the state do not belong together. The message says how to recover.
@@ -22,7 +23,8 @@ var (
 	ErrLate error = fault.ErrLate
 	// ErrDrained means that a record or an Update has come after Processor.Drain. ImportOptions.ResetClock undoes a drain.
 	ErrDrained error = fault.ErrDrained
-	// ErrImportConflict means that the target of Import has a state, or that the source has gone on since its export.
+	// ErrImportConflict means that the target of Import has a state, that the source has gone on since its export, or that a split
+	// would leave unread records in the wrong shards.
 	ErrImportConflict error = repair.ErrConflict
 )
 
@@ -30,8 +32,8 @@ var errNilFunction = fault.Invalid("the function is nil")
 
 // NotOwnerError says where to send an Update instead. It matches ErrNotOwner.
 type NotOwnerError struct {
-	// Address is the Config.Address of the instance that has committed last. It is "" if that instance has no address. While a new owner
-	// takes over, it may be the old owner's address.
+	// Address is the Config.Address of the instance that has committed last, or to which the group has given the shard. It is "" if
+	// that instance has no address. While a new owner takes over, it may be the old owner's address.
 	Address string
 }
 

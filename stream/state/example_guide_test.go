@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"slices"
 	"strconv"
@@ -257,29 +256,6 @@ func TestGuideSessions(t *testing.T) {
 			`{"Start":"2000-01-01T01:09:00Z","LastClick":"2000-01-01T01:09:00Z","Clicks":1}`)
 	})
 }
-
-// Work that is split by key into topics has an owner for each part, and each key's state is in one of them.
-func TestGuideSplitsTheWork(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		const parts = 2
-		ctx := r.Context()
-		inputOf := func(part int) state.Input[event] { return state.Input[event]{Topic: fmt.Sprint("events-", part)} }
-		var processors [parts]*instance
-		for part := range parts {
-			r.config.Name = fmt.Sprint("sums-", part)
-			processors[part] = r.start(func(p *state.Processor) { inputOf(part).Handle(p, addToSum) })
-		}
-		for _, key := range []string{"a", "d", "a"} {
-			part := partOf(key, parts)
-			p := processors[part].Processor
-			kit.Check(r, p.Wait(ctx, kit.Must(inputOf(part).Send(ctx, p, key, event{N: 1}))(r)))
-		}
-		processors[0].wantSums("d:1")
-		processors[1].wantSums("a:2")
-	})
-}
-
-func partOf(key string, parts uint32) int { return int(crc32.ChecksumIEEE([]byte(key)) % parts) }
 
 var (
 	Visited  = state.Window[int]{Name: "visits", Size: 24 * time.Hour}   // by visitor and page

@@ -17,6 +17,7 @@ import (
 type ExportOptions struct {
 	// Cache takes the state from the Config.Dir of a stopped instance, after the state topic was damaged or deleted. If that has several
 	// caches, such as <Name>.state and <Name>.kept, give the path of one. The cache is checked against its digest, and is not changed.
+	// A shard of which the directory has no cache is taken from the state topic, with a warning.
 	Cache string
 	// AcceptLoss exports what a damaged state topic still has. Keys may then be missing, have older values, or be back after a deletion.
 	AcceptLoss bool
@@ -26,7 +27,7 @@ type ExportOptions struct {
 
 // Export writes the state of a processor at one committed instant as JSON Lines (Flink's savepoint), and changes nothing. The
 // processor may be running. If it runs with c, its cache is read, and Erase waits meanwhile. Otherwise the state is first loaded into
-// os.TempDir. See [the guide to repairs].
+// os.TempDir. The file has all shards, each at an instant of its own. See [the guide to repairs].
 //
 // After an error, w lacks the last line, so Import refuses it. Errors: stream.ErrUnknownTopic if there is no such processor;
 // stream.ErrCorrupt; stream.ErrLocked if the Cache is in use; stream.ErrInvalidConfig; those of w and of ctx.

@@ -126,11 +126,17 @@ type instance struct {
 func (r *rig) start(program func(p *state.Processor)) *instance {
 	p := kit.Must(state.New(r.client, r.config))(r)
 	program(p)
+	in := r.launch(p.Run)
+	in.Processor = p
+	return in
+}
+
+func (r *rig) launch(run func(ctxType) error) *instance {
 	ctx, cancel := context.WithCancel(context.Background())
-	in := &instance{Processor: p, rig: r, cancel: cancel, ended: make(chan struct{})}
+	in := &instance{rig: r, cancel: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(in.ended)
-		in.err = p.Run(ctx)
+		in.err = run(ctx)
 	}()
 	r.Cleanup(func() {
 		cancel()

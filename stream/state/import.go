@@ -30,6 +30,17 @@ type ImportOptions struct {
 	ResetClock bool
 	Clock      time.Time
 
+	// Shards is the number of shards that the state gets, a multiple of those in the export; 0: as many as the export has, or for a plain
+	// file as the name has. Each new shard inherits the clock of the one whose keys it gets. Each input needs a multiple of Shards partitions.
+	Shards int
+	// For a split, each table, window, timer and join that has entries must be named in one of these. An entry goes to the shard of its
+	// whole key, or of the first part of its Key. Copy is for a table whose keys do not tell their shard, such as the ids that were seen.
+	ByKey, ByFirstPart, Copy []string
+	// Partitioner is the program's Config.Partitioner.
+	Partitioner stream.Partitioner
+	// AllowMisplaced lets a split go ahead although unread records have no key, or lie in the partitions of other shards.
+	AllowMisplaced bool
+
 	// Replace lets the file take the place of all state that the name has. It must be an export of that state, which may be edited.
 	Replace bool
 	// Force imports an export that its processor has passed since, and with Replace any file. What Update has written since is lost,

@@ -19,7 +19,7 @@ const (
 	maxAddress  = 1024
 )
 
-// Config configures New. Only Name is required.
+// Config configures New and NewShards. Only Name is required.
 type Config struct {
 	// Name names the processor's consumer group, and is part of the names of its topics (application.id). It has letters, digits, '.',
 	// '_' and '-'. A new Name starts without state, from the oldest records. To rename a processor, see Import.
@@ -62,7 +62,14 @@ type Config struct {
 	//
 	// View, Wait and CatchUp work, and wait until the processor has a state. Update, Erase, Drain and Input.Send return
 	// stream.ErrReadOnly. A reader has its own files in Dir.
+	//
+	// A reader from New shows any number of shards as one state, each at an instant of its own. If several shards have a key, Scan yields
+	// it for each, and Get fails unless the values are equal.
 	ReadOnly bool
+	// Partitioner is how the producers of all inputs place their keys, which gives each key its shard; nil: stream.KeyPartitioner. For
+	// librdkafka, use stream.CRC32Partitioner, and for sarama stream.FNV1aPartitioner. One of your own must take a hash of the key modulo
+	// the partitions. If it is set, it also places what Input.Send and the handlers produce to an input.
+	Partitioner stream.Partitioner
 }
 
 // Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
@@ -82,7 +89,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Processor is one instance of a processor (Kafka's KafkaStreams). It is safe for concurrent use.
+// Processor is one instance of a processor (Kafka's KafkaStreams), or one of its Shards. It is safe for concurrent use.
 //
 // All methods but Run wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
 // they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil
@@ -91,15 +98,20 @@ type Processor struct{ inner *processor.Processor }
 
 // New returns a processor. Give it its handlers, and then call Run. Errors: stream.ErrInvalidConfig.
 func New(c stream.Client, config Config) (*Processor, error) {
-	if c == nil {
-		return nil, fault.Invalid("the client is nil")
-	}
-	if err := config.Validate(); err != nil {
+	full, err := withDefaults(c, config)
+	if err != nil {
 		return nil, err
+	}
+	return &Processor{processor.New(c, full)}, nil
+}
+
+func withDefaults(c stream.Client, config Config) (processor.Config, error) {
+	if c == nil {
+		return processor.Config{}, fault.Invalid("the client is nil")
 	}
 	config.Idle = cmp.Or(config.Idle, defaultIdle)
 	config.Logger = cmp.Or(config.Logger, slog.Default())
-	return &Processor{processor.New(c, processor.Config(config))}, nil
+	return processor.Config(config), config.Validate()
 }
 
 // Run creates the topics that are missing, loads the state, and calls the handlers until ctx ends. It then commits the finished calls,
@@ -108,7 +120,7 @@ func New(c stream.Client, config Config) (*Processor, error) {
 //
 // Other errors:
 //   - stream.ErrInvalidConfig for a wrong call of Handle or Follow, for a state topic with a retention, and for a Window whose Size,
-//     Step, Months, Gap or Location has changed while windows of its name are open;
+//     Step, Months, Gap or Location has changed while windows of its name are open, and for a state that has shards;
 //   - ErrPosition, and an error that asks to repeat an Import that has not finished;
 //   - stream.ErrUnknownTopic if the topic of a Lookup is missing at the start, or later for 30 s;
 //   - stream.ErrLocked if another instance has kept Config.Dir for 30 s, and stream.ErrStorage if the directory cannot be created;
@@ -118,12 +130,13 @@ func (p *Processor) Run(ctx context.Context) error { return p.inner.Run(usercode
 
 // View calls fn with the state at one committed instant, and returns fn's error or the first one of its reads. It sees the effect of each
 // Update and Wait that has returned nil on this instance. Views run side by side, and a slow one holds up only Erase. If the
-// cache fails or is replaced meanwhile, fn runs again. Other errors: stream.ErrDiskFull if there is no room for the cache.
+// cache fails or is replaced meanwhile, fn runs again. Other errors: stream.ErrDiskFull if there is no room for the cache;
+// ErrNotOwner for a shard that another instance owns, and that this one has not loaded.
 func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 	if fn == nil {
 		return errNilFunction
 	}
-	return p.inner.View(usercode.OrBackground(ctx), func(r *tables.Reading) error { return fn(&View{r}) })
+	return publicError(p.inner.View(usercode.OrBackground(ctx), func(r *tables.Reading) error { return fn(&View{r}) }))
 }
 
 // Update calls fn between two handlers, on the caller's goroutine, and commits what it has written and produced unless it returns an

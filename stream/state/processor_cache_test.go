@@ -224,8 +224,8 @@ func TestDamagedStateTopic(t *testing.T) {
 
 		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, "sums", "a"))})
 		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "can still mend it")
-		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte(`{"format":3}`)})
-		kit.Says(r, r.start(summing).wait(), stream.ErrUnsupported, "format 3")
+		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte(`{"format":4}`)})
+		kit.Says(r, r.start(summing).wait(), stream.ErrUnsupported, "format 4")
 	})
 }
 

@@ -31,6 +31,10 @@ type Input[V any] struct {
 	//
 	// So a quiet partition delays results by MaxDelay. Do not set it for answers to the processor's own output.
 	MaxDelay time.Duration
+	// Misplaced says what a shard does with a record whose key belongs to another shard; the default is WaitIfMisplaced.
+	Misplaced Misplaced
+	// Keyless lets any shard handle a record with no key or an empty one. Otherwise such a record is misplaced.
+	Keyless bool
 }
 
 // Record is a record of an Input. Its Value is the handler's own, and its Headers must not be changed.
@@ -57,7 +61,7 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
 		return
 	}
-	input := processor.Input{HasTime: in.Time != nil, MaxDelay: in.MaxDelay}
+	input := processor.Input{HasTime: in.Time != nil, MaxDelay: in.MaxDelay, Misplaced: processor.Misplaced(in.Misplaced), Keyless: in.Keyless}
 	if isJSON(in.Codec) && fastjson.IsPlain(reflect.TypeFor[V]()) {
 		input.Prepare = func(raw *stream.Record) processor.Decoded {
 			d := new(decoded[V])

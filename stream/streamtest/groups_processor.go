@@ -40,21 +40,27 @@ func (w groupWatch) checkWithProcessors(ctx context.Context) error {
 // settleProcessors returns nil once nothing is due, and the views of all instances see the same. It returns how much has fired.
 func (w groupWatch) settleProcessors(ctx context.Context) (fired int64, _ error) {
 	instances := internals.ProcessorsOf(w.c).Named(w.group)
-	newest := int64(0)
-	for pass := range 2 {
-		for _, p := range instances {
-			s, err := p.Settle(ctx)
-			switch {
-			case err != nil:
-				return 0, err
-			case pass == 0:
-				newest = max(newest, s.Checkpoint)
-			case s.Checkpoint < newest:
+	newest := map[int]int64{} // by shard
+	for _, p := range instances {
+		s, err := p.Settle(ctx)
+		if err != nil {
+			return 0, err
+		}
+		for shard, checkpoint := range s.Checkpoints {
+			newest[shard] = max(newest[shard], checkpoint)
+		}
+	}
+	for _, p := range instances {
+		s, err := p.Settle(ctx)
+		if err != nil {
+			return 0, err
+		}
+		for shard, checkpoint := range s.Checkpoints {
+			if checkpoint < newest[shard] {
 				return 0, errors.New("a standby has not read the last commit")
-			default:
-				fired += s.Fired
 			}
 		}
+		fired += s.Fired
 	}
 	return fired, nil
 }

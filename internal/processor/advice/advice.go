@@ -3,6 +3,8 @@
 package advice
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -12,8 +14,9 @@ import (
 
 // For gives advice about one processor.
 type For struct {
-	Name     string
-	IsRemote bool // its topics are on a server or on Kafka
+	Name      string
+	IsRemote  bool // its topics are on a server or on Kafka
+	HasShards bool
 
 	fileSuffix string
 }
@@ -58,9 +61,28 @@ func (a For) Recompute() string {
 	return a.Rewrite("--recompute", "--keep", "TABLES") + ", where TABLES are those that only Update writes, if any"
 }
 
+// Split says how to spread the keys over a number of shards, with further flags of the import.
+func (a For) Split(shards int, flags ...string) string {
+	flags = append([]string{"--shards", strconv.Itoa(shards)}, flags...)
+	return a.Rewrite(flags...) + ", which asks how to split each table"
+}
+
+// AddPartitions says how to give an input a number of partitions.
+func (a For) AddPartitions(topic string, total int) string {
+	tool := "runnel topics alter DIR"
+	if a.IsRemote {
+		tool = "kafka-topics.sh --bootstrap-server BROKER --alter"
+	}
+	return fmt.Sprintf("run '%s --topic %s --partitions %d'", tool, topic, total)
+}
+
 // FromCache says how to get the state back from a cache. An empty path means that it is not known.
 func (a For) FromCache(path string, importFlags ...string) string {
 	a.fileSuffix = "-cache" // so that the file of an earlier correction is not imported by mistake
+	if a.HasShards {
+		return a.exporting("--cache", "CACHE") + a.replacing(importFlags...) +
+			", where CACHE is a directory into which you have copied one cache of each shard that has lost state"
+	}
 	written := word(path, "CACHE")
 	text := a.exporting("--cache", written) + a.replacing(importFlags...)
 	switch {

@@ -66,6 +66,8 @@ type Cache interface {
 	CopyTo(dir string) error
 	// Purge returns when no file has a value that was replaced or deleted before the call. It waits for older snapshots.
 	Purge() error
+	// Budget returns the budget that the cache was opened with.
+	Budget() *Budget
 	// Context ends when the cache has failed or is closed. Its cause matches ErrEnded.
 	Context() context.Context
 	// Close writes what is only in memory, as far as it can.
@@ -84,6 +86,7 @@ type pebbleCache struct {
 	fs           vfs.FS
 	dir          string
 	keep         int64
+	pool         *pool
 	tableOptions sstable.WriterOptions
 	guard        *guard.FS
 	compactions  *guard.Scheduler
@@ -122,8 +125,12 @@ type pebbleCache struct {
 }
 
 // Open opens the cache in a directory, or creates it. Its tables leave keep bytes of the disk free. Errors: ErrDamaged; those of Failure.
-func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
-	c := &pebbleCache{fs: fsys, dir: dir, keep: keep, flushing: make(chans.Mutex, 1)}
+func Open(fsys vfs.FS, dir string, keep int64) (Cache, error) {
+	return (&pool{maxFiles: maxOpenFiles}).open(fsys, dir, keep)
+}
+
+func (p *pool) open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
+	c := &pebbleCache{fs: fsys, dir: dir, keep: keep, pool: p, flushing: make(chans.Mutex, 1)}
 	c.compactions = guard.NewScheduler(c.mayCompact)
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.guard = &guard.FS{FS: fsys.Pebble(), OnFull: func() {}, OnFailure: func() { c.fail(Failure(c.guard.Err())) }}
@@ -133,13 +140,12 @@ func Open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 		if v := recover(); v != nil { // pebble.Open may panic on a damaged file
 			err = fmt.Errorf("%w: %v", ErrDamaged, v)
 		}
+		if err != nil {
+			p.release()
+		}
 	}()
 
-	files := pebble.NewFileCache(1, maxOpenFiles) // with pebble's own cache, a failed Open leaks a goroutine
-	defer files.Unref()
-	blocks := pebble.NewCache(blockCacheBytes)
-	defer blocks.Unref()
-	options := c.options(files, blocks)
+	options := c.options(p.acquire())
 	c.db, err = pebble.Open(dir, options)
 	if failure := c.guard.Err(); failure != nil {
 		if err == nil {
@@ -228,6 +234,8 @@ func (c *pebbleCache) use(fn func() error) error {
 	return nil
 }
 
+func (c *pebbleCache) Budget() *Budget { return c.pool.budget }
+
 func (c *pebbleCache) Context() context.Context { return c.ctx }
 
 func (c *pebbleCache) Close() {
@@ -251,4 +259,5 @@ func (c *pebbleCache) Close() {
 	c.mu.buffer = nil
 	_ = c.db.Close()
 	c.db = nil
+	c.pool.release()
 }

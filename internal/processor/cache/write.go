@@ -53,7 +53,7 @@ func (c *pebbleCache) addToBuffer(r *run) (isFull bool) {
 
 	all, deletions := c.open.buffer.size()
 	stateBytes := c.mu.storedBytes + int64(all-deletions)
-	return c.open.applied >= flushBytes || int64(deletions) > max(leastDeletedBytes, stateBytes/2)
+	return c.open.applied >= c.Budget().Share(flushBytes) || int64(deletions) > max(leastDeletedBytes, stateBytes/2)
 }
 
 func (c *pebbleCache) flushInBackground() {

@@ -11,22 +11,30 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Format is the version of the form. A reader refuses unknown fields, so raise it in a file that has a new one.
-const Format = 1
+// The versions of the form. A reader refuses unknown fields, so a file that has a new one needs a new version.
+const (
+	firstFormat = 1
+	shardFormat = 2
+	// Format is the highest that this release reads.
+	Format = shardFormat
+)
 
-// Header is the first line. It says at which checkpoint the export was made.
+// Header is the first line, and the first of each further shard. It says at which checkpoint the export was made.
 type Header struct {
-	Format    int    `json:"runnel_export"`
-	Processor string `json:"processor"`
-	Number    int64  `json:"commits"`
-	ID        uint64 `json:"id,string"`
-	History   uint64 `json:"history,string,omitzero"`
-	Keys      int64  `json:"records"`
-	Sum       uint64 `json:"sum,string"`
-	Late      int64  `json:"late,omitzero"`
-	Dead      int64  `json:"dead,omitzero"`
-	Erasures  int64  `json:"erasures,omitzero"`
-	ErasedAt  int64  `json:"erased_at,omitzero"`
+	Format    int      `json:"runnel_export"`
+	Processor string   `json:"processor"`
+	Shard     *int     `json:"shard,omitzero"`
+	Shards    int      `json:"shards,omitzero"`
+	RuledOut  []string `json:"ruled_out,omitempty"`
+	Number    int64    `json:"commits"`
+	ID        uint64   `json:"id,string"`
+	History   uint64   `json:"history,string,omitzero"`
+	Keys      int64    `json:"records"`
+	Sum       uint64   `json:"sum,string"`
+	Late      int64    `json:"late,omitzero"`
+	Dead      int64    `json:"dead,omitzero"`
+	Erasures  int64    `json:"erasures,omitzero"`
+	ErasedAt  int64    `json:"erased_at,omitzero"`
 	// AcceptsLoss says that the lines may not be the state at that checkpoint.
 	AcceptsLoss bool `json:"accepts_loss,omitzero"`
 }
@@ -44,6 +52,7 @@ type clockLine struct {
 	SetBy           form.Place `json:"set_by,omitzero"`
 	HasIdled        bool       `json:"has_idled,omitzero"`
 	Drain           form.Drain `json:"drain,omitzero"`
+	Shard           *int       `json:"shard,omitzero"`
 }
 
 type positionLine struct {
@@ -58,6 +67,7 @@ type shapeLine struct {
 	Window text    `json:"window"`
 	Shape  string  `json:"shape"`
 	Closed instant `json:"closed,omitzero"`
+	Shard  *int    `json:"shard,omitzero"`
 }
 
 // entryLine is only read. AppendEntry writes it, since package json would change the bytes of a value.
@@ -66,6 +76,7 @@ type entryLine struct {
 	Window   *text           `json:"window"`
 	Timer    *text           `json:"timer"`
 	Key      *key            `json:"key"`
+	Shard    *int            `json:"shard"`
 	Start    instant         `json:"start"`
 	Due      instant         `json:"due"`
 	IsByWall bool            `json:"wall_clock"`

@@ -69,12 +69,14 @@ func (l *Line) parseHeader(object []byte) error {
 	h := new(Header)
 	l.Header = h
 	err := decodeStrictly(object, h)
+	l.Shard = h.Shard
 	switch {
 	case h.Format > Format:
 		return fmt.Errorf("%w: the export has format %d, and this release of Runnel reads up to %d", stream.ErrUnsupported, h.Format, Format)
 	case err != nil:
 		return err
-	case min(h.Number, h.Late, h.Dead, h.Erasures, h.ErasedAt) < 0 || max(h.Number, h.Erasures, h.ErasedAt) > math.MaxInt64/2 || h.Format < 1:
+	case min(h.Number, h.Late, h.Dead, h.Erasures, h.ErasedAt) < 0 || max(h.Number, h.Erasures, h.ErasedAt) > math.MaxInt64/2 || h.Format < 1,
+		h.Shards < 0 || h.Shards > form.MaxShards:
 		return errors.New("it has a number that no export has")
 	}
 	return kafka.CheckTopicName(h.Processor)
@@ -85,6 +87,7 @@ func (l *Line) parseClock(object []byte) error {
 	if err := decodeStrictly(object, &line); err != nil {
 		return err
 	}
+	l.Shard = line.Shard
 	l.Clock = &form.Clock{
 		Now: line.Now.or(form.None), Closed: line.Closed.or(form.None), Newest: line.Newest.or(form.None),
 		LastRecord: line.LastRecord.or(form.None), NowAtLastRecord: line.NowAtLastRecord.or(form.None), LastTimer: line.LastTimer.or(0),
@@ -119,6 +122,7 @@ func (l *Line) parseShape(object []byte) error {
 	if err := decodeStrictly(object, &line); err != nil {
 		return err
 	}
+	l.Shard = line.Shard
 	l.Shape = &Shape{string(line.Window), form.Shape{Closed: line.Closed.or(form.None), Text: line.Shape}}
 	if len(line.Shape) > form.MaxKey {
 		return errors.New(`its "shape" is too long`)
@@ -138,6 +142,8 @@ func (l *Line) takeEntry(line *entryLine, table string) (err error) {
 		return errors.New(`it has no "key"`)
 	}
 	e := &look.Entry{Key: string(*line.Key), Start: line.Start.or(0), Due: line.Due.or(form.Never), IsByWall: line.IsByWall, IsOff: line.IsOff}
+	e.Shard = line.Shard
+	l.Shard = line.Shard
 	l.Entry = e
 	if e.Collection, err = line.collection(table); err != nil {
 		return err

@@ -13,9 +13,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Line is a line that has been read. One of its pointers is set.
+// Line is a line that has been read. One of the pointers from Header on is set.
 type Line struct {
-	Number   int // from 1
+	Number   int  // from 1
+	Shard    *int // nil: it names none
 	Header   *Header
 	Clock    *form.Clock
 	Position *look.Position // an empty TopicID means the present topic of that name
@@ -23,6 +24,14 @@ type Line struct {
 	Entry    *look.Entry
 
 	isEnd bool
+}
+
+// ShardIndex returns the line's shard, or 0.
+func (l Line) ShardIndex() int {
+	if l.Shard == nil {
+		return 0
+	}
+	return *l.Shard
 }
 
 // Shape is what the windows of a name have in common.
@@ -56,7 +65,7 @@ func describe(err error) string {
 // Errors: stream.ErrInvalidRecord; stream.ErrUnsupported for a later Format; those of r and of visit.
 func Read(r io.Reader, table string, visit func(Line) error) error {
 	objects := newScanner(r)
-	order := order{isPlain: table != ""}
+	order := order{isPlain: table != "", hasHeader: map[int]bool{}, hasClock: map[int]bool{}}
 	for {
 		object, number, err := objects.next()
 		if objects.input.err != nil {
@@ -68,6 +77,9 @@ func Read(r io.Reader, table string, visit func(Line) error) error {
 		line := Line{Number: number}
 		if err == nil {
 			err = line.parse(object, table)
+		}
+		if order.isPlain { // its lines may be from a scan, whose shards say nothing about the target
+			line.Shard = nil
 		}
 		if err == nil {
 			err = order.check(line)
@@ -89,23 +101,40 @@ func Read(r io.Reader, table string, visit func(Line) error) error {
 const plainHint = "for a plain file of keys and values, name its table with --table (ImportOptions.Table)"
 
 // order checks which line may come where.
-type order struct{ isPlain, hasBegun, hasClock, hasEnded bool }
+type order struct {
+	isPlain, hasBegun, hasEnded bool
+	first                       Header
+	hasHeader, hasClock         map[int]bool // by shard
+}
 
 func (o *order) check(line Line) error {
+	if !o.hasBegun && line.Header != nil {
+		o.first = *line.Header
+	}
+	h, shard := line.Header, line.ShardIndex()
 	switch {
 	case o.isPlain && line.Entry == nil:
 		return errors.New("it belongs to an export, which is imported without --table (ImportOptions.Table)")
 	case !o.isPlain && !o.hasBegun && line.Header == nil:
 		return errors.New(`an export begins with the line that has "runnel_export", which a filter must keep; ` + plainHint)
-	case o.hasBegun && line.Header != nil:
+	case h != nil && (o.hasHeader[shard] || h.Processor != o.first.Processor || h.Shards != o.first.Shards):
 		return errors.New("a second export begins here")
 	case o.hasEnded:
 		return errors.New(`it comes after {"end":true}, which must be the last line`)
-	case o.hasClock && line.Clock != nil:
+	case line.Shard != nil && (shard < 0 || shard >= o.first.Shards):
+		return fmt.Errorf("the export has no shard %d", shard)
+	case line.Shard == nil && o.first.Shards > 1 && (h != nil || line.Clock != nil || line.Shape != nil):
+		return errors.New(`it has no "shard"`)
+	case o.hasClock[shard] && line.Clock != nil:
 		return errors.New("an earlier line has the clock too")
 	}
 	o.hasBegun = true
-	o.hasClock = o.hasClock || line.Clock != nil
+	if h != nil {
+		o.hasHeader[shard] = true
+	}
+	if line.Clock != nil {
+		o.hasClock[shard] = true
+	}
 	o.hasEnded = line.isEnd
 	return nil
 }
@@ -116,6 +145,9 @@ func (o *order) checkWhole(lines int) error {
 		return fmt.Errorf("%w: the file is empty", stream.ErrInvalidRecord)
 	case !o.isPlain && !o.hasEnded:
 		return Line{Number: lines}.Refuse(errors.New(`the file is cut here, or a filter has dropped its last line, {"end":true}`))
+	case len(o.hasHeader) < o.first.Shards:
+		return Line{Number: lines}.Refuse(fmt.Errorf(`only %d of %d shards have their line with "runnel_export", which a filter must keep`,
+			len(o.hasHeader), o.first.Shards))
 	}
 	return nil
 }

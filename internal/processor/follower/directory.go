@@ -40,13 +40,15 @@ const (
 
 // Directory is where an instance keeps its caches: Config.Dir, or memory.
 type Directory struct {
-	fs    vfs.FS
-	base  string // the paths, without their suffixes
-	lock  io.Closer
-	space space
+	fs     vfs.FS
+	base   string // the paths, without their suffixes
+	lock   io.Closer
+	space  space
+	budget *cache.Budget
 
 	isInMemory bool
 	isScratch  bool // see OpenScratch
+	isOfShard  bool
 }
 
 // OpenDirectory locks a processor's files in the directory configured, which is "" for memory. disk is nil except in tests.
@@ -77,6 +79,15 @@ func OpenDirectory(ctx context.Context, source *Source, configured string, disk 
 	return nil, fmt.Errorf("cannot keep the cache of processor %s in %s (Config.Dir): %w", source.Name, configured, kafka.Storage(err))
 }
 
+// OfShard returns the part of the directory that has a shard's caches. It must be closed before the whole.
+func (d *Directory) OfShard(source *Source) *Directory {
+	part := *d
+	part.base += source.Shard.Suffix()
+	part.budget = source.Budget
+	part.isOfShard = true
+	return &part
+}
+
 func (d *Directory) awaitLock(ctx context.Context) (err error) {
 	for began := time.Now(); ; {
 		d.lock, err = d.fs.Lock(d.base + lockSuffix)
@@ -95,9 +106,9 @@ func (d *Directory) open(suffix string) (cache.Cache, error) {
 		return nil, err
 	}
 	name := d.base + suffix
-	c, err := cache.Open(d.fs, name, d.space.keep)
+	c, err := d.budget.Open(d.fs, name, d.space.keep)
 	if errors.Is(err, cache.ErrDamaged) { // one failed read looks the same
-		return cache.Open(d.fs, name, d.space.keep)
+		return d.budget.Open(d.fs, name, d.space.keep)
 	}
 	return c, err
 }
@@ -189,6 +200,9 @@ func (d *Directory) markOf(suffix string) (mark Mark, _ error) {
 // Close releases the directory. Its caches must be closed.
 func (d *Directory) Close() {
 	d.space.hold(0)
+	if d.isOfShard {
+		return
+	}
 	if d.lock != nil {
 		_ = d.lock.Close()
 	}

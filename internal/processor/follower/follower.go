@@ -138,7 +138,7 @@ func (f *Follower) openReader(ctx context.Context) error {
 	if err := f.store.dir.compactForRebuild(ctx, f.source); err != nil {
 		return err
 	}
-	consumer, err := f.source.NewConsumer(ctx, poll.Config())
+	consumer, err := f.source.NewConsumer(ctx, f.source.PollConfig())
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
@@ -61,13 +62,36 @@ func (r *reader) keepUp(ctx context.Context) error {
 		r.source.Publish(func(s *Status) { s.Failure = nil })
 		for isShown := false; r.isExact; {
 			if !isShown && r.lastOffset >= 0 {
-				r.store.Show()
+				if err := r.show(ctx); err != nil {
+					return err
+				}
 				isShown = true
 			}
 			if err := r.poll(ctx); err != nil {
 				return err
 			}
 		}
+	}
+}
+
+// warmLag is how long the standby of a shard may need to reach the end of the log (acceptable.recovery.lag).
+const warmLag = 250 * time.Millisecond
+
+// show lets views read the cache. The standby of a shard then reads what was written during its load, until it is warm.
+func (r *reader) show(ctx context.Context) error {
+	for isWarm := !r.source.Shard.IsOfMany() || r.source.IsReader; ; {
+		if err := r.source.Check(r.last); err != nil {
+			return err
+		}
+		r.store.Show(isWarm)
+		if isWarm {
+			return nil
+		}
+		began, before := time.Now(), r.next
+		if err := r.catchUp(ctx); err != nil {
+			return err
+		}
+		isWarm = time.Since(began) <= warmLag || r.next-before <= poll.MaxRecords // on a slow link, even a few records take long
 	}
 }
 
@@ -241,11 +265,19 @@ func (r *reader) takeCheckpoint(c form.Checkpoint, offset int64) error {
 // maxPending is above the size of any transaction. More records than that without a checkpoint are a compacted part of the log.
 const maxPending = form.MaxBatchBytes + form.MaxWrites + 2*poll.MaxBytes
 
+// pendingLimit is lower while no view reads the cache, because many shards may be loading at once.
+func (r *reader) pendingLimit() int {
+	if r.isBuilding || !r.isExact {
+		return r.source.Budget.Share(maxPending)
+	}
+	return maxPending
+}
+
 // apply writes the complete transactions in pending to the cache. It also writes the remaining records if they are too large to
 // be one transaction.
 func (r *reader) apply() (err error) {
 	count := r.whole
-	if r.hasSpilled || r.pendingBytes > maxPending && r.records > 0 {
+	if r.hasSpilled || r.pendingBytes > r.pendingLimit() && r.records > 0 {
 		count = len(r.pending)
 		r.hasSpilled = true
 		r.isExact = false

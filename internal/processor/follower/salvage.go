@@ -63,6 +63,9 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 	if err != nil {
 		return err
 	}
+	if name == "" {
+		return f.loadWithoutCache(ctx, disk, vfs.NameOf(given))
+	}
 	if err := f.store.copyFrom(ctx, disk, name); err != nil {
 		return err
 	}
@@ -92,11 +95,25 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 	return f.store.copyFrom(ctx, disk, name)
 }
 
-// chooseCache returns the one cache at or in a directory that has a state.
+// loadWithoutCache takes a shard from the state topic, since an instance has the caches of only some.
+func (f *Follower) loadWithoutCache(ctx context.Context, disk vfs.FS, dir string) error {
+	missing := fault.Invalid("%s has no cache with a state of processor %s; name the Config.Dir of an instance", dir, f.source.Name)
+	if _, err := disk.Stat(dir); err != nil || !f.source.Shard.IsOfMany() {
+		return missing
+	}
+	if err := f.Load(ctx); err != nil {
+		return fmt.Errorf("%w, and copy the caches of the other instances there; the state topic cannot stand in: %v", missing, err)
+	}
+	f.source.Logger.Warn(fmt.Sprintf("shard %d is exported from the state topic, since %s has no cache of it", f.source.Shard.Index, dir))
+	return nil
+}
+
+// chooseCache returns the one cache at or in a directory that has a state, or "".
 func (f *Follower) chooseCache(ctx context.Context, disk vfs.FS, dir string) (string, error) {
 	var found []string
 	var suffixes []string
 	for _, suffix := range append(keptSuffixes(), stateSuffix, previousSuffix) {
+		suffix = f.source.Shard.Suffix() + suffix
 		suffixes = append(suffixes, suffix, readerSuffix+suffix)
 	}
 	for _, suffix := range suffixes {
@@ -127,7 +144,7 @@ func (f *Follower) chooseCache(ctx context.Context, disk vfs.FS, dir string) (st
 	}
 	switch len(usable) {
 	case 0:
-		return "", fault.Invalid("%s has no cache with a state of processor %s; name the Config.Dir of an instance", dir, f.source.Name)
+		return "", nil
 	case 1:
 		return chosen, nil
 	}
@@ -136,7 +153,7 @@ func (f *Follower) chooseCache(ctx context.Context, disk vfs.FS, dir string) (st
 
 // copyFrom replaces the cache by a copy of another. Errors: stream.ErrLocked; stream.ErrCorrupt if that has no whole state.
 func (s *Store) copyFrom(ctx context.Context, disk vfs.FS, name string) error {
-	if base, isInUse := strings.CutSuffix(name, stateSuffix); isInUse {
+	if base, isInUse := strings.CutSuffix(name, s.source.Shard.Suffix()+stateSuffix); isInUse {
 		if isHeld, _, _ := disk.Locked(base + lockSuffix); isHeld {
 			return fmt.Errorf("%w: an instance is running with the cache %s; stop it first", stream.ErrLocked, name)
 		}

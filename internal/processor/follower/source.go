@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/advice"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,6 +25,7 @@ type Status struct {
 	Committed  int64  // the number of the checkpoint that State is about to reach, if that is higher
 	Purged     int64  // the checkpoint's Erasures when the caches were last purged
 	StateLeft  int64  // offsets
+	IsWarm     bool   // State is so close to the end of the log that the instance could take a shard over at once
 	Failure    error  // why State does not advance, or nil
 
 	Lookups        cache.Cache // nil while they are loading, or if there are none
@@ -36,11 +38,15 @@ type Status struct {
 // Source says whose topics to follow, and where to report.
 type Source struct {
 	Name   string // of the processor
+	Shard  form.Shard
+	Budget *cache.Budget
 	Client stream.Client
 	Admin  stream.Admin
 	Logger *slog.Logger
 	// IsReader says that the state is only looked at, so nothing may be changed but the own caches.
 	IsReader bool
+	// Check returns an error if the instance must not use the state at a checkpoint. StandBy needs it.
+	Check func(form.Checkpoint) error
 	// Publish changes the status, and Status returns a copy of it. Both are safe for concurrent use.
 	Publish func(change func(*Status))
 	Status  func() Status
@@ -67,14 +73,38 @@ func NewSource(c stream.Client, name string, logger *slog.Logger, watch func(Sta
 	return s
 }
 
+// OfShard returns the Source of a tool for one of the processor's shards. Both report to the same Status.
+func (s *Source) OfShard(shard form.Shard) *Source {
+	other := *s
+	other.Shard = shard
+	if shard.IsOfMany() {
+		other.Logger = s.Logger.With("shard", shard.Index)
+	}
+	return &other
+}
+
 // Advice returns the advice about this processor.
-func (s *Source) Advice() advice.For { return advice.For{Name: s.Name, IsRemote: s.isRemote()} }
+func (s *Source) Advice() advice.For {
+	return advice.For{Name: s.Name, IsRemote: s.isRemote(), HasShards: s.Shard.IsOfMany()}
+}
 
 func (s *Source) topic() string  { return kafka.StateTopicPrefix + s.Name }
 func (s *Source) isRemote() bool { return internals.ClusterOf(s.Client) != nil }
 
-// Partition returns the one partition of the state topic.
-func (s *Source) Partition() stream.TopicPartition { return stream.TopicPartition{Topic: s.topic()} }
+// Partition returns the shard's partition of the state topic.
+func (s *Source) Partition() stream.TopicPartition {
+	return stream.TopicPartition{Topic: s.topic(), Partition: int32(s.Shard.Index)}
+}
+
+// TransactionalID returns that of the shard's writer.
+func (s *Source) TransactionalID() string { return s.topic() + s.Shard.Suffix() }
+
+// PollConfig is poll.Config within the budget.
+func (s *Source) PollConfig() stream.ConsumerConfig {
+	config := poll.Config()
+	config.MaxBytes = s.Budget.ShareOfBatch(config.MaxBytes)
+	return config
+}
 
 // End returns the end offset of the state topic.
 func (s *Source) End(ctx context.Context) (int64, error) {

@@ -211,11 +211,12 @@ func (s *Store) digest(ctx context.Context) (d form.Digest, _ error) {
 	return d, errors.Join(err, ctx.Err())
 }
 
-// Show lets views read the cache.
-func (s *Store) Show() {
+// Show lets views read the cache. It stays warm until it is hidden.
+func (s *Store) Show(isWarm bool) {
 	s.dir.noteLoaded(s.cache)
 	s.source.Publish(func(shown *Status) {
 		shown.State = s.cache
+		shown.IsWarm = shown.IsWarm || isWarm
 		shown.Checkpoint = s.mark.Checkpoint
 		shown.TopicID = s.mark.TopicID
 		shown.StateLeft = 0
@@ -227,6 +228,7 @@ func (s *Store) Show() {
 func (s *Store) hide() {
 	s.source.Publish(func(shown *Status) {
 		shown.State = nil
+		shown.IsWarm = false
 		shown.Committed = 0 // a cache is shown only when it has caught up
 	})
 }

@@ -28,15 +28,17 @@ const CompactionLag = 6 * time.Hour
 // Topic has settings that keep the state topic within a few times the live state. Compaction leaves out the newest segment, and keeps
 // each tombstone for a while. A cache that has missed a tombstone is noticed by its digest, so in an engine that time is short.
 func (s *Source) Topic() owntopic.Topic {
-	if sabotage.On(sabotage.TombstonesPileUp) {
-		return owntopic.Compacted(s.topic(), nil)
-	}
-	return owntopic.Compacted(s.topic(), map[string]string{
+	topic := owntopic.Compacted(s.topic(), map[string]string{
 		"segment.bytes":             strconv.Itoa(16 << 20),
 		"segment.ms":                owntopic.Millis(15 * time.Minute),
 		owntopic.CompactionLag:      owntopic.Millis(CompactionLag),
 		owntopic.TombstoneRetention: owntopic.Millis(15 * time.Minute),
 	})
+	if sabotage.On(sabotage.TombstonesPileUp) {
+		topic.Tuning = nil
+	}
+	topic.Needs.Partitions = s.Shard.Total()
+	return topic
 }
 
 // Describe describes the state topic, without the settings if the client may not read them. Errors: stream.ErrUnknownTopic.
@@ -51,16 +53,21 @@ func (s *Source) Describe(ctx context.Context) (stream.TopicInfo, error) {
 	return infos[0], nil
 }
 
-// CheckWritable refuses a state topic whose settings could lose state.
+// CheckWritable refuses a state topic that is for another number of shards, or whose settings could lose state.
 func (s *Source) CheckWritable(ctx context.Context) error {
 	infos, err := s.Admin.Topics(ctx, s.topic())
 	if err != nil {
 		return err
 	}
-	switch info := infos[0]; {
-	case info.Partitions != 1:
-		return fault.Invalid("the state topic %s has %d partitions, and must have one; %s", info.Name, info.Partitions, s.Advice().Recreate())
-	case strings.TrimSpace(info.Config["cleanup.policy"]) != "compact", info.Config["runnel.delete.finished"] == "true":
+	if infos[0].Partitions != s.Shard.Total() {
+		return s.errPartitions(ctx, infos[0].Partitions)
+	}
+	return CheckSettings(infos[0])
+}
+
+// CheckSettings refuses a state topic whose settings could lose state.
+func CheckSettings(info stream.TopicInfo) error {
+	if strings.TrimSpace(info.Config["cleanup.policy"]) != "compact" || info.Config["runnel.delete.finished"] == "true" {
 		return fault.Invalid("the state topic %s could lose state to retention; set its cleanup.policy to compact alone, "+
 			"without DeleteFinished", info.Name)
 	}

@@ -17,8 +17,10 @@ const (
 	FirstFormat = 1
 	// TimeFormat is that of a state that has had a key which expires by the wall clock, or a Drain.
 	TimeFormat = 2
+	// ShardFormat is that of a shard's state.
+	ShardFormat = 3
 	// Format is the highest that this release reads.
-	Format = TimeFormat
+	Format = ShardFormat
 )
 
 // Checkpoint is the last record of each transaction, in JSON.
@@ -51,6 +53,11 @@ type Checkpoint struct {
 	ErasedAt int64 `json:"erased_at,omitzero"`
 	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
 	Outputs []string `json:"outputs,omitempty"`
+
+	// Shards is the number of the processor's shards, or 0 if it has none.
+	Shards int `json:"shards,omitzero"`
+	// RuledOut names the well-known partitioners that would look for some of this shard's keys in another shard.
+	RuledOut []string `json:"ruled_out,omitempty"`
 
 	// IsImporting says that an import has begun, so there is no state until the next checkpoint.
 	IsImporting bool `json:"importing,omitzero"`
@@ -95,6 +102,14 @@ func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt
 func (c *Checkpoint) CountErasure(erasedAt int64) {
 	c.Erasures++
 	c.ErasedAt = erasedAt
+}
+
+// SetShards notes the number of shards, which is 0 or 1 for a processor without them.
+func (c *Checkpoint) SetShards(count int) {
+	if count > 1 {
+		c.Shards = count
+		c.Format = max(c.Format, ShardFormat)
+	}
 }
 
 // NewID returns an ID for a checkpoint, which is never 0.
@@ -179,7 +194,7 @@ func ParseCheckpoint(encoded []byte) (c Checkpoint, _ error) {
 	switch {
 	case c.Format > Format:
 		return c, fmt.Errorf("%w: the state has format %d, and this release of Runnel reads up to %d", kafka.ErrUnsupported, c.Format, Format)
-	case err != nil || c.Format < FirstFormat:
+	case err != nil || c.Format < FirstFormat || c.Shards < 0 || c.Shards > MaxShards:
 		return c, fmt.Errorf("%w: %.100q is no checkpoint", kafka.ErrCorrupt, encoded)
 	}
 	return c, nil

@@ -32,6 +32,7 @@ func (c Collection) HasJoinKeys() bool { return c.Declared() != c.Name && !form.
 // Entry is a table's key, an open window or a timer. Its times are in ms.
 type Entry struct {
 	Collection
+	Shard *int // nil if the processor has none
 	Key   string
 	Start int64 // of a window
 	// Due is when the key expires, the window ends or the timer fires, or form.Never.
@@ -39,6 +40,14 @@ type Entry struct {
 	IsByWall bool // the key expires by the wall clock
 	IsOff    bool // the timer was set during a drain, and never fires
 	Value    []byte
+}
+
+// NumberOf returns Entry.Shard.
+func NumberOf(shard form.Shard) *int {
+	if !shard.IsOfMany() {
+		return nil
+	}
+	return new(shard.Index)
 }
 
 // ParseEntry reads a record whose kind has entries. A nil value gives an Entry without one. Errors: stream.ErrCorrupt.

@@ -18,10 +18,20 @@ type Change struct {
 	At        time.Time // when it was written
 }
 
-// History visits the committed changes of some keys that compaction has left, from the oldest on. It reads the whole state topic, and
-// also works if that has lost records. Errors: stream.ErrUnknownTopic; those of visit.
+// History visits the committed changes of some keys that compaction has left, shard by shard, from the oldest on. It reads the whole
+// state topic, and also works if that has lost records. Errors: stream.ErrUnknownTopic; those of visit.
 func History(ctx context.Context, c stream.Client, name string, keys Range, progress Progress, visit func(Change) error) error {
 	source := follower.NewSource(c, name, nil, progress.OfOffsets("reading the state topic"))
+	count, err := source.CountShards(ctx)
+	for _, shard := range form.AllShards(count) {
+		if err == nil {
+			err = historyOf(ctx, source.OfShard(shard), keys, visit)
+		}
+	}
+	return err
+}
+
+func historyOf(ctx context.Context, source *follower.Source, keys Range, visit func(Change) error) error {
 	last, err := source.Last(ctx)
 	if err != nil {
 		return err
@@ -37,6 +47,7 @@ func History(ctx context.Context, c stream.Client, name string, keys Range, prog
 			if err != nil {
 				return err
 			}
+			e.Shard = NumberOf(source.Shard)
 			if err := visit(Change{e, r.Value == nil, r.Offset, r.Timestamp}); err != nil {
 				return err
 			}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -12,13 +13,13 @@ import (
 type GivenUp int64
 
 // FindGivenUp reads no record of a healthy topic. Only an engine can tell, so it returns 0 on a cluster.
-func FindGivenUp(ctx context.Context, c stream.Client, name string) (GivenUp, error) {
+func FindGivenUp(ctx context.Context, c stream.Client, name string, shard form.Shard) (GivenUp, error) {
 	engine := internals.EngineOf(c)
 	if engine == nil {
 		return 0, nil
 	}
 	b := internals.Broker(engine)
-	partition, err := b.Catalog.Partition(stream.TopicPartition{Topic: kafka.StateTopicPrefix + name})
+	partition, err := b.Catalog.Partition(stream.TopicPartition{Topic: kafka.StateTopicPrefix + name, Partition: int32(shard.Index)})
 	if err != nil {
 		return 0, err
 	}

@@ -3,6 +3,7 @@
 package look
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -53,9 +54,15 @@ func Names(ctx context.Context, c stream.Client) (names []string, _ error) {
 	return names, err
 }
 
-// Last returns a processor's last checkpoint and its offset, which is -1 if there is none. It reads only the end of the topic.
-func Last(ctx context.Context, c stream.Client, name string) (_ form.Checkpoint, offset int64, _ error) {
-	last, err := follower.NewSource(c, name, nil, nil).Last(ctx)
+// Shards returns the shards of a processor, or one if it has none. Errors: stream.ErrUnknownTopic.
+func Shards(ctx context.Context, c stream.Client, name string) ([]form.Shard, error) {
+	count, err := follower.NewSource(c, name, nil, nil).CountShards(ctx)
+	return form.AllShards(count), err
+}
+
+// Last returns a shard's last checkpoint and its offset, which is -1 if there is none. It reads only the end of the partition.
+func Last(ctx context.Context, c stream.Client, name string, shard form.Shard) (_ form.Checkpoint, offset int64, _ error) {
+	last, err := follower.NewSource(c, name, nil, nil).OfShard(shard).Last(ctx)
 	return last.Checkpoint, last.Offset, err
 }
 
@@ -83,11 +90,11 @@ func Open(ctx context.Context, c stream.Client, name string, o Options) (*Snapsh
 	}
 
 	loaded := NewCopy(c, name, o.Logger)
-	load := loaded.follower.Load
+	load := (*follower.Follower).Load
 	if o.AcceptLoss {
-		load = loaded.follower.LoadAsItIs
+		load = (*follower.Follower).LoadAsItIs
 	} else if o.Cache != "" {
-		load = func(ctx context.Context) error { return loaded.follower.LoadCache(ctx, o.Cache) }
+		load = func(f *follower.Follower, ctx context.Context) error { return f.LoadCache(ctx, o.Cache) }
 	}
 	s, err := loaded.snapshotAfter(ctx, load, o.Progress)
 	if err != nil {
@@ -95,14 +102,16 @@ func Open(ctx context.Context, c stream.Client, name string, o Options) (*Snapsh
 		return nil, err
 	}
 	s.owned = loaded
-	s.AcceptsLoss = o.AcceptLoss
+	for _, p := range s.Parts {
+		p.AcceptsLoss = o.AcceptLoss
+	}
 	return s, nil
 }
 
 // Instance is a running processor.
 type Instance interface {
-	// Snapshot returns what a View would see of the state, or nil if that is not loaded or not known to be the latest.
-	Snapshot(ctx context.Context) (cache.Snapshot, error)
+	// Snapshots returns what a View would see of each shard, or nil if one is not loaded or not known to be the latest.
+	Snapshots(ctx context.Context) ([]cache.Snapshot, error)
 }
 
 // Running returns the state of a processor that runs with this client, or nil if none has loaded it.
@@ -111,14 +120,25 @@ func Running(ctx context.Context, c stream.Client, name string) (*Snapshot, erro
 	if owner := slices.IndexFunc(instances, client.Processor.IsOwner); owner >= 0 {
 		instances = instances[owner:]
 	}
+	source := follower.NewSource(c, name, nil, nil)
 	for _, instance := range instances {
-		state, err := instance.(Instance).Snapshot(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if state != nil {
-			return newSnapshot(follower.NewSource(c, name, nil, nil), state)
+		if s, err := snapshotOf(ctx, instance.(Instance), source); s != nil || err != nil {
+			return s, err
 		}
 	}
 	return nil, nil
+}
+
+// snapshotOf returns nil unless the instance has all shards.
+func snapshotOf(ctx context.Context, instance Instance, source *follower.Source) (*Snapshot, error) {
+	states, err := instance.Snapshots(ctx)
+	s := new(Snapshot)
+	for _, state := range states {
+		err = cmp.Or(err, s.add(source, state))
+	}
+	if err != nil || len(states) == 0 {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
 }

@@ -3,100 +3,124 @@ package look
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/tables"
-	"github.com/runnelmq/runnel/stream"
 )
 
-// Snapshot is a processor's state at one committed instant. It is for one goroutine at a time, and holds up Erase until it is closed.
+// Snapshot is a processor's state, with each shard at one committed instant. It is for one goroutine at a time, and holds up Erase until
+// it is closed.
 type Snapshot struct {
-	Name        string // of the processor
-	Checkpoint  form.Checkpoint
-	Offset      int64 // of the checkpoint, or -1 if there is none
-	AcceptsLoss bool  // see Options
+	Name  string  // of the processor
+	Parts []*Part // by shard; a processor without shards has one
 
-	source *follower.Source
-	state  cache.Snapshot
-	wall   int64
-	owned  *Copy // is closed with it, or nil
+	wall  int64
+	owned *Copy // is closed with it, or nil
 }
 
-func newSnapshot(source *follower.Source, state cache.Snapshot) (*Snapshot, error) {
+// add adds the next shard, and takes ownership of state.
+func (s *Snapshot) add(source *follower.Source, state cache.Snapshot) error {
 	mark, err := follower.MarkOf(state)
-	if err != nil {
-		state.Close()
-		return nil, err
-	}
-	s := &Snapshot{Name: source.Name, Checkpoint: mark.Checkpoint, Offset: mark.Offset, source: source, state: state}
+	s.Parts = append(s.Parts, &Part{Checkpoint: mark.Checkpoint, Offset: mark.Offset, source: source, state: state})
+	s.Name = source.Name
 	s.wall = source.Wall()
-	return s, nil
+	if first := s.Parts[0]; err == nil && min(first.Offset, mark.Offset) >= 0 && mark.Checkpoint.Shards != first.Checkpoint.Shards {
+		return fault.Invalid("it and shard 0 are from before and after a split")
+	}
+	return err
 }
 
 // Close releases the snapshot.
 func (s *Snapshot) Close() {
-	s.state.Close()
+	for _, p := range s.Parts {
+		p.state.Close()
+	}
 	if s.owned != nil {
 		s.owned.Close()
 	}
 }
 
-// Collections returns the tables, then the windows, then the timers that have entries, each by name. It costs one seek for each.
+// Collections returns the tables, then the windows, then the timers that have entries, each by name. It costs one seek for each, in
+// each shard.
 func (s *Snapshot) Collections() (all []Collection, _ error) {
-	prefixes, err := tables.Collections(s.state)
-	for _, prefix := range prefixes {
-		name, _, _ := form.SplitKey(prefix)
-		all = append(all, Collection{form.KindOf(prefix), name})
+	for _, p := range s.Parts {
+		prefixes, err := tables.Collections(p.state)
+		if err != nil {
+			return nil, err
+		}
+		for _, prefix := range prefixes {
+			name, _, _ := form.SplitKey(prefix)
+			all = append(all, Collection{form.KindOf(prefix), name})
+		}
 	}
 	slices.SortFunc(all, func(a, b Collection) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name)) })
-	return all, err
+	return slices.Compact(all), nil
 }
 
 // Shape describes the windows of a name, such as "Gap 60000 ms". It returns "" if that is not known.
 func (s *Snapshot) Shape(name string) (string, error) {
-	stored, err := s.state.Get(form.ShapeKey(name))
-	if stored == nil {
-		return "", err
+	for _, p := range s.Parts {
+		stored, err := p.state.Get(form.ShapeKey(name))
+		if err != nil {
+			return "", err
+		}
+		if stored != nil {
+			shape, err := form.ParseShape(stored)
+			return shape.Text, err
+		}
 	}
-	shape, err := form.ParseShape(stored)
-	return shape.Text, err
+	return "", nil
 }
 
 // Positions returns the positions in all inputs, by topic and partition.
 func (s *Snapshot) Positions(ctx context.Context) (all []Position, _ error) {
-	err := cache.Visit(ctx, s.state, cache.Prefixed(form.KindPosition.Prefix()), func(p cache.Pair) error {
-		position, err := ParsePosition(p.Key, p.Value)
-		all = append(all, position)
-		return err
-	})
+	for _, part := range s.Parts {
+		if err := cache.Visit(ctx, part.state, cache.Prefixed(form.KindPosition.Prefix()), func(p cache.Pair) error {
+			position, err := ParsePosition(p.Key, p.Value)
+			all = append(all, position)
+			return err
+		}); err != nil {
+			return nil, err
+		}
+	}
 	slices.SortFunc(all, func(a, b Position) int { return a.Compare(b.TopicPartition) })
-	return all, err
+	return all, nil
 }
 
-var errStopped = errors.New("the visitor has seen enough")
+// scanStep is how many entries Scan reads at a time.
+const scanStep = 256
 
-// Scan visits the entries of some keys that a View would find, until visit returns false. Their values are the caller's own.
+// Scan visits the entries of some keys that a View would find, by key and then by shard, until visit returns false. Their values are
+// the caller's own.
 func (s *Snapshot) Scan(ctx context.Context, c Collection, keys Range, visit func(Entry) bool) error {
 	if len(c.Name) > form.MaxName || !c.Kind.HasEntries() {
 		return nil
 	}
-	err := cache.Visit(ctx, s.state, tables.SpanOf(c.prefix(), cache.Span(keys)), func(p cache.Pair) error {
-		e, err := ParseEntry(p.Key, p.Value)
-		hasExpired := e.IsByWall && e.Due <= s.wall
-		if err == nil && !hasExpired && !visit(e) {
-			return errStopped
-		}
-		return err
-	})
-	if err == errStopped {
-		return nil
+	var states []cache.Reader
+	for _, p := range s.Parts {
+		states = append(states, p.state)
 	}
-	return err
+	merge := cache.NewMerge(states)
+	for span := tables.SpanOf(c.prefix(), cache.Span(keys)); !span.IsEmpty(); {
+		pairs, rest, err := merge.Scan(span, scanStep)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		for _, p := range pairs {
+			e, err := ParseEntry(p.Key, p.Value)
+			e.Shard = NumberOf(form.Shard{Index: p.Reader, Count: len(s.Parts)})
+			hasExpired := e.IsByWall && e.Due <= s.wall
+			if err != nil || (!hasExpired && !visit(e)) {
+				return err
+			}
+		}
+		span = rest
+	}
+	return nil
 }
 
 // Count counts the entries of a collection by reading them, up to a limit unless that is 0.
@@ -106,30 +130,4 @@ func (s *Snapshot) Count(ctx context.Context, c Collection, limit int64) (count 
 		return count != limit
 	})
 	return count, err
-}
-
-// EachRecord visits all stored records in the order of their keys, and checks that they add up to the checkpoint. With
-// Options.AcceptLoss, that and each stream.ErrCorrupt of visit is only a warning.
-func (s *Snapshot) EachRecord(ctx context.Context, visit func(cache.Pair) error) error {
-	var digest form.Digest
-	err := cache.Visit(ctx, s.state, follower.StateKeys, func(p cache.Pair) error {
-		digest.Add(p.Key, p.Value)
-		err := visit(p)
-		if s.AcceptsLoss && errors.Is(err, stream.ErrCorrupt) {
-			s.source.Logger.Warn("a record of the state is left out", "error", err)
-			return nil
-		}
-		return err
-	})
-	switch {
-	case errors.Is(err, cache.ErrDamaged):
-		return fmt.Errorf("%w: %w", stream.ErrCorrupt, err)
-	case err != nil, digest == s.Checkpoint.Digest:
-		return err
-	case !s.AcceptsLoss:
-		return fmt.Errorf("%w: the cache of processor %s does not add up to its checkpoint", stream.ErrCorrupt, s.Name)
-	}
-	s.source.Logger.Warn("the state is not whole: keys may be missing, have older values, or be back after a deletion",
-		"keys", digest.Keys, "keys_at_last_commit", s.Checkpoint.Digest.Keys)
-	return nil
 }

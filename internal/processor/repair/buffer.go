@@ -19,7 +19,7 @@ func newBuffer(c cache.Cache) *buffer { return &buffer{cache: c, pending: map[st
 func (b *buffer) set(key string, value []byte) error {
 	b.pending[key] = value
 	b.bytes += cache.PairSize(key, value)
-	if b.bytes < form.MaxBatchBytes {
+	if b.bytes < b.cache.Budget().Share(form.MaxBatchBytes) {
 		return nil
 	}
 	return b.flush()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -47,11 +48,11 @@ func isOfProcessor(group stream.GroupInfo) bool {
 
 // checkRecomputable names what Recompute leaves out, and refuses that for a processor without inputs.
 func (im *importer) checkRecomputable() error {
-	names := im.stage.droppedNames
+	names := im.file.droppedNames
 	if !im.options.Recompute || len(names) == 0 {
 		return nil
 	}
-	if len(im.stage.inputs) == 0 && !im.options.Force {
+	if len(im.file.inputs) == 0 && !im.options.Force {
 		return fmt.Errorf("%w: the file has no input from which %q could be computed again; name them in --keep (ImportOptions.Keep), or %s",
 			ErrConflict, names, forceHint)
 	}
@@ -62,62 +63,87 @@ func (im *importer) checkRecomputable() error {
 // checkGroups returns the groups of the target and of the source, unless one of them is running.
 func (im *importer) checkGroups(ctx context.Context) (target, source stream.GroupInfo, err error) {
 	target, err = stoppedGroup(ctx, im.target.Admin, im.target.Name)
-	if err == nil && im.stage.header != nil {
-		source, err = stoppedGroup(ctx, im.target.Admin, im.stage.header.Processor)
+	if err == nil && im.file.header != nil {
+		source, err = stoppedGroup(ctx, im.target.Admin, im.file.header.Processor)
 	}
 	return target, source, err
 }
 
-// checkStates checks the target and the source against the file. It returns the target's last checkpoint.
-func (im *importer) checkStates(ctx context.Context, targetGroup stream.GroupInfo) (form.Checkpoint, error) {
-	last, err := im.checkTarget(ctx, targetGroup)
-	if h := im.stage.header; err == nil && h != nil && h.Processor != im.target.Name {
-		err = im.checkSource(ctx)
+// checkStates checks the target and the source against the file. It gives each stage the target's last checkpoint.
+func (im *importer) checkStates(ctx context.Context, targetGroup stream.GroupInfo) error {
+	f := im.file
+	if err := im.checkTopic(ctx, targetGroup); err != nil {
+		return err
 	}
-	if count := im.stage.futureEntries; count > 0 {
+	for _, s := range f.stages[:im.partitions] {
+		if err := im.checkTarget(ctx, s); err != nil {
+			return err
+		}
+	}
+	if f.header != nil && !im.isSource() {
+		for _, shard := range form.AllShards(f.parents) {
+			if err := im.checkSource(ctx, shard); err != nil {
+				return err
+			}
+		}
+	}
+	if f.futureEntries > 0 {
 		im.notef(`%d keys, windows and timers keep their due times after the old clock, %s; if those are wrong too, correct "due" in the `+
-			"file and import it again", count, form.FormatTime(im.stage.oldNow))
+			"file and import it again", f.futureEntries, form.FormatTime(f.futureNow))
 	}
-	return last, err
+	return nil
 }
 
-func (im *importer) checkTarget(ctx context.Context, group stream.GroupInfo) (form.Checkpoint, error) {
-	name, o := im.target.Name, im.options
-	isSource := im.stage.header != nil && im.stage.header.Processor == name
+// isSource reports whether the file is an export of the target.
+func (im *importer) isSource() bool {
+	return im.file.header != nil && im.file.header.Processor == im.target.Name
+}
+
+// checkTopic checks the target's state topic, which may be missing, and counts its partitions.
+func (im *importer) checkTopic(ctx context.Context, group stream.GroupInfo) error {
+	name := im.target.Name
 	_, err := im.target.Describe(ctx)
 	if errors.Is(err, stream.ErrUnknownTopic) {
-		if len(group.Offsets) > 0 && !isOfProcessor(group) && !isSource && !o.Force {
-			return form.Empty(), fmt.Errorf("%w: %s is the name of a consumer group; to replace its offsets, %s", ErrConflict, name, forceHint)
+		if len(group.Offsets) > 0 && !isOfProcessor(group) && !im.isSource() && !im.options.Force {
+			return fmt.Errorf("%w: %s is the name of a consumer group; to replace its offsets, %s", ErrConflict, name, forceHint)
 		}
-		return form.Empty(), nil
+		return nil
 	}
-	if err == nil {
-		err = im.target.CheckWritable(ctx)
-	}
+	infos, err := im.target.Admin.Topics(ctx, im.target.Partition().Topic)
 	if err != nil {
-		return form.Empty(), err
+		return err
 	}
-	mark, err := im.target.Last(ctx)
-	if err != nil {
-		return form.Empty(), errUnreadable(im.target, err)
+	im.partitions = infos[0].Partitions
+	if im.partitions > len(im.file.stages) {
+		return fault.Invalid("the state topic %s has %d partitions, and the import needs %d, one for each shard; add --shards %d "+
+			"(ImportOptions.Shards), or to give up the present state, %s, and import again",
+			infos[0].Name, im.partitions, len(im.file.stages), im.partitions, im.target.Advice().Delete())
 	}
-	if isSource {
-		im.noteErasures(mark.Checkpoint)
-	}
-	return mark.Checkpoint, im.checkOverwriting(ctx, mark.Checkpoint, isSource)
+	return follower.CheckSettings(infos[0])
 }
 
-// checkOverwriting returns nil if the options allow the import to take the place of the target's state.
-func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, isSource bool) error {
-	name := im.target.Name
-	o, s := im.options, im.stage
+func (im *importer) checkTarget(ctx context.Context, s *stage) error {
+	mark, err := s.target.Last(ctx)
+	if err != nil {
+		return errUnreadable(s.target, err)
+	}
+	s.last = mark.Checkpoint
+	if im.isSource() {
+		im.noteErasures(s.header, s.last)
+	}
+	return im.checkOverwriting(ctx, s)
+}
+
+// checkOverwriting returns nil if the options allow a stage to take the place of the target's state.
+func (im *importer) checkOverwriting(ctx context.Context, s *stage) error {
+	name, o, last := im.target.Name, im.options, s.last
 	isFromFile := last.Imported == s.fileID() // and has not run since
 	isRepeated := isFromFile && last.Digest == s.digest
 	if last.IsImporting || isRepeated || (o.Replace && o.Force) {
 		return nil
 	}
 	if last.Digest.Keys == 0 { // it is empty, unless it has lost its later checkpoints
-		if isIntact, err := im.isIntact(ctx, name); isIntact || err != nil {
+		if isIntact, err := im.isIntact(ctx, s.target); isIntact || err != nil {
 			return err
 		}
 	}
@@ -129,8 +155,8 @@ func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, 
 	if s.header != nil && (isFromFile || last.Digest == s.header.Digest()) {
 		return nil
 	}
-	if isSource && (last.History == s.header.History || last.Number == 0) {
-		isIntact, err := im.isIntact(ctx, name)
+	if im.isSource() && (last.History == s.header.History || last.Number == 0) {
+		isIntact, err := im.isIntact(ctx, s.target)
 		if err != nil || (!isIntact && s.header.Number >= last.Number) {
 			return err
 		}
@@ -145,9 +171,9 @@ func (im *importer) checkOverwriting(ctx context.Context, last form.Checkpoint, 
 }
 
 // checkSource checks a source that has another name than the target.
-func (im *importer) checkSource(ctx context.Context) error {
-	h := im.stage.header
-	source := follower.NewSource(im.target.Client, h.Processor, im.target.Logger, nil)
+func (im *importer) checkSource(ctx context.Context, shard form.Shard) error {
+	h := im.file.stages[shard.Index].header
+	source := follower.NewSource(im.target.Client, h.Processor, im.target.Logger, nil).OfShard(shard)
 	mark, err := source.Last(ctx)
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		return nil
@@ -156,11 +182,11 @@ func (im *importer) checkSource(ctx context.Context) error {
 		return err
 	}
 	last := mark.Checkpoint
-	im.noteErasures(last)
+	im.noteErasures(h, last)
 
 	hasPassed := last.Number > h.Number && last.Digest != h.Digest()
 	if hasPassed && !im.options.Recompute && !im.options.Force {
-		isIntact, err := im.isIntact(ctx, h.Processor)
+		isIntact, err := im.isIntact(ctx, source)
 		if err != nil {
 			return err
 		}
@@ -170,39 +196,30 @@ func (im *importer) checkSource(ctx context.Context) error {
 		}
 	}
 	if hasPassed {
-		im.noteLaterCommits(last)
+		im.notef("the file lacks the last %d commits of processor %s, and what Update has written in them", last.Number-h.Number, h.Processor)
 	}
 	im.notef("processor %s is still there, and only one of the two may run; once %s works, %s", h.Processor, im.target.Name,
 		source.Advice().Delete())
 	return nil
 }
 
-// isIntact loads the state of a processor, and reports whether its topic adds up and has not lost its end.
-func (im *importer) isIntact(ctx context.Context, name string) (bool, error) {
-	loaded := look.NewCopy(im.target.Client, name, nil)
-	defer loaded.Close()
-	snapshot, err := loaded.Snapshot(ctx, im.progress)
+// isIntact loads a state, and reports whether its records add up and have not lost their end.
+func (im *importer) isIntact(ctx context.Context, s *follower.Source) (bool, error) {
+	checkpoint, err := look.CheckShard(ctx, s.Client, s.Name, s.Shard, im.progress)
 	if isDamage(err) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
-	defer snapshot.Close()
-	givenUp, err := look.FindGivenUp(ctx, im.target.Client, name)
-	return !givenUp.IsAfter(snapshot.Offset), err
+	givenUp, err := look.FindGivenUp(ctx, s.Client, s.Name, s.Shard)
+	return !givenUp.IsAfter(checkpoint), err
 }
 
 func isDamage(err error) bool { return fault.IsAny(err, stream.ErrCorrupt, fault.ErrImporting) }
 
-func (im *importer) noteLaterCommits(source form.Checkpoint) {
-	if h := im.stage.header; source.Number > h.Number {
-		im.notef("the file lacks the last %d commits of processor %s, and what Update has written in them", source.Number-h.Number, h.Processor)
-	}
-}
-
-func (im *importer) noteErasures(source form.Checkpoint) {
-	if h := im.stage.header; source.HasErasedSince(form.Checkpoint{Erasures: h.Erasures, ErasedAt: h.ErasedAt}, im.stage.wall) {
+func (im *importer) noteErasures(h *export.Header, source form.Checkpoint) {
+	if source.HasErasedSince(form.Checkpoint{Erasures: h.Erasures, ErasedAt: h.ErasedAt}, im.file.wall) {
 		im.notef("processor %s has erased keys after the commit that the file has; erase them again, and delete the file", h.Processor)
 	}
 }

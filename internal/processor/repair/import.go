@@ -2,13 +2,14 @@
 //
 // An import has four steps, of which only the last changes anything:
 //
-//  1. It reads the whole file into a temporary cache, the stage (stage.go).
+//  1. It reads the whole file into a temporary cache for each shard, its stage (file.go, split.go, stage.go).
 //  2. It finds the offsets that the target's group gets (offsets.go).
 //  3. It fences the target's last writer, and checks that no state would be lost or counted twice (check.go).
 //  4. It commits a checkpoint that says "importing", sets the offsets, writes the stage and a tombstone for each other key in
 //     transactions of the usual size, and commits the final checkpoint (write.go).
 //
-// Between the two checkpoints, no instance and no reader uses the topic, and any import may overwrite it.
+// Between the two checkpoints, no instance and no reader uses the topic, and any import may overwrite it. All shards get their final
+// checkpoints in one transaction.
 package repair
 
 import (
@@ -17,8 +18,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -29,16 +32,20 @@ import (
 
 // Options has the fields of state.ImportOptions.
 type Options struct {
-	Drop       []string
-	Recompute  bool
-	Keep       []string
-	Table      string
-	ResetClock bool
-	Clock      time.Time
-	Replace    bool
-	Force      bool
-	DryRun     bool
-	Logger     *slog.Logger
+	Drop                     []string
+	Recompute                bool
+	Keep                     []string
+	Table                    string
+	ResetClock               bool
+	Clock                    time.Time
+	Shards                   int
+	ByKey, ByFirstPart, Copy []string
+	Partitioner              stream.Partitioner
+	AllowMisplaced           bool
+	Replace                  bool
+	Force                    bool
+	DryRun                   bool
+	Logger                   *slog.Logger
 }
 
 func (o *Options) validate(wall int64) error {
@@ -52,7 +59,7 @@ func (o *Options) validate(wall int64) error {
 	case form.Millis(o.Clock) > wall+time.Minute.Milliseconds():
 		return fault.Invalid("the new clock, %s, is in the future", o.Clock.Format(time.RFC3339))
 	}
-	return nil
+	return o.validateSplit()
 }
 
 // replacesClock reports whether the file's clock is left out, with all marks of what it has closed.
@@ -68,11 +75,14 @@ type Report struct {
 
 // importer is one call of Import.
 type importer struct {
-	target   *follower.Source
-	options  *Options
-	progress look.Progress
-	stage    *stage
-	notes    []string
+	target     *follower.Source
+	options    *Options
+	progress   look.Progress
+	dir        *follower.Directory
+	caches     []cache.Cache
+	file       *file
+	partitions int // of the state topic, before the import
+	notes      []string
 }
 
 // Import is state.Import.
@@ -85,23 +95,43 @@ func Import(ctx context.Context, c stream.Client, name string, r io.Reader, o Op
 		return Report{}, err
 	}
 
-	dir := follower.OpenScratch(target.Logger)
-	defer dir.Close()
-	staged, err := dir.OpenCache()
-	if err != nil {
-		return Report{}, follower.AboutScratch(err)
-	}
-	defer staged.Close()
-
-	im := &importer{target: target, options: &o, progress: progress, stage: newStage(staged, &o, target.Wall())}
+	im := &importer{target: target, options: &o, progress: progress, dir: follower.OpenScratch(target.Logger)}
+	defer im.close()
+	f := newFile(&o, target.Wall(), func(exported int) ([]*stage, error) { return im.openStages(ctx, exported) })
+	im.file = f
 	if err := im.run(ctx, r); err != nil {
 		return Report{}, follower.AboutScratch(err)
 	}
-	return Report{Entries: im.stage.entries, Dropped: im.stage.dropped, Positions: len(im.stage.positions), Notes: im.notes}, nil
+	return Report{Entries: f.entries, Dropped: f.dropped, Positions: len(f.positions), Notes: im.notes}, nil
+}
+
+func (im *importer) openStages(ctx context.Context, exported int) (stages []*stage, _ error) {
+	count, err := im.countShards(ctx, exported)
+	if err != nil {
+		return nil, err
+	}
+	im.target.Budget = cache.NewBudget(count)
+	for _, shard := range form.AllShards(count) {
+		target := im.target.OfShard(shard)
+		staged, err := im.dir.OfShard(target).OpenCache()
+		if err != nil {
+			return nil, err
+		}
+		im.caches = append(im.caches, staged)
+		stages = append(stages, newStage(target, staged, im.options))
+	}
+	return stages, nil
+}
+
+func (im *importer) close() {
+	for _, c := range im.caches {
+		c.Close()
+	}
+	im.dir.Close()
 }
 
 func (im *importer) run(ctx context.Context, r io.Reader) error {
-	if err := im.stage.fill(ctx, r, im.progress); err != nil {
+	if err := im.file.read(ctx, r, im.progress); err != nil {
 		return err
 	}
 	if err := im.checkRecomputable(); err != nil {
@@ -116,22 +146,22 @@ func (im *importer) run(ctx context.Context, r io.Reader) error {
 		return err
 	}
 
-	var producer stream.Producer
-	if !im.options.DryRun { // it also ends the transaction of an import that was killed
-		config := stream.ProducerConfig{TransactionalID: im.target.Partition().Topic}
-		if producer, err = im.target.Client.NewProducer(ctx, config); err != nil {
+	w := &writer{stages: im.file.stages, progress: im.progress}
+	if !im.options.DryRun {
+		if err := w.fence(ctx); err != nil {
 			return err
 		}
-		defer poll.Close(producer)
+		defer poll.Close(w.producer)
 	}
-	last, err := im.checkStates(ctx, targetGroup)
-	if err != nil || im.options.DryRun {
+	if err := im.checkStates(ctx, targetGroup); err != nil || im.options.DryRun {
 		return err
 	}
-	w := &writer{target: im.target, producer: producer, stage: im.stage, progress: im.progress}
-	return w.write(ctx, last, func() error { return im.replaceOffsets(ctx, targetGroup.Offsets, offsets) })
+	return w.write(ctx, im.partitions, func() error { return im.replaceOffsets(ctx, targetGroup.Offsets, offsets) })
 }
 
+// notef adds a note, unless another shard has had the same.
 func (im *importer) notef(format string, args ...any) {
-	im.notes = append(im.notes, fmt.Sprintf(format, args...))
+	if note := fmt.Sprintf(format, args...); !slices.Contains(im.notes, note) {
+		im.notes = append(im.notes, note)
+	}
 }

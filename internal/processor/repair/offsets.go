@@ -37,25 +37,31 @@ func (im *importer) describeInput(ctx context.Context, topic string) (in input, 
 	return in, err
 }
 
-// findOffsets adds the positions to the stage's records, and returns the offsets that go with them. old has those of the source.
+// findOffsets adds the positions to the stages' records, and returns the offsets that go with them. old has those of the source.
 func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream.Offsets, error) {
 	offsets := stream.Offsets{}
 	surprises := map[string][]stream.TopicPartition{}
 	inputs := map[string]input{}
-	for topic := range im.stage.inputs {
+	for topic := range im.file.inputs {
 		in, err := im.describeInput(ctx, topic)
 		if err != nil {
 			return nil, fault.About("topic "+topic, err)
 		}
 		inputs[topic] = in
 	}
-	for tp, position := range im.stage.positions {
+	if im.file.isSplit() {
+		if err := im.fitInputs(inputs); err != nil {
+			return nil, err
+		}
+	}
+	for tp, position := range im.file.positions {
 		offset, surprise := inputs[tp.Topic].place(tp, &position, old[tp])
 		if offset >= 0 {
 			offsets[tp] = stream.OffsetMetadata{Offset: offset, LeaderEpoch: -1, Metadata: position.Metadata()}
 		}
 		surprises[surprise] = append(surprises[surprise], tp)
-		if err := im.stage.add(form.PositionKey(tp.Topic, tp.Partition), position.Encode()); err != nil {
+		reader := im.file.stages[int(tp.Partition)%len(im.file.stages)]
+		if err := reader.add(form.PositionKey(tp.Topic, tp.Partition), position.Encode()); err != nil {
 			return nil, err
 		}
 	}
@@ -67,6 +73,9 @@ func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream
 		im.noteRemovedInput(inputs)
 	} else {
 		im.noteMoves(old, offsets)
+	}
+	if im.file.isSplit() && !im.options.AllowMisplaced {
+		return offsets, im.checkUnread(ctx, inputs, offsets)
 	}
 	return offsets, nil
 }
@@ -113,7 +122,7 @@ func (im *importer) noteRemovedInput(inputs map[string]input) {
 func (im *importer) noteMoves(old, offsets stream.Offsets) {
 	var back, forward []stream.TopicPartition
 	for _, tp := range slices.SortedFunc(maps.Keys(old), stream.TopicPartition.Compare) {
-		_, hasPosition := im.stage.positions[tp]
+		_, hasPosition := im.file.positions[tp]
 		switch next, isSet := offsets[tp]; {
 		case hasPosition && !isSet:
 		case next.Offset < old[tp].Offset:

@@ -1,9 +1,11 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -19,44 +21,65 @@ import (
 // leftoverPrefix comes before the keys in the stage that only the topic has, and that get tombstones.
 const leftoverPrefix = "\xf2"
 
-// writer writes a stage to the state topic.
+// writer writes the stages to the state topic, as the writer of shard 0.
 type writer struct {
-	target   *follower.Source
-	producer stream.Producer
-	stage    *stage
+	stages   []*stage
 	progress look.Progress
+	producer stream.Producer
 
-	txn     stream.Txn // nil: none is open
-	record  stream.Record
-	bytes   int   // in txn
-	written int64 // records
+	partitions     []stream.TopicPartition // of the state topic, so far
+	txn            stream.Txn              // nil: none is open
+	record         stream.Record
+	bytes          int   // in txn
+	written, total int64 // records
 }
 
-// write puts the stage in the place of the state whose checkpoint is last. It calls setOffsets while the topic has no state.
-func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets func() error) error {
+// fence opens the producer, and ends the open transaction of each shard, also that of an import that was killed.
+func (w *writer) fence(ctx context.Context) (err error) {
+	for i, s := range slices.Backward(w.stages) {
+		config := stream.ProducerConfig{TransactionalID: s.target.TransactionalID(), Partitioner: stream.ManualPartitioner()}
+		if w.producer, err = s.target.Client.NewProducer(ctx, config); err != nil {
+			return err
+		}
+		if i > 0 {
+			poll.Close(w.producer)
+		}
+	}
+	return nil
+}
+
+// write puts the stages in the place of the target's state, whose topic has so many partitions, or 0 if it is missing. It calls
+// setOffsets while the topic has no state.
+func (w *writer) write(ctx context.Context, partitions int, setOffsets func() error) error {
 	defer w.abort(ctx)
-	if err := w.target.Topic().Create(ctx, w.target.Client); err != nil {
+	first := w.stages[0].target
+	if err := first.Topic().Create(ctx, first.Client); err != nil {
 		return err
 	}
-	if err := w.findLeftovers(ctx); err != nil {
-		return errUnreadable(w.target, err)
+	partitions = cmp.Or(partitions, len(w.stages))
+	for _, s := range w.stages[:partitions] {
+		if err := s.findLeftovers(ctx); err != nil {
+			return errUnreadable(s.target, err)
+		}
+	}
+	for _, s := range w.stages {
+		w.total += s.digest.Keys
+		if err := s.flush(); err != nil { // a disk that is too small for the stage should show before the first change
+			return err
+		}
 	}
 
-	// No state has this digest, and no checkpoint this Previous. So a release that does not know IsImporting refuses the topic too.
-	begun := form.Checkpoint{
-		Format: form.FirstFormat, Number: last.Number, ID: form.NewID(), Previous: form.NewID(), Digest: form.Digest{Keys: -1},
-		Clock: form.Empty().Clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, IsImporting: true,
-		History: last.History, Parent: last.Parent,
-	}
-	err := w.commitCheckpoint(ctx, begun)
+	err := w.begin(ctx, partitions)
 	if err == nil {
 		err = setOffsets()
 	}
-	if err == nil {
-		err = w.commitRecords(ctx)
+	for _, s := range w.stages {
+		if err == nil {
+			err = w.commitRecords(ctx, s)
+		}
 	}
 	if err == nil {
-		err = w.commitCheckpoint(ctx, w.stage.finalCheckpoint(w.target.Name, last, begun.ID))
+		err = w.commitCheckpoints(ctx, w.stages, (*stage).finalCheckpoint)
 	}
 	if errors.Is(err, stream.ErrFenced) {
 		err = fmt.Errorf("an instance or another import has started meanwhile: %w", err)
@@ -64,10 +87,25 @@ func (w *writer) write(ctx context.Context, last form.Checkpoint, setOffsets fun
 	return fault.About("the import has not finished, so keep the file and repeat it", err)
 }
 
-// findLeftovers adds the live keys of the topic that the file lacks to the stage, and flushes it.
-func (w *writer) findLeftovers(ctx context.Context) error {
-	staged := w.stage.records
-	if err := w.target.ReadAll(ctx, func(records []stream.Record) error {
+// begin says in each partition that an import is running. A split adds partitions only once the old ones say so.
+func (w *writer) begin(ctx context.Context, partitions int) error {
+	first := w.stages[0].target
+	topic := first.Partition().Topic
+	w.partitions = poll.Partitions(topic, partitions)
+	if err := w.commitCheckpoints(ctx, w.stages[:partitions], (*stage).firstCheckpoint); err != nil || partitions == len(w.stages) {
+		return err
+	}
+	if _, err := first.Admin.EnsureTopic(ctx, topic, stream.TopicConfig{Partitions: len(w.stages)}); err != nil {
+		return fault.About("adding partitions to "+topic, err)
+	}
+	w.partitions = poll.Partitions(topic, len(w.stages))
+	return w.commitCheckpoints(ctx, w.stages[partitions:], (*stage).firstCheckpoint)
+}
+
+// findLeftovers adds the live keys of the topic that the file lacks to the stage.
+func (s *stage) findLeftovers(ctx context.Context) error {
+	staged := s.records
+	return s.target.ReadAll(ctx, func(records []stream.Record) error {
 		for _, r := range records {
 			key := string(r.Key)
 			if form.KindOf(key) == 0 || key == form.CheckpointKey {
@@ -86,26 +124,26 @@ func (w *writer) findLeftovers(ctx context.Context) error {
 			}
 		}
 		return nil
-	}); err != nil {
-		return err
-	}
-	if err := staged.flush(); err != nil {
-		return err
-	}
-	return staged.cache.Flush() // a disk that is too small for the stage should show before the first change
+	})
 }
 
-func (w *writer) commitRecords(ctx context.Context) error {
+func (s *stage) flush() error {
+	if err := s.records.flush(); err != nil {
+		return err
+	}
+	return s.records.cache.Flush()
+}
+
+func (w *writer) commitRecords(ctx context.Context, s *stage) error {
 	all := cache.Span{From: follower.StateKeys.From, To: cache.Prefixed(leftoverPrefix).To}
-	if err := cache.Visit(ctx, w.stage.records.cache, all, func(p cache.Pair) error {
+	if err := cache.Visit(ctx, s.records.cache, all, func(p cache.Pair) error {
 		if key, isLeftover := strings.CutPrefix(p.Key, leftoverPrefix); isLeftover {
 			p = cache.Pair{Key: key}
 		}
-		if err := w.produce(ctx, p); err != nil || w.bytes < form.MaxBatchBytes {
+		if err := w.produce(ctx, s, p); err != nil || w.bytes < form.MaxBatchBytes {
 			return err
 		}
-		total := w.stage.digest.Keys
-		w.progress.Report("writing the state", min(w.written, total), total)
+		w.progress.Report("writing the state", min(w.written, w.total), w.total)
 		return w.commit(ctx)
 	}); err != nil {
 		return err
@@ -113,23 +151,26 @@ func (w *writer) commitRecords(ctx context.Context) error {
 	return w.commit(ctx)
 }
 
-func (w *writer) commitCheckpoint(ctx context.Context, c form.Checkpoint) error {
-	if err := w.produce(ctx, cache.Pair{Key: form.CheckpointKey, Value: c.Encode()}); err != nil {
-		return err
+func (w *writer) commitCheckpoints(ctx context.Context, stages []*stage, checkpointOf func(*stage) form.Checkpoint) error {
+	for _, s := range stages {
+		if err := w.produce(ctx, s, cache.Pair{Key: form.CheckpointKey, Value: checkpointOf(s).Encode()}); err != nil {
+			return err
+		}
 	}
 	return w.commit(ctx)
 }
 
 // produce adds a record to the open transaction, or to a new one. A record that fails also fails the commit.
-func (w *writer) produce(ctx context.Context, p cache.Pair) (err error) {
+func (w *writer) produce(ctx context.Context, s *stage, p cache.Pair) (err error) {
 	if w.txn == nil {
-		plan := client.TxnPlan{Partitions: []stream.TopicPartition{w.target.Partition()}}
+		plan := client.TxnPlan{Partitions: w.partitions}
 		if w.txn, err = w.producer.Begin(plan.Mark(ctx)); err != nil {
 			return err
 		}
-		w.record.Topic = w.target.Partition().Topic
+		w.record.Topic = s.target.Partition().Topic
 		w.bytes = 0
 	}
+	w.record.Partition = int32(s.target.Shard.Index)
 	w.record.Key = append(w.record.Key[:0], p.Key...)
 	w.record.Value = p.Value
 	w.txn.Produce(ctx, &w.record, nil)

@@ -11,8 +11,8 @@ const (
 	filterGrowth      = 8
 	leastFilterBytes  = 32 << 10
 	maxFilterBytes    = 8 << 20
-	// maxFilteredKeys leaves each key two bits of the largest filter. With fewer, it would spare too few reads.
-	maxFilteredKeys = 4 * maxFilterBytes
+	// maxKeysPerByte leaves each key two bits of the largest filter. With fewer, it would spare too few reads.
+	maxKeysPerByte = 4
 
 	// creditPerMiss is how many bytes of the cache are read into the filter for each read that has found nothing.
 	creditPerMiss = 16 << 10
@@ -79,10 +79,11 @@ func (w *workspace) noteMiss() error {
 // beginFilter makes a filter of the keys that the cache may lack. It reports false if the state is too large for one.
 func (w *workspace) beginFilter() bool {
 	keys := max(w.keys, int64(len(w.sealed)+len(w.changed)))
-	if keys > maxFilteredKeys {
+	largest := int64(w.cache.Budget().Share(maxFilterBytes))
+	if keys > maxKeysPerByte*largest {
 		return false
 	}
-	bytes := min(max(keys*filterGrowth*filterBytesPerKey, leastFilterBytes), maxFilterBytes)
+	bytes := min(max(keys*filterGrowth*filterBytesPerKey, leastFilterBytes), largest)
 	w.filter = keyFilter{keys: cache.NewFilter(int(bytes)), unread: entryKeys, room: max(bytes/filterBytesPerKey-keys, 2*keys)}
 	w.eachPending(func(key string, _ *slot) { w.filter.keys.Add(key) })
 	return true

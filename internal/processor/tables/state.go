@@ -53,6 +53,7 @@ func (s *State) Seal() Changes {
 	for _, l := range s.due.byName {
 		l.seal(s.work)
 	}
+	s.work.followBudget()
 	return s.work.seal()
 }
 

@@ -41,7 +41,8 @@ type workspace struct {
 	slots    slotMap
 	last     *slot // the one that was found last, since a write often follows a read; it may be nil
 	bytes    int
-	maxBytes int // slotBytes, except in tests
+	share    int // of slotBytes
+	maxBytes int // share, except in tests
 	absent   int // how many slots have no value
 	evictAt  int // bytes
 	sweepAt  int // slots without a value
@@ -63,9 +64,17 @@ type workspace struct {
 
 func newWorkspace(c cache.Cache, digest form.Digest) *workspace {
 	const firstBatch = 2 // so that batch 0 is never the sealed one
-	return &workspace{
-		cache: c, keys: digest.Keys, slots: newSlotMap(), maxBytes: slotBytes, evictAt: slotBytes, sweepAt: leastAbsent,
-		batch: firstBatch,
+	w := &workspace{cache: c, keys: digest.Keys, slots: newSlotMap(), sweepAt: leastAbsent, batch: firstBatch}
+	w.followBudget()
+	return w
+}
+
+// followBudget adapts the limit to the number of shards that the instance has now.
+func (w *workspace) followBudget() {
+	if share := w.cache.Budget().Share(slotBytes); share != w.share {
+		w.share = share
+		w.maxBytes = share
+		w.evictAt = share
 	}
 }
 

@@ -106,7 +106,7 @@ func listState(ctx context.Context, b backendClient, req StateListRequest, out O
 func (p *ProcessorState) read(ctx context.Context, b backendClient, req StateListRequest, o Observer) error {
 	switch {
 	case req.Brief:
-		last, _, err := look.Last(ctx, b.client, p.Processor)
+		last, _, err := look.Last(ctx, b.client, p.Processor, form.Shard{})
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (p *ProcessorState) setCheckpoint(c form.Checkpoint) {
 
 // count fills in all fields from a snapshot.
 func (p *ProcessorState) count(ctx context.Context, s *look.Snapshot, limit int64, o Observer) error {
-	p.setCheckpoint(s.Checkpoint)
+	p.setCheckpoint(s.Parts[0].Checkpoint)
 	collections, err := s.Collections()
 	if err != nil {
 		return err

@@ -101,7 +101,7 @@ func (b backendClient) surveyProcessor(ctx context.Context, name string, metrics
 		p.addGroup(group)
 	}
 	if p.IsAbsent {
-		checkpoint, _, err := look.Last(ctx, b.client, name)
+		checkpoint, _, err := look.Last(ctx, b.client, name, form.Shard{})
 		p.addCheckpoint(checkpoint, err)
 	}
 	return p

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/advice"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/look"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/stream"
@@ -78,7 +79,7 @@ func stateFinding(name, problem string) Finding {
 
 // findLoss says what a processor has lost, or returns "".
 func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (problem string, _ error) {
-	givenUp, err := look.FindGivenUp(ctx, e, name)
+	givenUp, err := look.FindGivenUp(ctx, e, name, form.Shard{})
 	if err != nil || (givenUp == 0 && !isImporting(ctx, e, name)) {
 		return "", err
 	}
@@ -102,20 +103,13 @@ func findLoss(ctx context.Context, e *stream.Engine, name string, o Observer) (p
 func isImporting(ctx context.Context, e *stream.Engine, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	last, _, err := look.Last(ctx, e, name)
+	last, _, err := look.Last(ctx, e, name, form.Shard{})
 	return err == nil && last.IsImporting
 }
 
 // loadToCheck loads a state as an instance without a cache would, and returns the offset of its checkpoint, or -1.
 func loadToCheck(ctx context.Context, e *stream.Engine, name string, o Observer) (int64, error) {
-	copied := look.NewCopy(e, name, nil)
-	defer copied.Close()
-	snapshot, err := copied.Snapshot(ctx, func(_ string, done, total int64) {
+	return look.CheckShard(ctx, e, name, form.Shard{}, func(_ string, done, total int64) {
 		o.Progress(Progress{What: "state of " + name, Done: done, Total: total})
 	})
-	if err != nil {
-		return 0, err
-	}
-	defer snapshot.Close()
-	return snapshot.Offset, nil
 }

@@ -1,0 +1,81 @@
+package processor
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/spread"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file makes a membership the assignor of its consumer, which carries the reports and the plans of package spread.
+
+var _ group.Planner = (*membership)(nil)
+
+func (m *membership) Name() string      { return kafka.ShardsAssignor }
+func (m *membership) Cooperative() bool { return true }
+
+// Assign gives the owner of each shard the shard's partitions, in the topics that this owner reads.
+func (m *membership) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+	var converted []group.Member
+	for _, member := range members {
+		converted = append(converted, group.Member(member))
+	}
+	plan, byInstance := m.makePlan(converted)
+	assignment := map[string][]stream.TopicPartition{}
+	for i, crew := range plan.Shards {
+		owner := byInstance[plan.Instances[crew.Owner].ID]
+		for _, topic := range owner.Topics {
+			tps := m.family.shards[i].host.shard.Partitions(topic, int(partitions[topic]))
+			assignment[owner.ID] = append(assignment[owner.ID], tps...)
+		}
+	}
+	return assignment
+}
+
+func (m *membership) Plan(members []group.Member) []byte {
+	plan, _ := m.makePlan(members)
+	return plan.Encode()
+}
+
+// makePlan leaves out a member without a report. If an instance has joined again while the group still has its old member, only one of
+// the two counts, until the old one's session ends.
+func (m *membership) makePlan(members []group.Member) (_ spread.Plan, byInstance map[string]group.Member) {
+	byInstance = map[string]group.Member{}
+	reports := map[string]spread.Member{}
+	for _, member := range members {
+		if r, err := spread.ParseReport(member.UserData); err == nil && member.ID > byInstance[r.ID].ID {
+			byInstance[r.ID] = member
+			reports[r.ID] = spread.Member{Report: r, Generation: member.Generation}
+		}
+	}
+	return spread.Make(slices.Collect(maps.Values(reports)), len(m.family.shards)), byInstance
+}
+
+func (m *membership) Attach(rebalance func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.rebalance = rebalance
+}
+
+func (m *membership) Report() []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	report, _ := m.survey()
+	m.mu.reported = report.Warm
+	return report.Encode()
+}
+
+// Follow keeps the last plan if the new one is of no use. An engine can also show a new member a plan from before its join.
+func (m *membership) Follow(encoded []byte) {
+	if len(encoded) == 0 {
+		return
+	}
+	plan, err := spread.ParsePlan(encoded, len(m.family.shards))
+	m.host.publishToAll(func(s *status) { s.groupFailure = err })
+	if plan.IndexOf(m.self.ID) != spread.Nobody {
+		m.change(func() { m.mu.plan = plan })
+	}
+}

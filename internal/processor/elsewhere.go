@@ -1,0 +1,130 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file waits for shards of which the instance has no copy. Their positions are the offsets of the processor's group.
+
+var offsetsBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: 250 * time.Millisecond}
+
+// catchUpByGroup waits for what the host's partitions of the inputs have now.
+func (h *host) catchUpByGroup(ctx context.Context) error {
+	for failures := 1; ; failures++ {
+		left, err := h.wholeInputs(ctx)
+		if err == nil {
+			return h.awaitGroup(ctx, left)
+		}
+		if !isOutage(err) {
+			return err
+		}
+		if !chans.Sleep(ctx, retryBackoff.After(failures)) {
+			return fmt.Errorf("%w: %v", ctx.Err(), err)
+		}
+	}
+}
+
+// wholeInputs returns stretches from the start. An instance without inputs takes those of the other members.
+func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
+	topics := slices.Collect(maps.Keys(h.board.read().inputs))
+	if len(topics) == 0 {
+		groups, err := h.admin.Groups(ctx, h.config.Name)
+		if err != nil {
+			return nil, err
+		}
+		for _, member := range groups[0].Members {
+			for _, tp := range member.Assignment {
+				if tp.Partition == 0 && tp.Topic != h.config.lateTopic() {
+					topics = append(topics, tp.Topic)
+				}
+			}
+		}
+	}
+	for _, topic := range topics {
+		stretches, err := h.stretchesOf(ctx, noState{}, topic)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, stretches...)
+	}
+	return all, nil
+}
+
+// noState is a cache.Reader without keys.
+type noState struct{}
+
+func (noState) Get(string) ([]byte, error)                                   { return nil, nil }
+func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { return }
+
+// awaitGroup waits until the group has passed the records of some stretches. It waits through outages.
+func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
+	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
+	for tries := 1; ; tries++ {
+		s := h.whole.board.read()
+		if s.ended != nil {
+			return s.ended
+		}
+		var tps []stream.TopicPartition
+		for _, st := range left {
+			tps = append(tps, st.tp)
+		}
+		var hasAdvanced bool
+		if left, hasAdvanced = advance(left, s.groupPositions(ctx, tps)); len(left) == 0 {
+			return nil
+		}
+		if hasAdvanced {
+			probes, probeAt = 1, time.Now().Add(probeBackoff.First)
+		}
+		if time.Now().After(probeAt) {
+			if isOver, err := h.probe(ctx, left); isOver {
+				return err
+			}
+			probes++
+			probeAt = time.Now().Add(probeBackoff.After(probes))
+		}
+		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
+			shard := h.family.ofPartition(left[0].tp.Partition).host
+			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
+				ctx.Err(), shard.shard.Index, shard.board.read().plannedOwner, left[0].tp, left[0].from)
+		}
+	}
+}
+
+// probe reports whether the group will never pass some stretches: they have no committed record, or a shard has been drained.
+func (h *host) probe(ctx context.Context, left []stretch) (isOver bool, _ error) {
+	found := h.checkEmpty(ctx, left)
+	unread, ok := errors.AsType[unreadError](found)
+	if !ok {
+		return found == nil, nil
+	}
+	last, err := h.family.ofPartition(unread.tp.Partition).host.source.Last(ctx)
+	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
+		return false, nil
+	}
+	s := h.whole.board.read()
+	offset, isKnown := s.groupPositions(ctx, []stream.TopicPartition{unread.tp})(unread.tp) // the drain may have handled it meanwhile
+	return isKnown && offset <= unread.offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
+}
+
+// groupPositions fetches the group's offsets. After an error, none is known.
+func (s *status) groupPositions(ctx context.Context, tps []stream.TopicPartition) positions {
+	var offsets stream.Offsets
+	if s.member != nil && len(tps) > 0 {
+		offsets, _ = s.member.Committed(ctx, tps...)
+	}
+	return func(tp stream.TopicPartition) (int64, bool) {
+		at, isKnown := offsets[tp]
+		return at.Offset, isKnown
+	}
+}

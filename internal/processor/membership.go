@@ -1,0 +1,220 @@
+package processor
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/spread"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// reportDelay is how long the report of a warm shard waits for those that are still loading, since each report costs a rebalance.
+	reportDelay = 5 * time.Second
+	// handoverPatience is how long a rebalance waits for the last commit of a shard that leaves. The next owner fences a later one.
+	handoverPatience = 5 * time.Second
+)
+
+// membership is an instance's place in the group of a processor with shards. It gives each shard its role. An instance owns a shard
+// while the plan says so, and the group has given it the shard's partitions. The group withholds those until the last owner has stopped.
+//
+// It is the listener of its consumer, and its assignor (assignor.go).
+type membership struct {
+	family  *Shards
+	host    *host
+	program *program
+	topics  []string
+	self    spread.Instance
+
+	mu struct {
+		sync.Mutex
+		consumer   stream.Consumer
+		rebalance  func()
+		plan       spread.Plan
+		partitions map[stream.TopicPartition]bool
+		reported   []int // the warm shards in the last report
+	}
+}
+
+func newMembership(family *Shards, p *program) *membership {
+	h := family.whole.host
+	m := &membership{family: family, host: h, program: p, topics: h.groupTopics(p)}
+	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.config.Address)}
+	m.mu.partitions = map[stream.TopicPartition]bool{}
+	return m
+}
+
+// run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
+func (m *membership) run(outer context.Context) error {
+	if err := m.host.prepareTopics(outer, m.program); err != nil {
+		return err
+	}
+	consumer, err := m.host.client.NewConsumer(outer, m.host.groupConfig(m.program, m, m))
+	if err != nil {
+		return m.host.explainGroup(err)
+	}
+	defer poll.Close(consumer)
+	m.change(func() { m.mu.consumer = consumer })
+	m.host.board.publish(func(s *status) { s.member = consumer })
+	defer m.host.board.publish(func(s *status) { s.member = nil })
+
+	var background sync.WaitGroup
+	defer background.Wait()
+	polling, stopPolling := context.WithCancelCause(context.WithoutCancel(outer))
+	defer stopPolling(nil)
+	background.Go(func() { stopPolling(m.host.explainGroup(stayInGroup(polling, consumer))) })
+
+	ctx, stop := poll.EndingWith(outer, polling)
+	defer stop()
+	m.reportWarmth(ctx)
+	m.change(func() { m.mu.consumer = nil })
+	m.awaitLastCommits(m.family.shards, poll.StopTimeout)
+	return context.Cause(ctx)
+}
+
+// reportWarmth asks for a rebalance whenever the warm shards are not those of the last report, until ctx ends.
+func (m *membership) reportWarmth(ctx context.Context) {
+	var deadline time.Time // zero: there is nothing to report
+	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.family.changed); {
+		m.mu.Lock()
+		report, isLoading := m.survey()
+		isNew := !slices.Equal(report.Warm, m.mu.reported)
+		rebalance := m.mu.rebalance
+		m.mu.Unlock()
+
+		if deadline.IsZero() {
+			deadline = time.Now().Add(reportDelay)
+		}
+		if wait = time.Until(deadline); isNew && isLoading && wait > 0 {
+			continue
+		}
+		if isNew && rebalance != nil {
+			rebalance()
+		}
+		deadline = time.Time{}
+		wait = poll.LongestWait
+	}
+}
+
+// survey returns the instance's report, and whether it is loading a shard. It needs mu.
+func (m *membership) survey() (r spread.Report, isLoading bool) {
+	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0}
+	m.mu.plan.Repeat(&r)
+	for i, p := range m.family.shards {
+		s := p.host.board.read()
+		isWanted := s.role != nil && !s.isElsewhere()
+		if isWanted || s.hasFiles {
+			r.Cached = append(r.Cached, i)
+		}
+		if s.isWarm() {
+			r.Warm = append(r.Warm, i)
+		}
+		isLoading = isLoading || (isWanted && !s.isWarm())
+	}
+	return r, isLoading
+}
+
+// isWarm reports whether the instance could run the shard at once.
+func (s *status) isWarm() bool { return s.IsWarm && !s.isLoading() && !s.isElsewhere() }
+
+// change calls fn with mu held, and then gives each shard the role that follows.
+func (m *membership) change(fn func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	fn()
+	plan := m.mu.plan
+	own := plan.IndexOf(m.self.ID)
+	copies := 0
+	for _, crew := range plan.Shards {
+		if crew.Has(own) {
+			copies++
+		}
+	}
+	m.family.budget.Divide(copies)
+
+	for i, crew := range plan.Shards {
+		d := dutyNone
+		if crew.Owner == own && m.hasPartitionsOf(i) {
+			d = dutyOwn
+		} else if crew.Has(own) {
+			d = dutyFollow
+		}
+		m.family.shards[i].host.board.publish(func(s *status) {
+			s.isOwner = d == dutyOwn
+			s.isStandby = crew.Owner != own
+			s.isMoving = crew.Owner != crew.Target && crew.Target == own
+			s.plannedOwner = string(plan.Instances[crew.Owner].Address)
+			m.setDuty(s, d)
+		})
+	}
+}
+
+// hasPartitionsOf needs mu.
+func (m *membership) hasPartitionsOf(shard int) bool {
+	isMissing := func(topic string) bool {
+		return !m.mu.partitions[stream.TopicPartition{Topic: topic, Partition: int32(shard)}]
+	}
+	return m.mu.consumer != nil && !slices.ContainsFunc(m.topics, isMissing)
+}
+
+// setDuty needs mu.
+func (m *membership) setDuty(s *status, d duty) {
+	if s.role != nil && s.role.duty == d {
+		return
+	}
+	if s.role != nil {
+		s.role.end()
+	}
+	s.role = newRole(d)
+	s.role.mandate = mandate{consumer: m.mu.consumer, assigned: make(chan struct{}, 1)}
+}
+
+func (m *membership) Assigned(tps []stream.TopicPartition) {
+	if member := m.host.board.read().member; member != nil {
+		member.Pause(tps...)
+	}
+	m.change(func() {
+		for _, tp := range tps {
+			m.mu.partitions[tp] = true
+			if s := m.family.ofPartition(tp.Partition).host.board.read(); s.isOwner {
+				chans.Signal(s.role.mandate.assigned)
+			}
+		}
+	})
+}
+
+func (m *membership) Revoked(tps []stream.TopicPartition) {
+	m.Lost(tps)
+	var shards []*Processor
+	for _, tp := range tps {
+		shards = append(shards, m.family.ofPartition(tp.Partition))
+	}
+	m.awaitLastCommits(shards, handoverPatience)
+}
+
+func (m *membership) Lost(tps []stream.TopicPartition) {
+	m.change(func() {
+		for _, tp := range tps {
+			delete(m.mu.partitions, tp)
+		}
+	})
+}
+
+// awaitLastCommits waits until those of some shards that the instance no longer owns have stopped writing.
+func (m *membership) awaitLastCommits(shards []*Processor, patience time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	for _, p := range shards {
+		if p.host.board.await(ctx, func(s *status) bool { return s.isOwner || !s.isWriting }) == nil {
+			continue
+		}
+		p.host.logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
+		p.host.board.publish(func(s *status) { s.IsWarm = s.IsWarm && !s.isWriting }) // it does not follow the log until then
+	}
+}
