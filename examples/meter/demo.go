@@ -82,7 +82,7 @@ func runDemo(ctx context.Context, c stream.Client, s *service, url string, print
 		return err
 	}
 	<-fed
-	if err := awaitLastEvent(ctx, c, s); err != nil {
+	if err := s.meter.CatchUp(ctx); err != nil {
 		return err
 	}
 	for _, customer := range customers {
@@ -95,15 +95,6 @@ func runDemo(ctx context.Context, c stream.Client, s *service, url string, print
 	m := c.Metrics().Processors["meter"]
 	printer.Printf("%d late events are in the topic meter.late, and %d unreadable ones in meter.dead", m.Late, m.Dead)
 	return nil
-}
-
-func awaitLastEvent(ctx context.Context, c stream.Client, s *service) error {
-	events := stream.TopicPartition{Topic: Events.Topic}
-	ends, err := c.Admin().EndOffsets(ctx, events)
-	if err != nil {
-		return err
-	}
-	return s.meter.Wait(ctx, stream.Receipt{Topic: events.Topic, Offset: ends[events].Offset - 1})
 }
 
 func feed(ctx context.Context, url string) error {

@@ -10,7 +10,7 @@ import (
 // whenever their jobs run.
 func TestDemo(t *testing.T) {
 	var out strings.Builder
-	if err := run(t.Context(), options{dir: t.TempDir(), isDemo: true}, &out); err != nil {
+	if err := run(t.Context(), options{shards: 1, dir: t.TempDir(), isDemo: true}, &out); err != nil {
 		t.Fatal(err)
 	}
 	got := regexp.MustCompile(`(?m)^\d\d:\d\d `).ReplaceAllString(out.String(), "")

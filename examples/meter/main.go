@@ -9,7 +9,8 @@
 //	go run ./examples/meter -dir /tmp/meter -report   # a second program, which reads the totals
 //
 // Kill it at any time: each event that got status 200 counts once. With -kafka it runs on a cluster, where several instances can
-// stand by for each other. Give each a -dir of its own.
+// stand by for each other. Give each a -dir of its own. With -shards they divide the customers among themselves, and each answers for
+// all; docs/guides/shards.md has the steps.
 package main
 
 import (
@@ -35,6 +36,7 @@ import (
 
 type options struct {
 	dir, listen, kafka string
+	shards             int
 	isDemo, isReport   bool
 }
 
@@ -43,6 +45,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "", "the directory of the data and of the cache; without it, a temporary one")
 	flag.StringVar(&o.listen, "listen", "127.0.0.1:8080", "the address of the routes")
 	flag.StringVar(&o.kafka, "kafka", "", "the brokers of a cluster, separated by commas; without it, the engine runs in this process")
+	flag.IntVar(&o.shards, "shards", 1, "the number of shards, which must be that of the stored state")
 	flag.BoolVar(&o.isDemo, "demo", false, "send made-up events, print the results, and exit")
 	flag.BoolVar(&o.isReport, "report", false, "print the totals of the meter at -dir or -kafka, and exit")
 	flag.Parse()
@@ -85,7 +88,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if o.isDemo {
 		config.Logger = quietLogger()
 	}
-	s, err := openService(ctx, client, config, func(customer string) error {
+	s, err := openService(ctx, client, config, o.shards, func(customer string) error {
 		printer.Printf("%s is over the hour's quota", customer)
 		return nil
 	})

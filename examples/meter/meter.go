@@ -39,17 +39,14 @@ var (
 	WarnOfQuota = job.Kind[string]{Name: "warn-of-quota", Topic: "notices"}
 )
 
-// newMeter returns a processor that is ready to run.
-func newMeter(c stream.Client, config state.Config) (*state.Processor, error) {
+// newMeter returns a processor that is ready to run. The key of an event is its customer, so each customer has one shard.
+func newMeter(c stream.Client, config state.Config, shards int) (*state.Shards, error) {
 	config.Strict = true
-	p, err := state.New(c, config)
-	if err != nil {
-		return nil, err
-	}
-	Plans.Follow(p)
-	Events.Handle(p, count)
-	Hourly.Handle(p, bill)
-	return p, nil
+	return state.NewShards(c, config, shards, func(p *state.Processor) {
+		Plans.Follow(p)
+		Events.Handle(p, count)
+		Hourly.Handle(p, bill)
+	})
 }
 
 // count adds an event to its customer's total and to its hour. One that is late for its hour is in the total, and in the topic meter.late.
@@ -94,8 +91,8 @@ func hourKey(customer string, at time.Time) string {
 // Usage is the answer to "what has this customer used?".
 type Usage struct{ Total, ThisHour int64 }
 
-func usageOf(ctx context.Context, p *state.Processor, customer string) (u Usage, _ error) {
-	err := p.View(ctx, func(v *state.View) error {
+func usageOf(ctx context.Context, meter *state.Shards, customer string) (u Usage, _ error) {
+	err := meter.For(customer).View(ctx, func(v *state.View) error {
 		u.Total, _ = Totals.Get(v, customer)
 		hour, _ := Hourly.Get(v, customer, time.Now())
 		u.ThisHour = hour.Value

@@ -32,7 +32,7 @@ func testConfig(t testing.TB) state.Config {
 // startMeter runs the service until the test ends, with a plan for ann.
 func startMeter(t testing.TB, c stream.Client) *service {
 	t.Helper()
-	s, err := openService(t.Context(), c, testConfig(t), func(string) error { return nil })
+	s, err := openService(t.Context(), c, testConfig(t), 1, func(string) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}

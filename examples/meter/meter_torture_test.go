@@ -37,7 +37,7 @@ func TestExactUnderTorture(t *testing.T) {
 		}
 		config := testConfig(t)
 		config.Idle = -1 // so that what is late does not depend on how long a fault lasts
-		s, err := openService(t.Context(), c, config, func(customer string) error {
+		s, err := openService(t.Context(), c, config, 1, func(customer string) error {
 			return t.Do(func(m *mailbox) { m.warned = append(m.warned, customer) })
 		})
 		if err != nil {
@@ -144,7 +144,7 @@ func (b books) check(t testing.TB, c stream.Client) {
 		}
 	}
 
-	meter, err := newMeter(c, testConfig(t))
+	meter, err := newMeter(c, testConfig(t), 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func countTwoEvents(t *testing.T, c stream.Client) {
 func TestReportBesideTheDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		writer, err := connect(t.Context(), options{dir: dir})
+		writer, err := connect(t.Context(), options{shards: 1, dir: dir})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +32,7 @@ func TestReportBesideTheDirectory(t *testing.T) {
 		countTwoEvents(t, writer)
 
 		var out strings.Builder
-		if err := run(t.Context(), options{dir: dir, isReport: true}, &out); err != nil || out.String() != wantReport {
+		if err := run(t.Context(), options{shards: 1, dir: dir, isReport: true}, &out); err != nil || out.String() != wantReport {
 			t.Errorf("got %q and %v, want %q", out.String(), err, wantReport)
 		}
 	})

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -15,18 +18,23 @@ import (
 
 // service is the meter with its queue of notices and its HTTP routes.
 type service struct {
-	meter   *state.Processor
-	notices *job.Queue
+	meter     *state.Shards
+	notices   *job.Queue
+	transport http.RoundTripper // to the other instances
 }
 
 // openService takes the function that warns a customer.
-func openService(ctx context.Context, c stream.Client, config state.Config, warn func(customer string) error) (*service, error) {
-	for topic, config := range map[string]stream.TopicConfig{Events.Topic: {}, Plans.Topic: {Cleanup: stream.CleanupCompact}} {
-		if _, err := c.Admin().EnsureTopic(ctx, topic, config); err != nil {
-			return nil, err
-		}
+func openService(ctx context.Context, c stream.Client, config state.Config, shards int, warn func(customer string) error) (*service, error) {
+	meter, err := newMeter(c, config, shards)
+	if err != nil {
+		return nil, err
 	}
-	meter, err := newMeter(c, config)
+	if _, err := c.Admin().EnsureTopic(ctx, Plans.Topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}); err != nil {
+		return nil, err
+	}
+	if _, err = c.Admin().Topics(ctx, Events.Topic); errors.Is(err, stream.ErrUnknownTopic) { // a request may come before Run
+		_, err = c.Admin().EnsureTopic(ctx, Events.Topic, stream.TopicConfig{Partitions: shards})
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +45,7 @@ func openService(ctx context.Context, c stream.Client, config state.Config, warn
 		return nil, err
 	}
 	WarnOfQuota.Handle(notices, func(ctx context.Context, j *job.Job[string]) error { return warn(j.Args) })
-	return &service{meter, notices}, nil
+	return &service{meter, notices, &http.Transport{ResponseHeaderTimeout: 10 * time.Second}}, nil
 }
 
 // run works until ctx ends, or the meter or the queue fails.
@@ -75,7 +83,8 @@ func (s *service) postEvent(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	_, err = s.notices.Producer().ProduceSync(r.Context(), &stream.Record{Topic: Events.Topic, Value: body})
+	event := stream.Record{Topic: Events.Topic, Key: []byte(cmp.Or(e.Customer, "nobody")), Value: body}
+	_, err = s.notices.Producer().ProduceSync(r.Context(), &event)
 	return err
 }
 
@@ -94,11 +103,31 @@ func (s *service) putPlan(w http.ResponseWriter, r *http.Request) error {
 
 func (s *service) getUsage(w http.ResponseWriter, r *http.Request) error {
 	usage, err := usageOf(r.Context(), s.meter, r.PathValue("customer"))
+	if owner, ok := errors.AsType[*state.NotOwnerError](err); ok {
+		return s.forward(w, r, owner)
+	}
 	if err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/json")
 	return json.NewEncoder(w).Encode(usage)
+}
+
+// maxHops keeps a request from circling while the instances learn of a new owner.
+const maxHops = 3
+
+// forward lets the owner of a shard answer.
+func (s *service) forward(w http.ResponseWriter, r *http.Request, owner *state.NotOwnerError) error {
+	target, err := url.Parse(owner.Address)
+	if err != nil || target.Host == "" || len(r.Header.Values("Meter-Hop")) >= maxHops {
+		return owner
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.Transport = s.transport
+	proxy.ErrorHandler = func(_ http.ResponseWriter, _ *http.Request, cause error) { err = cause }
+	r.Header.Add("Meter-Hop", target.Host)
+	proxy.ServeHTTP(w, r)
+	return err
 }
 
 var errBadRequest = errors.New("bad request")
