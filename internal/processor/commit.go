@@ -89,6 +89,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 		s.Committed = b.checkpoint.Number
 		s.fired += b.fired
 		s.Failure = nil
+		s.hasFailed = false
 	})
 	c.releaseCallers(b)
 	return c.store.Advance(records, offset, b.checkpoint)

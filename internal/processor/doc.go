@@ -4,6 +4,8 @@
 //	watermark   the merge of the partitions, and the clock
 //	tables      tables, windows and timers, as calls and views see them
 //	follower    from the state topic and the lookups to their caches
+//	spread      which instance runs which shard
+//	placement   which shard has a key
 //	look        a state as tools read it, without its program
 //	export      the file of a state
 //	repair      the import of such a file
@@ -27,6 +29,9 @@
 // calls as a batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait
 // (status.go).
 //
+// Shards are processors that share a directory, their lookups and a budget of memory (shards.go). In place of an election, one
+// membership gives each its role (membership.go, assignor.go, role.go). An owner checks the keys (misplaced.go).
+//
 // There is one way to recover. Any failed commit ends the term and drops all that is not committed, and the next term begins at the log.
 // Some faults are waited out without blaming a record: a codec's outage (postpone.go), a topic that is unknown for a moment
 // (absence.go), and a wall clock that has gone back (wallclock.go).
@@ -36,5 +41,6 @@
 //   - The cache gets a batch after its commit, and before the next is sealed. So at most one batch is sealed and not applied.
 //   - A view waits for the batches that were committed before it.
 //
-// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, the board's, a cache's.
+// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, the board's, a cache's. The
+// membership's comes before a board's, and is taken under the locks of a consumer and of a group.
 package processor

@@ -121,7 +121,7 @@ func (m *membership) survey() (r spread.Report, isLoading bool) {
 }
 
 // isWarm reports whether the instance could run the shard at once.
-func (s *status) isWarm() bool { return s.IsWarm && !s.isLoading() && !s.isElsewhere() }
+func (s *status) isWarm() bool { return s.IsWarm && !s.hasFailed && !s.isLoading() && !s.isElsewhere() }
 
 // change calls fn with mu held, and then gives each shard the role that follows.
 func (m *membership) change(fn func()) {

@@ -37,7 +37,7 @@ func (p *Processor) follow(ctx context.Context, r *run, count int) error {
 	}
 
 	parts := NewShards(p.host.client, p.host.config, count)
-	parts.Disk = p.Disk
+	parts.whole.Disk = p.Disk
 	parts.isMerged = true
 	for _, shard := range parts.shards {
 		shard.mu.program = r.program

@@ -3,6 +3,7 @@ package processor
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -90,20 +91,34 @@ func (r *run) playRoles(outer context.Context) error {
 }
 
 func (r *run) play(ctx context.Context, as *role) error {
-	board := r.host.board
-	switch as.duty {
-	case dutyFollow:
-		return r.follower.StandBy(ctx)
-	case dutyOwn:
-		board.publish(func(s *status) { s.isWriting = true })
-		defer board.publish(func(s *status) { s.isWriting = false })
-		if err := as.ctx.Err(); err != nil { // the membership has not waited, so a new producer would fence the next owner
-			<-ctx.Done()
-			return err
-		}
-		return r.newOwner(as.mandate).runTerms(ctx)
+	if as.duty == dutyOwn {
+		return r.own(ctx, as)
 	}
+	forgiving := time.AfterFunc(failureMemory, func() { r.host.board.publish(func(s *status) { s.hasFailed = false }) })
+	defer forgiving.Stop()
+	if as.duty == dutyFollow {
+		return r.follower.StandBy(ctx)
+	}
+	return r.retire(ctx)
+}
 
+// own runs the terms of a shard. Where a processor without shards would leave its election, the shard counts as cold. It thus goes to its
+// standby unless it soon commits again, and stays there for failureMemory.
+func (r *run) own(ctx context.Context, as *role) (err error) {
+	r.host.board.publish(func(s *status) { s.isWriting = true })
+	defer r.host.board.publish(func(s *status) {
+		s.isWriting = false
+		s.hasFailed = s.hasFailed || (ctx.Err() == nil && !errors.Is(err, errNotOwner))
+	})
+	if as.ctx.Err() != nil { // the membership has not waited, so a new producer would fence the next owner
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return r.newOwner(as.mandate).runTerms(ctx)
+}
+
+// retire gives up the copy of a shard, if it may, and waits until ctx ends.
+func (r *run) retire(ctx context.Context) error {
 	r.follower.Close()
 	isRetired, err := r.store.Retire(ctx)
 	if err != nil {
@@ -112,7 +127,7 @@ func (r *run) play(ctx context.Context, as *role) error {
 	if !isRetired {
 		return r.follower.StandBy(ctx)
 	}
-	board.publish(func(s *status) { s.hasFiles = false })
+	r.host.board.publish(func(s *status) { s.hasFiles = false })
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -10,15 +10,11 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/placement"
-	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Shards is state.Shards. Each shard is a Processor, which gets its role from one membership in place of an election of its own.
 type Shards struct {
-	// Disk is as in Processor.
-	Disk vfs.FS
-
 	// whole has what the shards share: the directory, the lookups and the producer of Send. If there is one shard, it is that shard.
 	whole  *Processor
 	shards []*Processor
@@ -66,7 +62,6 @@ func (s *Shards) ofPartition(partition int32) *Processor {
 // Run is state.Shards.Run.
 func (s *Shards) Run(ctx context.Context) error {
 	if len(s.shards) == 1 {
-		s.whole.Disk = s.Disk
 		return s.whole.Run(ctx)
 	}
 	return s.whole.runAs(ctx, s, func(r *run) error { return s.serve(ctx, r) })
@@ -86,7 +81,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	h := whole.host
 	whole.program = runs[0].program
 	h.board.publish(func(st *status) { st.program = whole.program })
-	dir, err := follower.OpenDirectory(outer, h.source, h.config.Dir, s.Disk)
+	dir, err := follower.OpenDirectory(outer, h.source, h.config.Dir, s.whole.Disk)
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ type status struct {
 	plannedOwner string // its address
 	isMoving     bool   // this instance gets the shard once it is warm
 	isWriting    bool   // it may have a producer, even if it is no longer the owner
+	hasFailed    bool   // as the owner, and has not committed since
 	hasFiles     bool   // from an earlier run
 
 	heldInputs []stream.TopicPartition

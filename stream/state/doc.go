@@ -30,7 +30,7 @@
 //
 // The state is in the compacted topic _runnel_state.<Name>, so backups, the remote copy and the move to Kafka cover it. [Config.Dir] is
 // only a cache. Instances with one Name elect an owner, which runs the handlers. The others are standbys, which keep their caches warm,
-// and serve View.
+// and serve View. [NewShards] divides a processor by key, so that it runs on many cores and machines.
 //
 // [the guide to processors]: https://github.com/runnelmq/runnel/blob/main/docs/guides/state.md
 // [the guide to time]: https://github.com/runnelmq/runnel/blob/main/docs/guides/time.md

@@ -4,6 +4,3 @@ import "github.com/runnelmq/runnel/internal/storage/vfs"
 
 // UseDisk puts Config.Dir on another file system. Call it before Run.
 func (p *Processor) UseDisk(disk vfs.FS) { p.inner.Disk = disk }
-
-// UseDisk is Processor.UseDisk for all shards.
-func (s *Shards) UseDisk(disk vfs.FS) { s.inner.Disk = disk }

@@ -35,7 +35,7 @@ func (r *rig) join(address string, n int, program func(p *state.Processor)) *mem
 }
 
 // spread lets the group move the shards.
-func (r *rig) spread() { kit.Advance(10 * time.Second) }
+func (r *rig) spread() { kit.Advance(7 * time.Second) }
 
 func (m *member) catchUp() {
 	r := m.run.rig
