@@ -31,7 +31,8 @@ func (g *group) setPlan(plan []byte) {
 
 // hasNewReport reports whether the Join of a classic member changes what a Planner knows of it.
 func (g *group) hasNewReport(m *member, next Subscription) bool {
-	if g.plan == nil || len(m.protocols) == 0 {
+	isPlanned := g.anyMember(func(other *member) bool { return isLocal(other) && other.local.Planner != nil })
+	if !isPlanned || len(m.protocols) == 0 {
 		return false
 	}
 	last, _ := subscriptionOf(ConsumerProtocol, m.protocols)

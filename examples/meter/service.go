@@ -66,6 +66,7 @@ func (s *service) routes() http.Handler {
 	mux.Handle("POST /events", route(s.postEvent))
 	mux.Handle("PUT /plans/{customer}", route(s.putPlan))
 	mux.Handle("GET /usage/{customer}", route(s.getUsage))
+	mux.Handle("GET /ready", route(func(_ http.ResponseWriter, r *http.Request) error { return s.meter.Ready(r.Context()) }))
 	return http.MaxBytesHandler(mux, 64<<10)
 }
 

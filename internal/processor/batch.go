@@ -77,7 +77,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID,
 		Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
-		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs), RuledOut: last.RuledOut,
+		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs), RuledOut: last.RuledOut, Erased: last.Erased,
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)

@@ -39,16 +39,9 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
 	topics := slices.Collect(maps.Keys(h.board.read().inputs))
 	if len(topics) == 0 {
-		groups, err := h.admin.Groups(ctx, h.config.Name)
-		if err != nil {
+		var err error
+		if topics, err = h.assignedInputs(ctx); err != nil {
 			return nil, err
-		}
-		for _, member := range groups[0].Members {
-			for _, tp := range member.Assignment {
-				if tp.Partition == 0 && tp.Topic != h.config.lateTopic() {
-					topics = append(topics, tp.Topic)
-				}
-			}
 		}
 	}
 	for _, topic := range topics {
@@ -59,6 +52,24 @@ func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
 		all = append(all, stretches...)
 	}
 	return all, nil
+}
+
+func (h *host) assignedInputs(ctx context.Context) ([]string, error) {
+	groups, err := h.admin.Groups(ctx, h.config.Name)
+	if err != nil {
+		return nil, err
+	}
+	topics := map[string]bool{}
+	for _, member := range groups[0].Members {
+		for _, tp := range member.Assignment {
+			topics[tp.Topic] = true
+		}
+	}
+	if len(topics) == 0 || groups[0].State != "Stable" {
+		return nil, fmt.Errorf("%w: the group is rebalancing", stream.ErrTimeout)
+	}
+	delete(topics, h.config.lateTopic())
+	return slices.Collect(maps.Keys(topics)), nil
 }
 
 // noState is a cache.Reader without keys.

@@ -29,19 +29,13 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	return p.host.erase(ctx, keys, []*Processor{p}, nil)
 }
 
-// erase erases keys in the shards that this instance owns, and checks that the others do not have them.
+// erase erases keys in the shards that this instance owns, and checks that the others have done so too.
 func (h *host) erase(ctx context.Context, keys []string, own, others []*Processor) error {
 	erasures := map[*Processor]int64{}
 	ends := map[*Processor]int64{} // later values are new ones
-	all := slices.Concat(own, others)
-	for i, p := range all {
+	for _, p := range own {
 		var err error
-		if i < len(own) {
-			erasures[p], err = p.eraseInState(ctx, keys)
-		} else {
-			err = p.checkErased(ctx, keys)
-		}
-		if err == nil {
+		if erasures[p], err = p.eraseInState(ctx, keys); err == nil {
 			ends[p], err = p.host.source.End(ctx)
 		}
 		if err != nil {
@@ -57,14 +51,26 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		cause = "min.compaction.lag.ms keeps them for now, or a call has written them meanwhile"
 	}
 	for p, erasure := range erasures {
-		isPurged := func(s *status) bool { return (s.State != nil && s.Purged >= erasure) || s.isElsewhere() }
+		isPurged := func(s *status) bool {
+			return (s.State != nil && s.Purged >= erasure) || (s.isElsewhere() && !s.hasFiles)
+		}
 		if err := p.host.board.await(ctx, isPurged); err != nil {
 			return err
 		}
 	}
+	for _, p := range others {
+		var err error
+		if ends[p], err = p.host.source.End(ctx); err == nil {
+			err = p.checkErased(ctx, keys)
+		}
+		if err != nil {
+			return p.host.about(err)
+		}
+	}
+
 	var left int64
-	for _, p := range all {
-		count, err := p.countValues(ctx, keys, ends[p])
+	for p, end := range ends {
+		count, err := p.countValues(ctx, keys, end)
 		if err != nil {
 			return err
 		}
@@ -88,11 +94,19 @@ func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, err
 	}
 }
 
-// checkErased returns NotOwner if the shard of another instance has one of the keys.
+// checkErased returns NotOwner if the shard of another instance has not erased these keys, or has one of them again. Its
+// caches can have old values of a key that the log no longer has.
 func (p *Processor) checkErased(ctx context.Context, keys []string) error {
+	last, err := p.host.source.Last(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(last.Checkpoint.Erased, form.ErasureTag(keys)) {
+		return p.host.notOwner()
+	}
 	isErased := matcherOf(keys)
 	live := map[string]bool{}
-	err := p.host.source.ReadAll(ctx, func(records []stream.Record) error {
+	err = p.host.source.ReadAll(ctx, func(records []stream.Record) error {
 		for _, r := range records {
 			if r.Value == nil {
 				delete(live, string(r.Key))
@@ -143,6 +157,9 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 			c.isErasing = true
 			if done == len(left) {
 				c.erasedAt = next
+			}
+			if done == len(left) && p.host.shard.IsOfMany() && c.Reading.Err() == nil {
+				c.term.checkpoint.TagErasure(form.ErasureTag(keys))
 			}
 			erasure = c.term.checkpoint.Erasures + 1
 			return nil

@@ -38,6 +38,7 @@ type membership struct {
 		rebalance  func()
 		plan       spread.Plan
 		partitions map[stream.TopicPartition]bool
+		resigned   []int // the shards that were fenced since the last plan
 		reported   []int // the warm shards in the last report
 	}
 }
@@ -74,6 +75,7 @@ func (m *membership) run(outer context.Context) error {
 	defer stop()
 	m.reportWarmth(ctx)
 	m.change(func() { m.mu.consumer = nil })
+	defer time.AfterFunc(time.Second, m.askForRebalance).Stop() // the shards that have stopped are cold, and need not wait for a slow one
 	m.awaitLastCommits(m.family.shards, poll.StopTimeout)
 	return context.Cause(ctx)
 }
@@ -85,7 +87,6 @@ func (m *membership) reportWarmth(ctx context.Context) {
 		m.mu.Lock()
 		report, isLoading := m.survey()
 		isNew := !slices.Equal(report.Warm, m.mu.reported)
-		rebalance := m.mu.rebalance
 		m.mu.Unlock()
 
 		if deadline.IsZero() {
@@ -94,8 +95,8 @@ func (m *membership) reportWarmth(ctx context.Context) {
 		if wait = time.Until(deadline); isNew && isLoading && wait > 0 {
 			continue
 		}
-		if isNew && rebalance != nil {
-			rebalance()
+		if isNew {
+			m.askForRebalance()
 		}
 		deadline = time.Time{}
 		wait = poll.LongestWait
@@ -104,12 +105,12 @@ func (m *membership) reportWarmth(ctx context.Context) {
 
 // survey returns the instance's report, and whether it is loading a shard. It needs mu.
 func (m *membership) survey() (r spread.Report, isLoading bool) {
-	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0}
+	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0, HasHandlers: m.program.hasHandlers()}
 	m.mu.plan.Repeat(&r)
 	for i, p := range m.family.shards {
 		s := p.host.board.read()
 		isWanted := s.role != nil && !s.isElsewhere()
-		if isWanted || s.hasFiles {
+		if s.hasFiles {
 			r.Cached = append(r.Cached, i)
 		}
 		if s.isWarm() {
@@ -140,7 +141,7 @@ func (m *membership) change(fn func()) {
 
 	for i, crew := range plan.Shards {
 		d := dutyNone
-		if crew.Owner == own && m.hasPartitionsOf(i) {
+		if crew.Owner == own && m.hasPartitionsOf(i) && !slices.Contains(m.mu.resigned, i) {
 			d = dutyOwn
 		} else if crew.Has(own) {
 			d = dutyFollow
@@ -150,7 +151,7 @@ func (m *membership) change(fn func()) {
 			s.isStandby = crew.Owner != own
 			s.isMoving = crew.Owner != crew.Target && crew.Target == own
 			s.plannedOwner = string(plan.Instances[crew.Owner].Address)
-			m.setDuty(s, d)
+			m.setDuty(s, i, d)
 		})
 	}
 }
@@ -164,7 +165,7 @@ func (m *membership) hasPartitionsOf(shard int) bool {
 }
 
 // setDuty needs mu.
-func (m *membership) setDuty(s *status, d duty) {
+func (m *membership) setDuty(s *status, shard int, d duty) {
 	if s.role != nil && s.role.duty == d {
 		return
 	}
@@ -172,7 +173,21 @@ func (m *membership) setDuty(s *status, d duty) {
 		s.role.end()
 	}
 	s.role = newRole(d)
+	s.hasFiles = s.hasFiles || d != dutyNone
 	s.role.mandate = mandate{consumer: m.mu.consumer, assigned: make(chan struct{}, 1)}
+	s.role.resign = func() {
+		m.change(func() { m.mu.resigned = append(m.mu.resigned, shard) })
+		m.askForRebalance()
+	}
+}
+
+func (m *membership) askForRebalance() {
+	m.mu.Lock()
+	rebalance := m.mu.rebalance
+	m.mu.Unlock()
+	if rebalance != nil {
+		rebalance()
+	}
 }
 
 func (m *membership) Assigned(tps []stream.TopicPartition) {

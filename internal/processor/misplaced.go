@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -63,33 +64,36 @@ func (h *host) checkState(c form.Checkpoint) error {
 		name, h.source.Advice().Split(h.shard.Count, "--partitioner", name, "--reset-clock"))
 }
 
-// shardPartitioner keeps a shard's state in its partition, and sends what a handler produces to an input to the shard of its key.
+// shardPartitioner keeps a shard's state in its partition, and sends a record for an input to the shard of its key.
 type shardPartitioner struct {
-	state    stream.TopicPartition
-	inputs   map[string]*Input
-	ofInputs stream.Partitioner // nil: others
-	others   stream.Partitioner
+	state   stream.TopicPartition
+	byTopic map[string]stream.Partitioner
+	others  stream.Partitioner
 }
 
 func (p *shardPartitioner) Partition(r *stream.Record, partitions int) int32 {
-	switch {
-	case r.Topic == p.state.Topic:
+	if r.Topic == p.state.Topic {
 		return p.state.Partition
-	case p.ofInputs != nil && p.inputs[r.Topic] != nil:
-		return p.ofInputs.Partition(r, partitions)
 	}
-	return p.others.Partition(r, partitions)
+	return cmp.Or(p.byTopic[r.Topic], p.others).Partition(r, partitions)
 }
 
-// partitioner returns that of the owner's producer.
-func (o *owner) partitioner() stream.Partitioner {
-	config := &o.host.config
-	if !o.host.shard.IsOfMany() && config.Partitioner == nil {
-		return config.Producer.Partitioner
+// partitioner returns that of the owner's producer, or with isForSend that of the producer to which each topic is an input.
+func (h *host) partitioner(p *program, isForSend bool) stream.Partitioner {
+	if h.family == nil && h.config.Partitioner == nil {
+		return h.config.Producer.Partitioner
 	}
-	p := &shardPartitioner{o.host.source.Partition(), o.program.inputs, config.Partitioner, config.Producer.Partitioner}
-	if p.others == nil {
-		p.others = stream.KeyPartitioner()
+	ofInputs := cmp.Or(h.config.Partitioner, stream.KeyPartitioner())
+	ofOutputs := cmp.Or(h.config.Producer.Partitioner, stream.KeyPartitioner())
+	byTopic := map[string]stream.Partitioner{}
+	for topic, input := range p.inputs {
+		byTopic[topic] = ofInputs
+		if input.Misplaced == HandleMisplaced {
+			byTopic[topic] = cmp.Or(h.config.Partitioner, ofOutputs)
+		}
 	}
-	return p
+	if isForSend {
+		return &shardPartitioner{byTopic: byTopic, others: ofInputs}
+	}
+	return &shardPartitioner{h.source.Partition(), byTopic, ofOutputs}
 }

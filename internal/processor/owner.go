@@ -77,7 +77,7 @@ func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 func (o *owner) transactionalConfig() stream.ProducerConfig {
 	config := o.host.config.Producer
 	config.TransactionalID = o.host.source.TransactionalID()
-	config.Partitioner = o.partitioner()
+	config.Partitioner = o.host.partitioner(o.program, false)
 	if sabotage.On(sabotage.OwnerNotFenced) {
 		config.TransactionalID += o.host.config.Address
 	}

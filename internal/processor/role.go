@@ -25,6 +25,7 @@ type role struct {
 	end     context.CancelFunc
 	duty    duty
 	mandate mandate // with dutyOwn
+	resign  func()  // ends dutyOwn until the group confirms it
 	parts   *Shards // of a reader that has found a state with shards
 }
 
@@ -96,25 +97,35 @@ func (r *run) play(ctx context.Context, as *role) error {
 	}
 	forgiving := time.AfterFunc(failureMemory, func() { r.host.board.publish(func(s *status) { s.hasFailed = false }) })
 	defer forgiving.Stop()
-	if as.duty == dutyFollow {
-		return r.follower.StandBy(ctx)
+	if as.duty == dutyNone {
+		return r.retire(ctx)
 	}
-	return r.retire(ctx)
+	err := r.follower.StandBy(ctx)
+	if ctx.Err() == nil { // its copy falls behind
+		r.host.board.publish(func(s *status) { s.IsWarm = false })
+	}
+	return err
 }
 
 // own runs the terms of a shard. Where a processor without shards would leave its election, the shard counts as cold. It thus goes to its
 // standby unless it soon commits again, and stays there for failureMemory.
-func (r *run) own(ctx context.Context, as *role) (err error) {
+func (r *run) own(ctx context.Context, as *role) error {
 	r.host.board.publish(func(s *status) { s.isWriting = true })
 	defer r.host.board.publish(func(s *status) {
 		s.isWriting = false
-		s.hasFailed = s.hasFailed || (ctx.Err() == nil && !errors.Is(err, errNotOwner))
+		s.hasFailed = s.hasFailed || ctx.Err() == nil
 	})
 	if as.ctx.Err() != nil { // the membership has not waited, so a new producer would fence the next owner
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	return r.newOwner(as.mandate).runTerms(ctx)
+	err := r.newOwner(as.mandate).runTerms(ctx)
+	if errors.Is(err, errNotOwner) && chans.Sleep(ctx, retryBackoff.First) { // or the two would keep fencing each other
+		r.host.logger.Info("another instance has written to the shard, so the group is asked for its owner", "cause", err)
+		as.resign()
+		<-ctx.Done()
+	}
+	return err
 }
 
 // retire gives up the copy of a shard, if it may, and waits until ctx ends.
@@ -127,7 +138,7 @@ func (r *run) retire(ctx context.Context) error {
 	if !isRetired {
 		return r.follower.StandBy(ctx)
 	}
-	r.host.board.publish(func(s *status) { s.hasFiles = false })
+	r.host.board.publish(func(s *status) { s.hasFiles = !s.isElsewhere() })
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,6 +33,22 @@ func (s *Shards) CatchUp(ctx context.Context) error {
 		return err
 	}
 	return together(ctx, held, (*Processor).CatchUp)
+}
+
+// Ready is state.Shards.Ready.
+func (s *Shards) Ready(ctx context.Context) error {
+	if len(s.shards) == 1 {
+		return s.whole.View(ctx, func(*tables.Reading) error { return nil })
+	}
+	if err := s.whole.host.checkCaller(ctx, "Ready"); err != nil {
+		return err
+	}
+	for _, p := range s.shards {
+		if err := p.host.board.awaitLoaded(ctx, func(s *status) bool { return s.isElsewhere() || s.isWarm() }); err != nil {
+			return p.host.about(p.withReason(ctx, err))
+		}
+	}
+	return nil
 }
 
 // held returns the shards of which the instance should have a copy.

@@ -39,7 +39,7 @@ type status struct {
 	isMoving     bool   // this instance gets the shard once it is warm
 	isWriting    bool   // it may have a producer, even if it is no longer the owner
 	hasFailed    bool   // as the owner, and has not committed since
-	hasFiles     bool   // from an earlier run
+	hasFiles     bool   // they may be from an earlier run
 
 	heldInputs []stream.TopicPartition
 	awaited    []stream.TopicPartition

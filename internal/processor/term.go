@@ -35,7 +35,7 @@ type term struct {
 	inputs      *inputs
 	open        *batch
 	sealed      *batch          // the one before open, or nil
-	checkpoint  form.Checkpoint // of sealed, but without its Records and Digest, and with the present RuledOut
+	checkpoint  form.Checkpoint // of sealed, without its Records and Digest, and with the present RuledOut and Erased
 	wake        wakePlan
 	effects     effects // of the running call
 	lastOutputs int     // how many records sealed has produced

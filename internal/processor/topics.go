@@ -38,7 +38,7 @@ func (h *host) prepareTopics(ctx context.Context, p *program) error {
 	if _, err := h.describeInputs(ctx, p); err != nil {
 		return err
 	}
-	return h.openSender(ctx)
+	return h.openSender(ctx, p)
 }
 
 func (h *host) shardCount() int {
@@ -128,15 +128,13 @@ func (h *host) describeInputs(ctx context.Context, p *program) (map[string]strea
 	return byName, nil
 }
 
-func (h *host) openSender(ctx context.Context) error {
+func (h *host) openSender(ctx context.Context, p *program) error {
 	if h.sender() != nil {
 		return nil
 	}
 	config := h.config.Producer
 	config.TransactionTimeout = 0
-	if h.config.Partitioner != nil {
-		config.Partitioner = h.config.Partitioner
-	}
+	config.Partitioner = h.partitioner(p, true)
 	sender, err := h.client.NewProducer(ctx, config)
 	if err == nil {
 		h.publishToAll(func(s *status) { s.sender = sender })

@@ -59,7 +59,7 @@ func (v *view) add(ctx context.Context, h *host) error {
 	var refusal error
 	committed := int64(math.MaxInt64) // before the call
 	err := h.board.awaitLoaded(ctx, func(s *status) bool {
-		if h.shard.IsOfMany() && s.isStandby && (s.isLoading() || s.isElsewhere()) {
+		if h.shard.IsOfMany() && s.isStandby && (s.isLoading() || s.isElsewhere() || s.isWriting) {
 			refusal = h.refusalAt(s)
 			return true
 		}

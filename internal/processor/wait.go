@@ -14,6 +14,9 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 	if err := p.host.checkWriter(ctx, "Send"); err != nil {
 		return stream.Receipt{}, err
 	}
+	if family := p.host.family; family != nil {
+		p = family.shards[family.IndexOf(string(r.Key))]
+	}
 	var sender stream.Producer
 	isDrained := false
 	if err := p.host.board.await(ctx, func(s *status) bool {

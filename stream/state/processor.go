@@ -68,7 +68,7 @@ type Config struct {
 	ReadOnly bool
 	// Partitioner is how the producers of all inputs place their keys, which gives each key its shard; nil: stream.KeyPartitioner. For
 	// librdkafka, use stream.CRC32Partitioner, and for sarama stream.FNV1aPartitioner. One of your own must take a hash of the key modulo
-	// the partitions. If it is set, it also places what Input.Send and the handlers produce to an input.
+	// the partitions. It also places what Input.Send and the handlers produce to an input.
 	Partitioner stream.Partitioner
 }
 

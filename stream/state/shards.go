@@ -79,8 +79,11 @@ func (s *Shards) For(key string) *Processor { return s.all[s.inner.IndexOf(key)]
 // All returns the shards by their numbers, also those of other instances. To scan them all from one place, use Config.ReadOnly.
 func (s *Shards) All() []*Processor { return slices.Clone(s.all) }
 
-// CatchUp is Processor.CatchUp for all shards, on whichever instance they run. So it also waits until this instance has loaded the
-// shards that it is to own or stand by for, after which a deploy can stop the next instance.
+// Ready returns when this instance has loaded the shards that it is to own or stand by for. A deploy can then stop the next instance
+// without a long pause. It does not wait for input, so a stuck shard does not hold up the deploy that cures it. Errors: those of View.
+func (s *Shards) Ready(ctx context.Context) error { return s.inner.Ready(usercode.OrBackground(ctx)) }
+
+// CatchUp is Processor.CatchUp for all shards, on whichever instance they run.
 func (s *Shards) CatchUp(ctx context.Context) error {
 	return publicError(s.inner.CatchUp(usercode.OrBackground(ctx)))
 }
@@ -91,8 +94,8 @@ func (s *Shards) Drain(ctx context.Context) error {
 	return publicError(s.inner.Drain(usercode.OrBackground(ctx)))
 }
 
-// Erase is Processor.Erase in each shard of this instance. If the shard of another instance has one of the keys, it then returns a
-// *NotOwnerError with the instance on which to call it next.
+// Erase is Processor.Erase in each shard of this instance. Until all shards have erased these keys, it then returns a *NotOwnerError with
+// the instance on which to call it next, with the same keys. The Erase of a single shard misses the copies that a split has made.
 func (s *Shards) Erase(ctx context.Context, keys ...string) error {
 	return publicError(s.inner.Erase(usercode.OrBackground(ctx), keys))
 }

@@ -112,8 +112,13 @@ func TestShardsEraseOnAllInstances(t *testing.T) {
 		kit.Eq(r, "calls", kit.Must(forwarded(all, func(m *member) error { return m.Erase(r.Context(), "ann") }))(r), 3)
 		r.spread()
 		kit.Eq(r, "files with the value", filesWith(r, root, "Zq7-secret"), 0)
+		kit.Is(r, all[0].Erase(r.Context(), "a key that only caches may have"), state.ErrNotOwner)
 		file := r.export()
 		kit.Eq(r, "blobs and sums", []int{strings.Count(file, `"blobs"`), strings.Count(file, `"sums"`)}, []int{0, 20})
+
+		r.sendMany(20, 20)
+		r.settle()
+		kit.Is(r, all[0].Erase(r.Context(), "ann"), state.ErrNotOwner)
 	})
 }
 

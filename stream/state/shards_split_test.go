@@ -139,7 +139,14 @@ func TestSplitRefuses(t *testing.T) {
 		r.wantRefused(strings.Replace(file, `,"shard":0}`, `}`, 1), replace, badLine, `no "shard"`)
 		r.wantRefused(strings.Replace(file, `"shard":0,"value"`, `"value"`, 1), replace, invalid, "--by-key")
 
+		r.wantRefused(file, with(func(o *state.ImportOptions) { o.Partitioner, o.ResetClock = stream.CRC32Partitioner(), true }), invalid,
+			"would not follow")
+		r.wantRefused(file, state.ImportOptions{Replace: true, Partitioner: stream.CRC32Partitioner()}, invalid, "--by-key")
+		kit.Contains(r, r.mustImport(`{"key":["a","b"],"value":1}`,
+			state.ImportOptions{Table: "t", ByKey: []string{"t"}, Replace: true, Force: true, DryRun: true}), "--by-first-part")
+
 		r.mustImport(file, splitInto(4))
+		r.wantRefused(r.export(), state.ImportOptions{Replace: true, Recompute: true}, state.ErrImportConflict, "without shards")
 		r.wantRefused(file, force, invalid, "add --shards 4")
 		r.config.Partitioner = stream.CRC32Partitioner()
 		kit.Says(r, r.startShards(4, everything).run.wait(), invalid, "another one has placed the keys")
@@ -161,7 +168,7 @@ func TestSplitIsAllOrNothing(t *testing.T) {
 				_, err := state.Import(r.Context(), &dying{Client: r.connect(), commitsLeft: commits}, "p", strings.NewReader(file), splitInto(4))
 				kit.Says(r, err, errBroken, "repeat it")
 				kit.Is(r, r.startShards(4, summing).run.wait(), fault.ErrImporting)
-				kit.Says(r, r.startShards(2, summing).run.wait(), stream.ErrInvalidConfig, "has 4 shards")
+				kit.Is(r, r.startShards(2, summing).run.wait(), fault.ErrImporting)
 
 				r.mustImport(file, splitInto(4))
 				m = r.startShards(4, summing)

@@ -99,9 +99,10 @@ func TestShardMovesOnlyToWarmInstance(t *testing.T) {
 		kit.Says(r, err, state.ErrNotOwner, `"a"`)
 		limited, cancel := context.WithTimeout(r.Context(), time.Second)
 		defer cancel()
-		kit.Is(r, b.CatchUp(limited), context.DeadlineExceeded)
+		kit.Is(r, b.Ready(limited), context.DeadlineExceeded)
 
 		close(slow.mayLoad)
+		kit.Check(r, b.Ready(r.Context()))
 		kit.Advance(2 * time.Second)
 		b.wantOwners("aabb")
 		b.wantEach(20, 1)
@@ -174,6 +175,7 @@ func TestShardsThroughChangesOfInputs(t *testing.T) {
 		synctest.Wait()
 		old.wantEach(10, 1)
 
+		r.config.Producer.Partitioner = stream.ManualPartitioner() // which is only for the outputs
 		more := state.Input[event]{Topic: "more"}
 		next := r.join("b", 2, func(p *state.Processor) {
 			summing(p)
@@ -192,6 +194,31 @@ func TestShardsThroughChangesOfInputs(t *testing.T) {
 
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 7})
 		kit.Says(r, next.run.wait(), stream.ErrInvalidConfig, "--topic events --partitions 8")
+	})
+}
+
+func TestScriptLeavesShardsToTimers(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.join("a", 2, func(p *state.Processor) { reminder.Handle(p, printDue) })
+		guest := r.join("g", 2, nil)
+		r.spread()
+		guest.wantOwners("aa")
+	})
+}
+
+// A shard that was fenced writes again only when the group has confirmed its owner.
+func TestFencedShardAsksItsGroup(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		m := r.startShards(2, summing)
+		r.spread()
+		generation := func() int32 { return kit.Must(r.eng.Admin().Groups(r.Context(), "p"))(r)[0].Generation }
+		before := generation()
+		kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{TransactionalID: stateTopic + "@1"}))(r)
+		r.sendMany(10, 10)
+		m.catchUp()
+		m.wantEach(10, 1)
+		kit.Eq(r, "the group was asked", generation() > before, true)
+		kit.Eq(r, "terms", r.log.Count("is the processor's owner"), 3)
 	})
 }
 
@@ -224,8 +251,11 @@ func TestStuckShardStopsNoOther(t *testing.T) {
 		kit.Eq(r, "lags", []int64{m.Lag, m.Shards[0].Lag, m.Shards[1].Lag, m.Shards[2].Lag}, []int64{3, 1, 2, 0})
 
 		b := r.join("b", 3, summing)
+		kit.Check(r, b.Ready(r.Context()))
 		r.spread()
 		a.run.cancel()
+		kit.Advance(3 * time.Second)
+		kit.Eq(r, "the owners of the shards that have stopped", b.owners()[1:], []string{"b", "b"})
 		b.catchUp()
 		kit.Eq(r, "the sum", kit.Must(b.sumOf(a.keyIn(0)))(r), -2)
 	})
@@ -258,6 +288,10 @@ func TestShardsRefuseOtherCounts(t *testing.T) {
 			_, isAdded := ends[stream.TopicPartition{Topic: stateTopic, Partition: stored.Partition}]
 			kit.Eq(r, "an added partition has a state", isAdded, false)
 		}
+
+		r.config.Name = "empty"
+		r.ensure("_runnel_state.empty", stream.TopicConfig{Partitions: 3})
+		wantRefusal(1, "has 3 partitions, and must have one")
 
 		r.config.Name = "whole"
 		r.book("a")

@@ -27,12 +27,17 @@ func (s *Source) CountShards(ctx context.Context) (int, error) {
 	if err != nil || info.Partitions == 1 {
 		return 1, err
 	}
-	limited, cancel := context.WithTimeout(ctx, poll.Patience/2)
-	defer cancel()
-	if last, err := s.OfShard(form.Shard{}).Last(limited); err == nil && last.Offset >= 0 && !last.Checkpoint.IsImporting {
+	if last, err := s.glanceAtFirstShard(ctx); err == nil && last.Offset >= 0 && !last.Checkpoint.IsImporting {
 		return max(last.Checkpoint.Shards, 1), nil
 	}
 	return min(info.Partitions, form.MaxShards), ctx.Err()
+}
+
+// glanceAtFirstShard is Last for shard 0, but does not wait long behind an open transaction.
+func (s *Source) glanceAtFirstShard(ctx context.Context) (Mark, error) {
+	ctx, cancel := context.WithTimeout(ctx, poll.Patience/2)
+	defer cancel()
+	return s.OfShard(form.Shard{}).Last(ctx)
 }
 
 // CheckCount returns a CountError unless a stored number of shards, which may be 0 for none, is that of the Source.
@@ -71,9 +76,15 @@ func (s *Source) CheckFirstShard(ctx context.Context) error {
 
 // errPartitions explains why the state topic does not have one partition for each shard.
 func (s *Source) errPartitions(ctx context.Context, partitions int) error {
-	stored, err := s.CountShards(ctx)
-	if err != nil {
-		return err
+	stored := partitions
+	switch first, err := s.glanceAtFirstShard(ctx); {
+	case err != nil:
+	case first.Checkpoint.IsImporting:
+		return s.errImporting()
+	case first.Offset < 0:
+		stored = s.Shard.Total()
+	default:
+		stored = first.Checkpoint.Shards
 	}
 	wanted := "one"
 	if stored > 1 {

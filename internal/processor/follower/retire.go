@@ -19,6 +19,7 @@ func (s *Store) Retire(ctx context.Context) (isRetired bool, _ error) {
 			return false, err
 		}
 	}
+	s.mark = Mark{}
 	s.dir.space.hold(0)
 	s.source.Publish(func(shown *Status) {
 		shown.Checkpoint = form.Empty()
@@ -32,9 +33,15 @@ func (s *Store) hasMoreThanLog(ctx context.Context) (bool, error) {
 	if s.Kept.Path() != "" || s.dir.pathOf(previousSuffix) != "" {
 		return true, nil
 	}
-	own, err := s.dir.markOf(stateSuffix)
-	if err != nil || own.Checkpoint.Digest.Keys == 0 {
-		return false, err
+	own := s.mark
+	if own.Checkpoint.Number == 0 { // only then is the cache opened, which a full disk can prevent
+		var err error
+		if own, err = s.dir.markOf(stateSuffix); err != nil {
+			return false, err
+		}
+	}
+	if own.Checkpoint.Digest.Keys == 0 {
+		return false, nil
 	}
 	last, err := s.source.Last(ctx)
 	return !last.Checkpoint.Supersedes(own.Checkpoint), err

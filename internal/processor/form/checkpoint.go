@@ -58,6 +58,8 @@ type Checkpoint struct {
 	Shards int `json:"shards,omitzero"`
 	// RuledOut names the well-known partitioners that would look for some of this shard's keys in another shard.
 	RuledOut []string `json:"ruled_out,omitempty"`
+	// Erased has the ErasureTag of a shard's latest erasures, by which other instances tell that it has done its part.
+	Erased []uint16 `json:"erased,omitempty"`
 
 	// IsImporting says that an import has begun, so there is no state until the next checkpoint.
 	IsImporting bool `json:"importing,omitzero"`
@@ -102,6 +104,20 @@ func (c Checkpoint) NextErasedAt(wall int64) int64 { return max(wall, c.ErasedAt
 func (c *Checkpoint) CountErasure(erasedAt int64) {
 	c.Erasures++
 	c.ErasedAt = erasedAt
+}
+
+// ErasureTag stands for the keys of an erasure, in any order. It is too short to give a key away.
+func ErasureTag(keys []string) (tag uint16) {
+	for _, key := range keys {
+		tag += uint16(xxhash.Sum64String(key))
+	}
+	return tag
+}
+
+// TagErasure adds to Erased, in a slice of its own.
+func (c *Checkpoint) TagErasure(tag uint16) {
+	const most = 32
+	c.Erased = append([]uint16{tag}, c.Erased[:min(len(c.Erased), most-1)]...)
 }
 
 // SetShards notes the number of shards, which is 0 or 1 for a processor without them.

@@ -32,14 +32,18 @@ type file struct {
 	// openStages is called at the first line, with the number of shards in the export, or 0 for a plain file.
 	openStages func(exported int) ([]*stage, error)
 
-	header    *export.Header // of the first shard; nil for a plain file
-	parents   int            // the number of shards in the file
-	stages    []*stage
-	rule      *placement.Rule
-	positions map[stream.TopicPartition]form.Position
-	inputs    map[string]bool // also those whose positions are left out
-	unseen    map[string]bool // the names in Drop and Keep that no line has had
-	unsplit   []string        // the first names for which the options choose no shard
+	header       *export.Header // of the first shard; nil for a plain file
+	parents      int            // the number of shards in the file
+	stages       []*stage
+	rule         *placement.Rule
+	positions    map[stream.TopicPartition]form.Position
+	inputs       map[string]bool // also those whose positions are left out
+	unseen       map[string]bool // the names in Drop and Keep that no line has had
+	unsplit      []string        // the first names for which the options choose no shard
+	copied       []string        // the first names whose entries were copied to only some shards
+	composite    []string        // the first names in ByKey that have keys of several parts
+	isRuledOut   bool            // the Partitioner is not the one that has placed the keys
+	hasMovedKeys bool            // one has gone to a shard that is no heir of its own
 
 	entries, dropped int64
 	droppedNames     []string // the first of them
@@ -79,6 +83,9 @@ func (f *file) read(ctx context.Context, r io.Reader, progress look.Progress) er
 		return fault.Invalid("the file has no table, window, timer or join named %q", slices.Sorted(maps.Keys(f.unseen)))
 	case len(f.unsplit) > 0:
 		return errUnsplit(f.unsplit)
+	case f.hasMovedKeys && len(f.copied) > 0:
+		return fault.Invalid(`keys change their shards, and the copies of %q would not follow them; delete "shard" from those lines, `+
+			"and keep one line for each key", f.copied)
 	}
 	return nil
 }
@@ -99,6 +106,8 @@ func (f *file) begin(h *export.Header) (err error) {
 
 func (f *file) take(line export.Line) error {
 	switch {
+	case line.Header != nil && f.options.Partitioner != nil:
+		f.isRuledOut = f.isRuledOut || slices.Contains(line.Header.RuledOut, f.rule.Name())
 	case line.Position != nil:
 		return f.takePosition(line)
 	case line.Entry != nil:

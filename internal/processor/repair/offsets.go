@@ -74,7 +74,8 @@ func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream
 	} else {
 		im.noteMoves(old, offsets)
 	}
-	if im.file.isSplit() && !im.options.AllowMisplaced {
+	readsAnew := im.file.isSplit() || im.file.hasMovedKeys || (im.options.Recompute && len(im.file.stages) > 1)
+	if readsAnew && !im.options.AllowMisplaced {
 		return offsets, im.checkUnread(ctx, inputs, offsets)
 	}
 	return offsets, nil

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -82,14 +83,20 @@ func (f *file) placeEntry(line export.Line) error {
 	case form.IsJoinClosed(e.Name): // it is a part of the clock
 		return f.copyEntry(line)
 	case slices.Contains(o.ByKey, name):
+		if strings.Contains(key, form.Separator) {
+			f.composite = noteName(f.composite, name)
+		}
 		return f.placeByKey(line, key)
 	case slices.Contains(o.ByFirstPart, name):
 		return f.placeByKey(line, form.SplitParts(key)[0])
 	case slices.Contains(o.Copy, name) && (e.Kind != form.KindTable || e.HasJoinKeys()):
 		return fault.Invalid("only a table can be copied to each shard, and each copy of %q would fire", name)
 	case slices.Contains(o.Copy, name):
+		if line.Shard != nil {
+			f.copied = noteName(f.copied, name)
+		}
 		return f.copyEntry(line)
-	case f.isSplit() || line.Shard == nil:
+	case f.isSplit() || f.isRuledOut || line.Shard == nil:
 		f.unsplit = noteName(f.unsplit, name)
 		return nil
 	}
@@ -113,7 +120,8 @@ func (f *file) placeByKey(line export.Line, key string) error {
 	if err != nil {
 		return err
 	}
-	if line.Shard != nil && shard%f.parents != line.ShardIndex() && !f.options.replacesClock() {
+	f.hasMovedKeys = f.hasMovedKeys || (line.Shard != nil && shard%f.parents != line.ShardIndex())
+	if f.hasMovedKeys && !f.options.replacesClock() {
 		return line.Refuse(fmt.Errorf("its key belongs to shard %d, which does not come from its shard %d; so the choice for %q is wrong, or "+
 			"--partitioner (ImportOptions.Partitioner) is not the program's", shard, line.ShardIndex(), line.Entry.Declared()))
 	}
@@ -152,7 +160,7 @@ func (im *importer) checkUnread(ctx context.Context, inputs map[string]input, of
 	}
 	wayOut := "let the processor catch up first, and export again"
 	if im.options.Recompute {
-		wayOut = "compute again before the split"
+		wayOut = "to compute again, let a processor without shards read the input, and split that"
 	}
 	err := im.target.ReadInputs(ctx, starts, ends, poll.MaxBytes, func(r *stream.Record) error {
 		if err := im.file.rule.Check(r, len(inputs[r.Topic].partitions)); err != nil {

@@ -12,6 +12,9 @@ type Member struct {
 	Generation int32
 }
 
+// rank keeps a script from taking shards that a service could run. Only the members of the highest rank get any.
+func (m Member) rank() int { return -slices.Index([]bool{m.HasInputs, m.HasHandlers, true}, true) }
+
 // bond is what ties an instance to a shard, as a set of the lists in its Report.
 type bond uint8
 
@@ -33,14 +36,12 @@ type maker struct {
 // Make returns the plan for a number of shards. It is the same for any order of the members, and empty if there are none.
 func Make(members []Member, shards int) (p Plan) {
 	members = slices.SortedFunc(slices.Values(members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
-	var guests []Member
-	if slices.ContainsFunc(members, func(m Member) bool { return m.HasInputs }) {
-		guests = slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.HasInputs })
-		members = slices.DeleteFunc(members, func(m Member) bool { return !m.HasInputs })
-	}
 	if len(members) == 0 {
 		return p
 	}
+	highest := slices.MaxFunc(members, func(a, b Member) int { return a.rank() - b.rank() }).rank()
+	guests := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.rank() == highest })
+	members = slices.DeleteFunc(members, func(m Member) bool { return m.rank() < highest })
 
 	m := newMaker(members, shards)
 	m.findOwners()

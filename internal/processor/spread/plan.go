@@ -6,7 +6,7 @@
 //
 // # Invariants
 //
-//   - A shard leaves its owner only for a warm instance, unless the owner has no inputs and another instance has.
+//   - A shard leaves its owner only for a warm instance, unless the owner has no inputs or no handlers, and another instance has.
 //   - The targets are even, and as many of them as possible are the present owners.
 //   - No warm copy is given up before the target and the standby are warm.
 //
@@ -31,9 +31,10 @@ type Instance struct {
 // Report is what an instance says of itself. Its lists have the numbers of shards.
 type Report struct {
 	Instance
-	HasInputs bool  `json:"has_inputs,omitzero"`
-	Cached    []int `json:"cached,omitempty"` // it has a copy, or a part of one
-	Warm      []int `json:"warm,omitempty"`   // that copy has caught up
+	HasInputs   bool  `json:"has_inputs,omitzero"`
+	HasHandlers bool  `json:"has_handlers,omitzero"`
+	Cached      []int `json:"cached,omitempty"` // it has a copy, or a part of one
+	Warm        []int `json:"warm,omitempty"`   // that copy has caught up
 	// These repeat its parts in the last plan, so that any instance can make the next.
 	Owner   []int `json:"owner,omitempty"`
 	Target  []int `json:"target,omitempty"`
