@@ -55,9 +55,9 @@ const (
 
 // logSettings returns the settings for a topic's logs. With DeleteFinished, it lowers the default segment size on a small disk, for two
 // reasons: GC must find room in the reserve to copy a segment, and a queue's history can free no less than a segment at a time.
-func (b *Broker) logSettings(topic string, cfg *topicConfig) log.Settings {
+func (b *Broker) logSettings(t *Topic, cfg *topicConfig) log.Settings {
 	settings := cfg.Settings
-	settings.SegmentBytes = b.fitStateSegment(topic, settings.SegmentBytes)
+	settings.SegmentBytes = b.fitStateSegment(t, settings.SegmentBytes)
 	if _, isGiven := cfg.given["segment.bytes"]; isGiven || !cfg.DeleteFinished || b.o.MinFree <= 0 {
 		return settings
 	}

@@ -162,7 +162,7 @@ func (p *Partition) installLog(f *LogHandle) {
 	p.sketch.unloaded.Store(nil)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
-		f.l.Configure(p.b.logSettings(p.tp.Topic, cfg))
+		f.l.Configure(p.b.logSettings(p.t, cfg))
 	}
 	p.clean.markPending()
 	if f.l.StartOffset() > 0 {
@@ -234,7 +234,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		RecoveryPoint:  st.RecoveryPoint,
 		JournalledEnd:  journalledEnd,
 		Epoch:          b.epoch.Load(),
-		Settings:       p.b.logSettings(p.tp.Topic, p.t.config.Load()),
+		Settings:       p.b.logSettings(p.t, p.t.config.Load()),
 		MinFree:        b.o.MinFree,
 		Reserve:        b.reserve,
 		Syncs:          b.syncs,

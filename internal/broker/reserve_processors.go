@@ -58,7 +58,8 @@ func mayHaveRecords(p *Partition) bool {
 	return f == nil || f.l.StartOffset() < f.l.EndOffset()
 }
 
-// On a small disk, a segment of a state topic has at most a quarter of the default reserve, but is not lowered below leastStateSegment.
+// On a small disk, the newest segments of a state topic together have at most a quarter of the default reserve, but none is
+// lowered below leastStateSegment.
 const (
 	stateSegmentsPerDisk = 80
 	leastStateSegment    = 256 << 10
@@ -66,13 +67,14 @@ const (
 
 // fitStateSegment lowers the segment size of a processor's state topic on a small disk. Compaction leaves out the newest segment, whose
 // old values must not use up the reserve.
-func (b *Broker) fitStateSegment(topic string, bytes int64) int64 {
-	if b.o.MinFree <= 0 || !strings.HasPrefix(topic, kafka.StateTopicPrefix) {
+func (b *Broker) fitStateSegment(t *Topic, bytes int64) int64 {
+	if b.o.MinFree <= 0 || !strings.HasPrefix(t.Name(), kafka.StateTopicPrefix) {
 		return bytes
 	}
 	_, total, err := b.o.FS.Free(b.o.Dir)
 	if err != nil {
 		return bytes
 	}
-	return min(bytes, max(total/stateSegmentsPerDisk, leastStateSegment))
+	shards := int64(max(t.PartitionCount(), 1))
+	return min(bytes, max(total/stateSegmentsPerDisk/shards, leastStateSegment))
 }

@@ -493,7 +493,7 @@ func (t *Topic) configure(given map[string]string) error {
 	cfg := t.config.Load()
 	for _, p := range t.loadedPartitions() {
 		if f := p.handle.Load(); f != nil {
-			f.l.Configure(t.b.logSettings(t.Name(), cfg))
+			f.l.Configure(t.b.logSettings(t, cfg))
 		}
 		p.clean.markPending()
 	}

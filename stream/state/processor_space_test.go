@@ -188,6 +188,25 @@ func TestInputThatHasFilledTheDisk(t *testing.T) {
 	}
 }
 
+func TestShardsWorkOffAFullDisk(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(32 << 20)
+		r.openOn(disk, stream.Options{})
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 3, DeleteFinished: true})
+		m := r.startShards(3, summing)
+		m.catchUp()
+		m.run.stop()
+		const key = "0" // the only one of fillInput
+		kit.Eq(r, "its shard has a transactional id of its own", m.For(key) != m.All()[0], true)
+		sent := r.fillInput(1, 2000)
+
+		m = r.startShards(3, summing)
+		kit.Advance(20 * time.Minute)
+		kit.Eq(r, "the sum", kit.Must(m.sumOf(key))(r), sent)
+	})
+}
+
 // A processor that frees no input leaves the reserve to those that do.
 func TestReserveIsOnlyForFreeingInput(t *testing.T) {
 	for _, deletesFinished := range []bool{false, true} {
