@@ -128,14 +128,14 @@ func TestReaderOfShards(t *testing.T) {
 		reader := r.startReader(script)
 		m := r.startShards(4, func(p *state.Processor) {
 			events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error {
-				sums.Put(tx, "k5 partition", int64(e.Partition))
+				sums.Put(tx, "a partition", int64(e.Partition))
 				return addToSum(ctx, tx, e)
 			})
 		})
 		m.catchUp()
 		r.sendMany(300, 300)
 		kit.Check(r, reader.CatchUp(r.Context()))
-		want := slices.Repeat([]string{"k5 partition"}, 4)
+		want := slices.Repeat([]string{"a partition"}, 4)
 		for i := range 300 {
 			want = append(want, fmt.Sprint("k", i))
 		}
@@ -157,7 +157,7 @@ func TestReaderOfShards(t *testing.T) {
 		kit.Says(r, reader.View(r.Context(), func(v *state.View) error {
 			n, _ := sums.Get(v, m.keyIn(3))
 			kit.Eq(r, "the sum", n, 2)
-			sums.Get(v, "k5 partition")
+			sums.Get(v, "a partition")
 			return nil
 		}), stream.ErrInvalidConfig, "different values in shards 0 and 1")
 

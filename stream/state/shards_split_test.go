@@ -87,6 +87,7 @@ func TestSplitKeepsResults(t *testing.T) {
 				kit.Eq(r, "notes", r.mustImport(file, splitInto(shards)), "")
 			}
 			kit.Eq(r, "clocks", strings.Count(r.export(), `"clock":"2000`), shards)
+			kit.Eq(r, "positions", strings.Count(r.export(), `"input"`), shards)
 			r.runToEnd(shards)
 		}
 		kit.Check(r, r.startShards(8, everything).Drain(r.Context()))
@@ -103,6 +104,20 @@ func TestSplitKeepsResults(t *testing.T) {
 		r.config.Name = "whole"
 		r.start(everything).drain()
 		streamtest.RequireValuesInAnyOrder(r, r.read(out.Topic)[len(ofShards):], ofShards...)
+	})
+}
+
+// Each new shard knows which windows have closed, and which values of a join are gone.
+func TestSplitKeepsWhatHasClosed(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 3})
+		r.sendNumbers(1)
+		in := r.start(everything)
+		kit.Advance(day + time.Hour)
+		in.stop()
+		r.mustImport(r.export(), splitInto(3))
+		file := r.export()
+		kit.Eq(r, "marks", []int{strings.Count(file, `ms","closed"`), strings.Count(file, "join left closed")}, []int{3, 3})
 	})
 }
 

@@ -111,6 +111,29 @@ func TestShardMovesOnlyToWarmInstance(t *testing.T) {
 	})
 }
 
+// A shard that moves commits its running call first, so no handler runs twice.
+func TestHandoverRepeatsNoCall(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		var calls atomic.Int32
+		slow := func(p *state.Processor) {
+			events.Handle(p, func(ctxType, *state.Tx, record) error {
+				calls.Add(1)
+				time.Sleep(4 * time.Second)
+				return nil
+			})
+		}
+		a := r.join("a", 2, slow)
+		a.catchUp()
+		r.send(a.keyIn(0), 1)
+		r.send(a.keyIn(1), 1)
+		b := r.join("b", 2, slow)
+		r.spread()
+		b.catchUp()
+		b.wantOwners("ab")
+		kit.Eq(r, "calls", calls.Load(), 2)
+	})
+}
+
 // Instances on a served engine and on its clients share the shards, whichever kind comes or goes.
 func TestShardsOnEngineAndItsClients(t *testing.T) {
 	t.Parallel()
@@ -381,6 +404,8 @@ func TestShardCachesFollowTheirShards(t *testing.T) {
 			r.spread()
 		}
 		file := r.export()
+		kit.Eq(r, "an export from some caches", kit.Must(r.tryExport(state.ExportOptions{Cache: filepath.Join(root, "a")}))(r), file)
+		kit.Eq(r, "shards without one", r.log.Count("is exported from the state topic"), 1)
 
 		kit.Check(r, repair.Delete(r.Context(), r.client, "p"))
 		kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), events.Topic))

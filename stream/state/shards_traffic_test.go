@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 // traffic counts what one instance exchanges with its broker.
@@ -87,7 +88,10 @@ func busiest(all []traffic, fn func()) (requests, bytes int64) {
 func TestTrafficOfShards(t *testing.T) {
 	t.Parallel()
 	for _, instances := range kit.Size([]int{2}, []int{4, 16, 64}) {
-		inBubble(t, true, func(r *rig) {
+		inBubble(t, false, func(r *rig) {
+			server := kit.Must(wire.Serve(r.eng, nil, &wire.Options{MaxConnections: 100_000}))(r)
+			r.Cleanup(func() { _ = server.Close() })
+			r.broker = &streamtest.KafkaBroker{Addr: server.Addr(), Dial: server.Dial}
 			shards := 4 * instances
 			r.config.Logger = slog.New(slog.NewTextHandler(&r.log, nil))
 			all := make([]traffic, instances)
