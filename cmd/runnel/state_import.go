@@ -28,6 +28,11 @@ interrupted later, the processor does not run until you repeat it. A missing dat
 The file becomes the whole state, also with --table. A processor that has a state needs --replace, and also --force
 unless the file is an export of that state.
 
+Shards:
+  The processor gets the shards of the export, or with --shards a multiple of them. A split, and rows for a processor
+  with shards, need --by-key, --by-first-part or --copy for each table, window, timer and join.
+  Each input needs a multiple of that many partitions, and its unread records must lie in the shards of their keys.
+
 Rows (--table):
   The file is CSV with a header, or has a JSON object on each line; see 'runnel produce --help' for the dialects.
   --key-field a,b makes the key state.Key(a, b), and b:number makes that part state.Number(b). A key may occur once.
@@ -56,6 +61,7 @@ func stateImport(a *app) *cobra.Command {
 	c := dirCommand("import", stateImportHelp,
 		`runnel state import ./data --processor meter --file meter.jsonl --replace
 runnel state import ./data --processor ledger --file ledger.jsonl --replace --recompute --keep accounts,postings
+runnel state import ./data --processor meter --file meter.jsonl --replace --shards 4 --by-key totals,hourly --copy seen
 runnel state import ./data --processor meter --file totals.csv --table totals --key-field customer --value-field total`,
 		im.run)
 	c.PreRunE = func(c *cobra.Command, _ []string) error { return im.checkFlags(c) }
@@ -77,7 +83,22 @@ runnel state import ./data --processor meter --file totals.csv --table totals --
 	})
 	nameFlag(c, &req.Table, "table", "the file is no export, but has the rows for the table of this `name`")
 	im.rows.addFlags(c)
+	im.addShardFlags(c)
 	return c
+}
+
+func (im *stateImporter) addShardFlags(c *cobra.Command) {
+	req := &im.req
+	c.Flags().Func("shards", "split the state into this `number` of shards", func(s string) error {
+		count, err := parseNumber(s, int32(1))
+		req.Shards = int(count)
+		return err
+	})
+	namesFlag(c, &req.ByKey, "by-key", "put each entry of these `names` into the shard of its key")
+	namesFlag(c, &req.ByFirstPart, "by-first-part", "put each entry of these `names` into the shard of its key's first part")
+	namesFlag(c, &req.Copy, "copy", "copy the tables of these `names` to each new shard that comes from their old one")
+	nameFlag(c, &req.Partitioner, "partitioner", "the `name` of Config.Partitioner, if it is set: crc32 (librdkafka) or fnv1a (sarama)")
+	c.Flags().BoolVar(&req.AllowMisplaced, "allow-misplaced", false, "split even if unread records lie in other shards than their keys")
 }
 
 func (im *stateImporter) checkFlags(c *cobra.Command) error {

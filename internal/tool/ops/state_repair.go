@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/look"
+	"github.com/runnelmq/runnel/internal/processor/placement"
 	staterepair "github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -88,6 +89,13 @@ type StateImportRequest struct {
 	Clock      time.Time `json:"clock,omitzero"`
 	Replace    bool      `json:"replace,omitzero"`
 	Force      bool      `json:"force,omitzero"`
+
+	Shards         int      `json:"shards,omitzero"`
+	ByKey          []string `json:"by_key,omitzero"`
+	ByFirstPart    []string `json:"by_first_part,omitzero"`
+	Copy           []string `json:"copy,omitzero"`
+	Partitioner    string   `json:"partitioner,omitzero"` // see placement.Named
+	AllowMisplaced bool     `json:"allow_misplaced,omitzero"`
 }
 
 // StateChanged is the result of DeleteState.
@@ -115,6 +123,10 @@ func (c stateChanger) result(name, action string) StateChanged {
 }
 
 func (c stateChanger) importFile(ctx context.Context, b backendClient, req StateImportRequest, out Out[StateImported]) error {
+	partitioner, err := placement.Named(req.Partitioner)
+	if err != nil {
+		return err
+	}
 	if c.execute && !out.inProgram() {
 		if err := removeStoredInstances(ctx, b.engine, req.Processor); err != nil {
 			return err
@@ -122,6 +134,8 @@ func (c stateChanger) importFile(ctx context.Context, b backendClient, req State
 	}
 	report, err := staterepair.Import(ctx, b.client, req.Processor, req.Content, staterepair.Options{
 		Drop: req.Drop, Recompute: req.Recompute, Keep: req.Keep, Table: string(req.Table), ResetClock: req.ResetClock, Clock: req.Clock,
+		Shards: req.Shards, ByKey: req.ByKey, ByFirstPart: req.ByFirstPart, Copy: req.Copy,
+		Partitioner: partitioner, AllowMisplaced: req.AllowMisplaced,
 		Replace: req.Replace, Force: req.Force, DryRun: !c.execute, Logger: warningsTo(out),
 	}, progressTo(out))
 	if errors.Is(err, stream.ErrGroupNotEmpty) && !out.inProgram() {
