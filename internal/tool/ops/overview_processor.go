@@ -36,6 +36,11 @@ type ProcessorSummary struct {
 	Holding   []HeldPartition `json:"holding,omitzero"` // without those in Awaited
 	Awaited   []HeldPartition `json:"awaited,omitzero"`
 	Unhandled []Text          `json:"unhandled,omitzero"`
+
+	// Shards has the same for each shard, without a Name. One of which the program has no copy IsAbsent.
+	Shards []ProcessorSummary `json:"shards,omitzero"`
+	// LacksState says that the clock and the counts of the shard, or of one of the Shards, have not been read.
+	LacksState bool `json:"lacks_state,omitzero"`
 }
 
 // InputSummary is stream.InputMetrics.
@@ -68,13 +73,18 @@ func (p ProcessorSummary) DeadTopic() string { return p.Name + kafka.DeadTopicSu
 func (p ProcessorSummary) LateTopic() string { return p.Name + kafka.LateTopicSuffix }
 
 // KnowsState reports whether the clock and the counts have been read.
-func (p ProcessorSummary) KnowsState() bool { return p.Keys > 0 || !p.IsLoading && p.Error == "" }
+func (p ProcessorSummary) KnowsState() bool {
+	return !p.LacksState && (p.Keys > 0 || !p.IsLoading && p.Error == "")
+}
 
 // TakesPart reports whether the program has an instance that is the owner, or could become it.
 func (p ProcessorSummary) TakesPart() bool { return !p.IsAbsent && !p.IsReader }
 
 // HasLoaded reports whether an instance in the program has the state, so that reading it needs no copy.
-func (p ProcessorSummary) HasLoaded() bool { return !p.IsAbsent && !p.IsLoading && p.Error == "" }
+func (p ProcessorSummary) HasLoaded() bool {
+	lacksShard := slices.ContainsFunc(p.Shards, func(shard ProcessorSummary) bool { return shard.IsAbsent })
+	return !p.IsAbsent && !lacksShard && !p.IsLoading && p.Error == ""
+}
 
 // smallState is the most keys of a state that is loaded without being asked for.
 const smallState = 50_000
@@ -138,6 +148,15 @@ func summarizeProcessor(name string, m stream.ProcessorMetrics) ProcessorSummary
 		} else {
 			p.Holding = append(p.Holding, HeldPartition{tp.Topic, tp.Partition})
 		}
+	}
+	for _, shard := range m.Shards {
+		summary := summarizeProcessor("", shard)
+		summary.IsAbsent = shard.IsElsewhere
+		summary.LacksState = shard.IsElsewhere
+		p.Shards = append(p.Shards, summary)
+	}
+	if len(p.Shards) > 0 {
+		p.sumShards()
 	}
 	return p
 }

@@ -18,7 +18,7 @@ var (
 	// the lookup of that key, which costs two seeks for each collection. Errors: stream.ErrUnknownTopic for an unknown processor;
 	// stream.ErrInvalidConfig if the Table has no entries.
 	ScanState = defineOnBackend("state.scan", ReadLogs, scanState)
-	// StateHistory sends the changes that compaction has left, from the oldest on. It reads the whole state topic.
+	// StateHistory sends the changes that compaction has left, shard by shard, from the oldest on. It reads the whole state topic.
 	StateHistory = defineOnBackend("state.history", ReadLogs, stateHistory)
 )
 
@@ -88,6 +88,7 @@ type StateScanRequest struct {
 type StateEntry struct {
 	StateCollection
 	Key      Text   `json:"key"`
+	Shard    *int   `json:"shard,omitzero"`
 	Start    int64  `json:"start,omitzero"`
 	Due      int64  `json:"due"` // form.Never: none
 	IsByWall bool   `json:"by_wall,omitzero"`
@@ -99,7 +100,7 @@ type StateEntry struct {
 
 func stateEntryOf(e look.Entry) StateEntry {
 	return StateEntry{
-		StateCollection: stateCollectionOf(e.Collection), Key: Text(e.Key), Start: e.Start, Due: e.Due,
+		StateCollection: stateCollectionOf(e.Collection), Key: Text(e.Key), Shard: e.Shard, Start: e.Start, Due: e.Due,
 		IsByWall: e.IsByWall, IsOff: e.IsOff, Value: e.Value,
 	}
 }
@@ -107,7 +108,8 @@ func stateEntryOf(e look.Entry) StateEntry {
 // Entry converts it back.
 func (e StateEntry) Entry() look.Entry {
 	return look.Entry{
-		Collection: e.Collection(), Key: string(e.Key), Start: e.Start, Due: e.Due, IsByWall: e.IsByWall, IsOff: e.IsOff, Value: e.Value,
+		Collection: e.Collection(), Key: string(e.Key), Shard: e.Shard, Start: e.Start, Due: e.Due,
+		IsByWall: e.IsByWall, IsOff: e.IsOff, Value: e.Value,
 	}
 }
 

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -50,18 +51,19 @@ func surveyProcessors(ctx context.Context, b backendClient, req SurveyRequest, o
 	names = Within(req.Window, names)
 	survey.Processors = make([]ProcessorSummary, len(names))
 
-	ctx, cancel := context.WithTimeout(ctx, surveyTime)
+	limited, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	var asking sync.WaitGroup
 	for i, name := range names {
-		asking.Go(func() { survey.Processors[i] = b.surveyProcessor(ctx, name, &metrics) })
+		asking.Go(func() { survey.Processors[i] = b.surveyProcessor(limited, name, &metrics) })
 	}
 	asking.Wait()
 	if req.Name != "" && len(names) == 1 {
 		p := &survey.Processors[0]
+		b.addLagsOfShards(ctx, p) // also if their commits have used up the time
 		mayLoad := req.LoadsAny || (req.LoadsSmall && p.IsQuickToRead())
 		if mayLoad && p.Lag == nil && !p.TakesPart() {
-			b.addLagOfState(ctx, p)
+			b.addLagOfState(limited, p)
 		}
 	}
 	return out.Send(survey)
@@ -101,8 +103,9 @@ func (b backendClient) surveyProcessor(ctx context.Context, name string, metrics
 		p.addGroup(group)
 	}
 	if p.IsAbsent {
-		checkpoint, _, err := look.Last(ctx, b.client, name, form.Shard{})
-		p.addCheckpoint(checkpoint, err)
+		b.surveyAbsent(ctx, &p)
+	} else if len(p.Shards) > 0 {
+		b.surveyShards(ctx, &p)
 	}
 	return p
 }
@@ -151,13 +154,17 @@ func (b backendClient) addLagOfState(ctx context.Context, p *ProcessorSummary) {
 	}
 
 	byTopic := map[string]int64{}
+	byPartition := map[int32]int64{}
 	for _, at := range positions {
 		ends, err := b.client.Admin().EndOffsets(ctx, at.TopicPartition)
 		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) { // beside a program, a partition without records is unknown
 			return
 		}
-		byTopic[at.Topic] += max(ends[at.TopicPartition].Offset-at.Offset, 0)
+		lag := max(ends[at.TopicPartition].Offset-at.Offset, 0)
+		byTopic[at.Topic] += lag
+		byPartition[at.Partition] += lag
 	}
+	p.divideLag(byPartition)
 	p.Lag = new(int64(0))
 	for topic, lag := range byTopic {
 		p.input(topic).Lag = &lag
@@ -182,11 +189,9 @@ func (p *ProcessorSummary) addCheckpoint(c form.Checkpoint, err error) {
 	case err != nil:
 		p.Error = err.Error()
 		return
-	case c.IsImporting:
-		p.Error = look.ErrImporting.Error()
-		return
 	}
-	p.Owner = Text(c.Owner)
+	p.LacksState = false
+	p.Owner = cmp.Or(p.Owner, Text(c.Owner)) // the plan of the group is newer than a commit
 	p.Keys = c.Digest.Keys
 	p.Late, p.Dead = c.Late, c.Dead
 	p.IsDrained = c.Clock.Drain.IsOver()

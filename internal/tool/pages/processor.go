@@ -87,8 +87,8 @@ func (c processorCard) StuckAddress() string {
 func (c processorCard) OwnerText() string {
 	switch {
 	case c.IsOwner:
-		return "this instance"
-	case c.Error != "":
+		return c.ownShare()
+	case c.Error != "" && (!c.IsAbsent || c.Owner == ""):
 		return "unknown"
 	case c.Members != nil && *c.Members == 0:
 		return "none"
@@ -96,6 +96,8 @@ func (c processorCard) OwnerText() string {
 		return printableText(c.Owner)
 	case c.IsLoading, c.Members == nil && !c.TakesPart():
 		return "unknown"
+	case len(c.Shards) > 0:
+		return "other instances"
 	}
 	return "another instance"
 }
@@ -156,6 +158,7 @@ type processorScreen struct {
 	Card       processorCard
 	Key        string // in the search field
 	Charts     []chart
+	Shards     *shardTable
 	HasGroup   bool // with a screen
 	HidesState bool
 }
@@ -189,6 +192,7 @@ func (v *visit) showProcessor() error {
 	if v.overview != nil {
 		s.HasGroup = slices.ContainsFunc(v.overview.Groups, func(g ops.GroupSummary) bool { return string(g.Group) == name })
 	}
+	s.Shards = v.shardTableOf(p)
 	s.HidesState = !v.showsState()
 	s.Charts = []chart{v.site.processorTrends.lagChart(p), v.site.processorTrends.clockChart(p, survey.Now)}
 	if err := v.renderLive("processor-screen", s); err != nil {

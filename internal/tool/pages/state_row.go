@@ -142,13 +142,14 @@ type entryRow struct {
 	Collection *collectionRow // nil in the list of one collection
 	Key        string         // "": it is hidden
 	Address    string
+	Shard      *int
 	When       string
 	preview
 	More string // the address of the entries that the list leaves out after this one
 }
 
 func newEntryRow(processor string, e shownEntry, valueLength int) entryRow {
-	row := entryRow{When: describeTimes(e.Entry), preview: newExcerpt(e.Value, valueLength)}
+	row := entryRow{Shard: e.Shard, When: describeTimes(e.Entry), preview: newExcerpt(e.Value, valueLength)}
 	if !e.lacksKey {
 		key, _ := applicationKey(e.Entry)
 		row.Key, row.Address = shortKey(key), keyAddress(processor, key)
