@@ -3,6 +3,7 @@ package stream
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -86,6 +87,7 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 	states := newMetricTable(prefix, ProcessorMetrics.stateRows, label)
 	clocks := newMetricTable(prefix, ProcessorMetrics.clockRows, label)
 	inputs := newMetricTable(prefix+"input_", InputMetrics.rows, label, "topic")
+	shards := newMetricTable(prefix+"shard_", ProcessorMetrics.shardRows, label, "shard")
 	for _, name := range slices.Sorted(maps.Keys(processors)) {
 		m := processors[name]
 		if m.Lag >= 0 {
@@ -93,6 +95,8 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 		}
 		if m.knowsState() {
 			states.add(m, labelValue(name))
+		} else if slices.ContainsFunc(m.Shards, ProcessorMetrics.knowsState) {
+			states.addSome(m, func(row string) bool { return row == "drained" }, labelValue(name))
 		}
 		if m.knowsState() && !m.Clock.IsZero() {
 			clocks.add(m, labelValue(name))
@@ -104,13 +108,48 @@ func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []
 				inputs.addSome(input, isKnown, labelValue(name), labelValue(topic))
 			}
 		}
+		for i, shard := range m.Shards {
+			if !shard.IsElsewhere { // or the series would grow with the shards times the instances
+				shards.addSome(shard, shard.knowsShardRow, labelValue(name), strconv.Itoa(i))
+			}
+		}
 	}
-	return slices.Concat(instances.families, lags.families, states.families, clocks.families, inputs.families)
+	return slices.Concat(instances.families, lags.families, states.families, clocks.families, inputs.families, shards.families)
 }
 
 // knowsState reports whether the figures about the state are valid. They are not while the instance loads, or if it failed before
 // loading. Exporting them then would drop the counters to 0 at each start, and their recovery would look like new dead letters.
-func (m ProcessorMetrics) knowsState() bool { return !m.IsLoading && (m.Err == nil || m.Keys > 0) }
+// So would the sum of only some shards, whenever one moves.
+func (m ProcessorMetrics) knowsState() bool {
+	lacksShard := slices.ContainsFunc(m.Shards, func(shard ProcessorMetrics) bool { return !shard.knowsState() })
+	return !m.IsElsewhere && !lacksShard && !m.IsLoading && (m.Err == nil || m.Keys > 0)
+}
+
+func (m ProcessorMetrics) knowsShardRow(row string) bool {
+	switch row {
+	case "owner", "stuck", "waiting":
+		return true
+	case "lag_offsets":
+		return m.Lag >= 0
+	case "clock_seconds":
+		return m.knowsState() && !m.Clock.IsZero()
+	}
+	return m.knowsState()
+}
+
+func (m ProcessorMetrics) shardRows() []metricRow {
+	isWaiting := len(m.Awaited) > 0 && len(m.Awaited) == len(m.Holding)
+	return []metricRow{
+		gauge("owner", "1 while this instance runs the shard's handlers, else 0.", oneIf(m.IsOwner)),
+		gauge("stuck", "1 while the shard is stuck on a record, a window or a timer, else 0.", oneIf(m.Stuck != "")),
+		gauge("waiting", "1 while the shard only waits within an input's MaxDelay, else 0.", oneIf(isWaiting)),
+		gauge("lag_offsets", "Offsets between the shard's committed positions and the ends of its partitions.", float64(m.Lag)),
+		gauge("keys", "Live records in the shard's partition of the state topic.", float64(m.Keys)),
+		gauge("clock_seconds", "The shard's clock at its last commit, as Unix time.", float64(m.Clock.UnixMilli())/1000),
+		counter("late_records_total", "Late records of the shard, on whichever instance.", float64(m.Late)),
+		counter("dead_letters_total", "Dead letters of the shard, on whichever instance.", float64(m.Dead)),
+	}
+}
 
 func (m ProcessorMetrics) instanceRows(now time.Time) []metricRow {
 	var stuckFor time.Duration

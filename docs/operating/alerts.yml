@@ -7,11 +7,16 @@ groups:
     rules:
       # A processor leaves records unread on purpose while it waits within an input's MaxDelay. Its group's lag may come from
       # a server, so only the name is matched. If several deployments share a name, add the label that tells them apart to "on".
+      # A shard that waits does not excuse another, which has a lasting lag and a clock that is 5 minutes behind.
       - alert: RunnelGroupLagging
         expr: |
           last_over_time(runnel_group_lag_seconds[3m]) > 300
           unless on (group) label_replace(
-            max_over_time(runnel_processor_awaited_partitions[3m]) > 0 unless last_over_time(runnel_processor_holding_partitions[3m]) > 0,
+            max_over_time(runnel_processor_awaited_partitions[3m]) > 0 unless last_over_time(runnel_processor_holding_partitions[3m]) > 0
+            unless on (job, processor) (
+              min_over_time(runnel_processor_shard_lag_offsets[3m]) > 0
+              unless on (job, processor, shard) max_over_time(runnel_processor_shard_waiting[3m]) == 1
+              unless on (job, processor, shard) time() - last_over_time(runnel_processor_shard_clock_seconds[3m]) < 300),
             "group", "$1", "processor", "(.+)")
         for: 5m
         labels: {severity: warning}
@@ -94,12 +99,20 @@ groups:
         annotations:
           summary: 'The relay of outbox {{ $labels.outbox }} keeps failing'
 
-      # The count is part of the state, so it survives a restart, and a new instance begins with it. The second line takes a
-      # processor that is new as a whole, and has made dead letters before its first scrape.
+      # The count is part of the state, so it survives a restart, and a new instance begins with it. The parts with "offset" take a
+      # processor that is new as a whole, and has made dead letters before its first scrape. A shard's count is followed from one
+      # instance to the next, and the processor gets one alert.
       - alert: RunnelProcessorDeadLetters
         expr: |
-          increase(runnel_processor_dead_letters_total[1h]) > 0
-          or (last_over_time(runnel_processor_dead_letters_total[3m]) > 0
+          (
+            increase(runnel_processor_dead_letters_total[1h]) > 0
+            or (last_over_time(runnel_processor_dead_letters_total[3m]) > 0
+              unless on (job, processor) last_over_time(runnel_processor_dead_letters_total[1d] offset 55m))
+          ) unless on (job, processor) last_over_time(runnel_processor_shard_dead_letters_total[1h])
+          or sum by (job, processor) (
+            increase((max by (job, processor, shard) (last_over_time(runnel_processor_shard_dead_letters_total[3m])))[1h:1m])) > 0
+          or (max by (job, processor) (last_over_time(runnel_processor_shard_dead_letters_total[3m])) > 0
+            unless on (job, processor) last_over_time(runnel_processor_shard_dead_letters_total[1d] offset 55m)
             unless on (job, processor) last_over_time(runnel_processor_dead_letters_total[1d] offset 55m))
         labels: {severity: warning}
         annotations:
@@ -108,16 +121,26 @@ groups:
       # This count is part of the state too.
       - alert: RunnelProcessorLateRecords
         expr: |
-          increase(runnel_processor_late_records_total[1h]) > 0
-          or (last_over_time(runnel_processor_late_records_total[3m]) > 0
+          (
+            increase(runnel_processor_late_records_total[1h]) > 0
+            or (last_over_time(runnel_processor_late_records_total[3m]) > 0
+              unless on (job, processor) last_over_time(runnel_processor_late_records_total[1d] offset 55m))
+          ) unless on (job, processor) last_over_time(runnel_processor_shard_late_records_total[1h])
+          or sum by (job, processor) (
+            increase((max by (job, processor, shard) (last_over_time(runnel_processor_shard_late_records_total[3m])))[1h:1m])) > 0
+          or (max by (job, processor) (last_over_time(runnel_processor_shard_late_records_total[3m])) > 0
+            unless on (job, processor) last_over_time(runnel_processor_shard_late_records_total[1d] offset 55m)
             unless on (job, processor) last_over_time(runnel_processor_late_records_total[1d] offset 55m))
         labels: {severity: warning}
         annotations:
           summary: 'Windows of processor {{ $labels.processor }} lack records that came late; see the topic {{ $labels.processor }}.late'
 
       # A restarted processor is not stuck until it has loaded its state, so this takes the highest value of the last minutes.
+      # The alert of a shard has no label of an instance, so it lasts when the shard moves.
       - alert: RunnelProcessorStuck
-        expr: max_over_time(runnel_processor_stuck[3m]) == 1
+        expr: |
+          max_over_time(runnel_processor_stuck[3m]) == 1 unless on (job, processor) last_over_time(runnel_processor_shard_stuck[3m])
+          or max by (job, processor, shard) (max_over_time(runnel_processor_shard_stuck[3m])) == 1
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -231,6 +231,34 @@ func TestProcessors(t *testing.T) {
 	}
 }
 
+// An instance has series only for its own shards, and no sum that would jump when one of them moves.
+func TestProcessorShards(t *testing.T) {
+	awaited := make([]stream.TopicPartition, 1)
+	own := stream.ProcessorMetrics{
+		IsOwner: true, Lag: 2, Clock: time.UnixMilli(3500), Keys: 4, Late: 5, Dead: 6, Stuck: "a timer", Holding: awaited, Awaited: awaited,
+	}
+	m := snapshot{Processors: map[string]stream.ProcessorMetrics{
+		"plain": own,
+		"all":   {Dead: 12, Shards: []stream.ProcessorMetrics{own, own}},
+		"some":  {Dead: 6, IsElsewhere: true, Shards: []stream.ProcessorMetrics{{IsElsewhere: true}, own}},
+		"down":  {Dead: 6, Keys: 4, Err: stream.ErrCorrupt, Shards: []stream.ProcessorMetrics{{Err: stream.ErrCorrupt, Lag: -1}, own}},
+	}}
+	text := gather(t, prom.NewCollector(m, nil))
+	want := []string{`runnel_processor_dead_letters_total{processor="all"} 12`, `runnel_processor_drained{processor="some"} 0`}
+	for name, value := range map[string]string{
+		"owner": "1", "stuck": "1", "waiting": "1", "lag_offsets": "2", "clock_seconds": "3.5", "keys": "4",
+		"late_records_total": "5", "dead_letters_total": "6",
+	} {
+		want = append(want, "runnel_processor_shard_"+name+`{processor="some", shard="1"} `+value)
+	}
+	requireLines(t, parse(t, text), want...)
+	for name, count := range map[string]int{"dead_letters_total": 2, "shard_dead_letters_total": 4, "shard_lag_offsets": 4, "shard_owner": 5} {
+		kit.Eq(t, "series of "+name, bytes.Count(text, []byte("\nrunnel_processor_"+name+"{")), count)
+	}
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, prometheus.Labels{"shard": "eu"}))),
+		`runnel_processor_shard_keys{job_shard="1", processor="some", shard="eu"} 4`)
+}
+
 // An input has series once it has had an event. An awaited partition does not count as holding, and a drain puts no input behind.
 func TestProcessorInputs(t *testing.T) {
 	inputs := map[string]stream.InputMetrics{"events": {Newest: time.UnixMilli(3500), Behind: time.Minute, Slowest: 4}, "empty": {}}
