@@ -55,6 +55,7 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 		})
 	topicFlag(c, &p.req.Topic)
 	numberFlag(c, &p.partition, "partition", -1, "the partition's `number` for all records; -1: by key, also in JSON")
+	nameFlag(c, &p.req.Partitioner, "partitioner", "where the key decides, hash it by this `name`: crc32 (librdkafka) or fnv1a (sarama)")
 	choiceFlag(c, &p.format.syntax, "format",
 		map[string]inputSyntax{"lines": linesSyntax, "json": jsonSyntax, "csv": csvSyntax},
 		"the input's `format`: lines, csv, or json, which is the default with --json")

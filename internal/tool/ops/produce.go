@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -20,6 +21,8 @@ type ProduceRequest struct {
 	Topic       string             `json:"topic"`
 	Compression stream.Compression `json:"compression,omitzero"`
 	Records     []Record           `json:"records,omitzero"`
+	// Partitioner places the records that have no partition; see placement.Named.
+	Partitioner string `json:"partitioner,omitzero"`
 	// HasJobs says that records have a due time or an id. An older program, whose queues would ignore those, does not know this field
 	// and so refuses the request.
 	HasJobs bool `json:"has_jobs,omitzero"`
@@ -54,6 +57,13 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 	if req.Confirms && b.engine != nil {
 		return b.engine.WaitRemote(ctx)
 	}
+	byKey, err := placement.Named(req.Partitioner)
+	if err != nil {
+		return err
+	}
+	if byKey == nil {
+		byKey = stream.KeyPartitioner()
+	}
 	found, err := b.client.Admin().Topics(ctx, req.Topic)
 	if err != nil || len(req.Records) == 0 {
 		return err
@@ -69,7 +79,7 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 	}
 	p, err := b.client.NewProducer(ctx, stream.ProducerConfig{
 		Acks:        acks,
-		Partitioner: givenOrKey{stream.KeyPartitioner()}, Compression: req.Compression,
+		Partitioner: givenOrKey{byKey}, Compression: req.Compression,
 		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
 		Linger: time.Second, // full batches; ProduceAll sends the rest at once
 	})
