@@ -42,6 +42,7 @@ func stateList(a *app) *cobra.Command {
 	c := dirCommand("list", `List the processors, and count the entries of their tables, windows and timers
 
 A table without entries is not listed. --json also has the positions in the inputs, and the shapes of the windows.
+With shards, the counts are their sums, the clock is the earliest, and --json has their number.
 `+stateCostHelp,
 		"runnel state ./data\nrunnel state list ./data --processor meter --json\nrunnel state list --servers kafka1:9092 --brief",
 		func(dir string) error {
@@ -70,7 +71,8 @@ It also shows the keys that have further parts: ann finds ["ann","eur"], but not
 func stateScan(a *app) *cobra.Command {
 	c, req := scanCommand(a, "scan", `Show the entries of a processor in the order of their keys
 
-All entries are of one committed instant. A running program ends the scan if its output is not read for a minute.`,
+All entries are of one committed instant, or of one for each shard.
+A running program ends the scan if its output is not read for a minute.`,
 		`runnel state scan ./data --processor meter --table totals --from a --to c
 runnel state scan ./data --processor ledger --table postings --key ann --reverse --limit 10
 runnel state scan ./data --processor meter --table totals --csv > totals.csv`)
@@ -108,6 +110,7 @@ func stateHistory(a *app) *cobra.Command {
 
 The oldest change comes first. Changes that share a commit show as one, and compaction removes all but the last.
 It reads the whole state topic, and also works if that has lost records. OFFSET is in that topic.
+Shards come one after the other, and each has its own partition there.
 
 `+stateEntriesHelp,
 		"runnel state history ./data --processor meter --table totals --key ann",

@@ -28,13 +28,14 @@ func stateExport(a *app) *cobra.Command {
 	c := dirCommand("export", `Write the whole state of a processor as JSON Lines
 
 The export is one committed instant, with the positions and the clock. The processor may be running.
+It has all shards, each at an instant of its own.
 `+stateCostHelp+`
 
 --file appears only once it is whole and synced, and only its owner can read it.
 
 If the state topic is damaged or deleted, use --cache with the Config.Dir of a stopped instance, or with NAME.state or
 NAME.kept in it. Without a cache or a backup, --accept-loss exports what the topic still has: keys may be missing, have
-older values, or be back after a deletion.`,
+older values, or be back after a deletion. A shard of which --cache has no cache is taken from the topic.`,
 		`runnel state export ./data --processor meter --file meter.jsonl
 runnel state export ./data --processor meter --file meter.jsonl --cache ./cache
 runnel state export --servers kafka1:9092 --processor meter | gzip > meter.jsonl.gz`,

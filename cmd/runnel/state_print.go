@@ -19,6 +19,7 @@ import (
 const stateEntriesHelp = `START is that of a window, or the time of a join's value. DUE is when a key expires, a window ends or a timer fires.
 A value is shown as it is if it is JSON, and otherwise as $'…'. --json prints entries as an export has them.
 In CSV, any text that a spreadsheet would take for a formula is quoted in the same way.
+If the processor has shards, the first column is SHARD, and a key is shown for each shard that has it.
 
 ` + stateKeysHelp
 
@@ -34,6 +35,7 @@ type statePrinter struct {
 	out   *output
 	isCSV bool
 
+	columns []string
 	table   *table
 	csv     *csv.Writer
 	limited []string // the collections of which --limit has left out entries
@@ -49,7 +51,9 @@ func (p *statePrinter) addFlags(c *cobra.Command) {
 	}
 }
 
+// begin sets the columns. It can be called again until there is a row.
 func (p *statePrinter) begin(columns []string) {
+	p.columns = columns
 	p.table = p.out.table(columns...)
 	if p.isCSV {
 		p.csv = csv.NewWriter(p.out)
@@ -75,6 +79,18 @@ func (p *statePrinter) row(cells ...string) error {
 	_ = p.csv.Write(cells) // Error has it
 	p.csv.Flush()
 	return p.csv.Error()
+}
+
+// rowOfShard is row with the shard in front, unless that is nil. Only the first entry tells whether a processor has shards.
+func (p *statePrinter) rowOfShard(shard *int, cells []string) error {
+	const column = "SHARD"
+	if shard == nil {
+		return p.row(cells...)
+	}
+	if p.columns[0] != column {
+		p.begin(append([]string{column}, p.columns...))
+	}
+	return p.row(append([]string{fmt.Sprint(*shard)}, cells...)...)
 }
 
 // text returns the cell for a key or a name.
@@ -134,7 +150,7 @@ func (p *statePrinter) entry(e ops.StateEntry) error {
 	if p.out.json {
 		return p.jsonLine(export.AppendEntry(nil, e.Entry()))
 	}
-	return p.row(append(p.cellsBeforeValue(e), p.value(e.Value))...)
+	return p.rowOfShard(e.Shard, append(p.cellsBeforeValue(e), p.value(e.Value)))
 }
 
 func (p *statePrinter) cellsBeforeValue(e ops.StateEntry) []string {
@@ -156,7 +172,7 @@ func (p *statePrinter) change(c ops.StateChange) error {
 		value = p.value(c.Value)
 	}
 	cells := append([]string{fmt.Sprint(c.Offset), formatMillis(c.At)}, p.cellsBeforeValue(c.StateEntry)...)
-	return p.row(append(cells, value)...)
+	return p.rowOfShard(c.Shard, append(cells, value))
 }
 
 // changeLine returns the line of the entry with the offset and the time in front. A deletion has "deleted" in place of a value.

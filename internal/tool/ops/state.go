@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,9 +29,10 @@ type StateListRequest struct {
 	CountLimit int64 `json:"count_limit,omitzero"`
 }
 
-// ProcessorState describes the last commit of a processor.
+// ProcessorState describes the last commit of a processor. With shards, it has their sums and their earliest clock.
 type ProcessorState struct {
 	Processor   string            `json:"processor"`
+	Shards      int               `json:"shards,omitzero"`
 	Commits     int64             `json:"commits"`
 	Clock       *int64            `json:"clock"` // in ms since 1970; nil: it has not started
 	Late        int64             `json:"late_records"`
@@ -106,15 +108,7 @@ func listState(ctx context.Context, b backendClient, req StateListRequest, out O
 func (p *ProcessorState) read(ctx context.Context, b backendClient, req StateListRequest, o Observer) error {
 	switch {
 	case req.Brief:
-		last, _, err := look.Last(ctx, b.client, p.Processor, form.Shard{})
-		if err != nil {
-			return err
-		}
-		if last.IsImporting {
-			return look.ErrImporting
-		}
-		p.setCheckpoint(last)
-		return nil
+		return p.readCheckpoints(ctx, b)
 	case req.Processor != "":
 		return b.withState(ctx, p.Processor, o, func(s *look.Snapshot) error { return p.count(ctx, s, req.CountLimit, o) })
 	}
@@ -127,18 +121,50 @@ func (p *ProcessorState) read(ctx context.Context, b backendClient, req StateLis
 	return p.count(ctx, s, req.CountLimit, o)
 }
 
-func (p *ProcessorState) setCheckpoint(c form.Checkpoint) {
-	p.Commits = c.Number
-	p.Late, p.Dead = c.Late, c.Dead
-	p.IsDrained = c.Clock.Drain.IsOver()
-	if c.Clock.Now != form.None {
-		p.Clock = &c.Clock.Now
+func (p *ProcessorState) readCheckpoints(ctx context.Context, b backendClient) error {
+	shards, err := look.Shards(ctx, b.client, p.Processor)
+	if err != nil {
+		return err
+	}
+	checkpoints := make([]form.Checkpoint, len(shards))
+	errs := make([]error, len(shards))
+	eachShard(shards, func(shard form.Shard) {
+		last, err := b.lastCheckpoint(ctx, p.Processor, shard)
+		checkpoints[shard.Index] = last
+		errs[shard.Index] = shard.About(err)
+	})
+	if err := cmp.Or(errs...); err != nil {
+		return err
+	}
+	p.setCheckpoints(checkpoints)
+	return nil
+}
+
+// setCheckpoints takes one checkpoint of each shard.
+func (p *ProcessorState) setCheckpoints(all []form.Checkpoint) {
+	if len(all) > 1 {
+		p.Shards = len(all)
+	}
+	p.IsDrained = true
+	for _, c := range all {
+		p.Commits += c.Number
+		p.Late += c.Late
+		p.Dead += c.Dead
+		p.IsDrained = p.IsDrained && c.Clock.Drain.IsOver()
+		if c.Clock.Now != form.None {
+			p.Clock = earlierClock(p.Clock, &c.Clock.Now)
+		}
 	}
 }
 
 // count fills in all fields from a snapshot.
 func (p *ProcessorState) count(ctx context.Context, s *look.Snapshot, limit int64, o Observer) error {
-	p.setCheckpoint(s.Parts[0].Checkpoint)
+	var checkpoints []form.Checkpoint
+	for _, part := range s.Parts {
+		checkpoints = append(checkpoints, part.Checkpoint)
+	}
+	p.setCheckpoints(checkpoints)
+
 	collections, err := s.Collections()
 	if err != nil {
 		return err

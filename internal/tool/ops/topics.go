@@ -254,7 +254,7 @@ func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChan
 		loss.Incomplete = loss.Incomplete || loss.Records > 0 && finished > 0 // the two may overlap
 		loss.Records = max(loss.Records, finished)
 	}
-	noteStateAltered(out, req.Topic, after, req.Partitions)
+	noteStateAltered(ctx, e, out, req.Topic, after, req.Partitions)
 	if after.HasLargeSegments() && !before.HasLargeSegments() {
 		out.Notef("%s will exceed retention.bytes, since only whole segments are removed; set segment.bytes=%d", req.Topic,
 			after.FittingSegmentBytes())
@@ -298,7 +298,7 @@ func (c topicChanger) delete(ctx context.Context, e *stream.Engine, req TopicCha
 	if err != nil {
 		return err
 	}
-	noteStateDeleted(out, req.Topic)
+	noteStateDeleted(ctx, e, out, req.Topic)
 	if !c.execute {
 		return out.Send(TopicChanged{req.Topic, "unchanged", loss})
 	}
