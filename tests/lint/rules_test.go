@@ -175,7 +175,8 @@ var sameLayer = map[string][]string{
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
 	"stream/wire":              {"internal/workers/keeper"},
-	"internal/tool/ops":        append(processorParts("look", "export", "repair", "form", "advice"), "internal/tool/move", "stream/cron"),
+	"internal/tool/ops": append(processorParts("look", "export", "repair", "form", "advice", "placement"),
+		"internal/tool/move", "stream/cron"),
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": append(processorParts("look", "form"), "internal/tool/ops"),

@@ -85,7 +85,8 @@ func (b backendClient) surveyShards(ctx context.Context, p *ProcessorSummary) {
 
 // sumShards sets the figures of the whole state. While a shard is not known they stay zero, since a part would pass for the whole.
 func (p *ProcessorSummary) sumShards() {
-	p.Keys, p.Late, p.Dead = 0, 0, 0
+	p.Keys = 0
+	p.Late, p.Dead = 0, 0
 	p.Clock = nil
 	p.IsDrained = !slices.ContainsFunc(p.Shards, func(shard ProcessorSummary) bool { return !shard.IsDrained })
 	p.LacksState = slices.ContainsFunc(p.Shards, func(shard ProcessorSummary) bool { return !shard.KnowsState() })
