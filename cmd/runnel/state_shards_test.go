@@ -164,6 +164,10 @@ func TestShardsAdviceOnPartitioner(t *testing.T) {
 		m.partitioner = stream.CRC32Partitioner()
 		lines := m.commandsAfter(m.refusal(), "to move the keys")
 		m.command(lines[0], 0)
+		kit.Contains(t, m.command(lines[1]+meterChoices, exitError), `delete "shard" from those lines`)
+		edit := strings.NewReplacer(`"key":"id","shard":0`, `"key":"id"`, `{"table":"seen","key":"id","shard":1,"value":true}`+"\n", "")
+		exported := string(kit.Must(os.ReadFile("meter.jsonl"))(t))
+		kit.Check(t, os.WriteFile("meter.jsonl", []byte(edit.Replace(exported)), 0o600))
 		m.command(lines[1]+meterChoices, 0)
 		m.goesOn()
 
