@@ -20,7 +20,9 @@ func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) 
 		for _, c := range e.consumers(g.Group) {
 			if c.Group().MemberID == g.MemberID {
 				id, cs, err := c.commitsOf(o)
-				if err == nil && id.Generation != g.Generation { // it may have gone back to the committed offsets since
+				// It may have gone back to the committed offsets since. The member of a processor's shards reads nothing, so for that one
+				// it is enough that the coordinator checks who has owned the partitions.
+				if err == nil && id.Generation != g.Generation && c.local.Planner == nil {
 					err = fmt.Errorf("%w: %d, the member is in generation %d", kafka.ErrIllegalGeneration, g.Generation, id.Generation)
 				}
 				return cs, err

@@ -13,7 +13,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/owntopic"
-	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -131,6 +130,34 @@ func TestHandoverRepeatsNoCall(t *testing.T) {
 		b.catchUp()
 		b.wantOwners("ab")
 		kit.Eq(r, "calls", calls.Load(), 2)
+	})
+}
+
+// staleMember is a client whose members take a second to tell their generation.
+type staleMember struct{ stream.Client }
+
+type staleConsumer struct{ stream.Consumer }
+
+func (c staleMember) NewConsumer(ctx ctxType, config stream.ConsumerConfig) (stream.Consumer, error) {
+	consumer, err := c.Client.NewConsumer(ctx, config)
+	return staleConsumer{consumer}, err
+}
+
+func (c staleConsumer) Group() stream.GroupMetadata {
+	defer time.Sleep(time.Second)
+	return c.Consumer.Group()
+}
+
+func TestRebalanceAbortsNoCommitOfShards(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.client = staleMember{r.client}
+		m := r.startShards(2, summing)
+		r.spread()
+		r.sendMany(10, 10)
+		kit.Advance(200 * time.Millisecond)
+		r.join("guest", 2, nil)
+		m.catchUp()
+		kit.Eq(r, "failed commits", r.log.Count("has failed"), 0)
 	})
 }
 
@@ -305,11 +332,9 @@ func TestShardsRefuseOtherCounts(t *testing.T) {
 
 		r.ensure(stateTopic, stream.TopicConfig{Partitions: 6})
 		wantRefusal(2, "has 6 partitions, and must have one for each of its 2 shards")
-		ends := kit.Must(r.eng.Admin().EndOffsets(r.Context(), poll.Partitions(stateTopic, 6)[2:]...))(r)
 		kit.Says(r, r.startShards(6, nil).run.wait(), stream.ErrInvalidConfig, "has 2 shards")
 		for _, stored := range r.read(stateTopic) {
-			_, isAdded := ends[stream.TopicPartition{Topic: stateTopic, Partition: stored.Partition}]
-			kit.Eq(r, "an added partition has a state", isAdded, false)
+			kit.Eq(r, "an added partition has a state", stored.Partition >= 2, false)
 		}
 
 		r.config.Name = "empty"
