@@ -9,7 +9,7 @@ import "bytes"
 type Planner interface {
 	// Attach gives it the function that asks for a rebalance (enforceRebalance).
 	Attach(rebalance func())
-	// Report returns the member's user data (subscriptionUserData), which nobody may change.
+	// Report returns the member's user data (subscriptionUserData), which the caller must not change.
 	Report() []byte
 	// Plan returns the plan that goes with the result of Assign for these members, in whichever order they are.
 	Plan(members []Member) []byte

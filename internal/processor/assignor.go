@@ -75,7 +75,7 @@ func (m *membership) Follow(encoded []byte) {
 	}
 	plan, err := spread.ParsePlan(encoded, len(m.family.shards))
 	m.host.publishToAll(func(s *status) { s.groupFailure = err })
-	if plan.IndexOf(m.self.ID) != spread.Nobody {
+	if plan.IndexOf(m.self.ID) != spread.NoInstance {
 		m.change(func() {
 			m.mu.plan = plan
 			m.mu.resigned = nil

@@ -133,7 +133,9 @@ func addShard(all *stream.ProcessorMetrics, shard form.Shard, m stream.Processor
 		all.Clock = m.Clock
 	}
 	if m.Stuck != "" && (all.Stuck == "" || m.StuckSince.Before(all.StuckSince)) {
-		all.Stuck, all.StuckSince, all.StuckErr = m.Stuck, m.StuckSince, m.StuckErr
+		all.Stuck = m.Stuck
+		all.StuckSince = m.StuckSince
+		all.StuckErr = m.StuckErr
 		all.StuckIn, all.StuckOffset = m.StuckIn, m.StuckOffset
 	}
 	for topic, input := range m.Inputs {

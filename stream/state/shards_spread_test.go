@@ -60,7 +60,8 @@ func (f *fleet) rebalance() (isLoading bool) {
 		for i, in := range f.plan.Instances {
 			m := f.member(in.ID)
 			isThis := func(s int) bool { return s == shard }
-			if m.Cached = slices.DeleteFunc(m.Cached, isThis); crew.Has(i) {
+			m.Cached = slices.DeleteFunc(m.Cached, isThis)
+			if crew.Has(i) {
 				m.Cached = append(m.Cached, shard)
 			} else {
 				m.Warm = slices.DeleteFunc(m.Warm, isThis)

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/poll"
 )
 
-// This file finds out how many shards a state has. Each has a partition of the state topic, but somebody may have added more.
+// This file finds out how many shards a state has. Each has a partition of the state topic, but an operator may have added more.
 
 // CountError means that a state has another number of shards than its program. It matches stream.ErrInvalidConfig.
 type CountError struct {

@@ -136,7 +136,8 @@ func (im *importer) checkTarget(ctx context.Context, s *stage) error {
 
 // checkOverwriting returns nil if the options allow a stage to take the place of the target's state.
 func (im *importer) checkOverwriting(ctx context.Context, s *stage) error {
-	name, o, last := im.target.Name, im.options, s.last
+	name := im.target.Name
+	o, last := im.options, s.last
 	isFromFile := last.Imported == s.fileID() // and has not run since
 	isRepeated := isFromFile && last.Digest == s.digest
 	if last.IsImporting || isRepeated || (o.Replace && o.Force) {

@@ -60,7 +60,7 @@ func newMaker(members []Member, shards int) *maker {
 	m := &maker{members: members}
 	for range shards {
 		m.bonds = append(m.bonds, make([]bond, len(members)))
-		m.crews = append(m.crews, Crew{Owner: Nobody, Target: Nobody, Standby: Nobody})
+		m.crews = append(m.crews, Crew{Owner: NoInstance, Target: NoInstance, Standby: NoInstance})
 	}
 	for i, r := range members {
 		for b, list := range map[bond][]int{cached: r.Cached, warm: r.Warm, wasStandby: r.Standby, wasTarget: r.Target, wasOwner: r.Owner} {
@@ -75,16 +75,16 @@ func newMaker(members []Member, shards int) *maker {
 }
 
 func (m *maker) has(shard, member int, b bond) bool {
-	return member != Nobody && m.bonds[shard][member]&b == b
+	return member != NoInstance && m.bonds[shard][member]&b == b
 }
 
-// pick returns the member with the lowest cost among those that are allowed, or Nobody. Ties go round with the shard's number, so that
+// pick returns the member with the lowest cost among those that are allowed, or NoInstance. Ties go round with the shard's number, so that
 // the shards of one instance have their standbys on many others.
 func (m *maker) pick(shard int, isAllowed func(member int) bool, cost func(member int) int) int {
-	best, count := Nobody, len(m.members)
+	best, count := NoInstance, len(m.members)
 	for i := range count {
 		member := (shard + shard/count + i) % count
-		if isAllowed(member) && (best == Nobody || cost(member) < cost(best)) {
+		if isAllowed(member) && (best == NoInstance || cost(member) < cost(best)) {
 			best = member
 		}
 	}
@@ -107,24 +107,24 @@ func (m *maker) chooseTargets() {
 	for _, needed := range []bond{wasTarget, warm, cached, 0} {
 		for shard := range m.crews {
 			crew := &m.crews[shard]
-			isFree := crew.Owner == Nobody || room[crew.Owner] < 0
-			if crew.Target != Nobody || !isFree {
+			isFree := crew.Owner == NoInstance || room[crew.Owner] < 0
+			if crew.Target != NoInstance || !isFree {
 				continue
 			}
 			crew.Target = m.pick(shard,
 				func(member int) bool { return room[member] > 0 && m.has(shard, member, needed) },
 				func(member int) int { return -room[member] })
-			if crew.Target == Nobody {
+			if crew.Target == NoInstance {
 				continue
 			}
 			room[crew.Target]--
-			if crew.Owner != Nobody {
+			if crew.Owner != NoInstance {
 				room[crew.Owner]++
 			}
 		}
 	}
 	for shard, crew := range m.crews {
-		if crew.Target == Nobody {
+		if crew.Target == NoInstance {
 			m.crews[shard].Target = crew.Owner
 		}
 	}
@@ -138,7 +138,7 @@ func (m *maker) roomInQuotas() []int {
 	room := slices.Repeat([]int{smaller}, count)
 	orphans := make([]int, count)
 	for shard, crew := range m.crews {
-		if crew.Owner != Nobody {
+		if crew.Owner != NoInstance {
 			room[crew.Owner]--
 			continue
 		}
@@ -183,7 +183,7 @@ func (m *maker) chooseStandbys() {
 		for _, needed := range []bond{wasStandby, warm, cached, 0} {
 			for shard := range m.crews {
 				crew := &m.crews[shard]
-				if crew.Standby != Nobody {
+				if crew.Standby != NoInstance {
 					continue
 				}
 				crew.Standby = m.pick(shard,
@@ -191,7 +191,7 @@ func (m *maker) chooseStandbys() {
 						return member != crew.Target && loads[member] < limit && m.has(shard, member, needed)
 					},
 					func(member int) int { return loads[member] })
-				if crew.Standby != Nobody {
+				if crew.Standby != NoInstance {
 					loads[crew.Standby]++
 				}
 			}

@@ -53,8 +53,8 @@ func ParseReport(encoded []byte) (r Report, _ error) {
 	return r, err
 }
 
-// Nobody stands for the index of an instance where there is none.
-const Nobody = -1
+// NoInstance stands for the index of an instance where there is none.
+const NoInstance = -1
 
 // Plan says what each instance does.
 type Plan struct {
@@ -66,25 +66,28 @@ type Plan struct {
 type Crew struct {
 	Owner   int   `json:"owner"`
 	Target  int   `json:"target"`
-	Standby int   `json:"standby"`          // is not Target, and may be Nobody
+	Standby int   `json:"standby"`          // is not Target, and may be NoInstance
 	Spares  []int `json:"spares,omitempty"` // they keep their copies while the others load
 }
 
 // Has reports whether an instance should have a copy.
 func (c Crew) Has(instance int) bool {
-	return instance != Nobody && (instance == c.Owner || instance == c.Target || instance == c.Standby || slices.Contains(c.Spares, instance))
+	hasPart := instance == c.Owner || instance == c.Target || instance == c.Standby || slices.Contains(c.Spares, instance)
+	return hasPart && instance != NoInstance
 }
 
-// IndexOf returns the index of the instance with an ID, or Nobody.
+// IndexOf returns the index of the instance with an ID, or NoInstance.
 func (p Plan) IndexOf(id string) int {
 	return slices.IndexFunc(p.Instances, func(in Instance) bool { return in.ID == id })
 }
 
 // Repeat sets an instance's parts in its report.
 func (p Plan) Repeat(r *Report) {
-	r.Owner, r.Target, r.Standby = nil, nil, nil
+	r.Owner = nil
+	r.Target = nil
+	r.Standby = nil
 	own := p.IndexOf(r.ID)
-	if own == Nobody {
+	if own == NoInstance {
 		return
 	}
 	for shard, crew := range p.Shards {
