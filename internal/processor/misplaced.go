@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -60,8 +61,9 @@ func (h *host) checkState(c form.Checkpoint) error {
 	if !slices.Contains(c.RuledOut, name) {
 		return nil
 	}
-	return fault.Invalid("Config.Partitioner is %s, but another one has placed the keys of the state; set that one, or to move the keys, %s",
-		name, h.source.Advice().Split(h.shard.Count, "--partitioner", name, "--reset-clock"))
+	return fault.Invalid("Config.Partitioner is %s, but another one has placed the keys of the state; set %s, or to move the keys, "+
+		"although closed windows can then open again, %s",
+		name, placement.Remaining(c.RuledOut), h.source.Advice().Split(h.shard.Count, "--partitioner", name, "--reset-clock"))
 }
 
 // shardPartitioner keeps a shard's state in its partition, and sends a record for an input to the shard of its key.

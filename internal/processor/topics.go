@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -66,10 +67,17 @@ func (h *host) checkShards(ctx context.Context, p *program) error {
 	}
 	for topic := range p.inputs {
 		infos, err := h.admin.Topics(ctx, topic)
-		if err == nil {
-			err = h.source.CheckInput(topic, max(infos[0].Partitions, h.config.Topic.Partitions), h.shardCount())
+		if errors.Is(err, stream.ErrUnknownTopic) {
+			continue
 		}
-		if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+		if err != nil {
+			return err
+		}
+		err = h.source.CheckInput(topic, max(infos[0].Partitions, h.config.Topic.Partitions), h.shardCount())
+		if err != nil && info.Partitions == 0 {
+			return fmt.Errorf("%w; its records stay where they are, so if it has any, read them with one shard first, and split that state", err)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -32,9 +32,11 @@ type ImportOptions struct {
 
 	// Shards is the number of shards that the state gets, a multiple of those in the export; 0: as many as the export has, or for a plain
 	// file as the name has. Each new shard inherits the clock of the one whose keys it gets. Each input needs a multiple of Shards partitions.
+	// With Recompute it may also be 1, once the old state is deleted.
 	Shards int
 	// For a split, each table, window, timer and join that has entries must be named in one of these. An entry goes to the shard of its
 	// whole key, or of the first part of its Key. Copy is for a table whose keys do not tell their shard, such as the ids that were seen.
+	// Only with a new clock can an entry go to a shard that does not come from its own.
 	ByKey, ByFirstPart, Copy []string
 	// Partitioner is the program's Config.Partitioner.
 	Partitioner stream.Partitioner

@@ -74,6 +74,8 @@ func (s *Shards) Run(ctx context.Context) error { return s.inner.Run(usercode.Or
 
 // For returns the shard that gets the records with a key, or shard 0 for "". Its Update returns a *NotOwnerError if another instance
 // owns it, and so does its View unless this instance has a copy. Input.Send and Wait work with any shard on any instance.
+//
+// A call writes to the tables of its own shard, whatever keys it uses there.
 func (s *Shards) For(key string) *Processor { return s.all[s.inner.IndexOf(key)] }
 
 // All returns the shards by their numbers, also those of other instances. To scan them all from one place, use Config.ReadOnly.

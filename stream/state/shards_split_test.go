@@ -215,7 +215,14 @@ func TestImportsOfShards(t *testing.T) {
 		r.config.Name = "q"
 		kit.Eq(r, "notes of the source", strings.Count(r.mustImport(file, state.ImportOptions{}), "is still there"), 1)
 		r.mustImport(runOnce(7), state.ImportOptions{Replace: true, Recompute: true})
-		runOnce(3)
+		file = runOnce(3)
+
+		r.config.Name = "whole"
+		kept := []string{sums.Name}
+		kit.Contains(r, r.mustImport(file, state.ImportOptions{Recompute: true, Shards: 1, Keep: kept, ByKey: kept}), "gets no shards")
+		whole := r.startShards(1, summing)
+		whole.catchUp()
+		whole.wantEach(20, 3+3)
 	})
 }
 

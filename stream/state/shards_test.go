@@ -208,7 +208,7 @@ func TestShardsWithoutInputs(t *testing.T) {
 		all[1].run.stop()
 
 		r.config.Partitioner = stream.CRC32Partitioner()
-		kit.Says(r, r.startShards(4, nil).run.wait(), stream.ErrInvalidConfig, "another one has placed the keys")
+		kit.Says(r, r.startShards(4, nil).run.wait(), stream.ErrInvalidConfig, "set stream.KeyPartitioner(), or")
 	})
 }
 
@@ -324,6 +324,7 @@ func TestShardsRefuseOtherCounts(t *testing.T) {
 		}
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 6})
 		wantRefusal(4, "a multiple of 4 partitions, and events has 6")
+		wantRefusal(4, "read them with one shard first")
 		two := r.startShards(2, summing)
 		r.settle()
 		two.run.stop()

@@ -97,12 +97,12 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 
 // loadWithoutCache takes a shard from the state topic, since an instance has the caches of only some.
 func (f *Follower) loadWithoutCache(ctx context.Context, disk vfs.FS, dir string) error {
-	missing := fault.Invalid("%s has no cache with a state of processor %s; name the Config.Dir of an instance", dir, f.source.Name)
 	if _, err := disk.Stat(dir); err != nil || !f.source.Shard.IsOfMany() {
-		return missing
+		return fault.Invalid("%s has no cache with a state of processor %s; name the Config.Dir of an instance", dir, f.source.Name)
 	}
 	if err := f.Load(ctx); err != nil {
-		return fmt.Errorf("%w, and copy the caches of the other instances there; the state topic cannot stand in: %v", missing, err)
+		return fault.Invalid("%s has no cache of it, so copy one cache of each shard into a new directory, and name that; the state topic "+
+			"cannot stand in: %v", dir, err)
 	}
 	f.source.Logger.Warn(fmt.Sprintf("shard %d is exported from the state topic, since %s has no cache of it", f.source.Shard.Index, dir))
 	return nil

@@ -5,6 +5,7 @@
 package placement
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -146,4 +147,15 @@ func (r *Rule) RuleOutOthers() (names []string) {
 		names = append(names, k.name)
 	}
 	return names
+}
+
+// Remaining names the partitioners that are not ruled out, for a message.
+func Remaining(ruledOut []string) string {
+	var constructors []string
+	for _, k := range wellKnown() {
+		if !slices.Contains(ruledOut, k.name) {
+			constructors = append(constructors, k.constructor)
+		}
+	}
+	return cmp.Or(strings.Join(constructors, " or "), "that one")
 }

@@ -81,7 +81,7 @@ func (im *importer) checkStates(ctx context.Context, targetGroup stream.GroupInf
 		}
 	}
 	if f.header != nil && !im.isSource() {
-		for _, shard := range form.AllShards(f.parents) {
+		for _, shard := range form.AllShards(min(f.parents, len(f.stages))) {
 			if err := im.checkSource(ctx, shard); err != nil {
 				return err
 			}

@@ -161,7 +161,7 @@ func (f *file) takeEntry(line export.Line) error {
 		return nil
 	}
 	f.entries++
-	oldNow := f.stages[line.ShardIndex()].oldNow
+	oldNow := f.stages[line.ShardIndex()%len(f.stages)].oldNow
 	if f.options.replacesClock() && oldNow > f.wall && e.Due > oldNow && e.Due != form.Never {
 		f.futureEntries++
 		f.futureNow = oldNow

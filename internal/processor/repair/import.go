@@ -134,9 +134,7 @@ func (im *importer) run(ctx context.Context, r io.Reader) error {
 	if err := im.file.read(ctx, r, im.progress); err != nil {
 		return err
 	}
-	if names := im.file.composite; len(names) > 0 {
-		im.notef("%q have keys of several parts; unless the input's records have those whole keys, import again with --by-first-part", names)
-	}
+	im.noteChoices()
 	if err := im.checkRecomputable(); err != nil {
 		return err
 	}

@@ -39,7 +39,8 @@ func (o *Options) validateSplit() error {
 // countShards returns the number of shards that the target gets. exported is as for file.openStages.
 func (im *importer) countShards(ctx context.Context, exported int) (int, error) {
 	count := cmp.Or(im.options.Shards, exported)
-	if exported > 0 && count%exported != 0 {
+	startsOver := count == 1 && im.options.Recompute // it keeps no clock and no position, which could not be merged
+	if exported > 0 && count%exported != 0 && !startsOver {
 		return 0, fault.Invalid("the file has %d shards, and an import can only multiply them, as to %d or %d", exported, 2*exported, 3*exported)
 	}
 	if count > 0 {
@@ -50,6 +51,17 @@ func (im *importer) countShards(ctx context.Context, exported int) (int, error) 
 		return 1, nil
 	}
 	return count, err
+}
+
+// noteChoices notes the choices of a split that are probably not meant.
+func (im *importer) noteChoices() {
+	o := im.options
+	if len(im.file.stages) == 1 && len(o.ByKey)+len(o.ByFirstPart)+len(o.Copy) > 0 {
+		im.notef("the state gets no shards; to split it, add --shards (ImportOptions.Shards)")
+	}
+	if names := im.file.composite; len(names) > 0 {
+		im.notef("%q have keys of several parts; unless the input's records have those whole keys, import again with --by-first-part", names)
+	}
 }
 
 func (f *file) isSplit() bool { return len(f.stages) > f.parents }
@@ -123,7 +135,8 @@ func (f *file) placeByKey(line export.Line, key string) error {
 	f.hasMovedKeys = f.hasMovedKeys || (line.Shard != nil && shard%f.parents != line.ShardIndex())
 	if f.hasMovedKeys && !f.options.replacesClock() {
 		return line.Refuse(fmt.Errorf("its key belongs to shard %d, which does not come from its shard %d; so the choice for %q is wrong, or "+
-			"--partitioner (ImportOptions.Partitioner) is not the program's", shard, line.ShardIndex(), line.Entry.Declared()))
+			"--partitioner (ImportOptions.Partitioner) is not the program's; if the key is in the wrong shard now, "+
+			"--reset-clock lets it move, but closed windows can then open again", shard, line.ShardIndex(), line.Entry.Declared()))
 	}
 	s := f.stages[shard]
 	s.ruledOut = f.rule.RuleOut(s.ruledOut, record, shard)
@@ -160,7 +173,7 @@ func (im *importer) checkUnread(ctx context.Context, inputs map[string]input, of
 	}
 	wayOut := "let the processor catch up first, and export again"
 	if im.options.Recompute {
-		wayOut = "to compute again, let a processor without shards read the input, and split that"
+		wayOut = "add --shards 1 to compute again without shards, and split that state"
 	}
 	err := im.target.ReadInputs(ctx, starts, ends, poll.MaxBytes, func(r *stream.Record) error {
 		if err := im.file.rule.Check(r, len(inputs[r.Topic].partitions)); err != nil {
