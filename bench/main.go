@@ -5,8 +5,9 @@
 //	go run ./bench -run '^P1$' -cpuprofile cpu.out
 //	go run ./bench -run ^state/          stream/state: sums, a meter, and a large state
 //	go run ./bench -run ^nexmark/        the queries of package nexmark
+//	go run ./bench -run ^shards/         a processor with shards beside one without; most rows need -kafka
 //
-// The last two take minutes, so they run only if -run selects them. -records sets the number of events, of which Nexmark has half.
+// The last three take minutes, so they run only if -run selects them. -records sets the number of events, of which Nexmark has half.
 //
 // The machine is the least code that does a row's work on the same records with the same durability. It is not a log
 // that a program could use. Rows of groups, commits and transactions have only Runnel.

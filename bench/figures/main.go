@@ -4,14 +4,15 @@
 //
 //	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
 //	go run ./bench/figures -state -kafka HOST:PORT          the same for the section "Tables and windows" alone
+//	go run ./bench/figures -shards -kafka HOST:PORT         the same for "Shards"
 //	go run ./bench/figures -nexmark                         the same for "Nexmark"
 //	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays, except with -state, -nexmark or -flink, which can be combined.
-// Flink needs a JDK and Maven.
+// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark or -flink, which can be combined,
+// and also print their tables. Flink needs a JDK and Maven.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -72,6 +73,11 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	if err != nil {
 		return err
 	}
+	if p.tiny || p.isPartial() {
+		for _, name := range slices.Sorted(maps.Keys(tables)) {
+			fmt.Printf("## %s\n\n%s\n", name, tables[name])
+		}
+	}
 	texts, err := readPages() // only now, so that edits during the run are kept
 	if err != nil {
 		return err
@@ -85,9 +91,6 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		return err
 	}
 	if p.tiny {
-		for _, name := range slices.Sorted(maps.Keys(tables)) {
-			fmt.Printf("## %s\n\n%s\n", name, tables[name])
-		}
 		return nil
 	}
 	for i, page := range pages {

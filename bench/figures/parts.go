@@ -23,6 +23,9 @@ var parts = []part{{
 	name: "state", about: "stream/state beside Kafka Streams, and with many keys",
 	rows: "^state/", systems: "Runnel|Kafka Streams|SQLite", imageGiB: "10", tables: versus.StateTables,
 }, {
+	name: "shards", about: "a processor with shards",
+	rows: "^shards/", systems: "Runnel|Kafka Streams", imageGiB: "4", tables: versus.ShardTables,
+}, {
 	name: "nexmark", about: "all queries of Nexmark",
 	rows: "^nexmark/", systems: "Runnel", imageGiB: "4", tables: versus.NexmarkTable,
 }, {

@@ -82,6 +82,18 @@ func TestStateRows(t *testing.T) {
 	kit.Contains(t, kit.Must(versus.StateTables(file))(t), "| SQLite | No state |", "| 5,000 | the time to rebuild")
 }
 
+// The rows of shards that need no broker give the figures of the manual.
+func TestShardRows(t *testing.T) {
+	args := []string{"-dir", t.TempDir(), "-run", "^shards/", "-rounds", "1", "-time", "1ms", "-records", "500", "-json"}
+	var stdout, stderr strings.Builder
+	if status := versus.Run(t.Context(), peers, args, &stdout, &stderr); status != 0 {
+		t.Fatalf("exit status %d\n%s", status, &stderr)
+	}
+	file := filepath.Join(t.TempDir(), "results")
+	kit.Check(t, os.WriteFile(file, []byte(stdout.String()), 0o666))
+	kit.Contains(t, kit.Must(versus.ShardTables(file))(t), "| One shard | Ratio of rates |", "| the meter with 64 shards, embedded |")
+}
+
 // Each job of Flink passes the verifier on both backends. The events fill more than one window.
 func TestFlinkRows(t *testing.T) {
 	if !*withFlink {

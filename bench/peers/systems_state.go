@@ -12,7 +12,7 @@ import (
 
 func countsEvents(r catalog.Row) bool { return r.Kind == catalog.Events && !r.IsNexmark() }
 
-// stateSystems are the alternatives in the suite catalog.State.
+// stateSystems are the alternatives in the suites catalog.State and catalog.Shards.
 var stateSystems = []versus.System{
 	{
 		Name: "Kafka Streams", Suite: catalog.State, Only: countsEvents, Script: kafkastreams.Measure, Remove: kafkastreams.Remove,
@@ -33,5 +33,10 @@ var stateSystems = []versus.System{
 	{
 		Name: versus.FlinkOnHeap, Suite: catalog.State, Only: flink.Takes, Host: flink.Host{},
 		How: "The same with the state as objects on the heap, and full checkpoints.",
+	},
+	{
+		Name: "Kafka Streams, threads", Suite: catalog.Shards, Once: true, Script: kafkastreams.Measure, Remove: kafkastreams.Remove,
+		Only: func(r catalog.Row) bool { return r.Kind == catalog.Events && r.Instances.Count <= 1 },
+		How:  "Version 4.4.0 as in the rows state/, in one instance with a thread and a partition for each shard. It has one round.",
 	},
 }

@@ -55,6 +55,7 @@ const (
 	Workers Suite = "workers" // the workers of a queue are spread over instances
 	Remote  Suite = "remote"  // a copy is kept in an object store
 	State   Suite = "state"   // a stream is processed with state; the keys begin with state/ or nexmark/
+	Shards  Suite = "shards"  // a processor is divided by key
 	Idle    Suite = "idle"    // a service has nothing to do
 )
 
@@ -96,6 +97,8 @@ type Row struct {
 	Backlog   int             `json:"backlog,omitempty"`  // the most jobs that wait; default store.MaxBacklog
 	Keys      int             `json:"keys,omitempty"`     // that have a sum
 	Meter     bool            `json:"meter,omitempty"`    // ids are remembered, and there are sums for each minute too
+	Shards    int             `json:"shards,omitempty"`   // of a processor; its input has as many partitions
+	Steps     int             `json:"steps,omitempty"`    // of usage.Compute, in each call of a handler
 	Query     int             `json:"query,omitempty"`    // its number in Nexmark
 	Headline  harness.Metric  `json:"headline,omitempty"` // the figure by which the systems of a Scripted row are ranked
 

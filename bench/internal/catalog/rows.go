@@ -26,7 +26,7 @@ func Rows(sizes Sizes) []Row {
 		producing(), spread(), relays(), requests(), jobs(), workflows(), outboxes(),
 		consuming(sizes), groups(), transactions(), scaling(sizes),
 		inSuite(Clients, kafkaClients(sizes)), inSuite(Workers, workers(sizes)), inSuite(Remote, remoteCopy(sizes)),
-		inSuite(State, sums(sizes)), nexmark(sizes), inSuite(Idle, idleService()),
+		inSuite(State, sums(sizes)), nexmark(sizes), inSuite(Shards, shards(sizes)), inSuite(Idle, idleService()),
 	)
 	for i := range rows {
 		r := &rows[i]

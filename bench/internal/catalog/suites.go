@@ -136,6 +136,47 @@ func sums(sizes Sizes) []Row {
 	}}
 }
 
+// computeSteps is a fixed amount of computing, which takes about 200 µs on the machine of the manual.
+const computeSteps = 70_000
+
+// shards has the sizes of the manual if -records and -time have their defaults. The rows with a Transport run on Kafka.
+func shards(sizes Sizes) []Row {
+	part := func(divisor int) int { return max(sizes.Records/divisor, 1) }
+	waiting := func(instances int, where string) Row {
+		return Row{
+			Name: fmt.Sprint("wait/", instances), Title: "a handler that waits 2 ms, 16 shards on Kafka in " + where, Kind: Events,
+			Shards: 16, JobTime: 2 * time.Millisecond, Records: part(50), Keys: part(10),
+			Transport: store.Server, Instances: store.Instances{Count: instances},
+		}
+	}
+	// The events end with a whole minute, so that the last windows close as soon as the processor is idle.
+	const eventsInMinute = 60_000
+	memory := func(name, where string, transport store.Transport) Row {
+		return Row{
+			Name: name, Title: "the meter with 64 shards, " + where, Kind: Scripted, Headline: harness.PeakMemory,
+			Shards: 64, Meter: true, Records: part(2*eventsInMinute) * eventsInMinute, Keys: part(10),
+			Transport: transport, Timed: Timed{Once: true, TimeFactor: 50},
+		}
+	}
+	return []Row{
+		{
+			Name: "compute", Title: "a handler that computes for 200 µs, 2 shards", Kind: Events, Synced: true,
+			Shards: 2, Steps: computeSteps, Records: part(50), Keys: part(10),
+		},
+		waiting(1, "1 instance"), waiting(4, "4 instances"),
+		{
+			Name: "meter", Title: "the meter with 8 shards", Kind: Events, Synced: true,
+			Shards: 8, Meter: true, Records: part(4), Keys: part(10),
+		},
+		{
+			Name: "deploy", Title: fmt.Sprintf("pauses of 8 shards with %s keys", count(sizes.Records)), Kind: Scripted,
+			Headline: harness.DeployMovedPause, Shards: 8, Records: sizes.Records, Keys: sizes.Records,
+			Transport: store.Server, Instances: store.Instances{Count: 3}, Timed: Timed{Once: true, TimeFactor: 25},
+		},
+		memory("memory", "embedded", ""), memory("memory/kafka", "on Kafka", store.Server),
+	}
+}
+
 // nexmark has half a million events if -records has its default. They span 50 s.
 func nexmark(sizes Sizes) []Row {
 	const meanJSONBytes = 280

@@ -49,6 +49,19 @@ const (
 	RebuildMemory Metric = "rebuild_memory_bytes"
 )
 
+// The metrics of shards. A pause is the longest time from when an event was due until its committed output was read.
+const (
+	PeakMemory        Metric = "peak_memory_bytes"
+	PeakResident      Metric = "peak_resident_bytes" // with mapped files
+	IdleBytes         Metric = "idle_disk_bytes"
+	IdleRecords       Metric = "idle_records"
+	SteadyPause       Metric = "steady_pause_ns"
+	JoinMovedPause    Metric = "join_moved_pause_ns"
+	JoinStayedPause   Metric = "join_stayed_pause_ns"
+	DeployMovedPause  Metric = "deploy_moved_pause_ns"
+	DeployStayedPause Metric = "deploy_stayed_pause_ns"
+)
+
 // The metrics of the remote copy.
 const (
 	WritesPerHour Metric = "put_or_list_per_hour"
@@ -106,6 +119,15 @@ var Columns = []Column{
 	{WritingMemory, "Memory for writing"},
 	{RebuildTime, "Rebuild"},
 	{RebuildMemory, "Memory for the rebuild"},
+	{PeakMemory, "Peak memory"},
+	{PeakResident, "With mapped files"},
+	{IdleBytes, "Idle: written to files"},
+	{IdleRecords, "Idle: records written"},
+	{SteadyPause, "No change"},
+	{JoinMovedPause, "Join: shards that move"},
+	{JoinStayedPause, "Join: shards that stay"},
+	{DeployMovedPause, "Deploy: shards that move"},
+	{DeployStayedPause, "Deploy: shards that stay"},
 	{WritesPerHour, "PUT, POST or LIST an hour"},
 	{ReadsPerHour, "GET or HEAD an hour"},
 	{SentPerByte, "Sent per byte"},

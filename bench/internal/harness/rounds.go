@@ -10,6 +10,7 @@ import (
 // A Side is one of the things that a row compares.
 type Side struct {
 	Label string
+	Once  bool // it has a turn in the first round only
 	// Run does the work once, from a clean start. It fails unless it has read back and compared what it wrote.
 	Run func(ctx context.Context) (Sample, error)
 }
@@ -29,7 +30,7 @@ func Rounds(ctx context.Context, count int, workload string, sides []Side) ([]Ou
 	for round := range count {
 		for turn := range sides {
 			i := (turn + round) % len(sides)
-			if outcomes[i].Err != nil {
+			if outcomes[i].Err != nil || sides[i].Once && round > 0 {
 				continue
 			}
 			sample, err := sides[i].takeTurn(ctx, workload)

@@ -20,8 +20,19 @@ func procField(file, name string) string {
 }
 
 // Memory returns the resident bytes of a process without its mapped files, or 0 on a host without /proc.
-func Memory(pid int) int64 {
-	field := procField(fmt.Sprintf("/proc/%d/status", pid), "RssAnon")
+func Memory(pid int) int64 { return statusBytes(pid, "RssAnon") }
+
+// PeakResident returns the most resident bytes that a process has had, with its mapped files, or 0 on a host without /proc.
+func PeakResident(pid int) int64 { return statusBytes(pid, "VmHWM") }
+
+// OwnWrites returns the bytes of the pages that this process has changed in files on a disk, if the host counts them.
+func OwnWrites() (bytes int64, known bool) {
+	bytes, err := strconv.ParseInt(procField("/proc/self/io", "write_bytes"), 10, 64)
+	return bytes, err == nil
+}
+
+func statusBytes(pid int, name string) int64 {
+	field := procField(fmt.Sprintf("/proc/%d/status", pid), name)
 	kib, _ := strconv.ParseInt(strings.TrimSuffix(field, " kB"), 10, 64)
 	return kib << 10
 }

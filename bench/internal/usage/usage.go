@@ -1,4 +1,4 @@
-// Package usage has the events of the suite catalog.State, and checks what a system has made of them.
+// Package usage has the events of the suites catalog.State and catalog.Shards, and checks what a system has made of them.
 package usage
 
 import (
@@ -73,12 +73,17 @@ func Fill(ctx context.Context, c stream.Client, topic string, count int, event f
 	if err := c.Admin().CreateTopic(ctx, topic, stream.TopicConfig{}); err != nil {
 		return err
 	}
+	return Produce(ctx, c, count, func(i int) *stream.Record { return &stream.Record{Topic: topic, Value: event(i).JSON()} })
+}
+
+// Produce produces the records with the numbers below count.
+func Produce(ctx context.Context, c stream.Client, count int, record func(i int) *stream.Record) error {
 	producer, err := c.NewProducer(ctx, stream.ProducerConfig{})
 	if err != nil {
 		return err
 	}
 	for i := 0; i < count && ctx.Err() == nil; i++ {
-		producer.Produce(ctx, &stream.Record{Topic: topic, Value: event(i).JSON()}, nil)
+		producer.Produce(ctx, record(i), nil)
 	}
 	if err := producer.Flush(ctx); err != nil {
 		return err

@@ -22,6 +22,7 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/state", "package state", "nostate"},
 	{"stream/state", ") Drain(", "nonexmark"},
 	{"stream/state", "Strict bool", "nonexmark"},
+	{"stream/state", "Shards) Ready(", "noshards"},
 }
 
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.

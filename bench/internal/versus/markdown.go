@@ -15,7 +15,7 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 - Synced records survive a power cut. Written records survive kill -9.
 - Bulk rows warm up for half their time. A short time measures a burst, before most background syncs and compactions.
 - Each system runs beside a live heap of 64 MiB, as in a real program, except in growth/, embed, idle/, remote/, a keeper's takeover,
-  state/kill and state/memory.
+  state/kill, state/memory, shards/deploy and shards/memory.
 - CPU is the user and system time of the process, with that of the benchmark's checks, but without that of a server.
 - Figures are medians of the rounds. Spread is the greatest result divided by the least.
 - A delay is a median. Records go in bursts of 50 each millisecond, and are timed from the start of their burst.

@@ -187,7 +187,7 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) (_
 	}
 	var sides []harness.Side
 	for _, c := range taking {
-		sides = append(sides, harness.Side{Label: c.label, Run: func(ctx context.Context) (sample harness.Sample, _ error) {
+		sides = append(sides, harness.Side{Label: c.label, Once: c.Once, Run: func(ctx context.Context) (sample harness.Sample, _ error) {
 			err := r.withTrial(ctx, c, row, func(t trial) (err error) {
 				switch {
 				case c.Host != nil:

@@ -48,6 +48,7 @@ type System struct {
 
 	Suite    catalog.Suite // it takes part in the rows of this suite, and in no others
 	Postgres bool          // it needs the server of -postgres in each of its rows
+	Once     bool          // it takes part in the first round only, because it takes long
 	// Script does a row of the kind catalog.Scripted, in which the clock runs for d, and verifies it. It runs in the
 	// runner's process, so that it can stop its servers after an interrupt. It also does the kinds catalog.Events
 	// and catalog.Updates, which run in a child as other trials do.
@@ -67,7 +68,7 @@ func withOwnSystems(peers []System) []System {
 		peer.Role = cmp.Or(peer.Role, Peer)
 		all = append(all, peer)
 	}
-	return slices.Concat(all, stateSystems, nexmarkSystems)
+	return slices.Concat(all, stateSystems, nexmarkSystems, shardSystems)
 }
 
 const (

@@ -21,7 +21,7 @@ var TriedRows = []string{
 	"clients/pipe/produce/100B", "clients/pipe/consume/100B", "clients/pipe/produce/1KiB", "clients/pipe/consume/1KiB",
 	"clients/tcp/calls", "clients/tcp/trip", "clients/server/trip",
 	"workers/4", "workers/apart", "workers/idle",
-	"state/sum", "state/meter", "state/update", "nexmark/q5", "nexmark/q19",
+	"state/sum", "state/meter", "state/update", "nexmark/q5", "nexmark/q19", "shards/compute", "shards/meter",
 }
 
 // ErrNotTaken says that a system takes no part in a row, or needs a server or a Session for it.

@@ -19,6 +19,7 @@ const childVariable = "RUNNEL_STATE_TASK"
 // A child is a process that does a task. It prints its figures twice: when it has reached its goal, and when it has verified all keys.
 type child struct {
 	cmd     *exec.Cmd
+	stdin   io.Closer
 	figures *json.Decoder
 	stderr  strings.Builder
 }
@@ -48,18 +49,23 @@ func RunIfChild() {
 }
 
 func startChild(ctx context.Context, t task) (*child, error) {
+	return startProcess(ctx, childVariable, t)
+}
+
+// startProcess starts this program again, with its work as JSON in an environment variable.
+func startProcess(ctx context.Context, variable string, work any) (*child, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	encoded, err := json.Marshal(t)
+	encoded, err := json.Marshal(work)
 	if err != nil {
 		return nil, err
 	}
 	c := &child{cmd: exec.CommandContext(ctx, self)}
-	c.cmd.Env = append(os.Environ(), childVariable+"="+string(encoded))
+	c.cmd.Env = append(os.Environ(), variable+"="+string(encoded))
 	c.cmd.Stderr = &c.stderr
-	if _, err := c.cmd.StdinPipe(); err != nil {
+	if c.stdin, err = c.cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
 	stdout, err := c.cmd.StdoutPipe()

@@ -177,19 +177,25 @@ func (t task) verify(v *state.View) error {
 
 // watchMemory samples the process's memory until peakGain is called. That returns the peak, less the memory at the start.
 func watchMemory() (peakGain func() int64) {
-	const interval = 10 * time.Millisecond
 	debug.FreeOSMemory() // the processor would get the garbage of Open for free
 	before := machine.Memory(os.Getpid())
-	gain := make(chan int64)
+	peak := watchPeak()
+	return func() int64 { return max(peak()-before, 0) }
+}
+
+// watchPeak samples the process's memory until the result is called, which returns the peak.
+func watchPeak() func() int64 {
+	const interval = 10 * time.Millisecond
+	result := make(chan int64)
 	go func() {
-		for peak := before; ; {
+		for peak := int64(0); ; {
 			peak = max(peak, machine.Memory(os.Getpid()))
 			select {
-			case gain <- peak - before:
+			case result <- peak:
 				return
 			case <-time.After(interval):
 			}
 		}
 	}()
-	return func() int64 { return <-gain }
+	return func() int64 { return <-result }
 }

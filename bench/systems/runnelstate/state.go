@@ -1,5 +1,5 @@
-// Package runnelstate does the rows of the suite catalog.State with stream/state, and without any state as their limit. It has default
-// settings, a Dir, and values in JSON.
+// Package runnelstate does the rows of the suites catalog.State and catalog.Shards with stream/state, and the first also without any
+// state as their limit. It has default settings, a Dir, and values in JSON.
 package runnelstate
 
 import (
@@ -57,7 +57,7 @@ func newProcessor(engine *stream.Engine, dir string) (*state.Processor, error) {
 }
 
 // start runs a processor until stop is called. The processor's other methods return the error of Run.
-func start(ctx context.Context, p *state.Processor) (stop func()) {
+func start(ctx context.Context, p interface{ Run(context.Context) error }) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -129,19 +129,24 @@ func measureEvents(ctx context.Context, engine *stream.Engine, r catalog.Row, di
 	sample := stopwatch.Stop(r.Records)
 
 	if err := p.View(ctx, func(v *state.View) error {
-		for open := range minutes.Scan(v, state.Range{}) {
-			results.AddMinute(open.Key, open.Start.UnixMilli(), open.Value)
-		}
-		for id := range seen.Scan(v, state.Range{}) {
-			results.AddID(id)
-		}
-		for customer, total := range totals.Scan(v, state.Range{}) {
-			results.AddTotal(customer, total)
-		}
+		addState(&results, v)
 		return nil
 	}); err != nil {
 		return nil, err
 	}
 	sample[harness.Verified] = float64(r.Records)
 	return sample, results.Verify(r)
+}
+
+// addState adds all that a view has to the results.
+func addState(results *usage.Results, v *state.View) {
+	for open := range minutes.Scan(v, state.Range{}) {
+		results.AddMinute(open.Key, open.Start.UnixMilli(), open.Value)
+	}
+	for id := range seen.Scan(v, state.Range{}) {
+		results.AddID(id)
+	}
+	for customer, total := range totals.Scan(v, state.Range{}) {
+		results.AddTotal(customer, total)
+	}
 }

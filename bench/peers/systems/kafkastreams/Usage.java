@@ -4,10 +4,13 @@ import java.io.IOException;
 import java.io.OutputStream;
 import java.io.PrintStream;
 import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.common.serialization.Serdes;
@@ -26,6 +29,9 @@ import org.apache.kafka.streams.state.WindowStore;
 /**
  * Counts the events of a topic. The arguments are the broker, a directory, whether it is the meter, and then twice a topic with its
  * number of events. The first topic only warms up the JVM. The output has the time that the second has taken, and its results.
+ *
+ * <p>With the property threads, it creates the file TOPIC.ready once each thread has a task. The properties steps and waitMillis make the
+ * processor compute or wait for each event.
  */
 public class Usage {
   public record Event(String ID, String Customer, long Amount, long At) {}
@@ -34,11 +40,15 @@ public class Usage {
 
   static final Duration MINUTE = Duration.ofMinutes(1);
   static final ObjectMapper JSON = new ObjectMapper();
+  static final int THREADS = Integer.getInteger("threads", 1);
+  static final int STEPS = Integer.getInteger("steps", 0);
+  static final int WAIT_MILLIS = Integer.getInteger("waitMillis", 0);
 
   final String broker, directory, topic;
   final boolean isMeter;
   final long events;
   final CountDownLatch handled = new CountDownLatch(1);
+  final AtomicLong begun = new AtomicLong(), done = new AtomicLong();
   long beganAt, cpuBefore;
 
   Usage(String[] args, int topicAt) {
@@ -77,6 +87,7 @@ public class Usage {
     settings.put("application.id", topic);
     settings.put("processing.guarantee", "exactly_once_v2");
     settings.put("state.dir", directory);
+    settings.put("num.stream.threads", THREADS);
     try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker));
         KafkaStreams streams = new KafkaStreams(topology(), settings)) {
       streams.setUncaughtExceptionHandler(e -> {
@@ -85,6 +96,10 @@ public class Usage {
         return null;
       });
       streams.start();
+      if (THREADS > 1) {
+        awaitSpread(streams);
+        Files.createFile(Path.of(topic + ".ready"));
+      }
       handled.await();
       while (committed(admin) < events) {
         Thread.sleep(5);
@@ -93,6 +108,13 @@ public class Usage {
       printResults(streams, out);
       out.flush();
       streams.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
+    }
+  }
+
+  static void awaitSpread(KafkaStreams streams) throws InterruptedException {
+    while (streams.state() != KafkaStreams.State.RUNNING
+        || !streams.metadataForLocalThreads().stream().allMatch(thread -> thread.activeTasks().size() == 1)) {
+      Thread.sleep(50);
     }
   }
 
@@ -120,7 +142,6 @@ public class Usage {
     KeyValueStore<String, Sum> totals;
     KeyValueStore<String, Boolean> seen;
     WindowStore<String, Sum> minutes;
-    long count;
 
     @Override
     public void init(ProcessorContext<Void, Void> context) {
@@ -133,12 +154,13 @@ public class Usage {
 
     @Override
     public void process(Record<byte[], Event> record) {
-      if (count == 0) {
+      if (begun.getAndIncrement() == 0) {
         beganAt = System.nanoTime();
         cpuBefore = cpuNanos();
       }
+      takeTime(record.value());
       add(record.value());
-      if (++count == events) {
+      if (done.incrementAndGet() == events) {
         handled.countDown();
       }
     }
@@ -153,6 +175,26 @@ public class Usage {
         minutes.put(e.Customer, plus(minutes.fetch(e.Customer, start), e), start);
       }
       totals.put(e.Customer, plus(totals.get(e.Customer), e));
+    }
+  }
+
+  /** The computing is that of usage.Compute. */
+  static void takeTime(Event e) {
+    long x = e.At;
+    for (int i = 0; i < STEPS; i++) {
+      x ^= x << 13;
+      x ^= x >>> 7;
+      x ^= x << 17;
+    }
+    if (x == 0) { // the compiler may drop a result that nothing uses
+      throw new IllegalArgumentException("the event has no time");
+    }
+    if (WAIT_MILLIS > 0) {
+      try {
+        Thread.sleep(WAIT_MILLIS);
+      } catch (InterruptedException interrupted) {
+        throw new IllegalStateException(interrupted);
+      }
     }
   }
 

@@ -3,14 +3,17 @@
 package kafkastreams
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
@@ -40,25 +43,62 @@ func Measure(ctx context.Context, r catalog.Row, c store.Config, _ time.Duration
 	}
 	defer client.Close()
 
+	ctx, fail := context.WithCancelCause(ctx)
+	var feeding sync.WaitGroup
+	defer feeding.Wait()
+	defer fail(nil)
 	java := exec.CommandContext(ctx, "java", "-cp", classpath, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-Djava.io.tmpdir=.",
+		fmt.Sprint("-Dthreads=", max(r.Shards, 1)), fmt.Sprint("-Dsteps=", r.Steps), fmt.Sprint("-DwaitMillis=", r.JobTime.Milliseconds()),
 		"Usage.java", c.Address, filepath.Join(c.Dir, "state"), strconv.FormatBool(r.Meter))
-	for _, input := range []struct {
-		topic  string
-		events int
-	}{{c.Name() + warmUpSuffix, r.Records/5 + 1}, {c.Name(), r.Records}} {
-		if err := usage.Fill(ctx, client, input.topic, input.events, func(i int) usage.Event { return usage.EventOf(r, i) }); err != nil {
+	warmUp := r
+	warmUp.Records = r.Records/5 + 1
+	for _, in := range []input{{c.Name() + warmUpSuffix, warmUp}, {c.Name(), r}} {
+		if err := in.create(ctx, client); err != nil {
 			return nil, err
 		}
-		java.Args = append(java.Args, input.topic, strconv.Itoa(input.events))
+		if r.Shards > 1 {
+			feeding.Go(func() {
+				if err := in.releaseWhenReady(ctx, client, c.Dir); err != nil {
+					fail(err)
+				}
+			})
+		}
+		java.Args = append(java.Args, in.topic, strconv.Itoa(in.row.Records))
 	}
 	if _, err := java.StdinPipe(); err != nil { // the program ends with this one
 		return nil, err
 	}
 	output, err := jvm.Run(java, c.Dir)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	return verify(r, output)
+}
+
+// An input is a topic for the events of a row.
+type input struct {
+	topic string
+	row   catalog.Row
+}
+
+// create leaves a topic for several threads empty, or else the first of them would begin alone.
+func (in input) create(ctx context.Context, client stream.Client) error {
+	if in.row.Shards > 1 {
+		return client.Admin().CreateTopic(ctx, in.topic, stream.TopicConfig{Partitions: in.row.Shards})
+	}
+	return usage.Fill(ctx, client, in.topic, in.row.Records, func(i int) usage.Event { return usage.EventOf(in.row, i) })
+}
+
+// releaseWhenReady produces the events once Usage.java, which runs in dir, has a task for each thread.
+func (in input) releaseWhenReady(ctx context.Context, client stream.Client, dir string) error {
+	for ctx.Err() == nil {
+		if _, err := os.Stat(filepath.Join(dir, in.topic+".ready")); err == nil {
+			_, err := usage.Release(ctx, client, in.topic, in.row, func() {})
+			return err
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	return ctx.Err()
 }
 
 // verify checks the output of Usage.java, and returns its figures.
