@@ -18,6 +18,8 @@ import (
 
 const (
 	inputPoll = 2000 // records
+	// sharedPoll limits the polls of all shards together. A small record takes several times its bytes in memory.
+	sharedPoll = 8 * inputPoll
 	// inputBytes is how many bytes of records may wait for the records of other partitions. Beyond that, each partition may only
 	// buffer its share of another inputBytes.
 	inputBytes = 32 << 20
@@ -155,10 +157,10 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 	if !f.wasFull && f.inputs.earliest() == nil { // behind a backlog, larger transactions are cheaper
 		f.term.requestCommit()
 	}
-	limit := inputPoll
+	limit := min(inputPoll, f.host.source.Budget.Share(sharedPoll))
 	isTight := f.inputs.bytes > f.maxBytes()
 	if isTight {
-		limit = min(max(f.share()/f.recordSize, 1), inputPoll)
+		limit = min(max(f.share()/f.recordSize, 1), limit)
 	}
 	var polled []stream.Record
 	err := f.term.waker.During(ctx, func(ctx context.Context) (err error) {

@@ -138,7 +138,7 @@ func (t *term) awaitOutcome(ctx context.Context, b *batch) error {
 // isBatchFull reports whether the open batch has reached its limit of calls or of bytes. The caller holds mu.
 func (t *term) isBatchFull() bool {
 	bytes := t.open.outputBytes + t.state.ChangedBytes()
-	return t.open.calls >= t.open.limit || bytes >= t.host.source.Budget.ShareOfBatch(form.MaxBatchBytes)
+	return t.open.calls >= t.open.limit || bytes >= t.host.source.Budget.Share(form.MaxBatchBytes)
 }
 
 // restartIdle says that the time until now was no idle time, since records could not be seen. It takes mu.

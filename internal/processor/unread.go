@@ -125,7 +125,10 @@ func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
 		starts[s.tp] = stream.OffsetMetadata{Offset: s.from}
 		ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
 	}
-	const maxBytes = 64 << 10 // one record is enough
+	maxBytes := 64 << 10 // one record is enough
+	if h.isRemote {      // it also limits each response there, and many aborted records may come first
+		maxBytes = h.source.Budget.Share(1 << 20)
+	}
 	return h.source.ReadInputs(ctx, starts, ends, maxBytes, func(r *stream.Record) error {
 		return unreadError{stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}, r.Offset}
 	})

@@ -26,6 +26,7 @@ type consumer struct {
 	// forProcess says that the consumer belongs to Process, whose transactions commit its progress. The consumer itself commits
 	// only changes of position that pass no input; see commitResets.
 	forProcess bool
+	fetchBytes int32 // the limit of a response
 	conn       *conn
 	turn       chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu
 	callback   usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
@@ -97,6 +98,7 @@ func (c *clusterClient) newConsumer(ctx context.Context, cfg stream.ConsumerConf
 
 	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(chans.Mutex, 1), ended: make(chan struct{})}
 	co.forProcess = forProcess
+	co.fetchBytes = fetchBytes(ctx, co.config.MaxBytes)
 	co.mu.partitions = map[stream.TopicPartition]*partitionConsumer{}
 	co.eager = slices.ContainsFunc(cfg.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() })
 	co.mu.classic = needsClassic(cfg)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"time"
@@ -21,6 +22,15 @@ const (
 	retryInterval = 100 * time.Millisecond
 	maxFetchBytes = 50 << 20
 )
+
+// fetchBytes returns the limit of a response, for a consumer that is opened with ctx. Small polls share a larger response, which saves
+// requests. A processor's polls are small only if many shards share its memory, so there the responses are small too.
+func fetchBytes(ctx context.Context, pollBytes int) int32 {
+	if client.ProcessorReaderOf(ctx).Name == "" {
+		pollBytes = max(pollBytes, partitionFetchBytes)
+	}
+	return int32(min(pollBytes, maxFetchBytes))
+}
 
 // startFetches sends a fetch to each leader that has none in flight; mu is held.
 func (c *consumer) startFetches() {
@@ -55,10 +65,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		versions[i] = pc.version
 	}
 
-	o := fetchOptions{
-		isolation: c.config.Isolation, wait: fetchWait, minBytes: 1,
-		maxBytes: int32(min(max(c.config.MaxBytes, partitionFetchBytes), maxFetchBytes)),
-	}
+	o := fetchOptions{isolation: c.config.Isolation, wait: fetchWait, minBytes: 1, maxBytes: c.fetchBytes}
 
 	// Only a consumer that asks for MinBytes lets the broker hold a fetch for all of MaxWait.
 	if c.config.MinBytes > 1 && c.config.MaxWait > 0 {

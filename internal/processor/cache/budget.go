@@ -11,8 +11,7 @@ import (
 
 const (
 	// A share gets no smaller beyond so many shards, since tiny buffers and batches would cost more time than they save memory.
-	maxShares      = 64
-	maxBatchShares = 16
+	maxShares = 64
 	// maxSharedFiles is above maxOpenFiles, since shards have more and smaller files.
 	maxSharedFiles = 2048
 )
@@ -41,9 +40,6 @@ func (b *Budget) Share(whole int) int {
 	}
 	return whole / int(b.shards.Load())
 }
-
-// ShareOfBatch is Share for the size of a poll or a transaction.
-func (b *Budget) ShareOfBatch(whole int) int { return max(b.Share(whole), whole/maxBatchShares) }
 
 // Open is the function Open for a cache that lives within the budget.
 func (b *Budget) Open(fsys vfs.FS, dir string, keep int64) (Cache, error) {

@@ -102,7 +102,7 @@ func (s *Source) TransactionalID() string { return s.topic() + s.Shard.Suffix() 
 // PollConfig is poll.Config within the budget.
 func (s *Source) PollConfig() stream.ConsumerConfig {
 	config := poll.Config()
-	config.MaxBytes = s.Budget.ShareOfBatch(config.MaxBytes)
+	config.MaxBytes = s.Budget.Share(config.MaxBytes)
 	return config
 }
 
