@@ -65,7 +65,7 @@ step_test() { go test -vet=off ./...; }
 # The short form of the suites that the README's command leaves out. The step model has the models of programs and of processors.
 step_short() {
   local failed=0
-  in_tests ./... -skip '^Test(Programs|Processors|EventTime)AsAModel$' || failed=1
+  in_tests ./... -skip '^Test(Programs|Processors|EventTime|Shards)AsAModel$' || failed=1
   test_only -tags benchtests ./bench/... || failed=1
   in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippets|TestTutorial' -long || failed=1
   return "$failed"
@@ -76,7 +76,7 @@ step_model() {
   local seed
   for seed in 1 "$commit_number"; do
     echo "the seeds from $seed on"
-    in_tests -count=1 ./crash -run '^Test(Programs|Processors|EventTime)AsAModel$' -scale 2 -seed "$seed"
+    in_tests -count=1 ./crash -run '^Test(Programs|Processors|EventTime|Shards)AsAModel$' -scale 2 -seed "$seed"
   done
 }
 

@@ -73,6 +73,7 @@ type timePlan struct {
 	size, step, gap, within, grace, idle time.Duration
 
 	linkDelay time.Duration // the MaxDelay of a chain's second stage
+	linkGrace time.Duration // its Grace
 	disorder  time.Duration
 	// slack is how long faults may keep a record from its partition, before that is more than Grace and MaxDelay allow.
 	slack    time.Duration
@@ -194,9 +195,14 @@ func (p *timePlan) fitToFeed(r *rand.Rand) {
 	}
 }
 
+// A timePlacement returns the partition for the key with a number.
+type timePlacement func(key, partitions int) int
+
+func timeKey(number int) string { return fmt.Sprint("k", number) }
+
 // drawRows returns the input. The rows of a partition are in the order of their offsets.
-func (p *timePlan) drawRows(r *rand.Rand) []timeRow {
-	rows := p.drawEvents(r)
+func (p *timePlan) drawRows(r *rand.Rand, place timePlacement) []timeRow {
+	rows := p.drawEvents(r, place)
 	for range pickFrom(r, 0, 2, 12) {
 		row := pickFrom(r, rows...)
 		row.kind = pickFrom(r, timeIsTombstone, timeIsEmpty)
@@ -223,13 +229,13 @@ func (p *timePlan) drawRows(r *rand.Rand) []timeRow {
 }
 
 // drawEvents returns orders and their payments. Many payments have the time of their order, or are right at its deadline.
-func (p *timePlan) drawEvents(r *rand.Rand) (rows []timeRow) {
+func (p *timePlan) drawEvents(r *rand.Rand, place timePlacement) (rows []timeRow) {
 	for range p.orders {
 		key, order := r.IntN(p.keys), len(rows)
 		add := func(input int, at time.Time) {
 			rows = append(rows, timeRow{
 				timeEvent: timeEvent{ID: len(rows), Input: input, Order: order, At: at},
-				key:       fmt.Sprint("k", key), partition: key % p.inputs[input].partitions, released: at.Add(drawUpTo(r, p.disorder)),
+				key:       timeKey(key), partition: place(key, p.inputs[input].partitions), released: at.Add(drawUpTo(r, p.disorder)),
 			})
 		}
 		at := p.begin.Add(p.units(r, 0, timeUnits) + drawUpTo(r, p.unit-time.Millisecond))

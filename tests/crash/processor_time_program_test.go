@@ -202,9 +202,9 @@ func (p *timeProgram) firstStage(proc *state.Processor) timeHandler {
 	return timeAddTo(w)
 }
 
-// registerSecondStage sums up the windows of the first stage. Those close in their order, so it needs no Grace.
+// registerSecondStage sums up the windows of the first stage. Those close in their order, so it needs a Grace only after shards.
 func (p *timeProgram) registerSecondStage(proc *state.Processor) {
-	w := p.reported(proc, state.Window[timeIDs]{Name: "chained", Size: timeChainFactor * p.step})
+	w := p.reported(proc, state.Window[timeIDs]{Name: "chained", Size: timeChainFactor * p.step, Grace: p.linkGrace})
 	input := state.Input[timeIDs]{Topic: timeLink.Topic, MaxDelay: p.linkDelay}
 	input.Handle(proc, func(_ context.Context, tx *state.Tx, r state.Record[timeIDs]) error {
 		w.Add(tx, r.Key, r.Time, r.Value.addTo)

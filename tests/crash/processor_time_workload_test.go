@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -46,7 +47,8 @@ type timeOperator struct {
 	plan      *timePlan
 	program   *timeProgram
 	source    *timeSource
-	roles     []timeRole // by slot
+	sharding  *timeSharding // nil in TestEventTimeAsAModel
+	roles     []timeRole    // by slot
 	faultRate float64
 	isFed     bool // all input is stored
 }
@@ -54,11 +56,20 @@ type timeOperator struct {
 func playEventTime(t *testing.T, seed uint64, counts map[string]int) {
 	r := random(seed, 80)
 	plan := kit.Must(drawTimePlan(r, timeFeeds[seed%uint64(len(timeFeeds))]))(t)
-	op := &timeOperator{
+	inTurn := func(key, partitions int) int { return key % partitions }
+	newTimeOperator(t, r, plan, inTurn, counts).play(seed)
+}
+
+func newTimeOperator(t *testing.T, r *rand.Rand, plan *timePlan, place timePlacement, counts map[string]int) *timeOperator {
+	return &timeOperator{
 		procWorld: &procWorld{T: t, r: r, counts: counts, isRemote: chance(r, 0.4), hasDirs: chance(r, 0.2)},
-		plan:      plan, program: &timeProgram{timePlan: plan}, source: &timeSource{plan: plan, rows: plan.drawRows(r)},
+		plan:      plan, program: &timeProgram{timePlan: plan}, source: &timeSource{plan: plan, rows: plan.drawRows(r, place)},
 		faultRate: pickFrom(r, 0, 0.1, 0.3, 0.3),
 	}
+}
+
+func (op *timeOperator) play(seed uint64) {
+	t, r, plan := op.T, op.r, op.plan
 	op.deploy = op.programOf
 	op.eng = op.newEngine()
 	ctx, stopSource := context.WithTimeout(t.Context(), procPatience)
@@ -94,7 +105,7 @@ func playEventTime(t *testing.T, seed uint64, counts map[string]int) {
 }
 
 func (op *timeOperator) createTopics() {
-	partitions := map[string]int{timeResults.Topic: 1, timeLink.Topic: between(op.r, 1, 3)}
+	partitions := map[string]int{timeResults.Topic: 1, timeLink.Topic: between(op.r, 1, 3) * max(op.shards[timeSecondStage], 1)}
 	for _, name := range []string{procName, timeSecondStage} {
 		partitions[name+".late"] = 1
 		partitions[name+".dead"] = 1
@@ -105,18 +116,20 @@ func (op *timeOperator) createTopics() {
 	for topic, count := range partitions {
 		createTopic(op.T, op.eng, topic, stream.TopicConfig{Partitions: count})
 	}
-	createTopic(op.T, op.eng, procState, stream.TopicConfig{Cleanup: stream.CleanupCompact, DeleteRetention: time.Second})
+	compacted := stream.TopicConfig{Partitions: op.shards[procName], Cleanup: stream.CleanupCompact, DeleteRetention: time.Second}
+	createTopic(op.T, op.eng, procState, compacted)
 }
 
 func (op *timeOperator) programOf(slot int) (state.Config, func(*state.Processor)) {
 	config := state.Config{Name: procName, Strict: true, Idle: op.plan.idle}
 	switch op.roles[slot] {
 	case timeScript:
-		return state.Config{Name: procName}, func(*state.Processor) {}
+		return state.Config{Name: procName, Partitioner: op.partitioner()}, func(*state.Processor) {}
 	case timeFollower:
 		config.Name = timeSecondStage
 		return config, op.program.registerSecondStage
 	}
+	config.Partitioner = op.partitioner()
 	return config, op.program.register
 }
 
@@ -125,6 +138,14 @@ func (op *timeOperator) add(role timeRole) {
 	op.roles = append(op.roles, role)
 	op.instances = append(op.instances, nil)
 	op.start(len(op.instances) - 1)
+}
+
+// removeLast ends the instance of the last slot for good.
+func (op *timeOperator) removeLast() {
+	last := len(op.instances) - 1
+	op.end(op.instances[last])
+	op.instances = op.instances[:last]
+	op.roles = op.roles[:last]
 }
 
 func (op *timeOperator) slotsOf(role timeRole) (slots []int) {
@@ -153,6 +174,7 @@ func (op *timeOperator) accompanyInput() {
 			break
 		}
 		time.Sleep(drawUpTo(op.r, wait))
+		op.perhapsSplit()
 		op.perhapsBreak()
 		for range between(op.r, 1, 4) {
 			op.pass()
@@ -161,6 +183,7 @@ func (op *timeOperator) accompanyInput() {
 	op.source.producers.Wait()
 	op.isFed = true
 	for range pickFrom(op.r, 0, 10) {
+		op.perhapsSplit()
 		op.perhapsBreak()
 		op.pass()
 	}
@@ -174,6 +197,10 @@ func (op *timeOperator) perhapsBreak() {
 }
 
 func (op *timeOperator) breakSomething() {
+	if op.sharding != nil && chance(op.r, 0.5) {
+		op.changeInstances()
+		return
+	}
 	slot := op.r.IntN(len(op.instances))
 	in := op.instances[slot]
 	switch n := op.r.IntN(100); {
@@ -222,7 +249,7 @@ func (op *timeOperator) takeServiceDown() {
 	}
 	time.Sleep(drawUpTo(op.r, 20*time.Second))
 	if !slices.Contains(op.roles, timeScript) {
-		op.do("imports", op.reimport)
+		op.do("imports", func() { op.reimport(state.ImportOptions{}) })
 	}
 	if chance(op.r, 0.6) {
 		op.do("scripts", op.runScript)
@@ -233,27 +260,33 @@ func (op *timeOperator) takeServiceDown() {
 }
 
 // reimport exports the stopped service's state, and imports it in its own place. An import that a fault ends is repeated. (P10)
-func (op *timeOperator) reimport() {
+func (op *timeOperator) reimport(options state.ImportOptions) (hasFinished bool) {
 	logger := slog.New(slog.DiscardHandler)
 	var file strings.Builder
 	ctx, cancel := context.WithTimeout(op.Context(), time.Second)
 	defer cancel()
 	if state.Export(ctx, op.eng, procName, &file, state.ExportOptions{Logger: logger}) != nil { // it may meet a fault
-		return
+		return false
 	}
 	if chance(op.r, 0.5) {
 		op.setBearableFault()
 	}
-	options := state.ImportOptions{Replace: true, Logger: logger}
+	options.Replace = true
+	options.Partitioner = op.partitioner()
+	options.Logger = logger
 	for hasBegun, tries := false, 0; ; tries++ {
 		_, err := state.Import(op.Context(), op.eng, procName, strings.NewReader(file.String()), options)
 		if err == nil {
 			op.counts["finished imports"]++
-			return
+			return true
+		}
+		if errors.Is(err, stream.ErrInvalidConfig) || errors.Is(err, stream.ErrInvalidRecord) {
+			op.Fatalf("refused: Import: %v", err)
 		}
 		hasBegun = hasBegun || strings.Contains(err.Error(), "repeat it")
 		if !hasBegun {
-			return
+			op.log.Logger().Info("the import has not begun", "error", err)
+			return false
 		}
 		if tries > 100 {
 			op.Fatalf("stuck: Import: %v", err)
@@ -269,8 +302,7 @@ func (op *timeOperator) runScript() {
 	if !slices.Contains(op.roles, timeScript) {
 		op.add(timeScript)
 	}
-	slot := len(op.instances) - 1
-	script := op.instances[slot]
+	script := op.instances[len(op.instances)-1]
 	ctx, cancel := context.WithTimeout(script.ctx, 20*time.Second)
 	defer cancel()
 
@@ -288,20 +320,18 @@ func (op *timeOperator) runScript() {
 	}
 	time.Sleep(drawUpTo(op.r, 5*time.Second))
 	if chance(op.r, 0.4) {
-		op.end(script)
-		op.instances = op.instances[:slot]
-		op.roles = op.roles[:slot]
+		op.removeLast()
 	}
 }
 
 // drain disturbs some calls of Drain, and then tries the instances of a stage in turn until one succeeds.
 func (op *timeOperator) drain(role timeRole) {
-	slots := op.slotsOf(role)
 	for range op.r.IntN(4) {
+		slots := op.slotsOf(role)
 		returned := make(chan error, len(slots))
 		for _, slot := range slots {
 			in := op.instances[slot]
-			op.goCall(in.ctx, func(ctx context.Context) { returned <- in.Drain(ctx) })
+			op.goCall(in.ctx, func(ctx context.Context) { returned <- in.whole.Drain(ctx) })
 		}
 		op.pass()
 		if len(returned) < len(slots) {
@@ -312,8 +342,9 @@ func (op *timeOperator) drain(role timeRole) {
 
 	ctx, cancel := context.WithTimeout(op.Context(), procPatience)
 	defer cancel()
+	slots := op.slotsOf(role)
 	for i := 0; ; i++ {
-		err := op.instances[slots[i%len(slots)]].Drain(ctx)
+		err := op.instances[slots[i%len(slots)]].whole.Drain(ctx)
 		if err == nil {
 			return
 		}

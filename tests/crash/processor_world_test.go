@@ -44,6 +44,8 @@ type procWorld struct {
 	log    kit.Log
 	// deploy returns the program of the instance in a slot.
 	deploy func(slot int) (config state.Config, register func(*state.Processor))
+	// shards has the number of shards by Name. A processor that it lacks comes from state.New.
+	shards map[string]int
 
 	eng       *stream.Engine
 	isRemote  bool
@@ -59,14 +61,22 @@ type procWorld struct {
 	notes procNotes
 }
 
+// A procWhole is a processor, or all its shards.
+type procWhole interface {
+	Run(context.Context) error
+	Drain(context.Context) error
+}
+
 type procInstance struct {
-	*state.Processor
-	dir      string
-	server   atomic.Pointer[wire.Server] // nil in the engine's process
-	ctx      context.Context
-	cancel   context.CancelFunc
-	isKilled atomic.Bool
-	done     chan struct{}
+	*state.Processor // with shards, the first
+	whole            procWhole
+	frost            procFrost
+	dir              string
+	server           atomic.Pointer[wire.Server] // nil in the engine's process
+	ctx              context.Context
+	cancel           context.CancelFunc
+	isKilled         atomic.Bool
+	done             chan struct{}
 }
 
 func (w *procWorld) do(name string, f func()) {
@@ -94,7 +104,11 @@ func (w *procWorld) disk() *vfs.Sim {
 func (w *procWorld) connect(in *procInstance) stream.Client {
 	in.server.Store(kit.Must(wire.Serve(w.eng, nil, nil))(w))
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return in.server.Load().Dial(ctx, network, address)
+		conn, err := in.server.Load().Dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return procConn{conn, &in.frost}, nil
 	}
 	return kit.Must(cluster.Connect(w.Context(), []string{procAddress}, &cluster.Options{Dial: dial}))(w)
 }
@@ -127,13 +141,21 @@ func (w *procWorld) start(slot int) {
 	config.Dir = in.dir
 	config.Address = fmt.Sprint("instance ", slot)
 	config.Logger = w.log.Logger().With("instance", slot)
-	in.Processor = kit.Must(state.New(client, config))(w)
-	register(in.Processor)
+	if count, ok := w.shards[config.Name]; ok {
+		shards := kit.Must(state.NewShards(client, config, count, register))(w)
+		in.Processor = shards.All()[0]
+		in.whole = shards
+	} else {
+		in.Processor = kit.Must(state.New(client, config))(w)
+		in.whole = in.Processor
+		register(in.Processor)
+	}
 	w.instances[slot] = in
 
 	w.leftovers.Go(func() {
+		defer in.frost.outlast()
 		defer close(in.done)
-		err := in.Run(in.ctx)
+		err := in.whole.Run(in.ctx)
 		if in.ctx.Err() == nil && !in.isKilled.Load() {
 			w.Errorf("run: %v", err)
 		}
@@ -289,6 +311,64 @@ func (w *procWorld) cutOff(in *procInstance, act func()) {
 		act()
 	}
 	in.server.Store(kit.Must(wire.Serve(w.eng, nil, nil))(w))
+}
+
+// A procFrost holds up all that an instance sends and receives. Unlike after a cut-off, the instance gets no error, and its old
+// requests go out when it thaws. Its timers keep running.
+type procFrost struct {
+	mu         sync.Mutex
+	writesLeft int // until it begins
+	length     time.Duration
+	end        time.Time
+}
+
+// freeze begins some requests from now, so it can fall into a transaction or a rebalance. Most freezes outlast the session.
+func (w *procWorld) freeze(in *procInstance) {
+	in.frost.mu.Lock()
+	defer in.frost.mu.Unlock()
+	in.frost.writesLeft = between(w.r, 1, 20)
+	in.frost.length = procSeconds(w.r, 8, 25)
+}
+
+func (f *procFrost) countWrite() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.writesLeft--
+	if f.writesLeft == 0 {
+		f.end = time.Now().Add(f.length)
+	}
+}
+
+func (f *procFrost) left() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Until(f.end)
+}
+
+// outlast returns when no goroutine of a closed client is frozen any more, or can freeze.
+func (f *procFrost) outlast() {
+	f.mu.Lock()
+	f.writesLeft = 0
+	f.mu.Unlock()
+	time.Sleep(f.left())
+}
+
+// A procConn is a connection of an instance that can freeze.
+type procConn struct {
+	net.Conn
+	frost *procFrost
+}
+
+func (c procConn) Write(p []byte) (int, error) {
+	c.frost.countWrite()
+	time.Sleep(c.frost.left())
+	return c.Conn.Write(p)
+}
+
+func (c procConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	time.Sleep(c.frost.left())
+	return n, err
 }
 
 // compact removes old values, and the tombstones that an earlier pass has met.
