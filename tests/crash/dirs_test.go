@@ -145,6 +145,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithImports {
 			t.Run(version+"/"+oldImports, func(t *testing.T) { openOldImports(t, filepath.Join(home, oldImports)) })
 		}
+		if numberOfArchive(t, version) >= firstWithShards {
+			t.Run(version+"/"+oldShards, func(t *testing.T) { openOldShards(t, filepath.Join(home, oldShards)) })
+		}
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
@@ -329,6 +332,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldHeldDir(t, filepath.Join(home, oldHeld))
 	makeOldTimeDir(t, filepath.Join(home, oldTime))
 	makeOldImportsDir(t, filepath.Join(home, oldImports))
+	makeOldShardsDir(t, filepath.Join(home, oldShards))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
