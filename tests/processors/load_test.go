@@ -55,7 +55,7 @@ type load struct {
 	site      *site
 	firstHour time.Time
 	count     atomic.Int64
-	probes    int64
+	probes    int64 // of each shard
 	// acknowledged has the bodies that have got status 200.
 	acknowledged sync.Map
 
@@ -169,28 +169,42 @@ func (in *instance) total(customer string) (int64, error) {
 	return usage.Total, err
 }
 
-// probe sends a new event to an instance, and waits until the instance shows it. So some owner is at work by then.
+// probers returns a customer of each shard, who has no other events than probes.
+func (s *site) probers() (names []string) {
+	for n := 0; len(names) < s.shards; n++ {
+		if name := fmt.Sprint("probe", n); shardOf(name, s.shards) == len(names) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// probe sends an instance a new event for each shard, and waits until the instance shows them. So each has an owner at work by then.
 func (l *load) probe(in *instance) { l.probeAt(in, l.timeOf(l.count.Load())) }
 
 func (l *load) probeAt(in *instance, at time.Time) {
 	l.probes++
-	body := l.encode(event{fmt.Sprint("p", l.probes), "probe", 1, at})
-	kit.Await(l.site, hangTime, in.name+" takes a new event", func() bool {
-		in.requireAlive()
-		_, err := in.request(l.site.Context(), http.MethodPost, "/events", body)
-		return err == nil
-	})
-	l.acknowledged.Store(body, true)
+	for _, customer := range l.site.probers() {
+		body := l.encode(event{fmt.Sprint(customer, "-", l.probes), customer, 1, at})
+		kit.Await(l.site, hangTime, in.name+" takes a new event", func() bool {
+			in.requireAlive()
+			_, err := in.request(l.site.Context(), http.MethodPost, "/events", body)
+			return err == nil
+		})
+		l.acknowledged.Store(body, true)
+	}
 	l.awaitProbes(in)
 }
 
 // awaitProbes waits until an instance shows all probes so far.
 func (l *load) awaitProbes(in *instance) {
-	kit.Await(l.site, hangTime, in.name+" shows a new event", func() bool {
-		in.requireAlive()
-		total, err := in.total("probe")
-		return err == nil && total >= l.probes
-	})
+	for shard, customer := range l.site.probers() {
+		kit.Await(l.site, hangTime, fmt.Sprint(in.name, " shows a new event of shard ", shard), func() bool {
+			in.requireAlive()
+			total, err := in.total(customer)
+			return err == nil && total >= l.probes
+		})
+	}
 }
 
 // awaitWork waits until all instances are up to date, and then for up to an hour of events.

@@ -20,40 +20,45 @@ import (
 //
 // It has three brokers. After a kill, a lone broker of Kafka 4.4 can end a transaction without its markers, since its partitions have
 // no leader for a moment. That transaction then hangs, and so do all its readers.
-func TestMeterOnKafka(t *testing.T) {
+func TestMeterOnKafka(t *testing.T) { disturbMeterOnKafka(t, 2, 1) }
+
+// The same holds for four shards on three instances. Each instance answers for each customer, also without a copy of that shard.
+func TestShardedMeterOnKafka(t *testing.T) { disturbMeterOnKafka(t, 3, 4) }
+
+func disturbMeterOnKafka(t *testing.T, instances, shards int) {
 	kafka := startKafka(t, 3)
-	s := newSite(t, kafka, 2)
+	s := newSite(t, kafka, instances, shards)
 	l := startLoad(s)
 	pauses := pauses{}
 	for round := range kit.Rounds(6, 30) {
 		l.awaitWork()
 		owner := s.owner.Load()
-		standby := s.instances[1-owner.place].Load()
+		other := s.instances[(owner.place+1)%instances].Load()
 		began := time.Now()
 		switch round % 6 {
 		case 0, 3:
 			owner.kill()
-			l.probe(standby)
+			l.probe(other)
 			pauses.add("a kill of the owner", began)
 			s.restart(owner)
 		case 1:
 			owner.signal(syscall.SIGSTOP)
-			l.probe(standby)
+			l.probe(other)
 			pauses.add("a freeze of the owner", began)
 			owner.signal(syscall.SIGCONT)
 		case 2:
 			s.killBroker(leaderOfState)
-			l.probe(standby)
+			l.probe(other)
 			pauses.add("a kill of the state topic's leader", began)
 		case 4:
 			owner.stop()
-			l.probe(standby)
+			l.probe(other)
 			pauses.add("SIGTERM to the owner", began)
 			s.restart(owner)
 		case 5:
 			s.killBroker(coordinatorOfTransactions)
 			owner.kill()
-			l.probe(standby)
+			l.probe(other)
 			pauses.add("a kill of the owner and its transaction coordinator", began)
 			s.restart(owner)
 		}
@@ -64,9 +69,13 @@ func TestMeterOnKafka(t *testing.T) {
 }
 
 // With the engine in its own process, the meter's results are as exact under kill -9.
-func TestMeterEmbedded(t *testing.T) {
+func TestMeterEmbedded(t *testing.T) { killEmbeddedMeter(t, 1) }
+
+func TestShardedMeterEmbedded(t *testing.T) { killEmbeddedMeter(t, 4) }
+
+func killEmbeddedMeter(t *testing.T, shards int) {
 	skipUnlessWanted(t)
-	s := newSite(t, nil, 1)
+	s := newSite(t, nil, 1, shards)
 	l := startLoad(s)
 	pauses := pauses{}
 	for range kit.Rounds(6, 60) {
@@ -85,7 +94,7 @@ func TestMeterEmbedded(t *testing.T) {
 	})
 }
 
-// pauses has the times from a disturbance until a new event was counted, by its kind.
+// pauses has the times from a disturbance until a new event was counted in each shard, by its kind.
 type pauses map[string][]time.Duration
 
 func (p pauses) add(kind string, began time.Time) {
@@ -119,7 +128,7 @@ func (l *load) check(open func() stream.Client) {
 	for body := range l.acknowledged.Range {
 		s.Fatalf("%q has got status 200, and has not been handled", body)
 	}
-	got, want := readBooks(s.T, client), replay(input)
+	got, want := readBooks(s.T, client), replay(input, s.shards)
 	for _, totals := range shown {
 		kit.Eq(s, "totals", totals, want.totals)
 	}
@@ -128,12 +137,13 @@ func (l *load) check(open func() stream.Client) {
 	requireSame(s.T, "late records", got.late, want.late)
 	requireSame(s.T, "dead letters", got.dead, want.dead)
 	s.Logf("%d records of %d events; %d invoice lines, %d jobs with %d runs, %d late records, %d dead letters; %d processes",
-		len(input), l.count.Load()+l.probes, len(got.lines), len(got.notices), s.warnings.Load(), len(got.late), len(got.dead), s.launched)
+		len(input), l.count.Load()+l.probes*int64(s.shards), len(got.lines), len(got.notices), s.warnings.Load(),
+		len(got.late), len(got.dead), s.launched)
 }
 
 // totals returns those of all customers.
 func (in *instance) totals() map[string]int64 {
-	names := []string{"probe"}
+	names := in.site.probers()
 	for n := range customers {
 		names = append(names, fmt.Sprint("c", n))
 	}

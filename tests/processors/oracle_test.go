@@ -30,12 +30,16 @@ func (h hour) id() string { return h.customer + "@" + h.start.Format("2006-01-02
 
 func (h hour) isClosedAt(clock time.Time) bool { return !clock.Before(h.start.Add(time.Hour + grace)) }
 
-// replay goes through the input in the order of the log, which decides what is late.
-func replay(input []stream.Record) books {
+func shardOf(customer string, shards int) int {
+	return int(stream.KeyPartitioner().Partition(&stream.Record{Key: []byte(customer)}, shards))
+}
+
+// replay goes through the input in the order of the log, which decides what is late. Each shard has one partition, and its own clock.
+func replay(input []stream.Record, shards int) books {
 	b := books{totals: map[string]int64{}}
 	isSeen := map[string]bool{}
 	sums := map[hour]int64{}
-	var clock time.Time
+	clocks := make([]time.Time, shards)
 	for _, r := range input {
 		var e event
 		if json.Unmarshal(r.Value, &e) != nil || e.Amount <= 0 {
@@ -47,11 +51,12 @@ func replay(input []stream.Record) books {
 		}
 		isSeen[e.ID] = true
 		b.totals[e.Customer] += e.Amount
-		if e.At.After(clock) {
-			clock = e.At
+		shard := shardOf(e.Customer, shards)
+		if e.At.After(clocks[shard]) {
+			clocks[shard] = e.At
 		}
 		h := hour{e.Customer, e.At.Truncate(time.Hour)}
-		if h.isClosedAt(clock) {
+		if h.isClosedAt(clocks[shard]) {
 			b.late = append(b.late, string(r.Value))
 			continue
 		}
@@ -63,7 +68,7 @@ func replay(input []stream.Record) books {
 		if hasPlan && sum > p.HourlyQuota {
 			b.notices = append(b.notices, h.id())
 		}
-		if h.isClosedAt(clock) {
+		if h.isClosedAt(clocks[shardOf(h.customer, shards)]) {
 			b.lines = append(b.lines, fmt.Sprint(h.id(), line{h.customer, h.start, sum, sum * p.CentsEach}))
 		}
 	}
@@ -93,8 +98,10 @@ func readBooks(t *testing.T, c stream.Client) (b books) {
 
 // handledInput leaves out what a request that had timed out has added after the last commit.
 func handledInput(t *testing.T, c stream.Client) []stream.Record {
-	committed := kit.Must(c.Admin().Groups(t.Context(), "meter"))(t)[0].Offsets[stream.TopicPartition{Topic: "events"}].Offset
-	return slices.DeleteFunc(streamtest.ReadAll(t, c, "events"), func(r stream.Record) bool { return r.Offset >= committed })
+	committed := kit.Must(c.Admin().Groups(t.Context(), "meter"))(t)[0].Offsets
+	return slices.DeleteFunc(streamtest.ReadAll(t, c, "events"), func(r stream.Record) bool {
+		return r.Offset >= committed[stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}].Offset
+	})
 }
 
 // requireSame fails unless two lists have each item equally often, and have some.

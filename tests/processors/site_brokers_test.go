@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// stateTopic is also the meter's transactional id.
+// stateTopic is also the transactional id of the meter's first shard.
 const stateTopic = "_runnel_state.meter"
 
 // A role returns the broker that has it, or -1.

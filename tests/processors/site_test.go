@@ -30,10 +30,11 @@ type site struct {
 	program string
 	log     *log.Logger
 	kafka   *realkafka.Cluster // nil: the only instance has the engine
+	shards  int
 
 	instances []atomic.Pointer[instance] // each place has a directory
 	launched  int
-	owner     atomic.Pointer[instance] // the last that has said so
+	owner     atomic.Pointer[instance] // the last that has said so, of any shard
 	warnings  atomic.Int64             // the runs of jobs
 }
 
@@ -49,7 +50,7 @@ type instance struct {
 	hasExited atomic.Bool
 }
 
-func newSite(t *testing.T, kafka *realkafka.Cluster, instances int) *site {
+func newSite(t *testing.T, kafka *realkafka.Cluster, instances, shards int) *site {
 	file := kit.Must(os.CreateTemp("", "runnel-meter-*.log"))(t)
 	t.Cleanup(func() {
 		kit.Check(t, file.Close())
@@ -60,7 +61,7 @@ func newSite(t *testing.T, kafka *realkafka.Cluster, instances int) *site {
 		}
 	})
 	s := &site{
-		T: t, random: kit.Rand(t), dir: t.TempDir(), log: log.New(file, "", log.Lmicroseconds), kafka: kafka,
+		T: t, random: kit.Rand(t), dir: t.TempDir(), log: log.New(file, "", log.Lmicroseconds), kafka: kafka, shards: shards,
 		instances: make([]atomic.Pointer[instance], instances),
 	}
 	s.program = filepath.Join(s.dir, "meter")
@@ -83,7 +84,7 @@ func (s *site) dirOf(place int) string { return filepath.Join(s.dir, strconv.Ito
 func (s *site) start(place int) *instance {
 	s.launched++
 	in := &instance{site: s, name: "i" + strconv.Itoa(s.launched), place: place}
-	in.cmd = exec.Command(s.program, "-dir", s.dirOf(place), "-listen", "127.0.0.1:0")
+	in.cmd = exec.Command(s.program, "-dir", s.dirOf(place), "-listen", "127.0.0.1:0", "-shards", strconv.Itoa(s.shards))
 	if s.kafka != nil {
 		in.cmd.Args = append(in.cmd.Args, "-kafka", strings.Join(s.kafka.Addrs, ","))
 	}
