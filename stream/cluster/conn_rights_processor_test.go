@@ -107,7 +107,7 @@ func (r rightsRun) command() error {
 }
 
 // whileRunning returns the error of work, or the one that the processor is stuck on or waits out.
-func (r rightsRun) whileRunning(p *state.Processor, work func(context.Context) error) error {
+func (r rightsRun) whileRunning(p interface{ Run(context.Context) error }, work func(context.Context) error) error {
 	ctx, stop := context.WithCancelCause(r.ctx)
 	var running sync.WaitGroup
 	running.Go(func() { stop(p.Run(ctx)) })

@@ -26,7 +26,7 @@ import (
 // task is something that a program does, with the rights that the manual gives it.
 type task struct {
 	name string
-	// rights are "operation kind name". A $ stands for rightsRun.name. A name that ends in a dot is a prefix.
+	// rights are "operation kind name". A $ stands for rightsRun.name. A name that ends in a dot or in @ is a prefix.
 	rights []string
 	// prepare, if set, runs with all rights. Topic $ exists by then, and has one record.
 	prepare    func(r rightsRun)
@@ -138,6 +138,7 @@ var tasks = []task{
 	fullMoveTask,
 	newProcessorTask, processorTask, commandsTask,
 	readerTask, exportTask, replaceTask, recomputeTask, repeatTask, renameTask, deleteStateTask,
+	shardsTask, shardedCommandsTask, splitTask,
 }
 
 func (r rightsRun) produce() error { return r.send(stream.ProducerConfig{}, 0) }
@@ -266,7 +267,7 @@ func (b *secureBroker) grantOnly(t *testing.T, name string, rights []string) {
 	for _, right := range rights {
 		words := strings.Fields(right)
 		pattern := kmsg.ACLResourcePatternTypeLiteral
-		if strings.HasSuffix(right, ".") {
+		if strings.HasSuffix(right, ".") || strings.HasSuffix(right, "@") {
 			pattern = kmsg.ACLResourcePatternTypePrefixed
 		}
 		grant.Creations = append(grant.Creations, kmsg.CreateACLsRequestCreation{
