@@ -166,7 +166,7 @@ step_windows() { long tests/streams . 1:0.1 -streams; }
 # The third round is the first that kills a broker.
 step_processors() {
   long tests/processors . 1:0.1 -processors
-  long tests/processors 'TestMeterOnKafka|TestOnABroker' 0.2:0.1 -processors -kafka.version 3.5.2
+  long tests/processors 'TestMeterOnKafka|TestShardedMeterOnKafka|TestOnABroker' 0.2:0.1 -processors -kafka.version 3.5.2
 }
 
 step_wipes() {
@@ -213,6 +213,7 @@ step_models() {
   long stream/tests/producer TestTxnsAsAModel 34
   long stream/tests/consumer TestProcessesShareAGroup 125
   crash TestProcessorsAsAModel 50:0.1 -seed "$((1 + RANDOM * 32768))"
+  crash TestShardsAsAModel 25:0.1 -seed "$((1 + RANDOM * 32768))"
   crash TestEventTimeAsAModel 40:0.1 -seed "$((1 + RANDOM * 32768))"
 }
 
