@@ -150,6 +150,14 @@ public class JavaClient {
         r.reads("0", "1", "-1");
     }
 
+    /** See ../shards_test.go. */
+    void keyed() throws Exception {
+        var p = producer("");
+        var sent = new ArrayList<Future<RecordMetadata>>();
+        for (int n = 0; n < 600; n++) sent.add(p.send(new ProducerRecord<>(topic, "\u00e9" + n % 200 * 37, "" + n)));
+        for (var result : sent) result.get();
+    }
+
     void records() throws Exception {
         var sent = new ProducerRecord<String, String>(topic, 0, 1234L, "k", null);
         sent.headers().add("h", "v".getBytes());

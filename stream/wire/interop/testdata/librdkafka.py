@@ -70,6 +70,15 @@ class Librdkafka(Scenarios):
         with closing(self.consumer()) as c:
             return c.committed([ck.TopicPartition(self.topic, 0)])[0].offset
 
+    def keyed(self):
+        """See ../shards_test.go."""
+        p = ck.Producer(config())
+        errors = []
+        for n in range(600):
+            p.produce(self.topic, str(n), f"\u00e9{n % 200 * 37}", on_delivery=lambda error, _: errors.append(error))
+        p.flush()
+        eq(errors, [None] * 600)
+
     def cooperative(self):
         eq(self.rebalance(partition_assignment_strategy="cooperative-sticky").revocations, 1)
 
