@@ -18,7 +18,11 @@ func TestShardsAsAModel(t *testing.T) {
 	first := kit.SeedOr(1)
 	counts := map[string]int{}
 	for seed := first; seed < first+uint64(kit.Rounds(1, 20)); seed++ {
-		for _, layout := range []timeLayout{timeOneShard, timeManyShards, timeSplit} {
+		layouts := []timeLayout{timeManyShards, timeSplit, timeOneShard}
+		if !kit.Long() {
+			layouts = []timeLayout{layouts[seed/2%2]} // the lowest bit chooses between an engine and a server
+		}
+		for _, layout := range layouts {
 			t.Run(fmt.Sprint(seed, "/", layout), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { playShards(t, seed, layout, counts) })
 			})
