@@ -27,7 +27,7 @@ var (
 	// The group hands these shards over as partitions of the topic of late records, so their first start adds partitions to it.
 	shardedCommandsTask = task{
 		name: "shards without inputs", do: func(r rightsRun) error { return r.updateShards(nil) },
-		rights: slices.Concat(stateRights, []string{shardRight, "Describe topic $.dead", "Read topic $.late", "Alter topic $.late"}),
+		rights: slices.Concat(stateRights, []string{shardRight, "Describe topic $.dead", "Alter topic $.late"}),
 		prepare: func(r rightsRun) {
 			kit.Check(r, r.command())
 			r.splitCommands()
