@@ -169,7 +169,7 @@ func (in *instance) total(customer string) (int64, error) {
 	return usage.Total, err
 }
 
-// probers returns a customer of each shard, who has no other events than probes.
+// probers returns a customer of each shard. Their only events are probes.
 func (s *site) probers() (names []string) {
 	for n := 0; len(names) < s.shards; n++ {
 		if name := fmt.Sprint("probe", n); shardOf(name, s.shards) == len(names) {
