@@ -76,6 +76,7 @@ func (h *host) newShard(shard form.Shard) *host {
 	part.board.warmthChanged = h.family.changed
 	part.source.Shard = shard
 	part.source.Budget = h.family.budget
+	part.source.Warming = h.family.warming
 	part.source.Logger = part.logger
 	return part
 }

@@ -3,6 +3,7 @@ package processor
 import (
 	"cmp"
 	"context"
+	"runtime"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -16,10 +17,11 @@ import (
 // Shards is state.Shards. Each shard is a Processor, which gets its role from one membership in place of an election of its own.
 type Shards struct {
 	// whole has what the shards share: the directory, the lookups and the producer of Send. If there is one shard, it is that shard.
-	whole  *Processor
-	shards []*Processor
-	rule   *placement.Rule
-	budget *cache.Budget
+	whole   *Processor
+	shards  []*Processor
+	rule    *placement.Rule
+	budget  *cache.Budget
+	warming chan struct{} // see follower.Source
 	// changed tells the membership that a shard has gained or lost a copy.
 	changed chan struct{}
 	// isMerged says that a reader shows the shards as one, and so places no key.
@@ -30,7 +32,7 @@ type Shards struct {
 func NewShards(c stream.Client, config Config, count int) *Shards {
 	s := &Shards{
 		whole: New(c, config), rule: placement.NewRule(config.Partitioner, count), budget: cache.NewBudget(count),
-		changed: make(chan struct{}, 1),
+		warming: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)), changed: make(chan struct{}, 1),
 	}
 	if count == 1 {
 		s.shards = []*Processor{s.whole}

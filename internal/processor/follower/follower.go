@@ -62,6 +62,7 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 			}
 		}
 		r := f.reader
+		r.isOfStandby = !isOwner && !f.source.IsReader
 		err := read(r)
 		if errors.Is(err, errNeedsCopy) {
 			f.Close()

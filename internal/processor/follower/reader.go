@@ -46,6 +46,8 @@ type reader struct {
 	isExact    bool // the cache and the whole part of pending are the state at last
 	hasSpilled bool // the cache has records that come after last
 	sawGap     bool
+
+	isOfStandby bool
 }
 
 // keepUp tails the state topic, and shows the cache to views whenever it has caught up. An empty state is not shown, since only
@@ -139,7 +141,11 @@ func (r *reader) readToEnd(ctx context.Context, progress *progress) error {
 		return stale("it is ahead of the log")
 	}
 
-	read := internals.CatchUp{Admin: r.source.Admin, Consumer: r.consumer, IsTailing: true, Visit: r.takeAll}
+	read := internals.CatchUp{Admin: r.source.Admin, Consumer: r.consumer, IsTailing: true}
+	read.Visit = func(records []stream.Record) error {
+		defer r.awaitTurn(ctx)()
+		return r.takeAll(records)
+	}
 	read.Watch = func(at client.CatchUpProgress) error {
 		r.report(progress, end-at.Left, at.Left)
 		return nil
@@ -170,6 +176,19 @@ func (r *reader) readToEnd(ctx context.Context, progress *progress) error {
 	}
 }
 
+// awaitTurn keeps the loads of standbys from taking all cores from the shards that run. If ctx ends, the caller goes ahead, since it
+// must not lose the records that it has polled.
+func (r *reader) awaitTurn(ctx context.Context) (release func()) {
+	if r.isOfStandby && r.source.Warming != nil {
+		select {
+		case r.source.Warming <- struct{}{}:
+			return func() { <-r.source.Warming }
+		case <-ctx.Done():
+		}
+	}
+	return func() {}
+}
+
 // report shows how far a load has come.
 func (r *reader) report(progress *progress, position, left int64) {
 	progress.note(left)
@@ -190,6 +209,7 @@ func staleIfOutOfRange(err error) error {
 }
 
 func (r *reader) compareDigests(ctx context.Context) error {
+	defer r.awaitTurn(ctx)()
 	digest, err := r.store.digest(ctx)
 	if err != nil {
 		return err

@@ -45,6 +45,8 @@ type Source struct {
 	Logger *slog.Logger
 	// IsReader says that the state is only looked at, so nothing may be changed but the own caches.
 	IsReader bool
+	// Warming has room for the standbys of an instance that may load at the same moment. It is nil without shards.
+	Warming chan struct{}
 	// Check returns an error if the instance must not use the state at a checkpoint. StandBy needs it.
 	Check func(form.Checkpoint) error
 	// Publish changes the status, and Status returns a copy of it. Both are safe for concurrent use.
