@@ -171,7 +171,7 @@ func shards(sizes Sizes) []Row {
 		{
 			Name: "deploy", Title: fmt.Sprintf("pauses of 8 shards with %s keys", count(sizes.Records)), Kind: Scripted,
 			Headline: harness.DeployMovedPause, Shards: 8, Records: sizes.Records, Keys: sizes.Records,
-			Transport: store.Server, Instances: store.Instances{Count: 3}, Timed: Timed{Once: true, TimeFactor: 25},
+			Transport: store.Server, Instances: store.Instances{Count: 3}, Timed: Timed{TimeFactor: 25},
 		},
 		memory("memory", "embedded", ""), memory("memory/kafka", "on Kafka", store.Server),
 	}
