@@ -107,7 +107,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 		m := busy(t, eng)
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
 		inputs := map[string]stream.InputMetrics{"t": {Newest: m.At}}
-		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At, Inputs: inputs}}
+		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At, Inputs: inputs, Shards: []stream.ProcessorMetrics{{Clock: m.At}}}}
 		m.Standby = new(stream.StandbyMetrics)
 		m.SkippedRecords = map[string]int64{"billing": 3}
 		for _, f := range m.Families() {
