@@ -21,7 +21,7 @@ func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) 
 			if c.Group().MemberID == g.MemberID {
 				id, cs, err := c.commitsOf(o)
 				// It may have gone back to the committed offsets since. The member of a processor's shards reads nothing, so for that one
-				// it is enough that the coordinator checks who has owned the partitions.
+				// it is enough that the coordinator checks the owner of the partitions.
 				if err == nil && id.Generation != g.Generation && c.local.Planner == nil {
 					err = fmt.Errorf("%w: %d, the member is in generation %d", kafka.ErrIllegalGeneration, g.Generation, id.Generation)
 				}

@@ -37,7 +37,8 @@ func (in instance) serve(ctx context.Context, client stream.Client, out *json.En
 			_ = out.Encode(harness.Sample{}) // it fails only if the parent is gone
 		}
 	}()
-	if err := shards.Run(ctx); ctx.Err() == nil {
+	err = shards.Run(ctx)
+	if ctx.Err() == nil {
 		return err
 	}
 	return nil
