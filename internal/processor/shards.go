@@ -90,7 +90,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	defer dir.Close()
 	defer h.closeSender()
 
-	ctx, stop := context.WithCancelCause(outer)
+	ctx, stop, first := untilFirstError(outer)
 	defer stop(nil)
 	var running sync.WaitGroup
 	for _, r := range runs {
@@ -110,7 +110,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 		stop(whole.retry(ctx, showGroupFailure, newMembership(s, whole.program).run))
 	}
 	running.Wait()
-	return cmp.Or(outer.Err(), context.Cause(ctx))
+	return cmp.Or(outer.Err(), first())
 }
 
 func (s *Shards) beginRuns() (runs []*run, _ error) {
@@ -128,21 +128,30 @@ func (s *Shards) beginRuns() (runs []*run, _ error) {
 	return runs, nil
 }
 
+// untilFirstError is context.WithCancelCause, but only first returns the cause. A client may return the cause of its context, and a
+// shard must not take the error of another for its own.
+func untilFirstError(outer context.Context) (_ context.Context, stop func(error), first func() error) {
+	ctx, cancel := context.WithCancel(outer)
+	failed, fail := context.WithCancelCause(context.Background())
+	stop = func(err error) {
+		fail(err)
+		cancel()
+	}
+	return ctx, stop, func() error { return context.Cause(failed) }
+}
+
 // together calls fn for some shards at once. The first error ends the other calls.
 func together(outer context.Context, shards []*Processor, fn func(*Processor, context.Context) error) error {
-	ctx, stop := context.WithCancel(outer)
-	defer stop()
-	var first error
-	var once sync.Once
+	ctx, stop, first := untilFirstError(outer)
+	defer stop(nil)
 	var calls sync.WaitGroup
 	for _, p := range shards {
 		calls.Go(func() {
 			if err := fn(p, ctx); err != nil {
-				once.Do(func() { first = p.host.about(err) })
-				stop()
+				stop(p.host.about(err))
 			}
 		})
 	}
 	calls.Wait()
-	return first
+	return first()
 }

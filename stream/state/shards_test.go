@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -308,6 +309,29 @@ func TestStuckShardStopsNoOther(t *testing.T) {
 		kit.Eq(r, "the owners of the shards that have stopped", b.owners()[1:], []string{"b", "b"})
 		b.catchUp()
 		kit.Eq(r, "the sum", kit.Must(b.sumOf(a.keyIn(0)))(r), -2)
+	})
+}
+
+// The error of one shard ends the others, which do not see it as the cause.
+func TestErrorOfShardEndsRun(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		var cause error
+		m := r.startShards(2, func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, _ *state.Tx, e record) error {
+				if e.Partition == 1 {
+					runtime.Goexit()
+				}
+				<-ctx.Done()
+				cause = context.Cause(ctx)
+				return cause
+			})
+		})
+		for shard := range 2 {
+			r.send(m.keyIn(shard), 1)
+			kit.Advance(time.Second)
+		}
+		kit.Contains(r, m.run.wait().Error(), "has ended the goroutine")
+		kit.Is(r, cause, context.Canceled)
 	})
 }
 

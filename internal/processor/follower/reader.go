@@ -55,7 +55,7 @@ type reader struct {
 func (r *reader) keepUp(ctx context.Context) error {
 	for {
 		err := r.catchUp(ctx)
-		for errors.Is(err, fault.ErrImporting) {
+		for errors.Is(err, fault.ErrImporting) && ctx.Err() == nil { // it may be the cause of ctx
 			err = r.awaitImport(ctx)
 		}
 		if err != nil {
