@@ -182,8 +182,8 @@ func TestSplitIsAllOrNothing(t *testing.T) {
 				r.sendMany(20, 20)
 				_, err := state.Import(r.Context(), &dying{Client: r.connect(), commitsLeft: commits}, "p", strings.NewReader(file), splitInto(4))
 				kit.Says(r, err, errBroken, "repeat it")
+				kit.Is(r, r.startShards(2, summing).run.wait(), fault.ErrImporting) // first, while the import's transaction is open
 				kit.Is(r, r.startShards(4, summing).run.wait(), fault.ErrImporting)
-				kit.Is(r, r.startShards(2, summing).run.wait(), fault.ErrImporting)
 
 				r.mustImport(file, splitInto(4))
 				m = r.startShards(4, summing)

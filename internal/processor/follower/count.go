@@ -27,16 +27,15 @@ func (s *Source) CountShards(ctx context.Context) (int, error) {
 	if err != nil || info.Partitions == 1 {
 		return 1, err
 	}
-	if last, err := s.glanceAtFirstShard(ctx); err == nil && last.Offset >= 0 && !last.Checkpoint.IsImporting {
+	limited, cancel := context.WithTimeout(ctx, poll.Patience/2)
+	defer cancel()
+	if last, err := s.lastOfFirstShard(limited); err == nil && last.Offset >= 0 && !last.Checkpoint.IsImporting {
 		return max(last.Checkpoint.Shards, 1), nil
 	}
 	return min(info.Partitions, form.MaxShards), ctx.Err()
 }
 
-// glanceAtFirstShard is Last for shard 0, but does not wait long behind an open transaction.
-func (s *Source) glanceAtFirstShard(ctx context.Context) (Mark, error) {
-	ctx, cancel := context.WithTimeout(ctx, poll.Patience/2)
-	defer cancel()
+func (s *Source) lastOfFirstShard(ctx context.Context) (Mark, error) {
 	return s.OfShard(form.Shard{}).Last(ctx)
 }
 
@@ -64,7 +63,7 @@ func describeCount(shards int) string {
 
 // CheckFirstShard keeps a shard from starting empty in a partition that an operator or an unfinished split has added.
 func (s *Source) CheckFirstShard(ctx context.Context) error {
-	first, err := s.OfShard(form.Shard{}).Last(ctx)
+	first, err := s.lastOfFirstShard(ctx)
 	switch {
 	case err != nil, first.Offset < 0:
 		return err
@@ -74,10 +73,11 @@ func (s *Source) CheckFirstShard(ctx context.Context) error {
 	return s.CheckCount(first.Checkpoint.Shards)
 }
 
-// errPartitions explains why the state topic does not have one partition for each shard.
+// errPartitions explains why the state topic does not have one partition for each shard. It waits behind the open transaction of a
+// killed import, whose partitions would otherwise pass for shards.
 func (s *Source) errPartitions(ctx context.Context, partitions int) error {
 	stored := partitions
-	switch first, err := s.glanceAtFirstShard(ctx); {
+	switch first, err := s.lastOfFirstShard(ctx); {
 	case err != nil:
 	case first.Checkpoint.IsImporting:
 		return s.errImporting()
