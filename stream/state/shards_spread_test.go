@@ -80,13 +80,21 @@ func (f *fleet) rebalance() (isLoading bool) {
 	return isLoading
 }
 
-// settle rebalances as long as an instance would ask for that, and checks the result.
-func (f *fleet) settle() {
+// rebalanceUntilWarm rebalances as long as an instance would ask for that.
+func (f *fleet) rebalanceUntilWarm() {
 	for rounds := 0; f.rebalance(); rounds++ {
 		if rounds > 100 {
 			f.Fatal("the rebalances do not end")
 		}
 	}
+}
+
+// settle lets the group come to rest, and checks the result.
+func (f *fleet) settle() {
+	f.rebalanceUntilWarm()
+	moves := f.moves
+	f.rebalanceUntilWarm() // it may relieve a standby that has more than its share
+	kit.Eq(f, "moves in a further rebalance", f.moves, moves)
 	kit.Eq(f, "a further plan", spread.Make(f.members, f.shards), f.plan)
 	least, most := f.shards/len(f.members), (f.shards+len(f.members)-1)/len(f.members)
 	for _, m := range f.members {
