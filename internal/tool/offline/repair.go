@@ -202,6 +202,10 @@ func (p *partition) writePiece(w *logWriter, part piece) error {
 			epoch, _ := p.epochAt(b.BaseOffset())
 			b.SetOffset(b.BaseOffset(), max(epoch, w.epoch()))
 		}
+		if len(p.epochs) == 0 && b.LeaderEpoch() < w.epoch() {
+			// The new store takes its epochs from the log, and they only rise. A lower one would count as damage again.
+			b.SetOffset(b.BaseOffset(), w.epoch())
+		}
 		return w.add(b)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -277,6 +278,20 @@ func TestHeaderRestored(t *testing.T) {
 		d.write(firstSegment, data)
 		kit.Eq(t, fmt.Sprint("damage at ", i), d.repair().Damage, 1)
 		d.want("t", "0:a 1:b 2:c")
+	}
+}
+
+// Without a store, a leader epoch that damage has raised looks right. One repair is still enough, whichever later batch is lost.
+func TestRaisedLeaderEpochBeforeAHole(t *testing.T) {
+	const batches = 5
+	for lost := 1; lost < batches; lost++ {
+		d := withLogs(t, "a") // the store knows nothing of the later batches
+		data := segment(0, "a b c d e")
+		batch.Batch(data).SetOffset(0, 1000)
+		data[(lost+1)*len(data)/batches-2] ^= 1
+		d.write(firstSegment, data)
+		d.repair()
+		kit.Eq(t, fmt.Sprint("damage after the repair of batch ", lost), d.repair().Damage, 0)
 	}
 }
 
