@@ -317,6 +317,8 @@ fuzz() {
     -test.fuzzcachedir "$(go env GOCACHE)/fuzz/runnel" </dev/null 2>&1); then
     if grep -q 'Failing input' <<<"$out" || ! grep -q 'context deadline exceeded' <<<"$out"; then
       printf '%s\n' "$out"
+      # The file with the input does not outlive a CI machine.
+      sed -n 's/^ *Failing input written to //p' <<<"$out" | xargs -r head -c 20000
       return 1
     fi
   fi
