@@ -8,6 +8,7 @@
 //	backendtest   runs a scenario of a queue wherever a queue can run
 //	storedflows   the workflows in the stored samples of a directory and of a queue on Kafka
 //	livedir       copies a directory that an engine has open
+//	slowlink      a network link with a bandwidth, a delay and outages
 //	realkafka     starts and kills Apache Kafka brokers, and bridges one into virtual time
 //	realminio     starts and kills MinIO
 //	small         the tests of small packages, which share one binary

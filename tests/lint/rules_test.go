@@ -66,6 +66,7 @@ var layers = map[string]int{
 	"internal/test/realkafka":   4,
 	"internal/test/realminio":   4,
 	"internal/test/rig":         4,
+	"internal/test/slowlink":    4,
 	"internal/test/storedflows": 4,
 	"stream/wire":               4,
 	"stream/cluster":            4,
