@@ -110,6 +110,7 @@ type clusterClient struct {
 	seeds       []string
 	connOptions []kgo.Opt // only tests have any
 	throttling  throttleLog
+	links       links
 	conn        *conn          // for requests that a broker answers without waiting
 	logs        usercode.Queue // runs the calls of Options.Logger
 

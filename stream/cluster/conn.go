@@ -51,7 +51,7 @@ var versions = sync.OnceValue(func() *kversion.Versions {
 func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
 		kgo.MaxVersions(versions()), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
-		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30), kgo.WithHooks(&c.throttling)}
+		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30), kgo.WithHooks(&c.throttling, &c.links)}
 	if m := c.options.SASL.mechanism; m != nil {
 		all = append(all, kgo.SASL(m))
 	}
@@ -71,10 +71,13 @@ func (c *clusterClient) dial(ctx context.Context, network, address string) (net.
 		dial = link.dial
 	}
 	nc, err := dial(ctx, network, address)
-	if op, ok := errors.AsType[*net.OpError](err); err != nil && (!ok || op.Op != "dial") {
+	if err == nil {
+		return &linkConn{Conn: nc, link: c.links.at(address)}, nil
+	}
+	if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
 		err = &net.OpError{Op: "dial", Net: network, Err: err}
 	}
-	return nc, err
+	return nil, err
 }
 
 // backoff is the pause after a number of failed requests, counted from 0. It is shorter than client.RetryBackoff,

@@ -60,7 +60,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		epoch := c.mu.subscription.metadata[pc.tp.Topic].epochs[pc.tp.Partition]
 		parts[i] = &partitionFetch{
 			tp: pc.tp, topicID: pc.topicID, offset: pc.next, batchEpoch: pc.nextEpoch,
-			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch,
+			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch, cutBatchBytes: pc.cutBatchBytes,
 		}
 		versions[i] = pc.version
 	}
@@ -81,7 +81,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		start := time.Now()
 		broker := c.conn.Broker(int(leader))
 		if intact := findTruncations(ctx, broker, parts); len(intact) > 0 {
-			c.client.fetch(ctx, broker, o, intact...)
+			c.client.fetch(ctx, c.conn, leader, o, intact...)
 		}
 		c.confirmOutOfRange(ctx, parts)
 		c.mu.Lock()
@@ -135,6 +135,7 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		pc.buffered = append(pc.buffered, f.records...)
 		pc.next = f.offset
 		pc.nextEpoch = f.batchEpoch
+		pc.cutBatchBytes = f.cutBatchBytes
 		pc.verified = true
 		if len(pc.buffered) == 0 { // only markers and aborted records
 			pc.position = pc.next

@@ -35,6 +35,8 @@ type partitionConsumer struct {
 	nextEpoch int32         // of the batch before next, or -1
 	version   int           // changes when requests in flight become useless
 
+	cutBatchBytes int // see partitionFetch
+
 	leaderEpoch int32 // of the leader that has last served next, or -1
 	lost        lostRecords
 

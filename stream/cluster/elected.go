@@ -155,7 +155,7 @@ func (f electedFetcher) Fetch(
 		}
 	}
 	if leader >= 0 {
-		f.fetchVerified(ctx, f.Broker(int(leader)), fetchOptions{isolation: iso, wait: wait}, parts)
+		f.fetchVerified(ctx, leader, fetchOptions{isolation: iso, wait: wait}, parts)
 	}
 
 	for i, p := range parts {
@@ -180,15 +180,15 @@ func (f electedFetcher) Fetch(
 	}
 }
 
-func (f electedFetcher) fetchVerified(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts []*partitionFetch) {
+func (f electedFetcher) fetchVerified(ctx context.Context, leader int32, o fetchOptions, parts []*partitionFetch) {
 	o.minBytes = 1
 	o.maxBytes = electedFetchBytes
-	verified := findTruncations(ctx, leader, parts)
+	verified := findTruncations(ctx, f.Broker(int(leader)), parts)
 	if len(verified) < len(parts) {
 		o.wait = 0
 	}
 	if len(verified) > 0 {
-		f.client.fetch(ctx, leader, o, verified...)
+		f.client.fetch(ctx, f.conn, leader, o, verified...)
 	}
 	if errors.Is(parts[0].err, errConnect) {
 		_, _ = f.brokers(ctx) // the broker may have a new address

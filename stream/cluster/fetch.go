@@ -41,6 +41,7 @@ type partitionFetch struct {
 	err     error
 
 	highWatermark int64 // of the last response without an error
+	cutBatchBytes int   // the size of the batch in which that response was cut off, or 0
 
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
 	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
@@ -48,14 +49,27 @@ type partitionFetch struct {
 	logStart    int64 // set by confirmOutOfRange
 }
 
-// fetch sends one Fetch request, and stores the results in parts.
-func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts ...*partitionFetch) {
+// maxBytes returns the partition's limit in a request of at most total bytes. Kafka fills the limit with the start of a further batch,
+// which the next response repeats. That can waste half of a slow link, so the limit is rounded to whole batches.
+func (f *partitionFetch) maxBytes(total int32) int32 {
+	if f.cutBatchBytes == 0 {
+		return partitionFetchBytes
+	}
+	batches := max(int(min(total, partitionFetchBytes))/f.cutBatchBytes, 1)
+	whole := min(batches*f.cutBatchBytes, partitionFetchBytes)
+	margin := whole / 32 // batches differ a little
+	return int32(min(whole+margin, partitionFetchBytes))
+}
+
+// fetch sends one Fetch request to a leader, and stores the results in parts. On a slow link it asks for less than o.maxBytes.
+func (c *clusterClient) fetch(ctx context.Context, conn *conn, leader int32, o fetchOptions, parts ...*partitionFetch) {
+	linkBytes := int32(c.links.to(leader).down.Limit())
 	req := kmsg.NewPtrFetchRequest()
 	req.IsolationLevel = int8(o.isolation)
 	req.SessionEpoch = -1
 	req.MaxWaitMillis = millis(o.wait)
 	req.MinBytes = o.minBytes
-	req.MaxBytes = o.maxBytes
+	req.MaxBytes = min(o.maxBytes, max(linkBytes, o.minBytes))
 	names := map[[16]byte]string{}
 	index := map[stream.TopicPartition]*partitionFetch{}
 	for _, f := range parts {
@@ -70,11 +84,11 @@ func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetc
 		p.Partition = f.tp.Partition
 		p.FetchOffset = f.offset
 		p.CurrentLeaderEpoch = f.leaderEpoch
-		p.PartitionMaxBytes = max(partitionFetchBytes, o.minBytes)
+		p.PartitionMaxBytes = max(f.maxBytes(req.MaxBytes), o.minBytes)
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 
-	resp, err := sendFetch(ctx, leader, req, o.session)
+	resp, err := sendFetch(ctx, conn.Broker(int(leader)), req, o.session)
 
 	// If the request has failed, every partition gets its error. A partition that the response leaves out has no records.
 	for _, f := range parts {
@@ -134,6 +148,9 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 		return
 	}
 	f.highWatermark = p.HighWatermark
+	if len(p.RecordBatches) > 0 {
+		f.cutBatchBytes = cutBatchBytes(p.RecordBatches)
+	}
 	opts := kgo.ProcessFetchPartitionOpts{Topic: f.tp.Topic, Partition: f.tp.Partition, KeepControlRecords: o.markers}
 	if o.isolation == stream.ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
@@ -239,7 +256,7 @@ func (c *clusterClient) scan(
 			}
 			before := f.offset
 			f.topicID = m[tp.Topic].id
-			c.fetch(ctx, c.conn.Broker(int(m.leader(tp))), o, &f)
+			c.fetch(ctx, c.conn, m.leader(tp), o, &f)
 
 			// A new leader may not show all records yet. Without an error, the loop would spin.
 			if f.err == nil && f.offset == before {

@@ -81,3 +81,14 @@ func lastEpoch(batches []byte) int32 {
 		batches = batches[n:]
 	}
 }
+
+// cutBatchBytes returns the full size of the last batch if only its start is there, and otherwise 0.
+func cutBatchBytes(batches []byte) int {
+	for {
+		n, err := batch.Peek(batches)
+		if err != nil || n > len(batches) {
+			return n
+		}
+		batches = batches[n:]
+	}
+}

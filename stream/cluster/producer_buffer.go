@@ -85,8 +85,12 @@ func (s sender) buffer(
 	b = s.batchFor(&r)
 	b.builder.Append(e.timestamp, r.Key, r.Value, r.headers)
 	b.entries = append(b.entries, *e)
-	p.mu.metrics.BufferBytes += int64(b.builder.Len() - b.memory)
-	b.memory = b.builder.Len()
+	added := b.builder.Len() - b.memory
+	p.mu.metrics.BufferBytes += int64(added)
+	b.memory += added
+	if p.sequences != nil {
+		p.sequences.grow(added)
+	}
 	if b.memory >= r.limit {
 		p.markReady(b)
 	}

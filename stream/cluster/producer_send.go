@@ -66,7 +66,7 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	if err == nil {
 		d.markAllWritten()
 		d.advance()
-	} else if isUnwritable(err) {
+	} else if isUnwritable(err) || errors.Is(err, errTooLargeForLink) {
 		err = d.split(ctx, err)
 	}
 	if err == nil {
@@ -93,6 +93,8 @@ type delivery struct {
 	records       *batch.Builder // the batch's, or a piece of them
 	data          []byte         // records, encoded; nil until they have a producer id
 	topic         *cachedTopic   // at the last attempt
+	leader        int32          // at the last attempt
+	staysWhole    bool           // the records are not cut to suit the link
 	uncertain     bool           // an attempt may have written them
 	recut         bool           // that attempt was of a larger piece
 	produceAnswer                // to the last attempt
@@ -148,7 +150,7 @@ func (d *delivery) run(ctx context.Context) error {
 	for ; ctx.Err() == nil; b.retries++ {
 		err := d.attempt(ctx)
 		pause := backoff(b.retries)
-		outOfSequence := isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber)
+		outOfSequence := isOutOfSequence(err)
 		switch {
 		case err == nil:
 			return nil
@@ -216,8 +218,9 @@ func (d *delivery) attempt(ctx context.Context) error {
 	}
 
 	// Once a request has left, only a definite refusal shows that the batch is not in the log.
-	call := &produceCall{tp: tp, data: d.data, done: make(chan struct{})}
-	sent, err := p.submit(ctx, m.leader(tp), call)
+	call := &produceCall{tp: tp, data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, done: make(chan struct{})}
+	d.leader = m.leader(tp)
+	sent, err := p.submit(ctx, d.leader, call)
 	if err == nil || isUnwritable(err) {
 		d.produceAnswer = call.produceAnswer
 	} else if sent && !isRefusal(err) {
@@ -231,7 +234,12 @@ func (d *delivery) attempt(ctx context.Context) error {
 func isRefusal(err error) bool {
 	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
 		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kerr.NotEnoughReplicas,
-		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions)
+		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions, errTooLargeForLink)
+}
+
+// isOutOfSequence reports whether a broker has refused a batch because it expects another sequence from the producer.
+func isOutOfSequence(err error) bool {
+	return isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber)
 }
 
 // encode gives the batch its producer id and sequence, and compresses it.
@@ -276,12 +284,16 @@ func (p *producer) compress(b batch.Batch) batch.Batch {
 
 // produceCall is one batch in a Produce request.
 type produceCall struct {
-	tp   stream.TopicPartition
-	data []byte
-	done chan struct{}
-	err  error
+	tp       stream.TopicPartition
+	data     []byte
+	canBeCut bool // it fails with errTooLargeForLink if it exceeds the limit of the link
+	done     chan struct{}
+	err      error
 	produceAnswer
 }
+
+// errTooLargeForLink hands a batch back unsent, to be cut into pieces.
+var errTooLargeForLink = errors.New("the batch is too large for the speed of the link")
 
 // produceAnswer is what a broker says of a batch, beside its error.
 type produceAnswer struct {
@@ -318,9 +330,17 @@ func (p *producer) sendRequests(leader int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for queue := p.mu.requests[leader]; len(queue) > 0; queue = p.mu.requests[leader] {
+		linkBytes := p.client.links.to(leader).up.Limit()
+		if first := queue[0]; first.canBeCut && len(first.data) > linkBytes {
+			p.mu.requests[leader] = queue[1:]
+			first.err = errTooLargeForLink
+			close(first.done)
+			continue
+		}
+
 		calls := map[stream.TopicPartition]*produceCall{}
 		size := 0
-		for room := p.backlogRoom(); len(queue) > 0; queue = queue[1:] {
+		for room := min(p.backlogRoom(), linkBytes); len(queue) > 0; queue = queue[1:] {
 			grown := size + inRequest(queue[0].tp.Topic, len(queue[0].data))
 			if len(calls) > 0 && grown > room {
 				break
@@ -361,12 +381,14 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 		req.Topics = append(req.Topics, t)
 	}
 
+	start := time.Now()
 	resp, err := req.RequestWith(p.ctx, p.conn.Broker(int(leader)))
 	if err != nil {
 		// The broker may have a new address, which franz-go learns from any metadata on these connections.
 		_, _ = p.conn.brokers(p.ctx)
 		return produceError(err, size)
 	}
+	p.client.links.to(leader).up.Completed(size, time.Since(start))
 
 	for _, t := range resp.Topics {
 		for _, r := range t.Partitions {

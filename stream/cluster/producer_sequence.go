@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -21,10 +22,11 @@ const (
 	sequenceHeader = "runnel.seq"   // as the engine writes it
 )
 
-// sequences is the state of a named producer. It writes in rounds: one transaction holds all buffered batches, and a
-// record in sequencesTopic for each of their partitions.
+// sequences is the state of a named producer. It writes in rounds: one transaction holds the buffered batches, or as many as the
+// link carries in time, and a record in sequencesTopic for each of their partitions.
 type sequences struct {
 	producer *producer
+	gauge    *gauge.Gauge // limits the bytes of a round
 
 	busy      chans.Mutex                              // held during a round; guards the next three fields
 	last      map[stream.TopicPartition]storedSequence // nil: must be loaded
@@ -32,10 +34,23 @@ type sequences struct {
 	sequences partitionProducer
 
 	// The producer's lock guards these.
-	queue    []*producerBatch
+	queue    []*portion
 	draining bool
 	gaps     map[stream.TopicPartition]*gap // partition -1: records that failed before they had one
 }
+
+// portion has the batches of records that were produced one after another. A round takes whole portions, so it never writes a record
+// without the earlier records of other partitions.
+type portion struct {
+	batches      []*producerBatch
+	bytes, limit int
+}
+
+// untriedPortionBytes limits a portion until the speed of the link is known. At 128 kbit/s it takes about half of the default
+// TransactionTimeout.
+const untriedPortionBytes = 512 << 10
+
+func (p *portion) isFull() bool { return p.bytes >= p.limit }
 
 // gap lists failed sequences, which block higher ones.
 type gap struct {
@@ -45,7 +60,7 @@ type gap struct {
 
 func newSequences(p *producer) *sequences {
 	return &sequences{
-		producer: p, busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
+		producer: p, gauge: gauge.Cautious(), busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
 		sequences: partitionProducer{tp: partition(sequencesTopic, 0)},
 	}
 }
@@ -118,13 +133,46 @@ func (s *sequences) admit(tp stream.TopicPartition, sequence int64) error {
 	return nil
 }
 
-// enqueue adds a new batch to the next round; p.mu is held.
+// enqueue adds a new batch to the last portion; p.mu is held.
 func (s *sequences) enqueue(b *producerBatch) {
-	s.queue = append(s.queue, b)
+	if len(s.queue) == 0 || s.queue[len(s.queue)-1].isFull() {
+		limit := s.gauge.Limit()
+		if !s.gauge.IsSlow() {
+			limit = max(limit, untriedPortionBytes)
+		}
+		s.queue = append(s.queue, &portion{limit: limit})
+	}
+	last := s.queue[len(s.queue)-1]
+	last.batches = append(last.batches, b)
 	if !s.draining {
 		s.draining = true
 		go s.drain()
 	}
+}
+
+// grow counts bytes that were added to a batch of the last portion, and seals the portion once it is full; p.mu is held.
+func (s *sequences) grow(bytes int) {
+	last := s.queue[len(s.queue)-1]
+	last.bytes += bytes
+	if last.isFull() {
+		for _, b := range last.batches {
+			b.sealed = true
+		}
+	}
+}
+
+// takeRound removes and seals the portions of the next round, at least one; p.mu is held.
+func (s *sequences) takeRound() (round []*producerBatch, bytes int) {
+	limit := s.gauge.Limit()
+	for len(s.queue) > 0 && (round == nil || bytes+s.queue[0].bytes <= limit) {
+		round = append(round, s.queue[0].batches...)
+		bytes += s.queue[0].bytes
+		s.queue = slices.Delete(s.queue, 0, 1)
+	}
+	for _, b := range round {
+		b.sealed = true
+	}
+	return round, bytes
 }
 
 // drain writes rounds until no batch is left. Batches that open during a round share the next.
@@ -133,16 +181,14 @@ func (s *sequences) drain() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(s.queue) > 0 {
-		p.linger(s.queue[0])
-		round := s.queue
-		s.queue = nil
-		for _, b := range round {
-			b.sealed = true
-		}
+		p.linger(s.queue[0].batches[0])
+		round, bytes := s.takeRound()
 		p.mu.Unlock()
+		start := time.Now()
 		ctx, cancel := p.deliveryContext(p.ctx, round[0])
 		err := roundError(ctx, s.writeRound(ctx, round))
 		cancel()
+		s.gauge.Ended(bytes, time.Since(start), err)
 		p.mu.Lock()
 		for _, b := range round {
 			if err != nil {

@@ -10,14 +10,19 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// splitter writes a batch in pieces, after the broker has refused the batch for its size or for some of its records. That happens
-// if the topic's limits have just changed, or the client may not read them. The pieces are sent one by one, in order. A refusal
-// uses up no sequence, so the first piece gets the sequence of the batch.
+// splitter writes a batch in pieces. It does so if the batch is too large for a slow link, and if the broker has refused it for its
+// size or for some of its records, as when the topic's limits have just changed or the client may not read them. The pieces are sent
+// one by one, in order. The first piece gets the sequence of the batch.
+//
+// A batch that has timed out may be in the log, or may still arrive. The broker accepts each sequence once, so it writes either the
+// batch or its first piece. If it finds the piece out of sequence, the splitter repeats the whole batch, which the broker recognizes
+// and answers with its offset.
 type splitter struct {
 	delivery *delivery
 	rest     []splitRecord // without an outcome
 	most     int           // records in the next piece
 	bytes    int           // the size of the next piece, unless its first record is larger
+	inDoubt  []int         // the numbers of records in the larger pieces that may have taken the present sequence
 }
 
 // splitRecord is a record of the batch, whose memory it aliases.
@@ -26,11 +31,12 @@ type splitRecord struct {
 	entry int // its index in the batch's entries
 }
 
-// split resends the batch in smaller pieces, after d has failed with an error that isUnwritable. If the broker refuses a single
-// record, only that record fails. The returned error applies to the records that are neither written nor refused.
+// split resends the batch in smaller pieces, after d has failed with errTooLargeForLink or an error that isUnwritable. If the broker
+// refuses a single record, only that record fails. The returned error applies to the records that are neither written nor refused.
 func (d *delivery) split(ctx context.Context, refusal error) error {
 	b := d.batch
 	s := splitter{delivery: d, most: math.MaxInt32, bytes: math.MaxInt32}
+	s.rest = make([]splitRecord, 0, b.builder.Count())
 	it := b.builder.Seal(batch.NoProducer()).Iter()
 	for i := range b.entries {
 		r := splitRecord{entry: i}
@@ -40,14 +46,22 @@ func (d *delivery) split(ctx context.Context, refusal error) error {
 	}
 
 	// Later records are checked against the present limits, if those can be read.
-	if t, err := d.producer.client.topicAfter(ctx, b.topicPartition().Topic, d.topic); err == nil {
-		d.topic = t
+	if isUnwritable(refusal) {
+		if t, err := d.producer.client.topicAfter(ctx, b.topicPartition().Topic, d.topic); err == nil {
+			d.topic = t
+		}
 	}
 	for err := refusal; ; err = d.run(ctx) {
+		if isOutOfSequence(err) && len(s.inDoubt) > 0 {
+			s.cut(s.inDoubt[0], math.MaxInt32)
+			s.inDoubt = s.inDoubt[1:]
+			d.staysWhole = true
+			continue
+		}
 		if err = s.settle(err); err != nil || len(s.rest) == 0 {
 			return err
 		}
-		s.cut()
+		s.cut(s.most, min(s.bytes, s.linkBytes()))
 	}
 }
 
@@ -64,6 +78,11 @@ func (s *splitter) settle(err error) error {
 		d.advance()
 		s.rest = s.rest[n:]
 		s.most = max(s.most, 2*n)
+		s.inDoubt = nil
+	case errors.Is(err, errTooLargeForLink):
+		if d.uncertain {
+			s.inDoubt = append(s.inDoubt, n)
+		}
 	case !isUnwritable(err), n == 1 && d.uncertain:
 		return err
 	case n == 1:
@@ -89,13 +108,21 @@ func (s *splitter) refuse(indexes []int32, err error) {
 	s.rest = slices.DeleteFunc(s.rest, func(r splitRecord) bool { return b.dropped[r.entry] != nil })
 }
 
+// linkBytes returns the size of a piece that suits the link, if it compresses nearly as well as the last.
+func (s *splitter) linkBytes() int {
+	d := s.delivery
+	limit := d.producer.client.links.to(d.leader).up.Limit()
+	ratio := max(0.9*float64(d.records.Len())/float64(len(d.data)), 1)
+	return int(min(ratio*float64(limit), math.MaxInt32))
+}
+
 // cut gives the delivery its next piece. Each has memory of its own, because a request may still refer to the last.
-func (s *splitter) cut() {
+func (s *splitter) cut(maxRecords, maxBytes int) {
 	piece := new(batch.Builder)
 	piece.Reset(nil)
-	for _, r := range s.rest[:min(s.most, len(s.rest))] {
+	for _, r := range s.rest[:min(maxRecords, len(s.rest))] {
 		headers := r.AppendHeaders(nil)
-		if piece.Count() > 0 && piece.Len()+piece.SizeOf(r.Timestamp, r.Key, r.Value, headers) > s.bytes {
+		if piece.Count() > 0 && piece.Len()+piece.SizeOf(r.Timestamp, r.Key, r.Value, headers) > maxBytes {
 			break
 		}
 		piece.Append(r.Timestamp, r.Key, r.Value, headers)
@@ -104,6 +131,7 @@ func (s *splitter) cut() {
 	d := s.delivery
 	d.records = piece
 	d.data = nil
+	d.staysWhole = false
 	d.recut = d.uncertain
 	d.topic = nil // the next attempt is no retry, so it need not reload the topic
 }
