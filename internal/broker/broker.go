@@ -80,6 +80,7 @@ type Broker struct {
 	restored meta.Restored
 	// epochMu is held to raise the epoch, in meta and here.
 	epochMu   sync.Mutex
+	endsEpoch atomic.Bool // see EndEpochAtClose
 	repair    storeRepair
 	clock     clock
 	syncs     chan struct{}
@@ -319,6 +320,12 @@ func (b *Broker) closeLogs() error {
 	if len(clean) > 0 {
 		b.saveLatestClock()
 	}
+	if b.endsEpoch.Load() {
+		if err := b.raiseEpoch(); err != nil {
+			all = false // the next Open then raises it
+			errs = append(errs, err)
+		}
+	}
 	return errors.Join(append(errs, b.meta.MarkClean(clean, all))...)
 }
 
@@ -358,6 +365,10 @@ func (b *Broker) NowMillis() int64 { return b.clock.millis() }
 
 // Epoch is the incarnation of the engine, the leader epoch of the batches that it writes.
 func (b *Broker) Epoch() int32 { return b.epoch.Load() }
+
+// EndEpochAtClose makes a clean Close raise the epoch, as a crash does. So no other run writes in this run's epoch, not even one that
+// starts from a copy of the directory.
+func (b *Broker) EndEpochAtClose() { b.endsEpoch.Store(true) }
 
 // recoverPartitions opens the dirty partitions. One that cannot be opened returns its error when it is used.
 func (b *Broker) recoverPartitions() error {

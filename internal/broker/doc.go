@@ -7,7 +7,8 @@
 // # Terms
 //
 //   - The store, or meta, is the metadata store. Package log defines the durable end, the recovery point, the journal and staging.
-//   - The incarnation is the engine's leader epoch. It rises after a crash, and when a failed partition is reopened.
+//   - The incarnation is the engine's leader epoch. It rises after a crash, when a failed partition is reopened, and at the
+//     Close of an engine that has run a forwarder.
 //   - A partition is dirty from its first append until it is closed cleanly. Open recovers the dirty partitions.
 //   - A stray is a directory in topics/ that belongs to no partition. To set it aside is to rename it.
 //   - Damaged data is given up when the user accepts its loss, with SkipCorrupt or SkipCorruptMetadata.
