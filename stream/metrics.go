@@ -55,6 +55,8 @@ type Metrics struct {
 	Outboxes map[string]OutboxMetrics
 	// Processors has the processors of package state that run with this client, by their Config.Name.
 	Processors map[string]ProcessorMetrics
+	// Forwarders has the calls of cluster.Forward that run with this engine, by their ForwardOptions.Name.
+	Forwarders map[string]ForwarderMetrics
 	// SkippedRecords counts the offsets that this client's consumers have jumped over, by group; see Events.RecordsSkipped. It
 	// also counts the offsets that a group skips by starting at the end of a partition without a committed offset, if it is
 	// unknown whether the partition is newer than the group's subscription.
@@ -166,6 +168,7 @@ func (e *Engine) Metrics() Metrics {
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()
+	m.Forwarders = e.forwarderMetrics(m.Groups)
 	queuesErr := e.measureQueues(&m)
 	diskErr := e.measureDisk(&m)
 	m.Err = cmp.Or(groupsErr, queuesErr, diskErr)

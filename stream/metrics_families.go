@@ -87,7 +87,7 @@ func (m Metrics) Families() []MetricFamily {
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
 		groups.families, lags.families, skips.families, producers.families, queues.families, kinds.families, remote.families,
-		standby.families, outboxFamilies(m.Outboxes), processorFamilies(m.Processors, m.At))
+		standby.families, outboxFamilies(m.Outboxes), processorFamilies(m.Processors, m.At), forwarderFamilies(m.Forwarders))
 }
 
 // addKnown fills the tables of the engine and of the queues. For a cluster's client, it leaves out the figures that are unknown.

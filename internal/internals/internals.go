@@ -37,6 +37,14 @@ func OutboxReportsOf(c stream.Client) *OutboxReports {
 	return new(OutboxReports)
 }
 
+// Forwarders holds an engine's stream.Metrics.Forwarders.
+type Forwarders = client.Running[stream.ForwarderMetrics]
+
+// ForwardersOf returns the forwarders of an engine.
+func ForwardersOf(eng *stream.Engine) *Forwarders {
+	return eng.Admin().(interface{ Forwarders() *Forwarders }).Forwarders()
+}
+
 // ProcessorsOf returns the processors of a client, even if the client is wrapped. For a fake client it returns a new set that
 // nothing reads.
 func ProcessorsOf(c stream.Client) *client.Processors {

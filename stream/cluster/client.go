@@ -37,12 +37,7 @@ import (
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
 	ctx = usercode.OrBackground(ctx)
 	full, err := o.withDefaults()
-	malformed := func(seed string) bool { return seed == "" || strings.ContainsAny(seed, ", /") }
-	if len(seeds) == 0 || slices.ContainsFunc(seeds, malformed) {
-		err = errors.Join(err, fmt.Errorf("%w: the seeds are %q; give one or more, each as host:port",
-			kafka.ErrInvalidConfig, seeds))
-	}
-	if err != nil {
+	if err = errors.Join(err, checkSeeds(seeds)); err != nil {
 		return nil, err
 	}
 
@@ -70,6 +65,17 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, err)
 	}
 	return c, nil
+}
+
+func checkSeeds(seeds []string) error {
+	malformed := func(seed string) bool { return seed == "" || strings.ContainsAny(seed, ", /") }
+	if len(seeds) == 0 || slices.ContainsFunc(seeds, malformed) {
+		return fmt.Errorf("%w: the seeds are %q; give one or more, each as host:port", kafka.ErrInvalidConfig, seeds)
+	}
+	if err := kgo.ValidateOpts(kgo.SeedBrokers(seeds...)); err != nil {
+		return fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
+	}
+	return nil
 }
 
 // newClient returns a client without connections. The caller must set its conn.

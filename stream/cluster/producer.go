@@ -31,6 +31,7 @@ type producer struct {
 	requestRoom int         // see Options.requestRoom
 	session     *txnSession // nil without a Name or TransactionalID
 	sequences   *sequences  // nil without a Name
+	forwarding  *forwarding // nil unless it belongs to Forward
 	callbacks   usercode.Queue
 	compressors sync.Pool
 	ctx         context.Context // ends when Close gives up

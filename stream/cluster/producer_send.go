@@ -29,10 +29,14 @@ func (p *producer) drain(pp *partitionProducer) {
 		b := pp.batches[0]
 		p.linger(b)
 		b.sealed = true
+		err := p.checkNotHalted(pp.tp.Topic)
 		p.mu.Unlock()
-		b.filter(unlessCanceled)
-		err := p.sendBatch(b)
+		if err == nil {
+			b.filter(unlessCanceled)
+			err = p.sendBatch(b)
+		}
 		p.mu.Lock()
+		p.haltTopic(pp.tp.Topic, err)
 		p.finish(b, err)
 	}
 	pp.draining = false
@@ -180,6 +184,9 @@ func (d *delivery) run(ctx context.Context) error {
 			return err
 		}
 		last = err
+		if p.forwarding != nil {
+			p.forwarding.onRetry(err)
+		}
 		chans.Sleep(ctx, pause)
 	}
 	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)

@@ -1,0 +1,199 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
+	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ForwardOptions configures Forward.
+type ForwardOptions struct {
+	// Topics are the engine's topics to send, at least one. Each goes to the cluster's topic of the same name. Forward creates
+	// neither, and waits for both.
+	Topics []string
+	// Name is the engine's consumer group that stores the progress, and the key in its Metrics.Forwarders. The topic of dead
+	// letters is Name + ".dead". Use a name for each cluster that an engine sends to. Default: "runnel-forward".
+	Name string
+	// Client has the options of the connection, such as TLS and SASL. It may be nil.
+	Client *Options
+	// Compression is the codec of the batches that are sent (compression.type). Default: none.
+	Compression stream.Compression
+	// Logger is told of errors, dropped records and dead letters. Default: slog.Default().
+	Logger *slog.Logger
+}
+
+func (o *ForwardOptions) deadTopic() string { return o.Name + ".dead" }
+
+// validate reports all faults at once, including those that Connect would find.
+func (o *ForwardOptions) validate(seeds []string) error {
+	_, clientErr := o.Client.withDefaults()
+	producer := stream.ProducerConfig{Compression: o.Compression}
+	errs := []error{clientErr, checkSeeds(seeds), producer.Validate()}
+	if len(o.Topics) == 0 || slices.Contains(o.Topics, o.deadTopic()) {
+		errs = append(errs, fmt.Errorf("%w: ForwardOptions.Topics is empty, or has the topic of dead letters", kafka.ErrInvalidConfig))
+	}
+	for _, topic := range append([]string{o.deadTopic()}, o.Topics...) {
+		if err := kafka.CheckTopicName(topic); err != nil {
+			errs = append(errs, fmt.Errorf("%w: ForwardOptions.Name or Topics: %w", kafka.ErrInvalidConfig, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Forward sends topics of an engine to the cluster at seeds, which may be Kafka or a Runnel, until ctx ends. The engine is thus a
+// buffer on disk for the times when the cluster cannot be reached. See [the guide to forwarding].
+//
+// Each durable, committed record arrives at least once, with its key, value, headers and timestamp. A record repeats only after a
+// crash, a restore or an unknown outcome, and ForwardedFrom lets the receiver drop it. Forward uses no transactions.
+//
+// A record keeps its partition if both topics have the same number of them. Otherwise its key chooses, as with
+// stream.KeyPartitioner, and the records without a key of one partition stay together. Each partition of the cluster gets the records
+// of a local partition in their order.
+//
+// A record that the cluster refuses for its size, its timestamp or a missing key goes to the engine's topic of dead letters. After any
+// other error Forward waits and tries again, also at its start. It reports the error to the logger and in the engine's
+// Metrics.Forwarders. A missing topic, or a missing right to write to one, does not hold up the other topics.
+//
+// When ctx ends, Forward waits up to 10 seconds for the records on their way, stores its progress, and returns ctx's error. Let it
+// return before you close the engine. Its other errors are stream.ErrClosed, stream.ErrReadOnly, and stream.ErrInvalidConfig, which
+// it also returns if a forwarder of the same name is running.
+//
+// [the guide to forwarding]: https://github.com/runnelmq/runnel/blob/main/docs/guides/forward.md
+func Forward(ctx context.Context, from *stream.Engine, seeds []string, o ForwardOptions) error {
+	ctx = usercode.OrBackground(ctx)
+	o.Name = cmp.Or(o.Name, "runnel-forward")
+	o.Topics = slices.Compact(slices.Sorted(slices.Values(o.Topics)))
+	if from == nil {
+		return fmt.Errorf("%w: the engine is nil", kafka.ErrInvalidConfig)
+	}
+	if err := o.validate(seeds); err != nil {
+		return err
+	}
+
+	f := &forwarder{
+		options: o, seeds: slices.Clone(seeds), engine: from, broker: internals.Broker(from), roundSize: gauge.Cautious(),
+		lanes: map[stream.TopicPartition]*lane{},
+	}
+	var logs usercode.Queue
+	defer logs.Settle()
+	logger := usercode.Logger(cmp.Or(o.Logger, slog.Default()).Handler(), &logs)
+	f.status.logger = client.RateLimitedLogger(logger).With("forwarder", o.Name)
+	running := internals.ForwardersOf(from)
+	if !running.Add(o.Name, f.metrics) {
+		return fmt.Errorf("%w: the forwarder %s is already running with this engine", kafka.ErrInvalidConfig, o.Name)
+	}
+	defer running.Remove(o.Name)
+	f.broker.EndEpochAtClose() // see source
+	defer f.close(context.WithoutCancel(ctx))
+	return f.run(ctx)
+}
+
+const (
+	// A forwarder holds the records of one poll in memory.
+	forwardPollRecords = 5000
+	forwardPollBytes   = 1 << 20
+
+	forwardCommitInterval = time.Second
+	forwardRetryInterval  = 5 * time.Second
+	forwardIdleInterval   = 30 * time.Second
+	forwardStopTimeout    = 10 * time.Second
+)
+
+// forwarder is a call of Forward. It works in rounds: it polls the engine, sends what the link carries in a few seconds, and seeks back
+// to the rest. Only status is shared with other goroutines.
+type forwarder struct {
+	options ForwardOptions
+	seeds   []string
+	status  forwardStatus
+
+	engine      *stream.Engine
+	broker      *broker.Broker
+	consumer    stream.Consumer // nil until it has joined the group
+	lanes       map[stream.TopicPartition]*lane
+	commitAfter time.Time
+
+	producer  *producer // nil until the cluster has answered
+	roundSize *gauge.Gauge
+}
+
+func (f *forwarder) run(ctx context.Context) error {
+	for {
+		err := f.step(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case isAny(err, kafka.ErrClosed, kafka.ErrReadOnly):
+			return err
+		}
+		f.status.setError(cmp.Or(err, f.laneError()))
+		if err != nil {
+			chans.Sleep(ctx, forwardRetryInterval)
+		}
+	}
+}
+
+// step makes one round. It returns the errors that hold up all partitions.
+func (f *forwarder) step(ctx context.Context) error {
+	if err := f.subscribe(ctx); err != nil {
+		return err
+	}
+	err := f.keepBooks(ctx)
+	if err == nil {
+		err = f.connect(ctx)
+	}
+	if err != nil {
+		_, _ = f.consumer.PollInto(ctx, nil) // only a poll takes up new partitions, or joins the group again
+		return err
+	}
+
+	polled, err := f.poll(ctx)
+	if err == nil {
+		f.send(ctx, f.choose(ctx, polled))
+	}
+	f.advance(polled)
+	return err
+}
+
+func (f *forwarder) subscribe(ctx context.Context) error {
+	if f.consumer != nil {
+		return nil
+	}
+	consumer, err := f.engine.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: f.options.Name, Topics: f.options.Topics, Reset: stream.ResetEarliest, ManualCommit: true,
+		Isolation: stream.ReadCommitted, Visibility: stream.Durable,
+		Reuse: true, MaxBytes: forwardPollBytes, MaxWait: forwardIdleInterval, MaxPollInterval: forever,
+	})
+	if err == nil {
+		f.consumer = consumer
+	}
+	return err
+}
+
+// close stores the progress, and gives up the records on their way.
+func (f *forwarder) close(ctx context.Context) {
+	if f.producer != nil {
+		f.producer.cancel(kafka.ErrClosed)
+		_ = f.producer.client.Close() // what has failed is sent again
+	}
+	if f.consumer == nil {
+		return
+	}
+	f.commitAfter = time.Time{}
+	if err := f.keepBooks(ctx); err != nil && len(f.uncommitted()) > 0 {
+		f.status.logger.Warn("cannot store the progress, so the last records will repeat", "error", err)
+	}
+	_ = f.consumer.Close(ctx) // it has nothing to commit
+}

@@ -1,0 +1,235 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// forwardMessageBytes is so high that only the cluster's topic limits the size of a record.
+const forwardMessageBytes = 512 << 20
+
+// connect opens the producer. It retries a batch for as long as an outage lasts, because the cluster recognizes such a retry.
+func (f *forwarder) connect(ctx context.Context) error {
+	if f.producer != nil {
+		return nil
+	}
+	c, err := Connect(ctx, f.seeds, f.options.Client)
+	if err != nil {
+		return err
+	}
+	p, err := c.NewProducer(ctx, stream.ProducerConfig{
+		Partitioner: stream.ManualPartitioner(), Compression: f.options.Compression, MaxMessageBytes: forwardMessageBytes,
+		Linger: time.Second, Retries: -1, DeliveryTimeout: forever,
+	})
+	if err != nil {
+		_ = c.Close() // it has nothing open
+		return err
+	}
+	f.producer = p.(*producer)
+	f.producer.forwarding = &forwarding{onRetry: f.status.setError, halted: map[string]error{}}
+	f.status.setError(f.laneError())
+	return nil
+}
+
+// forwardRound has the records that are sent together.
+type forwardRound struct {
+	records []stream.Record // for the cluster, but still with their local offsets
+	lanes   []*lane         // of each record
+	bytes   int
+}
+
+// choose fills a round from the polled records. The lanes come in the random order of the map, so none of them starves.
+func (f *forwarder) choose(ctx context.Context, polled map[*lane][]stream.Record) *forwardRound {
+	round := new(forwardRound)
+	missing := map[string]error{}
+	for l, records := range polled {
+		if len(records) == 0 || l.isWaiting() || f.lanes[l.tp] != l {
+			continue
+		}
+		var partitions int
+		if missing[l.tp.Topic] == nil {
+			partitions, missing[l.tp.Topic] = f.partitionsOfTarget(ctx, l.topic)
+		}
+		if err := missing[l.tp.Topic]; err != nil {
+			l.fail(fmt.Errorf("on the cluster: %w", err))
+			continue
+		}
+
+		// The lane has passed the records of the sources that go, and the next commit must say so.
+		l.next = max(l.next, records[0].Offset)
+		l.sources = l.sources.from(records[0].LeaderEpoch)
+		if len(l.sources) == 0 {
+			f.addSource(l)
+			continue
+		}
+		round.add(l, records, partitions, f.roundSize.Limit())
+	}
+	return round
+}
+
+func (f *forwarder) partitionsOfTarget(ctx context.Context, local stream.TopicInfo) (int, error) {
+	target, err := f.producer.client.topicAfter(ctx, local.Name, nil)
+	if err != nil {
+		return 0, err
+	}
+	if target.id == local.ID {
+		return 0, fmt.Errorf("%w: topic %s is the engine's own, so its records would go round for ever", kafka.ErrInvalidConfig, local.Name)
+	}
+	return len(target.leaders), nil
+}
+
+// add appends a lane's records until the round has limit bytes, or a record has no source yet.
+func (round *forwardRound) add(l *lane, records []stream.Record, partitions, limit int) {
+	type route struct {
+		source    source
+		partition int32
+	}
+	names := map[route]string{}
+	byKey := stream.KeyPartitioner()
+	for _, r := range records {
+		sources := l.sources.from(r.LeaderEpoch)
+		if round.bytes >= limit || len(sources) == 0 {
+			return
+		}
+		if !l.isUnsent(r) {
+			continue
+		}
+		switch {
+		case partitions == l.topic.Partitions:
+		case r.Key != nil:
+			r.Partition = byKey.Partition(&r, partitions)
+		default: // the local topic's id spreads devices over the partitions
+			r.Partition = int32((crc32.ChecksumIEEE(l.topic.ID[:]) + uint32(r.Partition)) % uint32(partitions))
+		}
+
+		to := route{sources[0], r.Partition}
+		if names[to] == "" {
+			names[to] = to.source.nameIn(r.Partition, partitions, l.topic.Partitions)
+		}
+		header := stream.Header{Key: HeaderForwarded, Value: fmt.Appendf(nil, "%s:%d", names[to], r.Offset)}
+		r.Headers = append(slices.Clip(r.Headers), header)
+		if r.Timestamp.UnixMilli() < 0 {
+			r.Timestamp = time.Time{} // a Kafka client has written it without a timestamp
+		}
+		round.records = append(round.records, r)
+		round.lanes = append(round.lanes, l)
+		round.bytes += batch.SizeBound(r.Key, r.Value, r.Headers)
+		l.sendingTo = r.Offset + 1
+		l.err = nil
+	}
+}
+
+// send produces a round, and gives each outcome to its lane.
+func (f *forwarder) send(ctx context.Context, round *forwardRound) {
+	if len(round.records) == 0 || ctx.Err() != nil {
+		return
+	}
+	start := time.Now()
+	results := f.produce(ctx, round.records)
+	f.roundSize.Completed(round.bytes, time.Since(start))
+
+	var sent int64
+	var dead forwardRound
+	for i, result := range results {
+		l, r := round.lanes[i], round.records[i]
+		switch err := result.Err; {
+		case err == nil:
+			l.finished[r.Offset] = true
+			sent++
+		case isRefusedForGood(err):
+			dead.records = append(dead.records, f.deadLetter(l, r, err))
+			dead.lanes = append(dead.lanes, l)
+		case l.err == nil:
+			l.fail(fmt.Errorf("on the cluster: %w", err))
+		}
+	}
+	f.status.addSent(sent)
+	if len(dead.records) > 0 {
+		f.bury(context.WithoutCancel(ctx), &dead)
+	}
+}
+
+// produce waits for the outcomes of records, which can take as long as an outage, and keeps the books meanwhile.
+func (f *forwarder) produce(ctx context.Context, records []stream.Record) (results []stream.Result) {
+	done := make(chan struct{})
+	uncanceled := context.WithoutCancel(ctx)
+	f.producer.resumeTopics()
+	go func() {
+		defer close(done)
+		results, _ = f.producer.ProduceAll(f.producer.ctx, records, nil)
+	}()
+	for chans.SleepUnless(ctx, forwardRetryInterval, done) {
+		if chans.IsClosed(done) {
+			return results
+		}
+		if err := f.keepBooks(ctx); errors.Is(err, kafka.ErrClosed) { // the next step reports other errors
+			break
+		}
+	}
+
+	// Records that are given up repeat after the next start, so they get some time.
+	if ctx.Err() != nil && !f.status.isInOutage() {
+		chans.SleepUnless(uncanceled, forwardStopTimeout, done)
+	}
+	f.producer.cancel(kafka.ErrClosed)
+	<-done
+	return results
+}
+
+// deadLetter turns a record of a round into a dead letter with the headers of KIP-1191. The last header has the reason.
+func (f *forwarder) deadLetter(l *lane, r stream.Record, reason error) stream.Record {
+	header := func(name, value string) stream.Header {
+		return stream.Header{Key: kafka.ErrorHeaders + name, Value: []byte(value)}
+	}
+	isOfEarlierDeath := func(h stream.Header) bool { return strings.HasPrefix(h.Key, kafka.ErrorHeaders) }
+	own := r.Headers[:len(r.Headers)-1] // without HeaderForwarded
+	r.Headers = append(slices.DeleteFunc(own, isOfEarlierDeath),
+		header("topic", l.tp.Topic),
+		header("partition", strconv.Itoa(int(l.tp.Partition))),
+		header("offset", strconv.FormatInt(r.Offset, 10)),
+		header("group", f.options.Name),
+		header("message", reason.Error()))
+	r.Topic = f.options.deadTopic()
+	r.Partition = 0
+	return r
+}
+
+// bury stores dead letters. A lane waits at a record whose letter cannot be stored.
+func (f *forwarder) bury(ctx context.Context, dead *forwardRound) {
+	results, err := f.storeDeadLetters(ctx, dead.records)
+	for i, r := range dead.records {
+		l := dead.lanes[i]
+		if results == nil || results[i].Err != nil {
+			l.fail(fmt.Errorf("cannot write a dead letter to topic %s: %w", r.Topic, err))
+			continue
+		}
+		l.finished[r.Offset] = true
+		reason := r.Headers[len(r.Headers)-1].Value
+		f.status.addDead(l.tp, r.Offset, string(reason))
+	}
+}
+
+func (f *forwarder) storeDeadLetters(ctx context.Context, letters []stream.Record) ([]stream.Result, error) {
+	config := stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": strconv.Itoa(forwardMessageBytes)}}
+	err := f.engine.Admin().CreateTopic(ctx, f.options.deadTopic(), config)
+	if err != nil && !errors.Is(err, kafka.ErrTopicExists) {
+		return nil, err
+	}
+	p, err := f.engine.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksSynced, MaxMessageBytes: forwardMessageBytes})
+	if err != nil {
+		return nil, err
+	}
+	defer p.Close(ctx)
+	return p.ProduceAll(ctx, letters, nil)
+}

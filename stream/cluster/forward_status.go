@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// forwardReminder is how often a lasting error is logged again.
+const forwardReminder = 10 * time.Minute
+
+// forwardStatus is what a forwarder tells its logger and the engine's metrics. It is safe for concurrent use.
+type forwardStatus struct {
+	logger *slog.Logger // it never waits, so it may be called under the lock
+	mu     struct {
+		sync.Mutex
+		metrics  stream.ForwarderMetrics
+		loggedAt time.Time
+	}
+}
+
+func (f *forwarder) metrics() stream.ForwarderMetrics {
+	f.status.mu.Lock()
+	defer f.status.mu.Unlock()
+	m := f.status.mu.metrics
+	m.Seeds = slices.Clone(f.seeds)
+	m.Topics = slices.Clone(f.options.Topics)
+	return m
+}
+
+// setError says why records are not being sent. nil means that they are.
+func (s *forwardStatus) setError(err error) {
+	isFailing := err != nil
+	isBlocked := isFailing && !isTransient(err) && !isAny(err, kafka.ErrTimeout, context.DeadlineExceeded)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m := &s.mu.metrics
+	hasChanged := isFailing != m.Failing || isBlocked != m.Blocked
+	m.Failing = isFailing
+	m.Blocked = isBlocked
+	if isFailing {
+		m.LastError = err
+		m.LastErrorAt = time.Now()
+	}
+	needsReminder := isFailing && time.Since(s.mu.loggedAt) >= forwardReminder
+	if !hasChanged && !needsReminder {
+		return
+	}
+	s.mu.loggedAt = time.Now()
+	switch {
+	case isBlocked:
+		s.logger.Error("cannot forward records; they wait until this is corrected", "error", err)
+	case isFailing:
+		s.logger.Warn("cannot reach the cluster; the records wait", "error", err)
+	default:
+		s.logger.Info("forwarding again")
+	}
+}
+
+func (s *forwardStatus) isInOutage() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.metrics.Failing && !s.mu.metrics.Blocked
+}
+
+func (s *forwardStatus) addSent(records int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.metrics.Sent += records
+}
+
+func (s *forwardStatus) addDead(tp stream.TopicPartition, offset int64, reason string) {
+	s.logger.Error("the cluster will not take a record, so it is a dead letter", "partition", tp, "offset", offset, "reason", reason)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.metrics.Dead++
+}
+
+func (s *forwardStatus) addDropped(tp stream.TopicPartition, records int64) {
+	s.logger.Error("records were deleted before they were forwarded", "partition", tp, "records", records)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.metrics.Dropped += records
+}

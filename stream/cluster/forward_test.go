@@ -1,0 +1,383 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/slowlink"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+const deadLetters = "runnel-forward.dead"
+
+func startForward(t *testing.T, e *stream.Engine, seeds []string, dial dialFunc, topics ...string) (log *kit.Log, stop func()) {
+	log = new(kit.Log)
+	o := cluster.ForwardOptions{Topics: topics, Client: &cluster.Options{Dial: dial}, Logger: log.Logger()}
+	stop = streamtest.Go(t, func(ctx context.Context) error { return cluster.Forward(ctx, e, seeds, o) })
+	synctest.Wait()
+	return log, stop
+}
+
+func (b *farBroker) forward(t *testing.T, e *stream.Engine, topics ...string) (log *kit.Log, stop func()) {
+	return startForward(t, e, []string{b.Addr}, b.link.Dial, topics...)
+}
+
+func forwarderOf(e *stream.Engine) stream.ForwarderMetrics {
+	return e.Metrics().Forwarders["runnel-forward"]
+}
+
+func hasNoBacklog(m stream.ForwarderMetrics) bool { return m.Backlog == 0 && !m.Failing }
+
+func isBlocked(m stream.ForwarderMetrics) bool { return m.Blocked }
+
+func hasSent(n int64) func(stream.ForwarderMetrics) bool {
+	return func(m stream.ForwarderMetrics) bool { return m.Sent == n }
+}
+
+func awaitForwarder(t *testing.T, e *stream.Engine, what string, holds func(stream.ForwarderMetrics) bool) stream.ForwarderMetrics {
+	t.Helper()
+	for range 1200 {
+		kit.Advance(time.Second)
+		if m := forwarderOf(e); holds(m) {
+			return m
+		}
+	}
+	t.Fatalf("waiting for %s: %+v", what, forwarderOf(e))
+	return stream.ForwarderMetrics{}
+}
+
+func TestForwardStartsOfflineAndKeepsRecordsWhole(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		b.link.SetDown(true)
+		log, stop := b.forward(t, e, "t")
+		create(t, b.Engine, "t", 2)
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 2, DeleteFinished: true}))
+		job := stream.Header{Key: stream.HeaderJobID, Value: []byte("id")}
+		streamtest.ProduceRecords(t, e, "t",
+			stream.Record{Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h"}, job}},
+			stream.Record{Partition: 1, Key: []byte{}, Timestamp: time.UnixMilli(0)},
+			stream.Record{Value: []byte{}})
+		want := streamtest.ReadAll(t, e, "t")
+		time.Sleep(15 * time.Minute)
+		m := forwarderOf(e)
+		kit.Eq(t, "backlog, failing, blocked", fmt.Sprint(m.Backlog, m.Failing, m.Blocked), "3 true false")
+		kit.Eq(t, "the age is known", m.Oldest >= 15*time.Minute, true)
+		kit.Contains(t, m.LastError.Error(), "the link is down")
+		kit.Eq(t, "warnings", log.Count("cannot reach the cluster"), 2)
+
+		b.link.SetDown(false)
+		kit.Eq(t, "sent", awaitForwarder(t, e, "no backlog", hasNoBacklog).Sent, 3)
+		got := streamtest.ReadAll(t, b.Engine, "t")
+		for i, r := range got {
+			_, offset, _ := cluster.ForwardedFrom(r.Headers)
+			kit.Eq(t, "offset in the header", offset, want[i].Offset)
+			want[i].Headers = append(want[i].Headers, r.Headers[len(r.Headers)-1])
+		}
+		kit.Eq(t, "records", got, want)
+		kit.Must(e.Compact(t.Context(), "t"))(t)
+		kit.Eq(t, "records on the device", len(streamtest.ReadAll(t, e, "t")), 0)
+		time.Sleep(time.Minute)
+		kit.Eq(t, "dropped", forwarderOf(e).Dropped, 0)
+		stop()
+		kit.Eq(t, "forwarders", len(e.Metrics().Forwarders), 0)
+	})
+}
+
+func TestForwardSendsOnlyWhatIsDurableAndCommitted(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t, streamtest.WithOptions(stream.Options{SyncInterval: 50 * time.Second}))
+		create(t, b.Engine, "t", 1)
+		create(t, e, "t", 1)
+		b.forward(t, e, "t")
+		requireArrived := func(want ...string) {
+			t.Helper()
+			time.Sleep(40 * time.Second)
+			streamtest.RequireValues(t, streamtest.ReadAll(t, b.Engine, "t"), want...)
+		}
+		streamtest.ProduceRecords(t, e, "t", stream.Record{Value: []byte("written"), Acks: stream.AcksWritten})
+		requireArrived()
+		p := newProducer(t, e, stream.ProducerConfig{TransactionalID: "x", TransactionTimeout: 5 * time.Minute})
+		for _, value := range []string{"aborted", "committed"} {
+			tx := kit.Must(p.Begin(t.Context()))(t)
+			kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(value)}))(t)
+			time.Sleep(time.Minute) // for the sync
+			requireArrived("written")
+			end := map[string]func(context.Context) error{"aborted": tx.Abort, "committed": tx.Commit}
+			kit.Check(t, end[value](t.Context()))
+		}
+		requireArrived("written", "committed")
+		kit.Eq(t, "transactions on the cluster", len(kit.Must(b.Engine.Admin().Transactions(t.Context()))(t)), 0)
+	})
+}
+
+func TestForwardChoosesPartitions(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "t", 5)
+		streamtest.ProduceRecords(t, e, "t", noise("t", 20, 1)...)
+		streamtest.Produce(t, e, "t", numbers(0, 20)...)
+		b.forward(t, e, "t")
+		awaitForwarder(t, e, "all records", hasSent(40))
+		keyless := map[int32]bool{}
+		for _, r := range streamtest.ReadAll(t, b.Engine, "t") {
+			if r.Key == nil {
+				keyless[r.Partition] = true
+			} else {
+				kit.Eq(t, "partition", r.Partition, stream.KeyPartitioner().Partition(&r, 5))
+			}
+		}
+		kit.Eq(t, "partitions with keyless records", len(keyless), 1)
+	})
+}
+
+// A backlog fills the link, and does not keep a record of another topic waiting.
+func TestForwardBehindABacklog(t *testing.T) {
+	rate := kit.Size(slowest, 10*slowlink.Mbit)
+	behindLink(t, slowlink.Config{Rate: rate}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		for _, topic := range []string{"t", "urgent"} {
+			create(t, e, topic, 1)
+			create(t, b.Engine, topic, 4)
+		}
+		records := rate / 8 * 200 / 2000
+		kit.Must(produceAll(t, e, stream.ProducerConfig{}, noise("t", records, 2000)))(t)
+		start := time.Now()
+		b.forward(t, e, "t", "urgent")
+		for i := range 5 {
+			time.Sleep(20 * time.Second)
+			kit.Eq(t, "urgent records", len(streamtest.ReadAll(t, b.Engine, "urgent")), i)
+			streamtest.Produce(t, e, "urgent", "now")
+		}
+		awaitForwarder(t, e, "all records", hasSent(int64(records+5)))
+		requireShare(t, 0.85, 2000*records, rate, start)
+		kit.Eq(t, "records on the cluster", b.Engine.Metrics().AppendedRecords, int64(records+5))
+	})
+}
+
+func TestForwardWaitsForAMissingTopic(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "other", 1)
+		log, _ := b.forward(t, e, "t", "other")
+		for round := range 2 { // the second time, the forwarder knows the topic
+			streamtest.Produce(t, e, "t", "a", "b")
+			kit.Is(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrUnknownTopic)
+			streamtest.Produce(t, e, "other", "c")
+			for range 60 {
+				kit.Advance(time.Second)
+				kit.Eq(t, "blocked", forwarderOf(e).Blocked, true)
+			}
+			kit.Eq(t, "records of the other topic", len(streamtest.ReadAll(t, b.Engine, "other")), round+1)
+			kit.Eq(t, "errors", log.Count("level=ERROR"), round+1)
+			create(t, b.Engine, "t", 1)
+			kit.Eq(t, "dead", awaitForwarder(t, e, "no backlog", hasNoBacklog).Dead, 0)
+			streamtest.RequireValues(t, streamtest.ReadAll(t, b.Engine, "t"), "a", "b")
+			kit.Check(t, b.Engine.Admin().DeleteTopic(t.Context(), "t"))
+		}
+	})
+}
+
+// The right is missing for one batch in the middle of a round. No later batch overtakes it, and those of other partitions do not repeat.
+func TestForwardWaitsForAMissingRight(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		config := stream.TopicConfig{Partitions: 2, Config: map[string]string{"max.message.bytes": "2000"}}
+		kit.Check(t, c.Admin().CreateTopic(t.Context(), "t", config))
+		kit.Check(t, k.MoveTopicPartition("t", 0, 0))
+		kit.Check(t, k.MoveTopicPartition("t", 1, 1))
+		var requests atomic.Int32
+		k.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			if k.CurrentNode() != 0 || requests.Add(1) != 2 {
+				return nil, nil, false
+			}
+			k.SleepControl(func() { time.Sleep(time.Second) })
+			return answerProduce(req, kmsg.ProduceResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code})
+		})
+		e := streamtest.New(t)
+		streamtest.ProduceRecords(t, e, "t", noise("t", 100, 200)...)
+		startForward(t, e, k.ListenAddrs(), dial, "t")
+		kit.Is(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, cluster.ErrAccessDenied)
+		awaitForwarder(t, e, "no backlog", hasNoBacklog)
+		arrived := drain(t, c, stream.ReadCommitted, tp("t", 0), tp("t", 1))
+		kit.Eq(t, "records", len(arrived), 100)
+		next := map[int32]int{}
+		for _, r := range arrived {
+			number := kit.Must(strconv.Atoi(string(r.Key)))(t)
+			kit.Eq(t, "in order", number >= next[r.Partition], true)
+			next[r.Partition] = number + 1
+		}
+	})
+}
+
+func TestForwardDeadLetters(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		limits := map[string]string{"max.message.bytes": "2000"}
+		kit.Check(t, b.Engine.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: limits}))
+		rs := noise("t", 7, 10)
+		rs[1].Value = make([]byte, 1<<20-100) // with the headers of a dead letter, it exceeds the default limit
+		rs[3].Key = nil
+		rs[5].Value = make([]byte, 2000)
+		streamtest.ProduceRecords(t, e, "t", rs...)
+		freeDisk := streamtest.FillDisk(t, e)
+		log, _ := b.forward(t, e, "t")
+		kit.Says(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrDiskFull, deadLetters)
+		time.Sleep(time.Minute)
+		freeDisk()
+		m := awaitForwarder(t, e, "no backlog", hasNoBacklog)
+		kit.Eq(t, "sent, dead, logged", fmt.Sprint(m.Sent, m.Dead, log.Count("is a dead letter")), "4 3 3")
+		kit.Eq(t, "arrived", len(streamtest.ReadAll(t, b.Engine, "t")), 4)
+		letters := streamtest.ReadAll(t, streamtest.PowerCut(t, e), deadLetters)
+		kit.Eq(t, "letters", len(letters), 3)
+		for i, reason := range []string{"too large", "no key", "too large"} {
+			kit.Eq(t, "value", letters[i].Value, rs[2*i+1].Value)
+			kit.Contains(t, fmt.Sprintf("%s", letters[i].Headers), "[{__dlq.errors.topic t}", fmt.Sprint("offset ", 2*i+1), reason)
+		}
+	})
+}
+
+// After a boot in 1970, the backlog lies decades ahead of the device's clock. Only the cluster's clock may judge it.
+func TestForwardLeavesTimestampsToTheCluster(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		create(t, connect(t, k.ListenAddrs(), cluster.Options{Dial: dial}), "t", 1)
+		realTime := time.Now().AddDate(57, 0, 0)
+		k.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
+			k.KeepControl()
+			if resp, ok := req.ResponseKind().(*kmsg.DescribeConfigsResponse); ok {
+				limit := []kmsg.DescribeConfigsResponseResourceConfig{{Name: "message.timestamp.after.max.ms", Value: new("3600000")}}
+				resp.Resources = []kmsg.DescribeConfigsResponseResource{{Configs: limit}}
+				return resp, nil, true
+			}
+			if req.Key() == kmsg.Produce.Int16() && firstBatch(req).MaxTimestamp() > realTime.Add(time.Hour).UnixMilli() {
+				return answerProduce(req, kmsg.ProduceResponseTopicPartition{ErrorCode: kerr.InvalidTimestamp.Code})
+			}
+			return nil, nil, false
+		})
+		e := streamtest.New(t)
+		tooLate := stream.Record{Timestamp: realTime.AddDate(1, 0, 0), Value: []byte("too late")}
+		streamtest.ProduceRecords(t, e, "t", stream.Record{Timestamp: realTime}, tooLate, stream.Record{})
+		startForward(t, e, k.ListenAddrs(), dial, "t")
+		awaitForwarder(t, e, "the other records", hasSent(2))
+		streamtest.RequireValues(t, streamtest.ReadAll(t, e, deadLetters), "too late")
+	})
+}
+
+func TestForwardCountsWhatALimitDrops(t *testing.T) {
+	for _, during := range []string{"a start offline", "a round", "a stop"} {
+		behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+			e := streamtest.New(t)
+			create(t, b.Engine, "t", 1)
+			kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{DeleteFinished: true, RetentionBytes: 1 << 20}))
+			b.link.SetDown(during == "a start offline")
+			log, stop := b.forward(t, e, "t")
+			streamtest.Produce(t, e, "t", "first")
+			time.Sleep(time.Minute)
+			b.link.SetDown(true)
+			b.link.Cut()
+			if during == "a stop" {
+				stop()
+			}
+			streamtest.ProduceRecords(t, e, "t", noise("t", 199, 20_000)...)
+			time.Sleep(2 * time.Minute)
+			if during == "a stop" {
+				log, _ = b.forward(t, e, "t")
+			}
+			dropped := forwarderOf(e).Dropped
+			kit.Eq(t, during+": drops show during the outage", dropped > 50, true)
+
+			b.link.SetDown(false)
+			kit.Eq(t, during+": dropped", awaitForwarder(t, e, "no backlog", hasNoBacklog).Dropped, dropped)
+			kit.Eq(t, during+": arrived", b.Engine.Metrics().AppendedRecords, 200-dropped)
+			kit.Contains(t, log.String(), fmt.Sprint("partition=t-0 records=", dropped))
+		})
+	}
+}
+
+func TestForwardFollowsTheEngine(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "t", 1)
+		_, stop := b.forward(t, e, "t")
+		sent := 0
+		send := func(after string) {
+			t.Helper()
+			streamtest.Produce(t, e, "t", "a", "b")
+			sent += 2
+			kit.Eq(t, "sent after "+after, awaitForwarder(t, e, after, hasNoBacklog).Sent, int64(sent))
+		}
+		send("a new topic")
+		kit.Check(t, e.Admin().DeleteTopic(t.Context(), "t"))
+		send("a topic that was created again")
+		kit.Check(t, e.Admin().AddPartitions(t.Context(), "t", 2))
+		send("a new partition")
+		streamtest.Evict(t, e, "runnel-forward")
+		send("an eviction")
+		streamtest.FailNextCommit(t, e)
+		send("a failed commit")
+
+		// The partition fails between a round and its commit.
+		streamtest.Produce(t, e, "t", "a")
+		time.Sleep(roundTrip / 2)
+		reopen := streamtest.TakeOffline(t, e, "t", 0)
+		time.Sleep(time.Minute)
+		streamtest.ProduceRecords(t, e, "t", stream.Record{Partition: 1})
+		sent += 2
+		awaitForwarder(t, e, "the healthy partition", hasSent(int64(sent)))
+		reopen()
+		send("a reopened partition")
+
+		// An operator's rewind sends all records again, and the receiver must keep them.
+		stop()
+		kit.Must(e.Admin().ResetOffsets(t.Context(), "runnel-forward", stream.ToStart()))(t)
+		repair := streamtest.FlipBit(t, e, "t", 0, 1)
+		b.forward(t, e, "t")
+		kit.Is(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrCorrupt)
+		repair()
+		awaitForwarder(t, e, "the replay", hasNoBacklog)
+		names := map[string]bool{}
+		for _, r := range streamtest.ReadAll(t, b.Engine, "t") {
+			names[string(r.Headers[0].Value)] = true
+		}
+		kit.Eq(t, "distinct headers", len(names), 2*sent-2)
+	})
+}
+
+func TestForwardRefuses(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		seeds, topics := []string{b.Addr}, []string{"t"}
+		client := &cluster.Options{Dial: b.Dial}
+		for text, o := range map[string]cluster.ForwardOptions{
+			"is empty":       {Client: client},
+			"dead letters":   {Client: client, Topics: []string{deadLetters}},
+			"a b":            {Client: client, Topics: topics, Name: "a b"},
+			"Compression":    {Client: client, Topics: topics, Compression: 99},
+			"RequestTimeout": {Client: &cluster.Options{Dial: b.Dial, RequestTimeout: -1}, Topics: topics},
+		} {
+			kit.Says(t, cluster.Forward(t.Context(), b.Engine, seeds, o), stream.ErrInvalidConfig, text)
+		}
+		valid := cluster.ForwardOptions{Client: client, Topics: topics}
+		kit.Says(t, cluster.Forward(t.Context(), b.Engine, nil, valid), stream.ErrInvalidConfig, "seeds")
+		kit.Says(t, cluster.Forward(t.Context(), b.Engine, []string{"host:port"}, valid), stream.ErrInvalidConfig, "port")
+
+		streamtest.Produce(t, b.Engine, "t", "a")
+		_, stop := b.forward(t, b.Engine, "t")
+		kit.Contains(t, awaitForwarder(t, b.Engine, "the alert", isBlocked).LastError.Error(), "the engine's own")
+		kit.Says(t, cluster.Forward(t.Context(), b.Engine, seeds, valid), stream.ErrInvalidConfig, "already running")
+		stop()
+		kit.Check(t, b.Engine.Close())
+		kit.Is(t, cluster.Forward(t.Context(), b.Engine, seeds, valid), stream.ErrClosed)
+	})
+}

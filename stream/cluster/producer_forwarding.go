@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// forwarding is the state of Forward's producer, which differs from others in three ways:
+//
+//   - It leaves timestamps and job headers to the broker. The device's clock may be wrong, and it runs no queue on the cluster.
+//   - Once a record has failed, it fails the topic's later records too. They would overtake the record, which a receiver would then
+//     drop as a repeat.
+//   - It reports the errors that it retries, because it never gives up.
+type forwarding struct {
+	onRetry func(error)
+	halted  map[string]error // by topic; the producer's lock guards it
+}
+
+// haltTopic notes the outcome of a record or a batch. A record that can never be written halts nothing. p.mu is held.
+func (p *producer) haltTopic(topic string, err error) {
+	if p.forwarding != nil && err != nil && !isRefusedForGood(err) {
+		p.forwarding.halted[topic] = err
+	}
+}
+
+// checkNotHalted returns the error that has halted a topic, or nil; p.mu is held.
+func (p *producer) checkNotHalted(topic string) error {
+	if p.forwarding == nil {
+		return nil
+	}
+	return p.forwarding.halted[topic]
+}
+
+// resumeTopics ends all halts. No record may be buffered.
+func (p *producer) resumeTopics() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.forwarding.halted)
+}
+
+// isRefusedForGood reports whether a record is not in the log, and never can be.
+func isRefusedForGood(err error) bool {
+	return isUnwritable(err) && !errors.Is(err, kafka.ErrOutcomeUnknown)
+}

@@ -1,0 +1,63 @@
+package stream
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+)
+
+// ForwarderMetrics describes a running call of cluster.Forward. Its counters start at 0 with each call.
+type ForwarderMetrics struct {
+	// Seeds are the addresses of the cluster, and Topics the topics that are sent there.
+	Seeds, Topics []string
+	// Backlog counts the records that have not arrived, and Oldest is the age of the oldest by its timestamp. They are the
+	// LagMetrics of the forwarder's group, so they follow up to a few seconds late.
+	Backlog int64
+	Oldest  time.Duration
+	// Sent counts the records that the cluster has acknowledged, and Dead those that went to the topic of dead letters. Dropped
+	// counts the offsets that retention or DeleteRecords has removed before they were sent.
+	Sent, Dead, Dropped int64
+
+	// Failing is true while an error keeps some records from being sent. Blocked is also true if that error is not an outage of
+	// the link or the cluster, but for example a missing right or topic.
+	Failing, Blocked bool
+	// LastError is the present error, or the last one if the forwarder is not Failing. It is nil if there has been none.
+	// LastErrorAt is when it last applied.
+	LastError   error
+	LastErrorAt time.Time
+}
+
+// Forwarders returns the registry in which forwarders offer their metrics. Package internals calls it.
+func (a admin) Forwarders() *client.Running[ForwarderMetrics] { return &a.e.forwarders }
+
+// forwarderMetrics adds the backlogs to what the forwarders report.
+func (e *Engine) forwarderMetrics(groups map[string]GroupMetrics) map[string]ForwarderMetrics {
+	all := e.forwarders.Metrics()
+	for name, m := range all {
+		for _, topic := range m.Topics {
+			lag := groups[name].Topics[topic]
+			m.Backlog += lag.Lag
+			m.Oldest = max(m.Oldest, lag.LagTime)
+		}
+		all[name] = m
+	}
+	return all
+}
+
+func forwarderFamilies(forwarders map[string]ForwarderMetrics) []MetricFamily {
+	table := newMetricTable("runnel_forwarder_", ForwarderMetrics.rows, "forwarder")
+	table.addEach(forwarders)
+	return table.families
+}
+
+func (m ForwarderMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("backlog_records", "Records that have not arrived at the cluster.", float64(m.Backlog)),
+		gauge("oldest_seconds", "Age of the oldest record that has not arrived, by its timestamp.", m.Oldest.Seconds()),
+		gauge("failing", "1 while an error keeps records from being sent, else 0.", oneIf(m.Failing)),
+		gauge("blocked", "1 while that error is no outage, but for example a missing right or topic, else 0.", oneIf(m.Blocked)),
+		counter("sent_records_total", "Records that the cluster has acknowledged.", float64(m.Sent)),
+		counter("dead_records_total", "Records that the cluster has refused for good.", float64(m.Dead)),
+		counter("dropped_records_total", "Records that were deleted before they were sent.", float64(m.Dropped)),
+	}
+}
