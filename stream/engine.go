@@ -43,7 +43,7 @@ type Engine struct {
 	pollTimeouts pollTimeouts
 	notices      client.Notices
 	outboxes     client.Reports[OutboxMetrics]
-	forwarders   client.Running[ForwarderMetrics]
+	forwarders   sync.Map // name → func() ForwarderMetrics
 	processors   client.Processors
 	partCache    batch.PartCache // of the batches that consumers have read at random
 	killed       atomic.Bool     // see harness.Kill

@@ -1,10 +1,6 @@
 package stream
 
-import (
-	"time"
-
-	"github.com/runnelmq/runnel/internal/client"
-)
+import "time"
 
 // ForwarderMetrics describes a running call of cluster.Forward. Its counters start at 0 with each call.
 type ForwarderMetrics struct {
@@ -27,13 +23,20 @@ type ForwarderMetrics struct {
 	LastErrorAt time.Time
 }
 
-// Forwarders returns the registry in which forwarders offer their metrics. Package internals calls it.
-func (a admin) Forwarders() *client.Running[ForwarderMetrics] { return &a.e.forwarders }
+// AddForwarder offers a forwarder's metrics until remove is called. It returns false if the name is in use. Package internals calls it.
+func (a admin) AddForwarder(name string, metrics func() ForwarderMetrics) (remove func(), ok bool) {
+	_, isInUse := a.e.forwarders.LoadOrStore(name, metrics)
+	return func() { a.e.forwarders.Delete(name) }, !isInUse
+}
 
-// forwarderMetrics adds the backlogs to what the forwarders report.
-func (e *Engine) forwarderMetrics(groups map[string]GroupMetrics) map[string]ForwarderMetrics {
-	all := e.forwarders.Metrics()
-	for name, m := range all {
+// forwarderMetrics adds the backlogs to what the forwarders report. It returns nil if there are none.
+func (e *Engine) forwarderMetrics(groups map[string]GroupMetrics) (all map[string]ForwarderMetrics) {
+	for key, metrics := range e.forwarders.Range {
+		if all == nil {
+			all = map[string]ForwarderMetrics{}
+		}
+		name := key.(string)
+		m := metrics.(func() ForwarderMetrics)()
 		for _, topic := range m.Topics {
 			lag := groups[name].Topics[topic]
 			m.Backlog += lag.Lag

@@ -37,12 +37,12 @@ func OutboxReportsOf(c stream.Client) *OutboxReports {
 	return new(OutboxReports)
 }
 
-// Forwarders holds an engine's stream.Metrics.Forwarders.
-type Forwarders = client.Running[stream.ForwarderMetrics]
-
-// ForwardersOf returns the forwarders of an engine.
-func ForwardersOf(eng *stream.Engine) *Forwarders {
-	return eng.Admin().(interface{ Forwarders() *Forwarders }).Forwarders()
+// AddForwarder lists a forwarder in an engine's stream.Metrics.Forwarders until remove is called. It returns false if the name is in use.
+func AddForwarder(eng *stream.Engine, name string, metrics func() stream.ForwarderMetrics) (remove func(), ok bool) {
+	type holder interface {
+		AddForwarder(string, func() stream.ForwarderMetrics) (func(), bool)
+	}
+	return eng.Admin().(holder).AddForwarder(name, metrics)
 }
 
 // ProcessorsOf returns the processors of a client, even if the client is wrapped. For a fake client it returns a new set that

@@ -91,11 +91,11 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 	defer logs.Settle()
 	logger := usercode.Logger(cmp.Or(o.Logger, slog.Default()).Handler(), &logs)
 	f.status.logger = client.RateLimitedLogger(logger).With("forwarder", o.Name)
-	running := internals.ForwardersOf(from)
-	if !running.Add(o.Name, f.metrics) {
+	remove, ok := internals.AddForwarder(from, o.Name, f.metrics)
+	if !ok {
 		return fmt.Errorf("%w: the forwarder %s is already running with this engine", kafka.ErrInvalidConfig, o.Name)
 	}
-	defer running.Remove(o.Name)
+	defer remove()
 	f.broker.EndEpochAtClose() // see source
 	defer f.close(context.WithoutCancel(ctx))
 	return f.run(ctx)

@@ -22,6 +22,7 @@ type lane struct {
 	finished  map[int64]bool // the later records that have arrived or are dead, since a round can fail in part
 	sendingTo int64          // the offset after the records on their way, or 0
 	committed stream.OffsetMetadata
+	servedAt  time.Time // when a round last had records of it
 
 	dropped         int64 // offsets before next
 	reportedDropped int64 // also has those behind the records on their way

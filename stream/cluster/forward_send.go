@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,11 +50,13 @@ type forwardRound struct {
 	bytes   int
 }
 
-// choose fills a round from the polled records. The lanes come in the random order of the map, so none of them starves.
+// choose fills a round from the polled records. The lane that has waited longest comes first.
 func (f *forwarder) choose(ctx context.Context, polled map[*lane][]stream.Record) *forwardRound {
 	round := new(forwardRound)
 	missing := map[string]error{}
-	for l, records := range polled {
+	byWait := func(a, b *lane) int { return a.servedAt.Compare(b.servedAt) }
+	for _, l := range slices.SortedFunc(maps.Keys(polled), byWait) {
+		records := polled[l]
 		if len(records) == 0 || l.isWaiting() || f.lanes[l.tp] != l {
 			continue
 		}
@@ -96,6 +99,7 @@ func (round *forwardRound) add(l *lane, records []stream.Record, partitions, lim
 		partition int32
 	}
 	names := map[route]string{}
+	now := time.Now()
 	byKey := stream.KeyPartitioner()
 	for _, r := range records {
 		sources := l.sources.from(r.LeaderEpoch)
@@ -126,6 +130,7 @@ func (round *forwardRound) add(l *lane, records []stream.Record, partitions, lim
 		round.lanes = append(round.lanes, l)
 		round.bytes += batch.SizeBound(r.Key, r.Value, r.Headers)
 		l.sendingTo = r.Offset + 1
+		l.servedAt = now
 		l.err = nil
 	}
 }
