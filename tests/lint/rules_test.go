@@ -134,6 +134,7 @@ func processorParts(names ...string) (paths []string) {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
+	"internal/test/small":      {"examples/device/turnstile"},
 	"internal/base/chans":      {"internal/kafka"},
 	"internal/base/clockguard": {"internal/kafka"},
 	"internal/base/object":     {"internal/kafka"},
@@ -190,6 +191,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
+	"internal/test/slowlink",
 	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox", "internal/processor/repair",
 }
 
