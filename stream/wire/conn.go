@@ -49,6 +49,7 @@ type conn struct {
 	out    encoder // responses that are not yet written; empty while the acker has work
 
 	frame    *[]byte       // holds the current request, if it is large
+	request  requestReader // fills frame
 	reserved int           // its share of decodeMemory
 	copied   int           // its response's share of fetchMemory
 	pause    time.Duration // see throttle
@@ -224,7 +225,7 @@ func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	}
 	c.frame = getBuffer(size)
 	p := (*c.frame)[:size]
-	if _, err := io.ReadFull(c.in, p[copy(p, head):]); err != nil || !isForKmsg {
+	if _, err := io.ReadFull(c.restOfRequest(), p[copy(p, head):]); err != nil || !isForKmsg {
 		return p, err
 	}
 	c.watch() // the whole request has been read, so a hang-up shows
@@ -337,6 +338,9 @@ func (c *conn) write(e *encoder) error {
 	}
 	if err := c.beginWrite(); err != nil {
 		return err
+	}
+	if len(e.buf) > transferStep {
+		return c.writeVector(&net.Buffers{e.buf})
 	}
 	_, err := c.nc.Write(e.buf)
 	return err

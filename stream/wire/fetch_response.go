@@ -50,7 +50,7 @@ func (c *conn) writeFetch(h header, throttleMillis int32) error {
 	err := c.beginWrite()
 	f.vector = vector
 	if err == nil {
-		_, err = f.vector.WriteTo(c.nc)
+		err = c.writeVector(&f.vector)
 	}
 	f.vector = vector
 	return err

@@ -63,7 +63,8 @@ type Options struct {
 	// IdleTimeout is how long a connection may send no request before it is closed (connections.max.idle.ms). Default: 10 minutes.
 	IdleTimeout time.Duration
 	// TransferTimeout is how long a client may take to send one request, to receive one response, or to authenticate. The server
-	// closes a connection that takes longer. Default: 30 seconds.
+	// closes a connection that takes longer. Default: 30 seconds to authenticate, and 30 seconds for each 32 KiB of a request or a
+	// response, so that one of any size can cross a slow link.
 	TransferTimeout time.Duration
 
 	// ProduceRate and FetchRate limit the bytes per second of each client id (producer_byte_rate, consumer_byte_rate).

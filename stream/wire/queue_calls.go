@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"io"
 	"math"
 	"sync"
 
@@ -111,7 +112,7 @@ func (q *queueCalls) reserveRequest(head []byte, size int) error {
 		return nil
 	}
 	id := int32(binary.BigEndian.Uint32(head[4:]))
-	if _, err := q.in.Discard(size - len(head)); err != nil {
+	if _, err := io.CopyN(io.Discard, q.restOfRequest(), int64(size-len(head))); err != nil {
 		return err
 	}
 	q.responses <- callResponse{id: id, status: keeper.ResponseBusy}

@@ -38,6 +38,8 @@ type Server struct {
 	log *slog.Logger
 	ln  net.Listener // nil without a port
 
+	followsProgress bool // TransferTimeout is the default, which starts again with each transferStep
+
 	ctx     context.Context // ends at Close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -89,6 +91,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 		return nil, fmt.Errorf("%w: the engine is nil", kafka.ErrInvalidConfig)
 	}
 	s := &Server{eng: eng, b: internals.Broker(eng), log: internals.Broker(eng).Logger(), ln: ln}
+	s.followsProgress = o == nil || o.TransferTimeout == 0
 	if s.o, err = o.withDefaults(); err != nil {
 		return nil, err
 	}
