@@ -148,6 +148,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithShards {
 			t.Run(version+"/"+oldShards, func(t *testing.T) { openOldShards(t, filepath.Join(home, oldShards)) })
 		}
+		if numberOfArchive(t, version) >= firstWithForward {
+			t.Run(version+"/"+oldForward, func(t *testing.T) { openOldForward(t, filepath.Join(home, oldForward)) })
+		}
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
@@ -333,6 +336,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldTimeDir(t, filepath.Join(home, oldTime))
 	makeOldImportsDir(t, filepath.Join(home, oldImports))
 	makeOldShardsDir(t, filepath.Join(home, oldShards))
+	makeOldForwardDir(t, filepath.Join(home, oldForward))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
