@@ -1,5 +1,5 @@
 // Package cluster implements stream.Client on an Apache Kafka cluster, or on a Runnel server. A program that has outgrown one
-// machine replaces stream.Open with Connect.
+// machine replaces stream.Open with Connect. Forward makes an engine a durable buffer in front of a cluster.
 //
 // The doc comments of package stream apply, with these main differences on Kafka. [The reference of differences] lists more, and
 // the edge cases are in the sections below.
@@ -47,6 +47,7 @@
 // # Edge cases of producers
 //
 //   - BatchSize is 1 MB by default, and each partition has one batch in flight at a time. That batch cannot be cancelled.
+//   - A batch is sent in pieces if it would take over 3 s. The first request to a broker has at most 64 KiB, unless one record is larger.
 //   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
 //   - Records without a key rotate over the partitions regardless of their backlog.
 //   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.
@@ -57,7 +58,7 @@
 //     after a broker has failed, a transaction that times out returns ErrFenced.
 //   - While a new producer takes over a transactional id, either producer can get ErrTxnAborted first. Kafka forgets an id that is
 //     unused for 7 days. After that, it no longer fences an old producer that has not yet received ErrFenced.
-//   - If one write of a named producer fails, all its buffered records fail. Its sequences never expire, but deleting the
+//   - If one write of a named producer fails, all records of its transaction fail. Its sequences never expire, but deleting the
 //     topic _runnel_sequences resets them. NewProducer fails unless that topic's cleanup.policy is compact.
 //
 // # Edge cases of consumers

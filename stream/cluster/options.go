@@ -65,6 +65,7 @@ type Options struct {
 	//
 	// By default a batch has at most 1 MiB, and a larger record is sent alone. Batches that wait for the same broker share a
 	// request of up to 8 MiB. If such a request gets no answer, the producer limits its requests to 1 MiB for five minutes.
+	// On a slow link, requests are smaller than either limit.
 	MaxRequestBytes int
 
 	// SkipVersionCheck has no effect, since Connect accepts brokers of every version.
