@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -258,5 +259,58 @@ func TestDeliveryTimeoutHoldsOnASlowLink(t *testing.T) {
 		kit.Is(t, err, stream.ErrTimeout)
 		kit.Eq(t, "the time", time.Since(start).Truncate(time.Second), 30*time.Second)
 		kit.Eq(t, "most of the 240 records that the link has carried are acknowledged", failures(results)[0] > 200, true)
+	})
+}
+
+// A program that offers more than the link carries loses the rest to DeliveryTimeout, but not what the link does carry.
+func TestOverloadedProducerMakesProgress(t *testing.T) {
+	for _, partitions := range kit.Size([]int{16}, []int{1, 16, 200}) {
+		behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
+			create(t, b.Engine, "t", partitions)
+			p := newProducer(t, b.client, stream.ProducerConfig{})
+			start := time.Now()
+			for _, r := range noise("t", 6000, 4000) {
+				p.Produce(t.Context(), &r, nil)
+				time.Sleep(80 * time.Millisecond)
+			}
+			kit.Check(t, p.Flush(t.Context()))
+			requireShare(t, 0.7, int(p.Metrics().Bytes), slowest, start)
+		})
+	}
+}
+
+// Eight clients share the link, and none of them knows of the others.
+func TestClientsShareASlowLink(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
+		var clients sync.WaitGroup
+		for i := range 8 {
+			topic := fmt.Sprint("t", i)
+			create(t, b.Engine, topic, 2)
+			c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial})
+			clients.Go(func() {
+				rs := noise(topic, 80, 2000)
+				requireAtReceipts(t, b.Engine, rs, kit.Must(produceAll(t, c, stream.ProducerConfig{}, rs))(t))
+				readSlowly(t, newConsumer(t, c, stream.ConsumerConfig{Group: topic, Topics: []string{topic}, Reset: stream.ResetEarliest}), 80)
+			})
+		}
+		clients.Wait()
+	})
+}
+
+// The first round after the link has slowed down times out. The caller sends its records again, and they go in smaller rounds.
+func TestRoundsOfANamedProducerShrink(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: fast}, func(t *testing.T, b *farBroker) {
+		create(t, b.Engine, "t", 4)
+		p := newProducer(t, b.client, stream.ProducerConfig{Name: "n", Linger: time.Second})
+		b.warmUp(t, p)
+		b.link.SetRate(slowest)
+		rs := noise("t", 600, 2000)
+		for i := range rs {
+			rs[i].Sequence = int64(i + 1)
+		}
+		_, err := p.ProduceAll(t.Context(), rs, nil)
+		kit.Says(t, err, stream.ErrStorage, "rolled back")
+		results, _ := p.ProduceAll(t.Context(), rs, nil)
+		requireAtReceipts(t, b.Engine, rs, results)
 	})
 }
