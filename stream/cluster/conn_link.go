@@ -51,6 +51,8 @@ const (
 	// A response that has been arriving for judgeAfter, at a rate at which it needs over maxResponseTime, is given up for a smaller one.
 	judgeAfter      = time.Second
 	maxResponseTime = 20 * time.Second
+	// readBufferBytes is the size of franz-go's buffer. Only a larger Read shows how much of a response is missing.
+	readBufferBytes = 4 << 10
 	// smallRequestBytes is a size that no link is too slow for.
 	smallRequestBytes = 4 << 10
 )
@@ -58,8 +60,8 @@ const (
 // linkConn is a connection of franz-go. It tells the link's gauges of timeouts and of the speed of responses. It also extends the
 // deadlines of a response whose bytes keep coming, and of a request that cannot be made smaller.
 //
-// It relies on how franz-go uses a connection. Each request is one Write, and each Read asks for the rest of its response. A deadline
-// is set before each request and each response, and is cleared afterwards. One that has already passed cancels the call.
+// It relies on how franz-go uses a connection. Each request is one Write, and a large Read asks for the rest of its response. A
+// deadline is set before each request and each response, and is cleared afterwards. One that has already passed cancels the call.
 type linkConn struct {
 	net.Conn
 	link link
@@ -86,7 +88,7 @@ type incoming struct {
 func (r *incoming) isTooSlow(missing int) bool {
 	size := r.bytes + missing
 	took := r.last.Sub(r.first)
-	if missing == 0 || took < judgeAfter || size/2 > r.limit {
+	if missing <= readBufferBytes || took < judgeAfter || size/2 > r.limit || r.limit == gauge.Least {
 		return false
 	}
 	return took.Seconds()*float64(size)/float64(r.bytes) > maxResponseTime.Seconds()

@@ -12,6 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/stream"
@@ -312,5 +316,68 @@ func TestRoundsOfANamedProducerShrink(t *testing.T) {
 		kit.Says(t, err, stream.ErrStorage, "rolled back")
 		results, _ := p.ProduceAll(t.Context(), rs, nil)
 		requireAtReceipts(t, b.Engine, rs, results)
+	})
+}
+
+// A large record gets its time whether the link is known to be slow or not, and although small requests succeed in between.
+func TestLargeRecordAmongSmallOnes(t *testing.T) {
+	for rate, earlier := range map[int]int{120 * slowlink.Kbit: 60, 256 * slowlink.Kbit: 0} {
+		behindLink(t, slowlink.Config{Rate: rate, Buffer: 32 << 10}, func(t *testing.T, b *farBroker) {
+			create(t, b.Engine, "t", 1)
+			create(t, b.Engine, "small", 1)
+			p := newProducer(t, b.client, stream.ProducerConfig{})
+			kit.Must(p.ProduceAll(t.Context(), noise("small", earlier, 2000), nil))(t)
+			streamtest.Go(t, func(ctx context.Context) error {
+				for kit.Pause(ctx, time.Second) {
+					_, _ = p.ProduceAll(ctx, noise("small", 1, 16_000), nil)
+				}
+				return nil
+			})
+			kit.Must(p.ProduceAll(t.Context(), noise("t", 1, 1_000_000), nil))(t)
+		})
+	}
+}
+
+// Smaller batches do not help against a broker that takes seconds for a request of any size.
+func TestSlowBrokerGetsLargeBatches(t *testing.T) {
+	for _, delay := range []time.Duration{2 * time.Second, 4 * time.Second, 7 * time.Second} {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+			c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+			create(t, c, "t", 1)
+			k.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
+				k.SleepControl(func() { time.Sleep(delay) })
+				return nil, nil, false
+			})
+			results := kit.Must(produceAll(t, c, stream.ProducerConfig{Linger: time.Second}, noise("t", 2500, 2000)))(t)
+			kit.Eq(t, fmt.Sprint("failures at ", delay), len(failures(results)), 0)
+		})
+	}
+}
+
+// Kafka cuts a response in the middle of a batch. The next fetch asks for whole batches.
+func TestFetchesEndWithABatch(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		create(t, c, "t", 1)
+		var wasted atomic.Int32
+		k.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			k.KeepControl()
+			topic := req.(*kmsg.FetchRequest).Topics[0]
+			asked := topic.Partitions[0]
+			answer := kmsg.NewFetchResponseTopicPartition()
+			var stored batch.Builder
+			for i := range int64(2) {
+				stored.Reset(nil)
+				stored.Append(0, nil, make([]byte, 600_000), nil)
+				answer.RecordBatches = append(answer.RecordBatches, stored.Seal(batch.Stamp{BaseOffset: asked.FetchOffset + i})...)
+			}
+			answer.RecordBatches = answer.RecordBatches[:asked.PartitionMaxBytes]
+			wasted.Store(asked.PartitionMaxBytes - int32(stored.Len()))
+			resp := req.ResponseKind().(*kmsg.FetchResponse)
+			resp.Topics = []kmsg.FetchResponseTopic{{TopicID: topic.TopicID, Partitions: []kmsg.FetchResponseTopicPartition{answer}}}
+			return resp, nil, true
+		})
+		readSlowly(t, newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest}), 3)
+		kit.Eq(t, "under 5 % are wasted", wasted.Load() < 30_000, true)
 	})
 }

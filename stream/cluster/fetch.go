@@ -49,14 +49,15 @@ type partitionFetch struct {
 	logStart    int64 // set by confirmOutOfRange
 }
 
-// maxBytes returns the partition's limit in a request of at most total bytes. Kafka fills the limit with the start of a further batch,
-// which the next response repeats. That can waste half of a slow link, so the limit is rounded to whole batches.
-func (f *partitionFetch) maxBytes(total int32) int32 {
-	if f.cutBatchBytes == 0 {
+// partitionBytes returns a partition's limit in a request of at most total bytes. Kafka fills the limit with the start of a further
+// batch, which the next response repeats. That can waste half of a slow link, so the limit is rounded to whole batches if their size is
+// not 0.
+func partitionBytes(total int32, batchBytes int) int32 {
+	if batchBytes == 0 {
 		return partitionFetchBytes
 	}
-	batches := max(int(min(total, partitionFetchBytes))/f.cutBatchBytes, 1)
-	whole := min(batches*f.cutBatchBytes, partitionFetchBytes)
+	batches := max(int(min(total, partitionFetchBytes))/batchBytes, 1)
+	whole := min(batches*batchBytes, partitionFetchBytes)
 	margin := whole / 32 // batches differ a little
 	return int32(min(whole+margin, partitionFetchBytes))
 }
@@ -70,6 +71,10 @@ func (c *clusterClient) fetch(ctx context.Context, conn *conn, leader int32, o f
 	req.MaxWaitMillis = millis(o.wait)
 	req.MinBytes = o.minBytes
 	req.MaxBytes = min(o.maxBytes, max(linkBytes, o.minBytes))
+	batchBytes := map[string]int{} // by topic
+	for _, f := range parts {
+		batchBytes[f.tp.Topic] = max(batchBytes[f.tp.Topic], f.cutBatchBytes)
+	}
 	names := map[[16]byte]string{}
 	index := map[stream.TopicPartition]*partitionFetch{}
 	for _, f := range parts {
@@ -84,7 +89,7 @@ func (c *clusterClient) fetch(ctx context.Context, conn *conn, leader int32, o f
 		p.Partition = f.tp.Partition
 		p.FetchOffset = f.offset
 		p.CurrentLeaderEpoch = f.leaderEpoch
-		p.PartitionMaxBytes = max(f.maxBytes(req.MaxBytes), o.minBytes)
+		p.PartitionMaxBytes = max(partitionBytes(req.MaxBytes, batchBytes[f.tp.Topic]), o.minBytes)
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 

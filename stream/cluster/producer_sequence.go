@@ -188,6 +188,9 @@ func (s *sequences) drain() {
 		ctx, cancel := p.deliveryContext(p.ctx, round[0])
 		err := roundError(ctx, s.writeRound(ctx, round))
 		cancel()
+		if sent := round[0].sent; !sent.IsZero() {
+			start = sent // the round trips before it do not depend on the size
+		}
 		s.gauge.Ended(bytes, time.Since(start), err)
 		p.mu.Lock()
 		for _, b := range round {

@@ -11,17 +11,22 @@ const (
 	// Target is how long a transfer should take. It leaves a margin to the shortest timeouts, which are 10 seconds, and is long
 	// enough that the round trip between two transfers costs little.
 	Target = 3 * time.Second
+	// tolerated is how long a transfer may take before the limit shrinks.
+	tolerated = 2 * Target
 
-	// Unlimited is the highest limit.
+	// Least is the lowest limit, and Unlimited the highest.
+	Least     = 8 << 10
 	Unlimited = 1 << 30
 
-	// At 128 kbit/s, these sizes take 4 seconds, 2 seconds and half a second.
+	// At 128 kbit/s, these sizes take 4 seconds and 2 seconds.
 	cautiousBytes = 64 << 10
 	restartBytes  = 32 << 10
-	leastBytes    = 8 << 10
 
 	// growth limits what a quick transfer proves, as a multiple of its size. Many links let a short burst through at full speed.
 	growth = 4
+
+	// slowFor is how long after a slow transfer the large ones get extra time.
+	slowFor = 2 * time.Minute
 )
 
 // Gauge learns how many bytes cross a link in Target. The zero value sets no limit until a transfer has been slow or has timed out.
@@ -31,7 +36,21 @@ type Gauge struct {
 		sync.Mutex
 		limit  int // 0: Unlimited
 		isSlow bool
+		slowAt time.Time // of the last transfer that was slow or timed out
+		last   transfer
 	}
+}
+
+type transfer struct {
+	bytes int
+	took  time.Duration
+}
+
+// showLatency reports whether two transfers of different sizes took the same time. Then the time is that of round trips or of a busy
+// broker, and smaller transfers would only lower the throughput.
+func showLatency(a, b transfer) bool {
+	differInSize := max(a.bytes, b.bytes)/3 > min(a.bytes, b.bytes)/2
+	return differInSize && (a.took-b.took).Abs() < a.took/10
 }
 
 // Cautious returns a gauge whose first limit suits a slow link. On a fast link it grows fourfold with each transfer.
@@ -55,33 +74,41 @@ func (g *Gauge) IsSlow() bool {
 	return g.mu.isSlow
 }
 
-// ExtraTime returns the time that a transfer needs beyond its usual timeout. It is 0 unless the gauge IsSlow, and the transfer has
-// over twice its limit.
+// ExtraTime returns the time that a transfer needs beyond its usual timeout. It is 0 unless the transfer has over twice the limit, and
+// the link has been slow lately.
 func (g *Gauge) ExtraTime(bytes int) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	limit := cmp.Or(g.mu.limit, Unlimited)
-	if !g.mu.isSlow || bytes/2 <= limit {
+	if bytes/2 <= limit || time.Since(g.mu.slowAt) > slowFor {
 		return 0
 	}
-	return Target * time.Duration(bytes) / time.Duration(limit)
+	return tolerated * time.Duration(bytes) / time.Duration(limit)
 }
 
 // Completed learns from a transfer that has succeeded.
 func (g *Gauge) Completed(bytes int, took time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	before := g.mu.last
+	g.mu.last = transfer{bytes, took}
+
 	// The time of a small transfer is latency, which says nothing about the bandwidth.
-	if bytes < leastBytes/2 {
+	if bytes < Least/2 {
 		return
 	}
 	factor := min(Target.Seconds()/took.Seconds(), growth)
+	if factor < growth {
+		g.mu.slowAt = time.Now()
+	}
 	fitting := int(min(factor*float64(bytes), Unlimited))
-
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	limit := cmp.Or(g.mu.limit, Unlimited)
 	switch {
-	case took > 2*Target, fitting > limit:
-		g.mu.limit = max(fitting, leastBytes)
+	case factor < 2 && showLatency(g.mu.last, before):
+		larger := min(max(bytes, before.bytes), Unlimited/2)
+		g.mu.limit = max(limit, 2*larger)
+	case took > tolerated, fitting > limit:
+		g.mu.limit = max(fitting, Least)
 		g.mu.isSlow = factor < growth
 	case took > Target:
 		g.mu.isSlow = true
@@ -94,7 +121,8 @@ func (g *Gauge) TimedOut() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	half := cmp.Or(g.mu.limit, Unlimited) / 2
-	g.mu.limit = max(min(half, restartBytes), leastBytes)
+	g.mu.limit = max(min(half, restartBytes), Least)
+	g.mu.slowAt = time.Now()
 	g.mu.isSlow = true
 }
 
