@@ -49,7 +49,7 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 	}
 	n := int64(len(bt))
 	a, err := f.l.AppendAfterLoss(bt, lostFrom)
-	if errors.Is(err, kafka.ErrDiskFull) && p.b.freesInput(bt) {
+	if errors.Is(err, kafka.ErrDiskFull) && (p.t.mayUseReserve.Load() || p.b.freesInput(bt)) {
 		p.b.hurryGC()
 		a, err = f.l.AppendInReserve(bt, lostFrom, p.b.keptFromProcessors())
 	}

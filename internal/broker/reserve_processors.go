@@ -29,6 +29,10 @@ func (b *Broker) SharesDisk(fsys vfs.FS, dir string) bool {
 // AddToReserve makes appends leave more bytes free, until a negative call takes them back.
 func (b *Broker) AddToReserve(bytes int64) { b.jobReserve.added.Add(bytes) }
 
+// AllowReserve gives appends to the topic the same share of the reserve as processors have, until the broker closes. It is for the dead
+// letters of a forwarder, which must also write to finish its input.
+func (t *Topic) AllowReserve() { t.mayUseReserve.Store(true) }
+
 // freesInput reports whether a batch is in the transaction of a processor that reads a topic with DeleteFinished, which is not empty.
 func (b *Broker) freesInput(bt batch.Batch) bool {
 	if !b.makesRoom() || !bt.Transactional() {

@@ -39,11 +39,12 @@ type Catalog struct {
 
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
-	b       *Broker
-	info    meta.Topic // its Partitions, Config, Inert and Additions may be stale; see toMeta
-	config  atomic.Pointer[topicConfig]
-	inert   atomic.Pointer[map[string]string] // see TopicSpec.Inert
-	deleted atomic.Bool
+	b             *Broker
+	info          meta.Topic // its Partitions, Config, Inert and Additions may be stale; see toMeta
+	config        atomic.Pointer[topicConfig]
+	inert         atomic.Pointer[map[string]string] // see TopicSpec.Inert
+	deleted       atomic.Bool
+	mayUseReserve atomic.Bool // see AllowReserve
 	// isFound says that a read-only broker has derived it from its directories, and so lacks its metadata.
 	isFound   bool
 	additions atomic.Pointer[[]meta.Addition]

@@ -27,7 +27,8 @@ type ForwardOptions struct {
 	// Name is the engine's consumer group that stores the progress, and the key in its Metrics.Forwarders. The topic of dead
 	// letters is Name + ".dead". Use a name for each cluster that an engine sends to. Default: "runnel-forward".
 	Name string
-	// Client has the options of the connection, such as TLS and SASL. It may be nil.
+	// Client has the options of the connection, such as TLS and SASL. It may be nil. MetadataMaxAge defaults to a minute here,
+	// which saves traffic.
 	Client *Options
 	// Compression is the codec of the batches that are sent (compression.type). Default: none.
 	Compression stream.Compression
@@ -85,7 +86,7 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 
 	f := &forwarder{
 		options: o, seeds: slices.Clone(seeds), engine: from, broker: internals.Broker(from), roundSize: gauge.Cautious(),
-		lanes: map[stream.TopicPartition]*lane{},
+		lanes: map[stream.TopicPartition]*lane{}, startedAt: time.Now(),
 	}
 	var logs usercode.Queue
 	defer logs.Settle()
@@ -96,7 +97,7 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 		return fmt.Errorf("%w: the forwarder %s is already running with this engine", kafka.ErrInvalidConfig, o.Name)
 	}
 	defer remove()
-	f.broker.EndEpochAtClose() // see source
+	f.broker.EndEpochAtClose() // the comment of the type source says why
 	defer f.close(context.WithoutCancel(ctx))
 	return f.run(ctx)
 }
@@ -115,15 +116,17 @@ const (
 // forwarder is a call of Forward. It works in rounds: it polls the engine, sends what the link carries in a few seconds, and seeks back
 // to the rest. Only status is shared with other goroutines.
 type forwarder struct {
-	options ForwardOptions
-	seeds   []string
-	status  forwardStatus
+	options   ForwardOptions
+	seeds     []string
+	status    forwardStatus
+	startedAt time.Time
 
-	engine      *stream.Engine
-	broker      *broker.Broker
-	consumer    stream.Consumer // nil until it has joined the group
-	lanes       map[stream.TopicPartition]*lane
-	commitAfter time.Time
+	engine       *stream.Engine
+	broker       *broker.Broker
+	consumer     stream.Consumer // nil until it has joined the group
+	lanes        map[stream.TopicPartition]*lane
+	commitAfter  time.Time
+	missingTopic error // of the last survey
 
 	producer  *producer // nil until the cluster has answered
 	roundSize *gauge.Gauge

@@ -237,3 +237,27 @@ func TestForwardAfterManyStartsOffline(t *testing.T) {
 		kit.Eq(t, "repeats", requireEachOnce(t, hub.Engine, d), 0)
 	})
 }
+
+// The backlog has filled the disk, and begins with a record that needs room for a dead letter.
+func TestForwardEmptiesAFullDisk(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		disk := vfs.NewSim(1)
+		o := stream.Options{MinFree: 4 << 20}
+		internals.SetFS(&o, disk)
+		e := kit.Must(stream.Open("/device", &o))(t)
+		defer e.Close()
+		disk.SetFree(12 << 20)
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{DeleteFinished: true, SegmentBytes: 2 << 20}))
+		kit.Check(t, b.Engine.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
+		rs := noise("t", 120, 100_000)
+		rs[0] = stream.Record{Topic: "t", Value: make([]byte, 900_000)}
+		results := kit.Must(produceAll(t, e, stream.ProducerConfig{}, rs))(t)
+		kit.Is(t, results[119].Err, stream.ErrDiskFull)
+
+		b.forward(t, e, "t")
+		m := awaitForwarder(t, e, "no backlog", hasNoBacklog)
+		kit.Eq(t, "dead, sent", []int64{m.Dead, m.Sent}, []int64{1, int64(119 - len(failures(results)))})
+		time.Sleep(time.Minute)
+		kit.Eq(t, "later failures", failures(kit.Must(produceAll(t, e, stream.ProducerConfig{}, rs[1:30]))(t)), nil)
+	})
+}

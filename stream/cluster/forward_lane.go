@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -24,8 +25,8 @@ type lane struct {
 	committed stream.OffsetMetadata
 	servedAt  time.Time // when a round last had records of it
 
-	dropped         int64 // offsets before next
-	reportedDropped int64 // also has those behind the records on their way
+	dropped         int64 // how many offsets before next were deleted unsent
+	reportedDropped int64 // what the metrics have counted, which includes offsets after sendingTo
 
 	err     error // why the lane waits
 	retryAt time.Time
@@ -40,12 +41,15 @@ func (l *lane) isWaiting() bool { return l.next < 0 || time.Now().Before(l.retry
 
 func (l *lane) isUnsent(r stream.Record) bool { return r.Offset >= l.next && !l.finished[r.Offset] }
 
-// laneError returns the error of the first lane that has one.
+// laneError returns the error of the first lane that has one, or else that of a topic without lanes.
 func (f *forwarder) laneError() (err error) {
 	for _, tp := range partitionsOf(f.lanes) {
 		err = cmp.Or(err, f.lanes[tp].err)
 	}
-	return err
+	if time.Since(f.startedAt) < forwardIdleInterval {
+		return err // the program may be about to create the topic
+	}
+	return cmp.Or(err, f.missingTopic)
 }
 
 // keepBooks brings the lanes up to date with the engine, and commits them if that is due.
@@ -81,11 +85,15 @@ func (f *forwarder) uncommitted() stream.Offsets {
 // survey gives each partition a lane, and removes those of deleted topics.
 func (f *forwarder) survey(ctx context.Context) error {
 	topics := map[string]stream.TopicInfo{}
+	f.missingTopic = nil
 	for _, name := range f.options.Topics {
 		found, err := f.engine.Admin().Topics(ctx, name)
-		if err == nil {
+		switch {
+		case err == nil:
 			topics[name] = found[0]
-		} else if !errors.Is(err, kafka.ErrUnknownTopic) {
+		case errors.Is(err, kafka.ErrUnknownTopic):
+			f.missingTopic = fmt.Errorf("in the engine: %w", err)
+		default:
 			return err
 		}
 	}
@@ -190,14 +198,19 @@ func (f *forwarder) poll(ctx context.Context) (map[*lane][]stream.Record, error)
 			polled[l] = append(polled[l], r)
 		}
 	}
-	if len(records) == 0 {
-		for l := range polled {
+	for l, records := range polled {
+		if l.err != nil && len(records) == 0 && f.isAtEnd(ctx, l) {
 			l.err = nil // it has nothing left to fail on
 		}
 	}
 
 	// The poll may have jumped over dropped records, or read a topic that was created anew. A new lane reads its records again.
 	return polled, f.survey(context.WithoutCancel(ctx))
+}
+
+func (f *forwarder) isAtEnd(ctx context.Context, l *lane) bool {
+	lags, err := f.consumer.Lag(ctx, l.tp)
+	return err == nil && lags[l.tp].Records == 0
 }
 
 // advance moves each polled lane to its first record that is still to be sent.

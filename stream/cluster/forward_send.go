@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,15 +18,20 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// forwardMessageBytes is so high that only the cluster's topic limits the size of a record.
-const forwardMessageBytes = 512 << 20
+const (
+	// forwardMessageBytes is just below Kafka's default limit of a request. A broker would hang up on a larger one, without a refusal.
+	forwardMessageBytes = 99 << 20
+	deadLetterBytes     = 512 << 20
+)
 
 // connect opens the producer. It retries a batch for as long as an outage lasts, because the cluster recognizes such a retry.
 func (f *forwarder) connect(ctx context.Context) error {
 	if f.producer != nil {
 		return nil
 	}
-	c, err := Connect(ctx, f.seeds, f.options.Client)
+	options := *cmp.Or(f.options.Client, &Options{})
+	options.MetadataMaxAge = cmp.Or(options.MetadataMaxAge, time.Minute)
+	c, err := Connect(ctx, f.seeds, &options)
 	if err != nil {
 		return err
 	}
@@ -38,7 +44,7 @@ func (f *forwarder) connect(ctx context.Context) error {
 		return err
 	}
 	f.producer = p.(*producer)
-	f.producer.forwarding = &forwarding{onRetry: f.status.setError, halted: map[string]error{}}
+	f.producer.forwarding = &forwarding{onRetry: f.status.noteRetry, halted: map[string]error{}}
 	f.status.setError(f.laneError())
 	return nil
 }
@@ -69,7 +75,7 @@ func (f *forwarder) choose(ctx context.Context, polled map[*lane][]stream.Record
 			continue
 		}
 
-		// The lane has passed the records of the sources that go, and the next commit must say so.
+		// Sources of earlier epochs have no records left. They must not leave the commit before the offset has passed their records.
 		l.next = max(l.next, records[0].Offset)
 		l.sources = l.sources.from(records[0].LeaderEpoch)
 		if len(l.sources) == 0 {
@@ -131,7 +137,9 @@ func (round *forwardRound) add(l *lane, records []stream.Record, partitions, lim
 		round.bytes += batch.SizeBound(r.Key, r.Value, r.Headers)
 		l.sendingTo = r.Offset + 1
 		l.servedAt = now
-		l.err = nil
+		if l.err != nil {
+			return // one record shows whether the error lasts, and leaves the link to the other lanes
+		}
 	}
 }
 
@@ -144,6 +152,9 @@ func (f *forwarder) send(ctx context.Context, round *forwardRound) {
 	results := f.produce(ctx, round.records)
 	f.roundSize.Completed(round.bytes, time.Since(start))
 
+	for _, l := range round.lanes {
+		l.err = nil
+	}
 	var sent int64
 	var dead forwardRound
 	for i, result := range results {
@@ -168,7 +179,7 @@ func (f *forwarder) send(ctx context.Context, round *forwardRound) {
 // produce waits for the outcomes of records, which can take as long as an outage, and keeps the books meanwhile.
 func (f *forwarder) produce(ctx context.Context, records []stream.Record) (results []stream.Result) {
 	done := make(chan struct{})
-	uncanceled := context.WithoutCancel(ctx)
+	overdueAt := time.Now().Add(forwardStopTimeout)
 	f.producer.resumeTopics()
 	go func() {
 		defer close(done)
@@ -183,9 +194,9 @@ func (f *forwarder) produce(ctx context.Context, records []stream.Record) (resul
 		}
 	}
 
-	// Records that are given up repeat after the next start, so they get some time.
-	if ctx.Err() != nil && !f.status.isInOutage() {
-		chans.SleepUnless(uncanceled, forwardStopTimeout, done)
+	// Records that are given up repeat after the next start, so a round that is not overdue may finish.
+	if ctx.Err() != nil {
+		chans.SleepUnless(context.WithoutCancel(ctx), time.Until(overdueAt), done)
 	}
 	f.producer.cancel(kafka.ErrClosed)
 	<-done
@@ -226,12 +237,19 @@ func (f *forwarder) bury(ctx context.Context, dead *forwardRound) {
 }
 
 func (f *forwarder) storeDeadLetters(ctx context.Context, letters []stream.Record) ([]stream.Result, error) {
-	config := stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": strconv.Itoa(forwardMessageBytes)}}
+	config := stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": strconv.Itoa(deadLetterBytes)}}
 	err := f.engine.Admin().CreateTopic(ctx, f.options.deadTopic(), config)
 	if err != nil && !errors.Is(err, kafka.ErrTopicExists) {
 		return nil, err
 	}
-	p, err := f.engine.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksSynced, MaxMessageBytes: forwardMessageBytes})
+
+	// If the backlog has filled the disk, it can leave only once the letter is stored.
+	topic, err := f.broker.Catalog.Topic(f.options.deadTopic())
+	if err != nil {
+		return nil, err
+	}
+	topic.AllowReserve()
+	p, err := f.engine.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksSynced, MaxMessageBytes: deadLetterBytes})
 	if err != nil {
 		return nil, err
 	}

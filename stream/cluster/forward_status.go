@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -36,7 +38,7 @@ func (f *forwarder) metrics() stream.ForwarderMetrics {
 // setError says why records are not being sent. nil means that they are.
 func (s *forwardStatus) setError(err error) {
 	isFailing := err != nil
-	isBlocked := isFailing && !isTransient(err) && !isAny(err, kafka.ErrTimeout, context.DeadlineExceeded)
+	isBlocked := isFailing && !isOutage(err)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,10 +65,22 @@ func (s *forwardStatus) setError(err error) {
 	}
 }
 
-func (s *forwardStatus) isInOutage() bool {
+// noteRetry reports an error of the records on their way, unless that would hide why others are blocked.
+func (s *forwardStatus) noteRetry(err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.metrics.Failing && !s.mu.metrics.Blocked
+	isBlocked := s.mu.metrics.Blocked
+	s.mu.Unlock()
+	if !isBlocked {
+		s.setError(err)
+	}
+}
+
+// isOutage reports whether an error is likely to end without an operator.
+func isOutage(err error) bool {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return false
+	}
+	return isTransient(err) || isAny(err, kafka.ErrTimeout, context.DeadlineExceeded)
 }
 
 func (s *forwardStatus) addSent(records int64) {

@@ -240,9 +240,14 @@ func TestForwardDeadLetters(t *testing.T) {
 		m := awaitForwarder(t, e, "no backlog", hasNoBacklog)
 		kit.Eq(t, "sent, dead, logged", fmt.Sprint(m.Sent, m.Dead, log.Count("is a dead letter")), "4 3 3")
 		kit.Eq(t, "arrived", len(streamtest.ReadAll(t, b.Engine, "t")), 4)
+
+		// The forwarder does not judge by the limit that it has read.
+		kit.Check(t, b.Engine.Admin().AlterTopic(t.Context(), "t", nil, "max.message.bytes"))
+		streamtest.ProduceRecords(t, e, "t", rs[5])
+		awaitForwarder(t, e, "the record that was sent again", hasSent(5))
 		letters := streamtest.ReadAll(t, streamtest.PowerCut(t, e), deadLetters)
 		kit.Eq(t, "letters", len(letters), 3)
-		for i, reason := range []string{"too large", "no key", "too large"} {
+		for i, reason := range []string{"too large", "key", "too large"} {
 			kit.Eq(t, "value", letters[i].Value, rs[2*i+1].Value)
 			kit.Contains(t, fmt.Sprintf("%s", letters[i].Headers), "[{__dlq.errors.topic t}", fmt.Sprint("offset ", 2*i+1), reason)
 		}
@@ -379,5 +384,35 @@ func TestForwardRefuses(t *testing.T) {
 		stop()
 		kit.Check(t, b.Engine.Close())
 		kit.Is(t, cluster.Forward(t.Context(), b.Engine, seeds, valid), stream.ErrClosed)
+	})
+}
+
+func TestForwardReportsATopicThatTheEngineLacks(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		b.forward(t, e, "typo")
+		kit.Says(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrUnknownTopic, "in the engine")
+		create(t, e, "typo", 1)
+		awaitForwarder(t, e, "the end of the alert", hasNoBacklog)
+	})
+}
+
+// While the right is missing, the forwarder tries with single records. The alert ends when nothing is left to send.
+func TestBlockedForwarderSparesTheLink(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		create(t, connect(t, k.ListenAddrs(), cluster.Options{Dial: dial}), "t", 1)
+		var tried atomic.Int32
+		k.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			k.KeepControl()
+			tried.Add(int32(firstBatch(req).Count()))
+			return answerProduce(req, kmsg.ProduceResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code})
+		})
+		e := streamtest.New(t)
+		streamtest.Produce(t, e, "t", numbers(0, 100)...)
+		startForward(t, e, k.ListenAddrs(), dial, "t")
+		time.Sleep(52 * time.Second)
+		kit.Eq(t, "records", tried.Load(), 100+10)
+		kit.Check(t, e.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): -1}))
+		kit.Eq(t, "dropped", awaitForwarder(t, e, "the end of the alert", hasNoBacklog).Dropped, 100)
 	})
 }

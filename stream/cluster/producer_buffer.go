@@ -133,7 +133,9 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	}
 
 	t, err := p.choosePartition(e.ctx, r)
-	if !p.client.options.FullQueues && p.forwarding == nil {
+	if p.forwarding != nil && err == nil {
+		t = t.withoutLimits()
+	} else if !p.client.options.FullQueues {
 		err = cmp.Or(err, checkNoJobHeaders(r.Headers))
 	}
 	switch {
@@ -145,7 +147,7 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 		return fmt.Errorf("%w: Sequence %d is negative, or the producer has no Name", kafka.ErrInvalidRecord, r.Sequence)
 	case e.timestamp < 0 || e.timestamp == math.MaxInt64:
 		return fmt.Errorf("%w: timestamp %v is before 1970, or too late", kafka.ErrInvalidRecord, r.Timestamp)
-	case p.forwarding == nil && (e.timestamp-now > t.maxAhead || now-e.timestamp > t.maxBehind):
+	case e.timestamp-now > t.maxAhead || now-e.timestamp > t.maxBehind:
 		return fmt.Errorf("%w: timestamp %v is beyond the limits of topic %s (%s)",
 			kafka.ErrInvalidRecord, r.Timestamp, r.Topic, timestampLimits)
 	case t.compacted && r.Key == nil:

@@ -2,19 +2,26 @@ package cluster
 
 import (
 	"errors"
+	"math"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // forwarding is the state of Forward's producer, which differs from others in three ways:
 //
-//   - It leaves timestamps and job headers to the broker. The device's clock may be wrong, and it runs no queue on the cluster.
+//   - Only the broker refuses its records, since a refusal makes a dead letter. The device's clock may be wrong, the limits that
+//     it knows may be old, and a record may fit them once it is compressed.
 //   - Once a record has failed, it fails the topic's later records too. They would overtake the record, which a receiver would then
 //     drop as a repeat.
 //   - It reports the errors that it retries, because it never gives up.
 type forwarding struct {
 	onRetry func(error)
 	halted  map[string]error // by topic; the producer's lock guards it
+}
+
+// withoutLimits returns a topic against which no record fails.
+func (t *cachedTopic) withoutLimits() *cachedTopic {
+	return &cachedTopic{maxBytes: math.MaxInt32, maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, batchBytes: t.batchBytes}
 }
 
 // haltTopic notes the outcome of a record or a batch. A record that can never be written halts nothing. p.mu is held.
