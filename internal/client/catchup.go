@@ -55,7 +55,7 @@ type CatchUp[R any, O ~map[kafka.TopicPartition]M, M ~offsetMetadata] struct {
 	// not poll if the consumer is at the ends already, and ends each poll by its context. Without IsTailing, a partition that
 	// reaches its end before the others is paused.
 	IsTailing bool
-	// Patience is how long the read may go without advancing. Default: until the context ends.
+	// Patience is how long the read may go without advancing, while no records are on their way. Default: until the context ends.
 	Patience time.Duration
 
 	// Visit gets the records of each poll that has some. They may lie beyond the ends.
@@ -75,13 +75,13 @@ type BesideWriter interface {
 type CatchUpProgress struct {
 	Behind []kafka.TopicPartition // the partitions that are not at their ends, sorted
 	Left   int64                  // the offsets that they have yet to pass
-	Idle   time.Duration          // since one of them has advanced
+	Idle   time.Duration          // since one of them has advanced, or has had records on their way
 }
 
 // To reads until each partition of ends is at that offset, or at its present end if that has become lower. Errors: ErrStalled,
 // ErrRewound, and those of ctx, Admin, Consumer, Visit and Watch.
 func (c CatchUp[R, O, M]) To(ctx context.Context, ends O) error {
-	read := catchUpRead[R, O, M]{CatchUp: c, advancedAt: time.Now(), checkedAt: time.Now()}
+	read := catchUpRead[R, O, M]{CatchUp: c, advancedAt: time.Now(), activeAt: time.Now(), checkedAt: time.Now()}
 	for _, tp := range slices.SortedFunc(maps.Keys(ends), kafka.TopicPartition.Compare) {
 		if end := offsetMetadata(ends[tp]).Offset; end > 0 {
 			read.behind = append(read.behind, stretch{tp: tp, end: end})
@@ -112,6 +112,7 @@ type catchUpRead[R any, O ~map[kafka.TopicPartition]M, M ~offsetMetadata] struct
 	behind      []stretch
 	hasAdvanced bool // at the last look
 	advancedAt  time.Time
+	activeAt    time.Time // when it has last advanced, or had records on their way
 	checkedAt   time.Time // when the ends were last asked for
 }
 
@@ -134,7 +135,7 @@ func (r *catchUpRead[R, O, M]) step(ctx context.Context) error {
 		return err
 	}
 
-	if r.Patience > 0 && time.Since(r.advancedAt) >= r.Patience {
+	if r.Patience > 0 && time.Since(r.activeAt) >= r.Patience {
 		first := r.behind[0]
 		return fmt.Errorf("%w: no record from offset %d of %s for %v", ErrStalled, first.position, first.tp, r.Patience)
 	}
@@ -149,7 +150,7 @@ func (r *catchUpRead[R, O, M]) poll(ctx context.Context) ([]R, error) {
 	if !r.IsTailing {
 		return r.Consumer.Poll(ctx, catchUpRecords)
 	}
-	limited, cancel := context.WithTimeout(ctx, min(shortestPoll+time.Since(r.advancedAt), endCheckInterval))
+	limited, cancel := LimitPoll(ctx, r.Consumer, min(shortestPoll+time.Since(r.advancedAt), endCheckInterval))
 	defer cancel()
 	records, err := r.Consumer.Poll(limited, catchUpRecords)
 	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
@@ -194,13 +195,16 @@ func (r *catchUpRead[R, O, M]) look() error {
 	if len(r.behind) == 0 {
 		return nil
 	}
+	if r.hasAdvanced || slices.ContainsFunc(r.behind, func(s stretch) bool { return IsFetching(r.Consumer, s.tp) }) {
+		r.activeAt = time.Now()
+	}
 	if len(reached) > 0 && !r.IsTailing {
 		r.Consumer.Pause(reached...)
 	}
 	if r.Watch == nil {
 		return nil
 	}
-	return r.Watch(CatchUpProgress{Behind: r.partitions(), Left: left, Idle: time.Since(r.advancedAt)})
+	return r.Watch(CatchUpProgress{Behind: r.partitions(), Left: left, Idle: time.Since(r.activeAt)})
 }
 
 // lowerEnds lowers the ends of the partitions that have lost records.

@@ -124,3 +124,11 @@ func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).Checke
 func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {
 	return hidden.Of(d).SaveNote(ctx, d, note, next)
 }
+
+// TxnSizeFor returns the client.TxnSize for a writer with this TransactionTimeout. It is nil on an engine.
+func TxnSizeFor(c stream.Client, timeout time.Duration) *client.TxnSize {
+	if EngineOf(c) != nil {
+		return nil
+	}
+	return client.NewTxnSize(timeout)
+}

@@ -246,7 +246,9 @@ func (a admin) group(ctx context.Context, name string) (g groupReport, err error
 			positions[tp] = stream.OffsetMetadata{}
 		}
 	}
-	g.Lag, err = a.client.groupLag(ctx, positions)
+	if client.NeedsLag(ctx) {
+		g.Lag, err = a.client.groupLag(ctx, positions)
+	}
 	return g, err
 }
 

@@ -72,7 +72,7 @@ func (c *clusterClient) dial(ctx context.Context, network, address string) (net.
 	}
 	nc, err := dial(ctx, network, address)
 	if err == nil {
-		return &linkConn{Conn: nc, link: c.links.at(address)}, nil
+		return &linkConn{Conn: nc, link: c.links.at(address), activity: &c.links.activity}, nil
 	}
 	if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
 		err = &net.OpError{Op: "dial", Net: network, Err: err}

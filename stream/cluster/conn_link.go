@@ -25,6 +25,7 @@ func newLink() link { return link{up: gauge.Cautious(), down: new(gauge.Gauge)} 
 type links struct {
 	byAddress sync.Map // host:port → link
 	byBroker  sync.Map // id → link
+	activity  activity
 }
 
 func (l *links) at(address string) link {
@@ -64,8 +65,9 @@ const (
 // deadline is set before each request and each response, and is cleared afterwards. One that has already passed cancels the call.
 type linkConn struct {
 	net.Conn
-	link link
-	mu   struct {
+	link     link
+	activity *activity
+	mu       struct {
 		sync.Mutex
 		writeBy      time.Time // the deadline of the request; zero if it has none or is canceled
 		requestedAt  time.Time
@@ -175,6 +177,7 @@ func (c *linkConn) received(bytes int) {
 		c.mu.sentBy = time.Time{}
 	}
 	r.bytes += bytes
+	c.activity.note(r)
 
 	// The deadline moves in steps, so that a quick response never pays for a change of the timer.
 	if later := r.last.Add(maxPause); later.Sub(r.deadline) > maxPause/100 {

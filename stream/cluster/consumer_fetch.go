@@ -56,6 +56,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 	rand.Shuffle(len(pcs), func(i, j int) { pcs[i], pcs[j] = pcs[j], pcs[i] }) // the first ones may fill the response
 	parts := make([]*partitionFetch, len(pcs))
 	versions := make([]int, len(pcs))
+	now := time.Now()
 	for i, pc := range pcs {
 		epoch := c.mu.subscription.metadata[pc.tp.Topic].epochs[pc.tp.Partition]
 		parts[i] = &partitionFetch{
@@ -63,6 +64,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch, cutBatchBytes: pc.cutBatchBytes,
 		}
 		versions[i] = pc.version
+		pc.supply.askedAt = now
 	}
 
 	o := fetchOptions{isolation: c.config.Isolation, wait: fetchWait, minBytes: 1, maxBytes: c.fetchBytes}
@@ -90,6 +92,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		progress := false
 		for i, pc := range pcs {
 			progress = progress || pc.version != versions[i] || parts[i].offset != pc.next
+			pc.supply.note(parts[i])
 			if pc.version == versions[i] {
 				c.onFetched(pc, parts[i])
 			}

@@ -39,6 +39,7 @@ type partitionConsumer struct {
 
 	leaderEpoch int32 // of the leader that has last served next, or -1
 	lost        lostRecords
+	supply      supply
 
 	failingSince time.Time // of fetches, or of the last log message about them
 

@@ -37,7 +37,9 @@ type pollCall struct {
 
 func (c *consumer) Poll(ctx context.Context, max int) ([]stream.Record, error) {
 	ctx = usercode.OrBackground(ctx)
-	return c.poll(ctx, pollCall{max: client.PollLimit(max), wait: c.config.MaxWait})
+	ctx, wait, cancel := client.RelaxPoll(ctx, c.config.MaxWait)
+	defer cancel()
+	return c.poll(ctx, pollCall{max: client.PollLimit(max), wait: wait})
 }
 
 func (c *consumer) PollInto(ctx context.Context, dst []stream.Record) (int, error) {

@@ -2,16 +2,13 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -41,6 +38,7 @@ type partitionFetch struct {
 	err     error
 
 	highWatermark int64 // of the last response without an error
+	stableOffset  int64 // of that response
 	cutBatchBytes int   // the size of the batch in which that response was cut off, or 0
 
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
@@ -153,6 +151,7 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 		return
 	}
 	f.highWatermark = p.HighWatermark
+	f.stableOffset = p.LastStableOffset
 	if len(p.RecordBatches) > 0 {
 		f.cutBatchBytes = cutBatchBytes(p.RecordBatches)
 	}
@@ -244,96 +243,4 @@ func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_
 	}
 	defer d.zstd.Put(z)
 	return z.DecodeAll(src, nil)
-}
-
-// scan visits the records at offsets from up to end, until visit returns false.
-func (c *clusterClient) scan(
-	ctx context.Context, tp stream.TopicPartition, from, end int64, o fetchOptions, visit func(*kgo.Record) bool,
-) error {
-	for f := (partitionFetch{tp: tp, offset: from, leaderEpoch: -1}); f.offset < end; {
-		err := c.conn.retry(ctx, func(ctx context.Context) error {
-			m, err := c.conn.lookup(ctx, tp)
-			if err != nil {
-				return err
-			}
-			if m.leader(tp) < 0 {
-				return codeError(kerr.LeaderNotAvailable.Code, tp, nil)
-			}
-			before := f.offset
-			f.topicID = m[tp.Topic].id
-			c.fetch(ctx, c.conn, m.leader(tp), o, &f)
-
-			// A new leader may not show all records yet. Without an error, the loop would spin.
-			if f.err == nil && f.offset == before {
-				return fmt.Errorf("%w: %s has nothing at offset %d", errNotYet, tp, before)
-			}
-			return f.err
-		})
-		if err != nil {
-			return err
-		}
-		for _, r := range f.records {
-			if r.Offset >= end || !visit(r) {
-				return nil
-			}
-		}
-	}
-	return nil
-}
-
-// groupLag returns the lag of a group, whose isolation level is not known. Aborted records at the group's position do not count,
-// since a ReadCommitted consumer never commits them. The records of open transactions do count.
-func (c *clusterClient) groupLag(ctx context.Context, positions stream.Offsets) (map[stream.TopicPartition]stream.Lag, error) {
-	lags, err := c.lag(ctx, positions, stream.ReadUncommitted)
-	behind := maps.Clone(positions)
-	maps.DeleteFunc(behind, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return lags[tp].Records == 0 })
-	if err != nil || len(behind) == 0 {
-		return lags, err
-	}
-
-	stable, err := c.conn.listOffsets(ctx, atEnd, stream.ReadCommitted, partitionsOf(behind))
-	if err != nil {
-		return nil, err
-	}
-	decided, err := c.lag(ctx, behind, stream.ReadCommitted)
-	if err != nil {
-		return nil, err
-	}
-	for tp, at := range behind {
-		behind[tp] = stream.OffsetMetadata{Offset: max(at.Offset, stable[tp].Offset)}
-	}
-	undecided, err := c.lag(ctx, behind, stream.ReadUncommitted)
-	for tp, open := range undecided {
-		lags[tp] = stream.Lag{Records: decided[tp].Records + open.Records, Time: max(decided[tp].Time, open.Time)}
-	}
-	return lags, err
-}
-
-// lag returns each partition's lag, measured from the first visible record at or after its position. The lag is 0 exactly if there
-// is no such record.
-func (c *clusterClient) lag(
-	ctx context.Context, positions stream.Offsets, iso stream.Isolation,
-) (map[stream.TopicPartition]stream.Lag, error) {
-	starts, ends, err := c.conn.bounds(ctx, iso, partitionsOf(positions))
-	if err != nil {
-		return nil, err
-	}
-
-	out := map[stream.TopicPartition]stream.Lag{}
-	for tp, at := range positions {
-		var lag stream.Lag
-		from := max(at.Offset, starts[tp].Offset)
-		end := ends[tp].Offset
-		err := c.scan(ctx, tp, from, end, fetchOptions{isolation: iso, maxBytes: 16 << 10}, func(r *kgo.Record) bool {
-			lag = stream.Lag{Records: end - r.Offset, Time: max(time.Since(r.Timestamp), 0)}
-			return false
-		})
-		if isAny(err, ErrAccessDenied, kafka.ErrOffsetOutOfRange) { // the record cannot be read, so its age is unknown
-			lag.Records = end - from
-		} else if err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
-			return nil, err
-		}
-		out[tp] = lag
-	}
-	return out, nil
 }

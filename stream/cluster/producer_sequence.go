@@ -28,10 +28,11 @@ type sequences struct {
 	producer *producer
 	gauge    *gauge.Gauge // limits the bytes of a round
 
-	busy      chans.Mutex                              // held during a round; guards the next three fields
+	busy      chans.Mutex                              // held during a round; guards the next four fields
 	last      map[stream.TopicPartition]storedSequence // nil: must be loaded
 	failed    *transaction                             // of a round that may not have ended
 	sequences partitionProducer
+	slowRead  *sequenceRead // see beginRead
 
 	// The producer's lock guards these.
 	queue    []*portion

@@ -133,6 +133,31 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 	return err
 }
 
+type sequenceTable = map[stream.TopicPartition]storedSequence
+
+// sequenceRead is what sequencesTopic says about one producer, up to the offset next.
+type sequenceRead struct {
+	began  time.Time // by the wall clock, which keeps running while the machine sleeps
+	isSlow bool
+	next   int64
+	last   sequenceTable
+	// A transaction's records wait in open, by producer id, until its marker says whether they count.
+	open map[int64]sequenceTable
+}
+
+// resumeWithin is far below the time for which compaction keeps the markers that a read has yet to see.
+const resumeWithin = time.Hour
+
+// beginRead continues the last read if that was slow, because the whole topic may then take longer than a round's DeliveryTimeout.
+func (s *sequences) beginRead(start, end int64) *sequenceRead {
+	read := s.slowRead
+	s.slowRead = nil
+	if read != nil && start <= read.next && read.next <= end && time.Since(read.began) < resumeWithin {
+		return read
+	}
+	return &sequenceRead{began: time.Now().Round(0), next: start, last: sequenceTable{}, open: map[int64]sequenceTable{}}
+}
+
 // read loads this producer's committed sequences from sequencesTopic into s.last. It interprets the transaction markers itself,
 // because ReadCommitted would stop at the open transaction of any other named producer.
 func (s *sequences) read(ctx context.Context) error {
@@ -143,13 +168,12 @@ func (s *sequences) read(ctx context.Context) error {
 		return err
 	}
 
-	// A transaction's records wait in open, by producer id, until its marker says whether they count.
-	type table = map[stream.TopicPartition]storedSequence
-	last := table{}
-	open := map[int64]table{}
+	read := s.beginRead(starts[tp].Offset, ends[tp].Offset)
+	last, open := read.last, read.open
 	var damage error
 	o := fetchOptions{markers: true, maxBytes: partitionFetchBytes}
-	err = c.scan(ctx, tp, starts[tp].Offset, ends[tp].Offset, o, func(r *kgo.Record) bool {
+	err = c.scan(ctx, tp, read.next, ends[tp].Offset, o, func(r *kgo.Record) bool {
+		read.next = r.Offset + 1
 		if r.Attrs.IsControl() {
 			if len(r.Key) >= 4 && slices.Equal(r.Key[2:4], []byte{0, 1}) { // a commit
 				maps.Copy(last, open[r.ProducerID])
@@ -164,15 +188,19 @@ func (s *sequences) read(ctx context.Context) error {
 		case !r.Attrs.IsTransactional():
 			last[tp] = stored
 		case open[r.ProducerID] == nil:
-			open[r.ProducerID] = table{tp: stored}
+			open[r.ProducerID] = sequenceTable{tp: stored}
 		default:
 			open[r.ProducerID][tp] = stored
 		}
 		return damage == nil
 	})
 
+	read.isSlow = read.isSlow || c.links.isBusy()
+	if read.isSlow && damage == nil {
+		s.slowRead = read
+	}
 	if err = errors.Join(err, damage); err == nil {
-		s.last = last
+		s.last = maps.Clone(last)
 	}
 	return err
 }

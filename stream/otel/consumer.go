@@ -89,3 +89,11 @@ func around[Item any](
 		})
 	}
 }
+
+// IsFetching passes on how a cluster's consumer tells a processor or a scheduler that its records are only slow.
+func (c *consumer) IsFetching(tp stream.TopicPartition) bool {
+	inner, ok := c.Consumer.(interface {
+		IsFetching(stream.TopicPartition) bool
+	})
+	return ok && inner.IsFetching(tp)
+}
