@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A batch takes no further call once it has reached one of these, or form.MaxBatchBytes.
+// A batch takes no further call once it has reached one of these, form.MaxBatchBytes, or its linkBytes.
 const (
 	maxBatchCalls = 50_000
 	// maxBatchAge bounds the delay of the output behind a backlog.
@@ -26,6 +26,7 @@ type batch struct {
 	// term.mu guards these until the batch is sealed.
 	hasWork      bool
 	calls, limit int
+	linkBytes    int // what the link carries in time
 	output       []stream.Record
 	outputBytes  int
 	topics       map[string]bool // of output, and to be created if they are missing
@@ -37,6 +38,7 @@ type batch struct {
 	hasCopy      bool    // that call has copied its subject, as late or dead
 
 	sealed       chan struct{} // closed when it takes no more calls
+	bytes        int
 	changes      tables.Changes
 	records      *cache.Batch // of the changes; the committer makes them, and counts them in checkpoint
 	outputTopics []string
@@ -52,8 +54,8 @@ type batch struct {
 	hasUnknownOutput atomic.Bool // see outputCallback
 }
 
-func newBatch(limit int) *batch {
-	return &batch{limit: limit, sealed: make(chan struct{}), done: make(chan struct{})}
+func (h *host) newBatch(limit int) *batch {
+	return &batch{limit: limit, linkBytes: h.txnSize.Limit(), sealed: make(chan struct{}), done: make(chan struct{})}
 }
 
 // seal completes the open batch with all that its transaction needs, returns it, and opens a new batch of at most limit calls. It
@@ -69,6 +71,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	if b.offsets, err = t.inputs.storePositions(t.state); err != nil {
 		return nil, err
 	}
+	b.bytes = t.openBytes()
 	b.changes = t.state.Seal()
 	b.outputTopics = topicsOf(b.output)
 
@@ -92,7 +95,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	}
 	t.checkpoint = b.checkpoint
 	t.lastOutputs = len(b.output)
-	t.sealed, t.open = b, newBatch(limit)
+	t.sealed, t.open = b, t.host.newBatch(limit)
 	t.callers.noteSeal()
 	close(b.sealed)
 	return b, nil

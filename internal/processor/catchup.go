@@ -17,6 +17,10 @@ import (
 // probeBackoff is how long CatchUp waits for a commit, before it looks whether only markers and aborted records are left.
 var probeBackoff = kafka.Backoff{First: 3 * maxBatchAge, Longest: time.Minute}
 
+// probePauseFactor is the least wait after such a look, as a multiple of its time. A look fetches input, which must not take much of
+// a slow link from the processor.
+const probePauseFactor = 10
+
 // CatchUp is state.Processor.CatchUp.
 func (p *Processor) CatchUp(ctx context.Context) error {
 	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
@@ -50,8 +54,9 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 // catchUp waits for what the inputs and lookups have now. With needsOwner, it gives up when the instance is a standby.
 func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	left, err := h.awaitEnds(ctx)
+	var leastWait time.Duration
 	for idleWaits := 0; err == nil && len(left) > 0; {
-		limited, cancel := context.WithTimeout(ctx, probeBackoff.After(idleWaits+1))
+		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
 		_ = h.board.await(limited, func(s *status) bool { // an error that matters is returned below
 			left, hasAdvanced = advance(left, s.position)
@@ -69,7 +74,12 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		}
 		idleWaits++
 
-		switch found := h.checkEmpty(ctx, left); {
+		began := time.Now()
+		found := h.checkEmpty(ctx, left)
+		if errors.Is(found, errUnread) {
+			leastWait = probePauseFactor * time.Since(began)
+		}
+		switch {
 		case found == nil:
 			left = nil
 		case errors.Is(found, errUnread) && isDrained:

@@ -72,7 +72,9 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	b.records = records
 	b.checkpoint.Records = records.Len()
 	b.checkpoint.Digest = digest
+	began := time.Now()
 	offset, err := c.transact(ctx, b)
+	c.host.txnSize.Ended(b.bytes, time.Since(began), err)
 	if b.outcome != stream.TxnCommitted {
 		b.err = err
 		c.failed = b

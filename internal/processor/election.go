@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/stream"
@@ -111,7 +112,7 @@ func (e *election) hasOtherOwner() bool {
 	if own.Generation < 0 {
 		return false
 	}
-	groups, err := e.host.admin.Groups(e.ctx, own.Group)
+	groups, err := e.host.admin.Groups(client.WithoutLag(e.ctx), own.Group)
 	return err == nil && slices.ContainsFunc(groups[0].Members, func(m stream.MemberInfo) bool {
 		return m.MemberID != own.MemberID && len(m.Assignment) > 0
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -55,7 +56,7 @@ func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
 }
 
 func (h *host) assignedInputs(ctx context.Context) ([]string, error) {
-	groups, err := h.admin.Groups(ctx, h.config.Name)
+	groups, err := h.admin.Groups(client.WithoutLag(ctx), h.config.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
@@ -46,22 +47,12 @@ func (f *fetcher) fetchEnds(ctx context.Context, step watermark.Step) (err error
 		return nil
 	}
 
-	// An engine knows the end of a partition that is offline. A cluster fails the whole request for one, and only after a long time. So
-	// there the first request has a limit, and the next leaves such partitions out.
 	at := watermark.Stamp{Round: f.inputs.merge.Round, Wall: f.host.wall()}
-	limited, cancel := ctx, func() {}
-	if len(retried) > 0 || !f.host.isRemote {
-		asked, err = f.withoutOffline(ctx, asked)
-	} else {
-		limited, cancel = context.WithTimeoutCause(ctx, poll.Patience, stream.ErrTimeout)
-	}
-	defer cancel()
 	var ends stream.Offsets
-	if err == nil && len(asked) > 0 {
-		ends, err = f.host.admin.EndOffsets(limited, namesOf(asked)...)
-	}
-	if err != nil && limited.Err() != nil {
-		err = context.Cause(limited)
+	if len(retried) > 0 || !f.host.isRemote {
+		asked, ends, err = f.endsOfOnline(ctx, asked)
+	} else {
+		asked, ends, err = f.endsInTime(ctx, asked)
 	}
 	if err != nil && (ctx.Err() != nil || !isOutage(err)) {
 		return err
@@ -86,6 +77,37 @@ func (f *fetcher) fetchEnds(ctx context.Context, step watermark.Step) (err error
 		}
 	}
 	return nil
+}
+
+// endsOfOnline returns the partitions that are not offline, and their ends. An engine would know the end of one that is offline.
+func (f *fetcher) endsOfOnline(ctx context.Context, partitions []*partition) (online []*partition, ends stream.Offsets, err error) {
+	online, err = f.withoutOffline(ctx, partitions)
+	if err == nil && len(online) > 0 {
+		ends, err = f.host.admin.EndOffsets(ctx, namesOf(online)...)
+	}
+	return online, ends, err
+}
+
+// slowEnds is how long the second request for ends may take.
+const slowEnds = 10 * time.Second
+
+// endsInTime is endsOfOnline for a cluster that has been healthy. A cluster fails the whole request for one partition that is offline,
+// and only after a long time. So the first request has a short limit. The second leaves such partitions out, and has time for a slow link.
+func (f *fetcher) endsInTime(ctx context.Context, partitions []*partition) ([]*partition, stream.Offsets, error) {
+	first, cancel := context.WithTimeout(ctx, poll.Patience)
+	defer cancel()
+	ends, err := f.host.admin.EndOffsets(first, namesOf(partitions)...)
+	if err == nil || first.Err() == nil {
+		return partitions, ends, err
+	}
+
+	second, cancel := context.WithTimeoutCause(ctx, slowEnds, stream.ErrTimeout)
+	defer cancel()
+	online, ends, err := f.endsOfOnline(second, partitions)
+	if err != nil && second.Err() != nil {
+		err = context.Cause(second)
+	}
+	return online, ends, err
 }
 
 // isOutage reports whether an error of a partition passes by itself or after a repair, with the same records at the same offsets.
@@ -145,11 +167,25 @@ func (f *fetcher) updateFetched(p *partition) {
 	}
 }
 
+// stalledSince returns since when a partition has had a goal, and no records on their way. It is zero without a goal.
+func (f *fetcher) stalledSince(p *partition) time.Time {
+	if p.goalSince.IsZero() {
+		return time.Time{}
+	}
+	if client.IsFetching(f.consumer, p.tp) {
+		p.fetchingAt = time.Now()
+	}
+	if p.fetchingAt.After(p.goalSince) {
+		return p.fetchingAt
+	}
+	return p.goalSince
+}
+
 // noteHolding finds the partitions that hold the clock, and names them.
 func (f *fetcher) noteHolding() {
 	var holding []stream.TopicPartition
 	for _, p := range f.inputs.partitions {
-		since, reason := p.goalSince, "it is behind an open transaction, or its records do not arrive"
+		since, reason := f.stalledSince(p), "it is behind an open transaction, or its records do not arrive"
 		if p.failure != nil {
 			since, reason = p.failingSince, p.failure.Error()
 			f.term.restartIdle()

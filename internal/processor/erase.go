@@ -153,7 +153,7 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 			if kept.Taken() != taken || isDatedEarlier {
 				return errKeptBehind
 			}
-			done = c.Erase(left)
+			done = c.Erase(left, min(form.MaxBatchBytes, p.host.txnSize.Limit()))
 			c.isErasing = true
 			if done == len(left) {
 				c.erasedAt = next
@@ -179,7 +179,7 @@ func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cac
 	}
 	defer state.Rest()
 	call := state.Begin(form.None, form.None)
-	done := call.Erase(keys)
+	done := call.Erase(keys, form.MaxBatchBytes)
 	changes, after := state.Seal().Records(digest)
 	return changes, after, keys[done:], call.Reading.Err()
 }

@@ -37,6 +37,9 @@ type host struct {
 	family *Shards
 	whole  *host
 
+	// txnSize limits the batches behind a slow link. It outlasts terms and elections.
+	txnSize *client.TxnSize
+
 	board  *board
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
@@ -57,6 +60,7 @@ func newHost(c stream.Client, config Config) *host {
 		h.wall = internals.Broker(engine).NowMillis
 		h.latestWall = internals.Broker(engine).LatestMillis
 	}
+	h.txnSize = internals.TxnSizeFor(c, config.Producer.TransactionTimeout)
 	h.whole = h
 	h.source = &follower.Source{
 		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,

@@ -34,6 +34,7 @@ type partition struct {
 	goal       watermark.Stamp
 	goalOffset int64
 	goalSince  time.Time
+	fetchingAt time.Time // when records were last known to be on their way
 
 	failure      error // why it cannot be read, or nil
 	failingSince time.Time

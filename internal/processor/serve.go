@@ -87,7 +87,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	o.outputs.expect(last.Outputs...)
 	t := &term{
 		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.config.Name, Term: rand.Uint64() | 1},
-		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: newBatch(o.batchLimit), checkpoint: last,
+		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: o.host.newBatch(o.batchLimit), checkpoint: last,
 		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
 	}

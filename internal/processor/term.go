@@ -137,9 +137,12 @@ func (t *term) awaitOutcome(ctx context.Context, b *batch) error {
 
 // isBatchFull reports whether the open batch has reached its limit of calls or of bytes. The caller holds mu.
 func (t *term) isBatchFull() bool {
-	bytes := t.open.outputBytes + t.state.ChangedBytes()
-	return t.open.calls >= t.open.limit || bytes >= t.host.source.Budget.Share(form.MaxBatchBytes)
+	maxBytes := min(t.host.source.Budget.Share(form.MaxBatchBytes), t.open.linkBytes)
+	return t.open.calls >= t.open.limit || t.openBytes() >= maxBytes
 }
+
+// openBytes returns the size of the open batch. The caller holds mu.
+func (t *term) openBytes() int { return t.open.outputBytes + t.state.ChangedBytes() }
 
 // restartIdle says that the time until now was no idle time, since records could not be seen. It takes mu.
 func (t *term) restartIdle() {

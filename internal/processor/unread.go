@@ -94,7 +94,7 @@ func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string
 	if err != nil {
 		return nil, err
 	}
-	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.admin.Groups(ctx, h.config.Name) })
+	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.admin.Groups(client.WithoutLag(ctx), h.config.Name) })
 	for _, tp := range tps {
 		s := stretch{tp: tp, end: ends[tp].Offset}
 		switch stored, err := storedPosition(state, tp); {

@@ -154,7 +154,7 @@ func (l *lookupReader) catchUp(ctx context.Context) error {
 	progress := newProgress(l.source.Logger, "lookups")
 	read := internals.CatchUp{Admin: l.source.Admin, Consumer: l.consumer, IsTailing: true, Visit: l.apply}
 	read.Watch = func(at client.CatchUpProgress) error {
-		progress.note(at.Left)
+		progress.note(at)
 		if !l.isCurrent {
 			l.source.Publish(func(s *Status) { s.LookupsLeft = at.Left })
 		}

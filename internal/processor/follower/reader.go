@@ -147,7 +147,7 @@ func (r *reader) readToEnd(ctx context.Context, progress *progress) error {
 		return r.takeAll(records)
 	}
 	read.Watch = func(at client.CatchUpProgress) error {
-		r.report(progress, end-at.Left, at.Left)
+		r.report(progress, end-at.Left, at)
 		return nil
 	}
 	for {
@@ -190,10 +190,10 @@ func (r *reader) awaitTurn(ctx context.Context) (release func()) {
 }
 
 // report shows how far a load has come.
-func (r *reader) report(progress *progress, position, left int64) {
-	progress.note(left)
+func (r *reader) report(progress *progress, position int64, at client.CatchUpProgress) {
+	progress.note(at)
 	r.source.Publish(func(s *Status) {
-		s.StateLeft = left
+		s.StateLeft = at.Left
 		if progress.isStalled {
 			s.Failure = fmt.Errorf("its load does not get past offset %d of %s, which may be offline or behind an open transaction",
 				position, r.source.topic())

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -35,7 +36,7 @@ func Config() stream.ConsumerConfig {
 
 // For polls for up to wait.
 func For(ctx context.Context, c stream.Consumer, max int, wait time.Duration) ([]stream.Record, error) {
-	limited, cancel := context.WithTimeout(ctx, wait)
+	limited, cancel := client.LimitPoll(ctx, c, wait)
 	defer cancel()
 	records, err := c.Poll(limited, max)
 	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {

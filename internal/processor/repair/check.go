@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -21,7 +22,7 @@ const forceHint = "add --force (ImportOptions.Force)"
 
 // stoppedGroup describes the group of a processor, which may be missing. Errors: stream.ErrGroupNotEmpty.
 func stoppedGroup(ctx context.Context, admin stream.Admin, name string) (stream.GroupInfo, error) {
-	groups, err := admin.Groups(ctx, name)
+	groups, err := admin.Groups(client.WithoutLag(ctx), name)
 	switch {
 	case errors.Is(err, stream.ErrUnknownGroup):
 		return stream.GroupInfo{}, nil

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -147,7 +148,7 @@ func (im *importer) run(ctx context.Context, r io.Reader) error {
 		return err
 	}
 
-	w := &writer{stages: im.file.stages, progress: im.progress}
+	w := &writer{stages: im.file.stages, progress: im.progress, size: internals.TxnSizeFor(im.target.Client, 0)}
 	if !im.options.DryRun {
 		if err := w.fence(ctx); err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -26,6 +27,7 @@ type writer struct {
 	stages   []*stage
 	progress look.Progress
 	producer stream.Producer
+	size     *client.TxnSize
 
 	partitions     []stream.TopicPartition // of the state topic, so far
 	txn            stream.Txn              // nil: none is open
@@ -134,21 +136,55 @@ func (s *stage) flush() error {
 	return s.records.cache.Flush()
 }
 
+// commitRecords writes the records of a stage. It repeats a transaction that was too large for a slow link in smaller ones.
 func (w *writer) commitRecords(ctx context.Context, s *stage) error {
-	all := cache.Span{From: follower.StateKeys.From, To: cache.Prefixed(leftoverPrefix).To}
-	if err := cache.Visit(ctx, s.records.cache, all, func(p cache.Pair) error {
+	left := cache.Span{From: follower.StateKeys.From, To: cache.Prefixed(leftoverPrefix).To}
+	for {
+		limit := w.maxBytes()
+		written := w.written
+		next, err := w.commitSome(ctx, s, left, limit)
+		switch {
+		case err == nil && next == "":
+			return nil
+		case err == nil:
+			left.From = next
+		case w.txn != nil && stream.NeedsAbort(err) && w.maxBytes() < min(limit, w.bytes):
+			if w.txn.Abort(ctx) != nil {
+				return err
+			}
+			w.txn = nil
+			w.written = written
+		default:
+			return err
+		}
+	}
+}
+
+func (w *writer) maxBytes() int { return min(form.MaxBatchBytes, w.size.Limit()) }
+
+var errTxnFull = errors.New("the transaction is full")
+
+// commitSome commits the first records of a span, up to the one that fills limit. It returns the next key, or "" if there is none.
+func (w *writer) commitSome(ctx context.Context, s *stage, span cache.Span, limit int) (next string, _ error) {
+	began := time.Now()
+	w.bytes = 0
+	err := cache.Visit(ctx, s.records.cache, span, func(p cache.Pair) error {
+		if w.bytes >= limit {
+			next = p.Key
+			w.progress.Report("writing the state", min(w.written, w.total), w.total)
+			return errTxnFull
+		}
 		if key, isLeftover := strings.CutPrefix(p.Key, leftoverPrefix); isLeftover {
 			p = cache.Pair{Key: key}
 		}
-		if err := w.produce(ctx, s, p); err != nil || w.bytes < form.MaxBatchBytes {
-			return err
-		}
-		w.progress.Report("writing the state", min(w.written, w.total), w.total)
-		return w.commit(ctx)
-	}); err != nil {
-		return err
+		return w.produce(ctx, s, p)
+	})
+	if err != nil && !errors.Is(err, errTxnFull) {
+		return "", err
 	}
-	return w.commit(ctx)
+	err = w.commit(ctx)
+	w.size.Ended(w.bytes, time.Since(began), err)
+	return next, err
 }
 
 func (w *writer) commitCheckpoints(ctx context.Context, stages []*stage, checkpointOf func(*stage) form.Checkpoint) error {
@@ -168,7 +204,6 @@ func (w *writer) produce(ctx context.Context, s *stage, p cache.Pair) (err error
 			return err
 		}
 		w.record.Topic = s.target.Partition().Topic
-		w.bytes = 0
 	}
 	w.record.Partition = int32(s.target.Shard.Index)
 	w.record.Key = append(w.record.Key[:0], p.Key...)

@@ -5,8 +5,8 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Erase deletes the entries of keys in all collections, until the call is as large as a batch. It returns how many keys are done.
-func (c *Writing) Erase(keys []string) (done int) {
+// Erase deletes the entries of keys in all collections, until the call has maxBytes. It returns how many keys are done.
+func (c *Writing) Erase(keys []string, maxBytes int) (done int) {
 	collections, err := Collections(c.state.work)
 	c.Reading.Fail(err)
 	for _, key := range keys {
@@ -16,9 +16,9 @@ func (c *Writing) Erase(keys []string) (done int) {
 			}
 			c.Reading.eachEntry(SpanOf(prefix, Under(key)), func(stateKey string, _ form.Entry) bool {
 				c.delete(stateKey)
-				return c.size() < form.MaxBatchBytes
+				return c.size() < maxBytes
 			})
-			if c.size() >= form.MaxBatchBytes {
+			if c.size() >= maxBytes {
 				return done
 			}
 		}
