@@ -155,11 +155,15 @@ func (p *Process) runTxn(ctx, txnCtx context.Context, records int) (failure, err
 	defer p.reportOutcome(ctx) // also if the function panics
 
 	call, failure := p.callFunction(records)
+	returned := time.Now()
 	if failure == nil {
 		failure = p.Driver.SendOffsets(txnCtx)
 	}
 	if failure == nil {
 		failure = p.commit(txnCtx)
+	}
+	if p.IsOnCluster {
+		call.sending = time.Since(returned)
 	}
 	if failure == nil {
 		p.noteCommit(call)

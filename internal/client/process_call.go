@@ -29,6 +29,13 @@ type call struct {
 	records int
 	took    time.Duration
 	wasOpen time.Duration // since the transaction's first record or offsets
+	// sending is the time from the function's return to the outcome. On a slow link, the buffered records need most of it.
+	sending time.Duration
+}
+
+// withSending returns the call as if the function had waited for its records.
+func (c call) withSending() call {
+	return call{records: c.records, took: c.took + c.sending, wasOpen: c.wasOpen + c.sending}
 }
 
 // load returns the call's load, and the name and value of its limit.
@@ -45,7 +52,7 @@ func (p *Process) load(c call) (load float64, name string, limit time.Duration) 
 func (p *Process) noteFailure(c call, failure error) error {
 	load, name, limit := p.load(c)
 	if load < overload {
-		return failure
+		return p.noteSlowSending(c, failure)
 	}
 	p.size.shrink(c.records)
 	reason := fmt.Sprintf("takes fewer records at a time, because its function has used up %s (%v) on %d", name, limit, c.records)
@@ -57,11 +64,24 @@ func (p *Process) noteFailure(c call, failure error) error {
 	return fmt.Errorf("%w; Process %s", failure, reason)
 }
 
+// noteSlowSending is noteFailure for a function that has returned in time.
+func (p *Process) noteSlowSending(c call, failure error) error {
+	load, name, limit := p.load(c.withSending())
+	if load < overload {
+		return failure
+	}
+	p.size.shrink(c.records)
+	reason := fmt.Sprintf("takes fewer records at a time, because the output of %d has not reached the cluster within %s (%v)",
+		c.records, name, limit)
+	p.Notices.setSlow(p.Group, p.ID, reason)
+	return fmt.Errorf("%w; Process %s", failure, reason)
+}
+
 // noteCommit raises the size of batches again, if there is time for more records.
 func (p *Process) noteCommit(c call) {
 	p.timeouts = 0
 	p.longCallAfter = timeoutsBeforeLongCall
-	load, _, _ := p.load(c)
+	load, _, _ := p.load(c.withSending())
 	p.size.grow(sample{records: c.records, load: load})
 	if p.size.isAtLimit() {
 		p.Notices.setSlow(p.Group, p.ID, "")
