@@ -47,15 +47,14 @@ func (c *leasedConn) Write(p []byte) (int, error) {
 
 // newLeasedConn returns connections that write only while check succeeds.
 func (c *clusterClient) newLeasedConn(check func() error) (*conn, error) {
-	leased := newClient(c.seeds, c.options)
-	leased.options.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		nc, err := c.options.Dial(ctx, network, address)
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := c.dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
 		return &leasedConn{Conn: nc, check: check}, nil
 	}
-	return leased.newConn(kgo.BrokerMaxWriteBytes(1 << 30))
+	return c.newConn(kgo.Dialer(dial), kgo.BrokerMaxWriteBytes(1<<30))
 }
 
 // locate returns a partition's leader and topic id.
@@ -107,17 +106,18 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 	// Each call has connections of its own while it runs, so that two calls overlap.
 	c := <-m.leased
 	defer func() { m.leased <- c }()
-	err := m.retry(ctx, c, func(ctx context.Context) error {
+	err := m.retry(ctx, c, func(limited context.Context) error {
+		deadline, _ := limited.Deadline()
 		byLeader := map[int][]*move.Write{}
 		for _, w := range ws {
-			leader, _, err := m.locate(ctx, w.To)
+			leader, _, err := m.locate(limited, w.To)
 			w.Err = err
 			if err == nil {
 				byLeader[leader] = append(byLeader[leader], w)
 			}
 		}
 		for leader, ws := range byLeader {
-			wg.Go(func() { m.produceOnce(ctx, c.Broker(leader), ws) })
+			wg.Go(func() { m.produceOnce(ctx, c, leader, ws, deadline) })
 		}
 		wg.Wait()
 		for _, w := range ws {
@@ -136,15 +136,16 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 	}
 }
 
-// produceOnce sends batches to their leader without a retry, in several requests if they exceed MaxRequestBytes.
-func (m *moveTarget) produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
+// produceOnce sends batches to their leader without a retry, in several requests if they exceed MaxRequestBytes. Batches that
+// are too large for a slow link get time beyond the deadline.
+func (m *moveTarget) produceOnce(ctx context.Context, c *conn, leader int, ws []*move.Write, deadline time.Time) {
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
 	size := 0
 	sent := map[stream.TopicPartition]*move.Write{}
 	for i, w := range ws {
 		grown := size + inRequest(w.To.Topic, len(w.Batch))
 		if i > 0 && grown > m.producer.requestRoom {
-			m.produceOnce(ctx, leader, ws[i:])
+			m.produceOnce(ctx, c, leader, ws[i:], deadline)
 			break
 		}
 		size = grown
@@ -160,7 +161,18 @@ func (m *moveTarget) produceOnce(ctx context.Context, leader kmsg.Requestor, ws 
 		req.Topics = append(req.Topics, t)
 	}
 
-	resp, err := req.RequestWith(ctx, leader)
+	links := &m.producer.client.links
+	limited, cancel := context.WithDeadline(ctx, deadline.Add(links.to(int32(leader)).up.ExtraTime(requestBytes(ws))))
+	defer cancel()
+	start := time.Now()
+	resp, err := req.RequestWith(limited, c.Broker(leader))
+	up := links.to(int32(leader)).up
+	switch {
+	case err == nil:
+		up.Completed(size, time.Since(start))
+	case limited.Err() != nil && ctx.Err() == nil: // the connection reports only its own timeouts
+		up.TimedOut()
+	}
 	for i := 0; err == nil && i < len(resp.Topics); i++ {
 		for _, p := range resp.Topics[i].Partitions {
 			if w := sent[partition(resp.Topics[i].Topic, p.Partition)]; w != nil {
@@ -173,6 +185,13 @@ func (m *moveTarget) produceOnce(ctx context.Context, leader kmsg.Requestor, ws 
 	for _, w := range sent {
 		w.Err = appendError(cmp.Or(produceError(err, size), errNoResponse))
 	}
+}
+
+func requestBytes(ws []*move.Write) (size int) {
+	for _, w := range ws {
+		size += inRequest(w.To.Topic, len(w.Batch))
+	}
+	return size
 }
 
 // appendError translates the error of a batch for package move. The result is transient only if the batch is certainly not in the
@@ -232,20 +251,23 @@ func (m *moveTarget) Scan(
 
 // fetch returns at least one batch, as it is stored.
 func (m *moveTarget) fetch(ctx context.Context, tp stream.TopicPartition, from int64) (data []byte, err error) {
-	err = m.retry(ctx, m.producer.conn, func(ctx context.Context) error {
-		leader, topicID, err := m.locate(ctx, tp)
+	err = m.retry(ctx, m.producer.conn, func(limited context.Context) error {
+		leader, topicID, err := m.locate(limited, tp)
 		if err != nil {
 			return err
 		}
+		links := &m.producer.client.links
 		req := kmsg.NewPtrFetchRequest()
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.Partition = tp.Partition
 		p.FetchOffset = from
-		p.PartitionMaxBytes = move.ScanBytes
+		p.PartitionMaxBytes = int32(min(move.ScanBytes, links.to(int32(leader)).down.Limit()))
 		req.Topics = []kmsg.FetchRequestTopic{
 			{Topic: tp.Topic, TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 		}
-		resp, err := req.RequestWith(ctx, m.producer.conn.Broker(leader))
+		fetching, cancel := links.extend(ctx, limited)
+		defer cancel()
+		resp, err := req.RequestWith(fetching, m.producer.conn.Broker(leader))
 		if err != nil {
 			return requestError(err)
 		}

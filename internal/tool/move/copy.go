@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
@@ -125,7 +126,7 @@ func malformedChunk(offset int64) error {
 // readFitting is like read, but returns a chunk that is small enough for the target. A source has a fixed chunk size, so readFitting
 // asks for fewer offsets until the chunk fits.
 func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*Chunk, error) {
-	limit := r.limits.chunkBytes()
+	limit := min(r.limits.chunkBytes(), r.chunkSize.Limit())
 	for {
 		chunk, err := r.read(ctx, p, from, to)
 		if err != nil || chunk.Count <= 1 || len(chunk.Batch) <= limit {
@@ -307,7 +308,7 @@ func (r *run) appendChunk(ctx context.Context, p *partition, chunk *Chunk) error
 		err := r.rounds.submit(&w, func(ws []*Write) error {
 			err := r.journal.write(ctx) // stores the entries of the whole round first
 			if err == nil {
-				r.target.Append(ctx, ws...)
+				r.appendRound(ctx, ws)
 			}
 			return err
 		})
@@ -322,4 +323,19 @@ func (r *run) appendChunk(ctx context.Context, p *partition, chunk *Chunk) error
 	}
 	r.countCopied(chunk, before-p.remaining())
 	return nil
+}
+
+// appendRound writes the batches of a round, and sizes later chunks by the time that this takes.
+func (r *run) appendRound(ctx context.Context, ws []*Write) {
+	largest := 0
+	for _, w := range ws {
+		largest = max(largest, len(w.Batch))
+	}
+	began := time.Now()
+	r.target.Append(ctx, ws...)
+	var err error
+	for _, w := range ws {
+		err = errors.Join(err, w.Err)
+	}
+	r.chunkSize.Ended(largest, time.Since(began), err)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -117,6 +118,9 @@ type run struct {
 	rounds    rounds
 	stuck     bool // the cluster keeps refusing a rival's stamp
 	announced bool // what would become of the queues
+
+	// chunkSize learns how large the chunks may be while all workers share the link. It outlasts an attempt.
+	chunkSize gauge.Gauge
 
 	// See findQueueTopics.
 	hasAsked    bool
