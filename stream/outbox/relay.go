@@ -98,7 +98,8 @@ type relay struct {
 
 	missingTopics map[string]bool // those for which rows wait, while a session runs
 
-	rowLimit int           // of the next round
+	rowLimit int // of the next round
+	txnSize  *client.TxnSize
 	backoff  time.Duration // after the last failure; 0 after a success
 	retireAt time.Time     // no lists are deleted before then
 
@@ -123,6 +124,7 @@ func (o *Outbox) newRelay(client stream.Client) *relay {
 		logger:     o.logger(),
 		membership: membership{self: self, grace: o.config.Grace},
 		held:       newHoldings(o.config.Name, -1), rowLimit: maxRows, isStarting: true,
+		txnSize: internals.TxnSizeFor(client, o.config.Producer.TransactionTimeout),
 	}
 }
 

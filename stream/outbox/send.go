@@ -104,16 +104,14 @@ func (s *session) sendMessages(ctx context.Context, messages []message, failed *
 // commitAndMark produces messages and their list in one transaction, and then marks their rows.
 func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	l := list{Session: s.id, Number: s.held.last[s.id] + 1}
-	records := make([]stream.Record, len(messages))
-	for i, m := range messages {
+	for _, m := range messages {
 		l.IDs = append(l.IDs, m.id)
 		l.Tokens = append(l.Tokens, m.token)
-		records[i] = m.decoded
 	}
 	if err := s.confirmLease(ctx, l); err != nil {
 		return err
 	}
-	if err := s.transact(ctx, func(tx stream.Txn) error { return s.produce(ctx, tx, records, l) }); err != nil {
+	if err := s.commitMessages(ctx, messages, l); err != nil {
 		if _, refused := errors.AsType[*refusedError](err); refused {
 			return cmp.Or(s.withdrawList(ctx, l), err)
 		}
@@ -127,14 +125,44 @@ func (s *session) commitAndMark(ctx context.Context, messages []message) error {
 	return s.mark(ctx, l, ofCommittedList)
 }
 
-func (s *session) produce(ctx context.Context, tx stream.Txn, records []stream.Record, l list) error {
+// commitMessages runs the transaction, and sizes later rounds by it. Of one that succeeds, only the time of its records counts, since
+// the other round trips would be no shorter with fewer rows.
+func (s *session) commitMessages(ctx context.Context, messages []message, l list) error {
+	records := make([]stream.Record, len(messages))
+	bytes := 0
+	for i, m := range messages {
+		records[i] = m.decoded
+		bytes += m.sentBytes()
+	}
+	began := time.Now()
+	var took time.Duration
+	err := s.transact(ctx, func(tx stream.Txn) error {
+		if err := produceRecords(ctx, tx, records); err != nil {
+			return err
+		}
+		took = time.Since(began)
+		return s.produceList(ctx, tx, l)
+	})
+	if err != nil {
+		took = time.Since(began)
+	}
+	s.txnSize.Ended(bytes, took, err)
+	if len(messages) == 1 && bytes > s.txnSize.Limit() && errors.Is(err, stream.ErrTxnAborted) {
+		return fmt.Errorf("row %d has %d bytes; on a slow link, raise Config.Producer.TransactionTimeout: %w",
+			messages[0].id, messages[0].size, err)
+	}
+	return err
+}
+
+func produceRecords(ctx context.Context, tx stream.Txn, records []stream.Record) error {
 	results, err := tx.ProduceAll(ctx, records, nil)
 	if slices.ContainsFunc(results, func(r stream.Result) bool { return isAny(r.Err, refusals) }) {
 		return &refusedError{results: results}
 	}
-	if err != nil {
-		return err
-	}
+	return err
+}
+
+func (s *session) produceList(ctx context.Context, tx stream.Txn, l list) error {
 	if sabotage.On(sabotage.OutboxListLeftOut) {
 		return nil
 	}

@@ -132,6 +132,10 @@ func (s *session) round(ctx context.Context) (more bool, err error) {
 	if len(rows) > 0 && time.Since(s.usedAt) > maxIdle {
 		return false, errRestart
 	}
+	if count := countWithin(rows, s.txnSize.Limit()); count < len(rows) {
+		rows = rows[:count]
+		more = true
+	}
 	if err := s.send(ctx, rows); err != nil {
 		return false, err
 	}
@@ -140,6 +144,24 @@ func (s *session) round(ctx context.Context) (more bool, err error) {
 		s.rowLimit = min(2*len(rows), maxRows)
 	}
 	return more, nil
+}
+
+// sentBytes returns about what a row adds to a transaction. Its token is in a header, and in the list.
+func (r row) sentBytes() int {
+	const framing = 32
+	return len(r.record) + 2*len(r.token) + framing
+}
+
+// countWithin returns how many of the first rows fit into a size. The first always does.
+func countWithin(rows []row, limit int) int {
+	bytes := 0
+	for i, r := range rows {
+		bytes += r.sentBytes()
+		if i > 0 && bytes > limit {
+			return i
+		}
+	}
+	return len(rows)
 }
 
 // maintain does the periodic work that is due. It prunes in steps, so that new rows do not wait for it.
