@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -57,6 +58,7 @@ type Scheduler struct {
 	turn      chans.Mutex
 	table     *table
 	producer  stream.Producer // nil after an error that leaves its state in doubt
+	txnSize   *client.TxnSize
 	postponed postponed
 	hasWarned bool // that the clock has gone back; reset when it has caught up
 }
@@ -74,7 +76,7 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 	ctx = usercode.OrBackground(ctx)
 	name := cmp.Or(c.Name, "default")
 	s := &Scheduler{
-		name: name, client: client, clock: clock{wall: c.WallClock},
+		name: name, client: client, clock: clock{wall: c.WallClock}, txnSize: newTxnSize(client),
 		logger: cmp.Or(c.Logger, slog.Default()).With("scheduler", name),
 		closed: make(chan struct{}), turn: make(chans.Mutex, 1), table: newTable(client, name),
 	}
@@ -94,7 +96,8 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 func (s *Scheduler) topic() string { return tablePrefix + s.name }
 
 // Set adds jobs, or replaces those with the same names: durably, and all or none. A job that is stored already costs no
-// write, so a program may set all its jobs at each start. Pass many jobs in one call, since each call waits for the disk.
+// write, so a program may set all its jobs at each start. Pass many jobs in one call, since each call waits for the disk. On a
+// cluster, the changes of one call must cross the network within 10 seconds.
 //
 // A job that is new, or whose schedule or zone changes, gets no tick from before the call. After any other change, a tick that was missed
 // is still enqueued.

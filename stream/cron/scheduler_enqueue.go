@@ -3,6 +3,7 @@ package cron
 import (
 	"container/heap"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -89,7 +90,7 @@ func (s *Scheduler) enqueueDue(ctx context.Context) error {
 		}
 	}
 	if err := s.commitTicks(ctx, fresh); err != nil {
-		if s.producer == nil {
+		if s.producer == nil || len(fresh) > 1 && errors.Is(err, errTooLargeForLink) { // the next step takes fewer
 			return err
 		}
 		retried = append(fresh, retried...)
@@ -106,13 +107,26 @@ func (s *Scheduler) enqueueDue(ctx context.Context) error {
 // takeDue takes the entries for one step out of the heap.
 func (s *Scheduler) takeDue(now int64) []*entry {
 	var entries []*entry
+	room := s.txnSize.Limit()
 	for size := 0; s.table.due.next() <= now && len(entries) < maxTicksPerStep && size < maxBytesPerStep; {
+		room -= s.table.due[0].tickBytes()
+		if room < 0 && len(entries) > 0 {
+			break
+		}
 		e := heap.Pop(&s.table.due).(*entry)
 		e.isPostponed = false
 		entries = append(entries, e)
 		size += len(e.definition)
 	}
 	return entries
+}
+
+// recordFraming is about what a record needs beside its job.
+const recordFraming = 64
+
+// tickBytes returns about what a tick adds to a transaction. The job is in its record, and again in the table.
+func (e *entry) tickBytes() int {
+	return 2 * (len(e.name) + len(e.definition) + recordFraming)
 }
 
 func (s *Scheduler) prepare(ctx context.Context, e *entry, now int64) (dueTick, error) {

@@ -9,7 +9,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -23,6 +25,10 @@ const (
 
 // rivalBackoff gives the pauses of an instance that another one has fenced. They grow until the other can finish.
 var rivalBackoff = kafka.Backoff{First: 20 * time.Millisecond, Longest: 10 * time.Second}
+
+func newTxnSize(c stream.Client) *client.TxnSize {
+	return internals.TxnSizeFor(c, client.OwnTransactionTimeout)
+}
 
 // inTurn calls fn with turn held.
 func (s *Scheduler) inTurn(ctx context.Context, fn func() error) error {
@@ -138,6 +144,26 @@ func (s *Scheduler) commit(ctx context.Context, records []stream.Record) error {
 	if len(records) == 0 {
 		return nil
 	}
+	bytes := 0
+	for _, r := range records {
+		bytes += batch.SizeBound(r.Key, r.Value, r.Headers) + recordFraming
+	}
+	began := time.Now()
+	err := s.transact(ctx, records, func() { s.txnSize.Ended(bytes, time.Since(began), nil) })
+	if !isAborted(err) && !errors.Is(err, stream.ErrFenced) { // Kafka can report a timeout as either
+		return err
+	}
+	s.txnSize.Ended(bytes, time.Since(began), err)
+	if bytes > s.txnSize.Limit() && time.Since(began) >= client.OwnTransactionTimeout {
+		return fmt.Errorf("%w (about %d bytes): %w", errTooLargeForLink, bytes, err)
+	}
+	return err
+}
+
+var errTooLargeForLink = errors.New("on a slow link, a transaction needs fewer jobs or smaller ones")
+
+// transact runs the transaction of commit. It calls onSent before the round trips that take the same time for any size.
+func (s *Scheduler) transact(ctx context.Context, records []stream.Record, onSent func()) error {
 	tx, err := s.producer.Begin(ctx)
 	if err != nil {
 		s.dropProducer(ctx)
@@ -147,6 +173,7 @@ func (s *Scheduler) commit(ctx context.Context, records []stream.Record) error {
 		s.abort(ctx, tx, err)
 		return kafka.Certain(err)
 	}
+	onSent()
 	switch err := tx.Commit(ctx); {
 	case err == nil:
 		return nil
