@@ -97,6 +97,7 @@ func (c *conn) writeToSocket(vector *net.Buffers) error {
 
 // writeInSteps is for connections that a timeout may break for good, as it does with TLS.
 func (c *conn) writeInSteps(vector net.Buffers) error {
+	defer clear(vector) // as Buffers.WriteTo does, so that an idle connection keeps no response
 	t := c.beginTransfer()
 	for _, p := range vector {
 		for len(p) > 0 {
