@@ -18,8 +18,13 @@ type Fetcher interface {
 	IsFetching(kafka.TopicPartition) bool
 }
 
+// reader is any consumer.
+type reader interface {
+	Position(kafka.TopicPartition) (int64, error)
+}
+
 // IsFetching is Fetcher.IsFetching for any consumer.
-func IsFetching(consumer any, tp kafka.TopicPartition) bool {
+func IsFetching(consumer reader, tp kafka.TopicPartition) bool {
 	fetcher, ok := consumer.(Fetcher)
 	return ok && fetcher.IsFetching(tp)
 }
@@ -32,7 +37,7 @@ type pollParentKey struct{}
 
 // LimitPoll returns the context for a poll that waits for records no longer than wait. Without records, that poll returns either nil
 // or context.DeadlineExceeded.
-func LimitPoll(ctx context.Context, consumer any, wait time.Duration) (context.Context, context.CancelFunc) {
+func LimitPoll(ctx context.Context, consumer reader, wait time.Duration) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeout(ctx, wait)
 	if _, ok := consumer.(Fetcher); ok {
 		limited = context.WithValue(limited, pollParentKey{}, ctx)

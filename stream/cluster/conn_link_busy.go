@@ -29,10 +29,10 @@ func (l *links) isBusy() bool {
 	return last != nil && time.Since(*last) < busyFor
 }
 
-// extend returns a child of ctx for a fetch. It ends with limited, but not while the links are busy, since a stored batch cannot be
-// fetched in parts.
-func (l *links) extend(ctx, limited context.Context) (context.Context, func()) {
-	return endingWhen(ctx, limited, func() bool { return !l.isBusy() })
+// extend returns a child of ctx for a fetch. It ends with limited, which has the RequestTimeout. But the default of that does not
+// apply while the links are busy, since a stored batch cannot be fetched in parts.
+func (c *clusterClient) extend(ctx, limited context.Context) (context.Context, func()) {
+	return endingWhen(ctx, limited, func() bool { return c.options.hasOwnTimeout || !c.links.isBusy() })
 }
 
 // endingWhen returns a child of ctx that ends once limited has ended and a condition holds.

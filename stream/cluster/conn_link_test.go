@@ -381,3 +381,21 @@ func TestFetchesEndWithABatch(t *testing.T) {
 		kit.Eq(t, "under 5 % are wasted", wasted.Load() < 30_000, true)
 	})
 }
+
+// Many programs limit each poll by a context. That must not cancel the consumer's requests for ever.
+func TestShortPollsOnASlowLink(t *testing.T) {
+	for _, limit := range []time.Duration{500 * time.Millisecond, time.Second} {
+		behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
+			storeInBatches(t, b.Engine, 4, 16<<10, noise("t", 500, 2000))
+			c := newConsumer(t, b.client, groupOfT)
+			read := 0
+			for start := time.Now(); read < 500 && time.Since(start) < 2*time.Minute; {
+				ctx, cancel := context.WithTimeout(t.Context(), limit)
+				rs, _ := c.Poll(ctx, 500)
+				cancel()
+				read += len(rs)
+			}
+			kit.Eq(t, "records", read, 500)
+		})
+	}
+}

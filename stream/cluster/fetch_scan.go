@@ -33,7 +33,7 @@ func (c *clusterClient) scan(
 			}
 			before := f.offset
 			f.topicID = m[tp.Topic].id
-			fetching, cancel := c.links.extend(ctx, limited)
+			fetching, cancel := c.extend(ctx, limited)
 			defer cancel()
 			c.fetch(fetching, c.conn, m.leader(tp), o, &f)
 
@@ -83,6 +83,9 @@ func (c *clusterClient) groupLag(ctx context.Context, positions stream.Offsets) 
 	return lags, err
 }
 
+// ageTimeout is how long lag waits for the first record of one partition while the link is busy.
+const ageTimeout = 10 * time.Second
+
 // lag returns each partition's lag, measured from the first visible record at or after its position. The lag is 0 exactly if there
 // is no such record. If a slow link does not bring that record in time, the lag counts all offsets, and its Time is 0.
 func (c *clusterClient) lag(
@@ -93,8 +96,13 @@ func (c *clusterClient) lag(
 		return nil, err
 	}
 
-	limited, cancel := context.WithTimeout(ctx, c.timeForAges(ctx))
-	defer cancel()
+	// The caller may have further requests to make before its deadline.
+	limit := forever
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = time.Until(deadline) / 4 * 3
+	}
+	limited, giveUp := context.WithTimeout(ctx, limit)
+	defer giveUp()
 	reading, stop := endingWhen(ctx, limited, c.links.isBusy)
 	defer stop()
 
@@ -108,10 +116,12 @@ func (c *clusterClient) lag(
 		var lag stream.Lag
 		from := max(positions[tp].Offset, starts[tp].Offset)
 		end := ends[tp].Offset
+		timer := time.AfterFunc(ageTimeout, giveUp)
 		err := c.scan(reading, tp, from, end, fetchOptions{isolation: iso, maxBytes: 16 << 10}, func(r *kgo.Record) bool {
 			lag = stream.Lag{Records: end - r.Offset, Time: max(time.Since(r.Timestamp), 0)}
 			return false
 		})
+		timer.Stop()
 		isTooSlow := err != nil && reading.Err() != nil && ctx.Err() == nil
 		if isTooSlow || isAny(err, ErrAccessDenied, kafka.ErrOffsetOutOfRange) { // the record cannot be read, so its age is unknown
 			lag.Records = end - from
@@ -121,14 +131,4 @@ func (c *clusterClient) lag(
 		out[tp] = lag
 	}
 	return out, nil
-}
-
-// timeForAges returns how long lag reads records over a busy link. It is a part of the caller's time, since a report calls lag up to
-// three times.
-func (c *clusterClient) timeForAges(ctx context.Context) time.Duration {
-	left := c.conn.timeout
-	if deadline, ok := ctx.Deadline(); ok {
-		left = min(left, time.Until(deadline))
-	}
-	return left / 4
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 )
 
 func recordsBehind(lags map[stream.TopicPartition]stream.Lag) (sum int64) {
@@ -78,5 +79,27 @@ func TestFarNamedProducerReadsItsSequences(t *testing.T) {
 		}
 		kit.Check(t, err)
 		kit.Eq(t, "the sequence", kit.Must(p.LastSequence(ctx, tp("t", 0)))(t), 2)
+	})
+}
+
+func TestFarLagHasAllAgesIfEachBatchArrivesSoon(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
+		storeInBatches(t, b.Engine, 8, 100_000, noise("t", 100, 10_000))
+		c := newConsumer(t, b.client, stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest})
+		lags := kit.Must(c.Lag(t.Context()))(t)
+		for i := range int32(8) {
+			kit.Eq(t, "has an age", lags[tp("t", i)].Time > 0, true)
+		}
+	})
+}
+
+func TestFarScanKeepsToARequestTimeoutThatIsSet(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
+		config := stream.ProducerConfig{Name: "n"}
+		newProducer(t, b.client, config)
+		kit.Must(produceAll(t, b.Engine, stream.ProducerConfig{}, noise("_runnel_sequences", 1, 900_000)))(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, RequestTimeout: 30 * time.Second})
+		_, err := c.NewProducer(t.Context(), config)
+		kit.Says(t, err, stream.ErrTimeout, "RequestTimeout")
 	})
 }

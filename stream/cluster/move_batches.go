@@ -137,7 +137,7 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 }
 
 // produceOnce sends batches to their leader without a retry, in several requests if they exceed MaxRequestBytes. Batches that
-// are too large for a slow link get time beyond the deadline.
+// are too large for a slow link get time beyond the deadline, unless the program has set RequestTimeout.
 func (m *moveTarget) produceOnce(ctx context.Context, c *conn, leader int, ws []*move.Write, deadline time.Time) {
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
 	size := 0
@@ -162,7 +162,10 @@ func (m *moveTarget) produceOnce(ctx context.Context, c *conn, leader int, ws []
 	}
 
 	links := &m.producer.client.links
-	limited, cancel := context.WithDeadline(ctx, deadline.Add(links.to(int32(leader)).up.ExtraTime(requestBytes(ws))))
+	if !m.producer.client.options.hasOwnTimeout {
+		deadline = deadline.Add(links.to(int32(leader)).up.ExtraTime(requestBytes(ws)))
+	}
+	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	start := time.Now()
 	resp, err := req.RequestWith(limited, c.Broker(leader))
@@ -265,7 +268,7 @@ func (m *moveTarget) fetch(ctx context.Context, tp stream.TopicPartition, from i
 		req.Topics = []kmsg.FetchRequestTopic{
 			{Topic: tp.Topic, TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 		}
-		fetching, cancel := links.extend(ctx, limited)
+		fetching, cancel := m.producer.client.extend(ctx, limited)
 		defer cancel()
 		resp, err := req.RequestWith(fetching, m.producer.conn.Broker(leader))
 		if err != nil {

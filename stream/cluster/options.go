@@ -73,7 +73,8 @@ type Options struct {
 
 	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout. Produced
 	// records are limited by their DeliveryTimeout instead. The client's Close also uses RequestTimeout, as a separate limit for
-	// closing the queues, the producers and the consumers. Default: 30 seconds.
+	// closing the queues, the producers and the consumers. Default: 30 seconds, or as long as a single batch needs to cross a
+	// slow link.
 	RequestTimeout time.Duration
 	// MetadataMaxAge is how often active producers and consumers look for topics, partitions and settings that other
 	// clients have changed (metadata.max.age.ms). Default: 5 seconds.
@@ -85,6 +86,7 @@ type Options struct {
 	RecordsSkipped func(group string, tp stream.TopicPartition, from, to, removed int64)
 
 	leftToCluster map[string]bool // the settings that are empty in TopicDefaults
+	hasOwnTimeout bool            // the program has set RequestTimeout
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	tuningPart
@@ -149,6 +151,7 @@ func (o *Options) withDefaults() (Options, error) {
 	}
 	d.ClientID = cmp.Or(d.ClientID, "runnel")
 	d.ReplicationFactor = cmp.Or(d.ReplicationFactor, -1)
+	d.hasOwnTimeout = d.RequestTimeout != 0
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, 30*time.Second)
 	d.MetadataMaxAge = cmp.Or(d.MetadataMaxAge, 5*time.Second)
 	d.Logger = cmp.Or(d.Logger, slog.New(slog.DiscardHandler))
