@@ -32,3 +32,12 @@ func TestStoredSourcesKeepTheirNames(t *testing.T) {
 	stored := parseSources("3=ABCDEFGHIJKLMNOPQRST 9=TSRQPONMLKJIHGFEDCBA")
 	kit.Eq(t, "name", stored.from(4)[0].nameIn(2, 12, 1), "DDrwbsNzTaZS0lQC")
 }
+
+func TestForwardSourcesFitACommit(t *testing.T) {
+	var stored sources
+	for epoch := range int32(1000) {
+		stored = stored.with(1<<30 + epoch)
+	}
+	kit.Eq(t, "sources", len(parseSources(stored.String())), maxSources)
+	kit.Eq(t, "they fit", len(stored.String()) <= 4096, true)
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -414,5 +415,74 @@ func TestBlockedForwarderSparesTheLink(t *testing.T) {
 		kit.Eq(t, "records", tried.Load(), 100+10)
 		kit.Check(t, e.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): -1}))
 		kit.Eq(t, "dropped", awaitForwarder(t, e, "the end of the alert", hasNoBacklog).Dropped, 100)
+	})
+}
+
+// stuckForwarder returns an engine whose forwarder has sent one record, and has another on its way over a link that is down.
+func stuckForwarder(t *testing.T, b *farBroker) (e *stream.Engine, stop func()) {
+	e = streamtest.New(t)
+	create(t, b.Engine, "t", 1)
+	streamtest.Produce(t, e, "t", "sent")
+	_, stop = b.forward(t, e, "t")
+	awaitForwarder(t, e, "no backlog", hasNoBacklog)
+	b.link.SetDown(true)
+	b.link.Cut()
+	streamtest.Produce(t, e, "t", "on its way")
+	time.Sleep(time.Minute)
+	return e, stop
+}
+
+func TestForwardEndsDuringAnOutage(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		_, stop := stuckForwarder(t, b)
+		kit.Returns(t, time.Second, "the stop", stop)
+	})
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e, _ := stuckForwarder(t, b)
+		kit.Check(t, e.Close())
+		time.Sleep(6 * time.Second)
+		kit.Eq(t, "forwarders", len(e.Metrics().Forwarders), 0)
+	})
+}
+
+// A record that is deleted on its way counts as dropped once it is clear that it does not arrive, even after a restart.
+func TestForwardCountsADeletedRecordThatItGivesUp(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e, _ := stuckForwarder(t, b)
+		kit.Check(t, e.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): -1}))
+		time.Sleep(time.Minute)
+		kit.Eq(t, "dropped", forwarderOf(e).Dropped, 0)
+		e = streamtest.PowerCut(t, e)
+		b.forward(t, e, "t")
+		kit.Eq(t, "dropped", forwarderOf(e).Dropped, 1)
+	})
+}
+
+func TestForwardPassesADamagedPartition(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "t", 2)
+		create(t, e, "t", 2)
+		streamtest.Produce(t, e, "t", "damaged")
+		streamtest.FlipBit(t, e, "t", 0, 0)
+		b.forward(t, e, "t")
+		for i := range int64(20) {
+			streamtest.ProduceRecords(t, e, "t", stream.Record{Partition: 1})
+			kit.Advance(time.Second)
+			kit.Eq(t, "sent, blocked", fmt.Sprint(forwarderOf(e).Sent, forwarderOf(e).Blocked), fmt.Sprint(i+1, true))
+		}
+	})
+}
+
+func TestForwardStampsARecordWithoutATimestamp(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		local := streamtest.Kafka(t)
+		create(t, local.Engine, "t", 1)
+		create(t, b.Engine, "t", 1)
+		client := kit.Must(kgo.NewClient(kgo.SeedBrokers(local.Addr), kgo.Dialer(local.Dial)))(t)
+		defer client.Close()
+		kit.Check(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(-1)}).FirstErr())
+		b.forward(t, local.Engine, "t")
+		awaitForwarder(t, local.Engine, "the record", hasSent(1))
 	})
 }
