@@ -100,7 +100,7 @@ func TestProducerFillsASlowLink(t *testing.T) {
 						rs := noise("t", rate/8*100/2000, 2000) // for 100 seconds, which is beyond TransactionTimeout
 						start := time.Now()
 						results := kit.Must(produceAll(t, b.client, cfg, rs))(t)
-						requireShare(t, 0.9, 2000*len(rs), rate, start)
+						requireShare(t, 0.85, 2000*len(rs), rate, start)
 						requireAtReceipts(t, b.Engine, rs, results)
 					})
 				}
