@@ -67,7 +67,10 @@ type linkConn struct {
 	net.Conn
 	link     link
 	activity *activity
-	mu       struct {
+	// keepsResponses says that no response is given up for a smaller one.
+	keepsResponses bool
+
+	mu struct {
 		sync.Mutex
 		writeBy      time.Time // the deadline of the request; zero if it has none or is canceled
 		requestedAt  time.Time
@@ -159,7 +162,7 @@ func (c *linkConn) Read(p []byte) (int, error) {
 		c.failed()
 	case n > 0:
 		c.received(n)
-		if c.mu.response.isTooSlow(len(p) - n) {
+		if !c.keepsResponses && c.mu.response.isTooSlow(len(p)-n) {
 			c.timedOut()
 			return n, errSlowResponse
 		}

@@ -25,9 +25,10 @@ type partitionProducer struct {
 	spare    []byte           // the memory of an acknowledged batch
 	lastSize int              // its number of records
 	// The goroutine that sends owns these.
-	id       producerID
-	topicID  [16]byte // of the last batch written
-	sequence int32    // of the next batch
+	id        producerID
+	topicID   [16]byte  // of the last batch written
+	sequence  int32     // of the next batch
+	writtenAt time.Time // see delivery.withTimeout
 }
 
 // pendingRecord is a record on its way into a batch.

@@ -62,10 +62,10 @@ func (p *producer) sendBatch(b *producerBatch) error {
 		parent = b.txn.ctx
 	}
 
-	ctx, cancel := p.deliveryContext(parent, b)
+	d := delivery{producer: p, batch: b, records: &b.builder}
+	ctx, cancel := d.withTimeout(parent)
 	defer cancel()
 	b.sent = time.Now()
-	d := delivery{producer: p, batch: b, records: &b.builder}
 	err := d.run(ctx)
 	if err == nil {
 		d.markAllWritten()
@@ -97,6 +97,7 @@ type delivery struct {
 	records       *batch.Builder // the batch's, or a piece of them
 	data          []byte         // records, encoded; nil until they have a producer id
 	topic         *cachedTopic   // at the last attempt
+	timeout       *time.Timer    // nil unless it starts again with each piece
 	leader        int32          // at the last attempt
 	staysWhole    bool           // the records are not cut to suit the link
 	uncertain     bool           // an attempt may have written them
@@ -134,6 +135,7 @@ func (d *delivery) advance() {
 	b.stored.compressedBytes += int64(len(d.data))
 	b.partition.topicID = d.topic.id
 	b.partition.sequence = (b.partition.sequence + int32(n)) & math.MaxInt32
+	d.noteProgress()
 
 	// The broker has accepted this sequence now. So an earlier attempt that had the same sequence and other records was not
 	// written, and never will be.
