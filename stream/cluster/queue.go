@@ -52,6 +52,10 @@ type queue struct {
 		stopping   bool             // no more records are fetched
 		problems   map[string]error // what holds records back, by source
 		counts     stream.QueueMetrics
+
+		roundTrip          time.Duration // of the last heartbeat
+		progressAt         time.Time     // when a slow response was last seen to arrive
+		hasWarnedOfRepeats bool
 	}
 }
 
@@ -137,7 +141,7 @@ func (c *clusterClient) newShareQueue(ctx context.Context, cfg stream.QueueConfi
 	q.mu.pacer = client.NewPacer(cfg.Rate)
 	q.arrived = make(chan struct{}, 1)
 	// By this name stream/wire knows that the queue renews its leases and waits out its backoff by itself.
-	if q.conn, err = c.newConn(kgo.SoftwareNameAndVersion(kafka.RunnelClient, "1")); err != nil {
+	if q.conn, err = c.newConn(kgo.SoftwareNameAndVersion(kafka.RunnelClient, "1"), kgo.Dialer(q.dial)); err != nil {
 		return nil, err
 	}
 	q.life = client.NewQueueLife()

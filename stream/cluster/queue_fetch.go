@@ -55,7 +55,7 @@ func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequ
 	const recordLimit = 1 // acquire no more than MaxRecords, even within a batch
 	req := &kmsg.ShareFetchRequest{
 		GroupID: &s.queue.config.Group, MemberID: &s.queue.memberID, ShareSessionEpoch: s.nextEpoch(),
-		MinBytes: 1, MaxBytes: partitionFetchBytes, ShareAcquireMode: recordLimit,
+		MinBytes: 1, MaxBytes: int32(min(s.gauge.Limit(), partitionFetchBytes)), ShareAcquireMode: recordLimit,
 	}
 	for i, p := range parts {
 		if i == 0 || p.topicID != parts[i-1].topicID {
@@ -103,8 +103,10 @@ func (s *shareSession) fetch() (got bool) {
 
 	var problem error
 	if err == nil {
+		s.measure(resp, time.Since(start))
 		got, problem = s.onFetched(resp, assigned)
 	} else if !isAny(err, kerr.ShareSessionNotFound) { // a session ends with its idle connection
+		s.gauge.Ended(0, time.Since(start), err)
 		problem = err
 	}
 
@@ -140,7 +142,7 @@ func (s *shareSession) onFetched(
 		case p == nil:
 		case len(p.AcquiredRecords) > 0:
 			got = true
-			err = cmp.Or(err, s.queue.onAcquired(s.leader, at, p))
+			err = cmp.Or(err, s.onAcquired(at, p))
 		case assigned[at]:
 			err = cmp.Or(err, codeError(p.ErrorCode, at.tp, p.ErrorMessage))
 		}
@@ -170,7 +172,8 @@ func jobID(headers []stream.Header) string {
 }
 
 // onAcquired makes leases of the acquired offsets. The batches may hold other records too.
-func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
+func (s *shareSession) onAcquired(at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
+	q := s.queue
 	read, _ := q.client.readBatches(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
 		&kmsg.FetchResponseTopicPartition{Partition: p.Partition, RecordBatches: p.Records})
 	if read.Err != nil {
@@ -178,13 +181,15 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.warnOfRepeats(p, len(read.Records), s.fetchTime)
 	now := time.Now()
+	locked := now.Add(-s.fetchTime)
 	for _, acquired := range p.AcquiredRecords {
 		q.mu.fetched[at] = fetchState{end: max(q.mu.fetched[at].end, acquired.LastOffset+1)}
 		for offset := acquired.FirstOffset; offset <= acquired.LastOffset; {
 			l := &lease{
-				leaseKey: leaseKey{at, offset}, lastOffset: acquired.LastOffset, leader: leader, ack: ackRelease,
-				attempt: int(acquired.DeliveryCount), acquired: now, renewed: now, done: make(chan struct{}),
+				leaseKey: leaseKey{at, offset}, lastOffset: acquired.LastOffset, leader: s.leader, ack: ackRelease,
+				attempt: int(acquired.DeliveryCount), acquired: now, renewed: locked, done: make(chan struct{}),
 			}
 
 			// A record gets a lease of its own. Offsets without one share a lease, up to the next record.

@@ -69,14 +69,16 @@ func (m *shareMember) heartbeat(ctx context.Context) error {
 	req := &kmsg.ShareGroupHeartbeatRequest{
 		GroupID: q.config.Group, MemberID: q.memberID, MemberEpoch: m.epoch, SubscribedTopicNames: q.config.Topics,
 	}
+	start := time.Now()
 	return query(ctx, q.conn, req, func(resp *kmsg.ShareGroupHeartbeatResponse) error {
 		err := codeError(resp.ErrorCode, req.GroupID, resp.ErrorMessage)
 		if err == nil {
 			m.epoch = resp.MemberEpoch
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.mu.roundTrip = time.Since(start)
 			if resp.Assignment != nil {
-				q.mu.Lock()
 				m.assigned = resp.Assignment.TopicPartitions
-				q.mu.Unlock()
 			}
 		} else if isAny(err, kafka.ErrUnknownMember, kafka.ErrUnknownGroup, kerr.FencedMemberEpoch) {
 			m.epoch = 0

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -33,13 +34,17 @@ const (
 	renewInterval = minLease / 3
 )
 
-// shareSession is a queue's session with one broker. It has one exchange at a time, which owns epoch and partitions.
+// shareSession is a queue's session with one broker. It has one exchange at a time, which owns the fields from epoch on.
 type shareSession struct {
 	queue      *queue
 	leader     int32
 	busySince  time.Time // zero between exchanges; q.mu guards it
 	epoch      int32     // of the next request; 0 opens a session
 	partitions []sharePartition
+	gauge      *gauge.Gauge // limits a fetch
+	// These describe the last fetch.
+	fetchBytes int
+	fetchTime  time.Duration
 }
 
 // nextEpoch returns the epoch for a request, and advances it.
@@ -107,13 +112,13 @@ func (s *shareSessions) nextFetcher() *shareSession {
 
 	for range s.queue.mu.partitions {
 		if s.all[s.turn] == nil {
-			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn}
+			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn, gauge: gauge.Cautious()}
 		}
 
-		// A busy leader keeps its turn for maxTurn. After that it may hang, and must not starve the others.
-		if since := s.all[s.turn].busySince; since.IsZero() {
-			return s.all[s.turn]
-		} else if time.Since(since) < maxTurn {
+		// A busy leader keeps its turn, but one that hangs must not starve the others.
+		if session := s.all[s.turn]; session.busySince.IsZero() {
+			return session
+		} else if !session.mayHang() {
 			break
 		}
 		s.passTurn()
@@ -175,6 +180,9 @@ func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 func (s *shareSession) request(req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(s.queue.life.Aborted, s.queue.conn.timeout)
 	defer cancel()
+	if req.Key() == kmsg.ShareFetch.Int16() && s.queue.client.hasDefaultTimeout {
+		ctx = s.queue.life.Aborted // the connection fails as soon as it is silent
+	}
 	resp, err := s.queue.conn.Broker(int(s.leader)).Request(ctx, req)
 	if err = requestError(err); errors.Is(err, ErrAccessDenied) {
 		return nil, err
@@ -269,6 +277,9 @@ func (s *shareSession) acknowledge(acks []acknowledgement) {
 		lost += s.reset(err)
 	}
 	s.warnOfLost(lost, cause)
+	if lost > 0 && s.fetchTime > q.mu.settings.lease-renewInterval {
+		q.warn(warnSlowFetch, "bytes", s.fetchBytes, "took", s.fetchTime, "lease", q.mu.settings.lease)
+	}
 }
 
 // acknowledgeError returns the broker's result for one partition.

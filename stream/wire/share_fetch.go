@@ -106,7 +106,7 @@ func (c *conn) fetchJobs(req *kmsg.ShareFetchRequest, resp *kmsg.ShareFetchRespo
 	err = cmp.Or(acks.finish(), err)
 	if err == nil && len(leases) > 0 {
 		c.shareSessions.noteUse(session)
-		resp.ThrottleMillis, err = c.addJobs(out, leases)
+		resp.ThrottleMillis, err = c.addJobs(session, out, leases)
 	}
 	if err = cmp.Or(err, c.ctx.Err()); err != nil {
 		session.jobs.Return(leases)
@@ -185,7 +185,7 @@ func (c *conn) shareWait(session *shareSession, req *kmsg.ShareFetchRequest, out
 }
 
 // addJobs puts the jobs into the response, and returns the client's pause in ms.
-func (c *conn) addJobs(out *shareResponse, leases []*lease.Lease) (throttle int32, err error) {
+func (c *conn) addJobs(session *shareSession, out *shareResponse, leases []*lease.Lease) (throttle int32, err error) {
 	slices.SortFunc(leases, func(a, b *lease.Lease) int {
 		return cmp.Or(a.TopicPartition.Compare(b.TopicPartition), cmp.Compare(a.Offset, b.Offset))
 	})
@@ -216,6 +216,7 @@ func (c *conn) addJobs(out *shareResponse, leases []*lease.Lease) (throttle int3
 		}
 		leases, records = leases[n:], records[n:]
 	}
+	session.isReceiving.Store(sent > transferStep)
 	return c.throttle(&c.fetchQuota, sent), nil
 }
 

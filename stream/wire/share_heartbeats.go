@@ -49,6 +49,9 @@ func (s *shareSessions) noteHeartbeat(key shareKey, h heartbeat) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	session := s.all[key]
+	if session != nil && session.isClusterQueue && h.renews && session.isReceiving.Load() && time.Since(session.lastUsed) > time.Second {
+		session.jobs.RenewInTransit() // the queue's own renewals wait for the end of the response
+	}
 	if session == nil || session.isClusterQueue || h.at.Before(session.heartbeat.at) {
 		return
 	}

@@ -33,6 +33,7 @@ type shareSession struct {
 	isClusterQueue bool
 
 	hasAcknowledged atomic.Bool // its worker has accepted, rejected or released a job
+	isReceiving     atomic.Bool // its last request has got a large response
 
 	// shareSessions.mu guards these.
 	epoch      int32 // of the next request
@@ -122,6 +123,7 @@ func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, err
 	default:
 		session.epoch = kafka.NextEpoch(epoch)
 	}
+	session.isReceiving.Store(false)
 	if session.owner == nil {
 		session.owner = c
 		c.hasShareSessions = true

@@ -104,6 +104,21 @@ func (s *Set) Renew(h *Holder, leases ...*Lease) ([]time.Time, error) {
 	return deadlines, nil
 }
 
+// RenewInTransit restarts the holder's leases that have this number and still hold. It is for a holder that cannot renew them itself,
+// because it is still receiving jobs. It takes the lock.
+func (s *Set) RenewInTransit(h *Holder, number int64) {
+	q := s.queue
+	if q.Lock() != nil {
+		return
+	}
+	defer q.Unlock()
+	for _, l := range s.handedOut(func(l *Lease) bool { return l.holder == h && l.number == number }) {
+		if s.check(l, q.Now.Time) == nil {
+			l.Extend(q.Now.Time)
+		}
+	}
+}
+
 // Extend has the lease run out after the queue's lease time. Other queues call this the visibility timeout. It needs the lock.
 func (l *Lease) Extend(now time.Time) { l.extendBy(now, l.queue().Settings.Lease) }
 

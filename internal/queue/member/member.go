@@ -129,6 +129,9 @@ func (m *Member) RenewNumbered(reports []lease.Report, allOrNone bool) (time.Dur
 	return m.set.leases.RenewNumbered(&m.holder, reports, allOrNone)
 }
 
+// RenewInTransit restarts the leases of one call of Take; see lease.Set.RenewInTransit.
+func (m *Member) RenewInTransit(number int64) { m.set.leases.RenewInTransit(&m.holder, number) }
+
 // worksOn reports whether the member takes jobs of the topic.
 func (m *Member) worksOn(t *ledger.Topic) bool { return slices.Contains(m.topics, t) }
 

@@ -186,6 +186,9 @@ func (s *Session) InWork() int {
 	return s.member.holder.InWork()
 }
 
+// RenewInTransit restarts all leases of the session, which have no numbers; see lease.Set.RenewInTransit.
+func (s *Session) RenewInTransit() { s.member.RenewInTransit(0) }
+
 // Heartbeat renews the session's leases, also those that it gets later. They hold for the queue's lease time from the
 // heartbeat, or until the next one is overdue if that is later. See lease.MaxRunTime for the limit.
 func (s *Session) Heartbeat(at, overdue time.Time) {
