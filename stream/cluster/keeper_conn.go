@@ -35,6 +35,7 @@ type keeperConn struct {
 	frames   chan []byte // to write
 	nc       net.Conn
 	in       *bufio.Reader
+	progress progressClock
 	address  string
 	clientID string
 	// The handshake sets these.
@@ -57,12 +58,19 @@ func (k *keeperConn) frame(id int32, kind byte, body []byte) []byte {
 // Read reads from the connection. It fails if the server sends nothing for maxSilence.
 func (k *keeperConn) Read(p []byte) (int, error) {
 	_ = k.nc.SetReadDeadline(time.Now().Add(maxSilence)) // a closed connection fails the read
-	return k.nc.Read(p)
+	n, err := k.nc.Read(p)
+	if n > 0 && k.progress.isDue() {
+		k.NoteDelay()
+	}
+	return n, err
 }
 
 // readResponse reads one response, whose body has at least one byte. The buffer for a large response grows as the bytes arrive, so
 // a false size cannot cause a large allocation.
 func (k *keeperConn) readResponse() (id int32, body []byte, err error) {
+	if k.in.Buffered() == 0 { // otherwise the responses follow each other without a pause
+		k.progress = progressClock{}
+	}
 	var head [8]byte
 	if _, err := io.ReadFull(k.in, head[:]); err != nil {
 		return 0, nil, err

@@ -21,8 +21,8 @@ import (
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
-// keeperLink implements keeper.Transport with one connection to a Runnel. The seeds may name the server and its standbys, of
-// which only one listens.
+// keeperLink implements keeper.Transport with one connection to a Runnel, and a second one once a renewal has been late. The seeds
+// may name the server and its standbys, of which only one listens.
 type keeperLink struct {
 	options *Options
 	seeds   []string
@@ -34,7 +34,7 @@ type keeperLink struct {
 	running sync.WaitGroup
 	mu      struct {
 		sync.Mutex
-		last *connecting
+		usual, bypass *connecting // the last attempts
 	}
 }
 
@@ -67,20 +67,33 @@ func (l *keeperLink) Call(ctx context.Context, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return keeper.CallWithBypass(ctx, request, conn.Call, l.callByBypass)
+}
+
+func (l *keeperLink) callByBypass(ctx context.Context, request []byte) ([]byte, error) {
+	conn, err := l.connectionOf(ctx, &l.mu.bypass)
+	if err != nil {
+		return nil, err
+	}
 	return conn.Call(ctx, request)
 }
 
 // connection returns the open connection, or opens one.
 func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
+	return l.connectionOf(ctx, &l.mu.usual)
+}
+
+// connectionOf is connection for a field of mu. It takes mu.
+func (l *keeperLink) connectionOf(ctx context.Context, last **connecting) (*keeperConn, error) {
 	l.mu.Lock()
 	if l.ctx.Err() != nil {
 		l.mu.Unlock()
 		return nil, kafka.ErrClosed
 	}
-	attempt := l.mu.last
+	attempt := *last
 	if attempt == nil || attempt.hasFailed() {
 		attempt = &connecting{done: make(chan struct{})}
-		l.mu.last = attempt
+		*last = attempt
 		l.running.Go(func() { l.connectToAny(attempt) })
 	}
 	l.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"sync"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
@@ -18,6 +19,7 @@ type queueCalls struct {
 	responses chan callResponse
 	callee    keeper.Callee
 	calls     sync.WaitGroup
+	shownLife time.Time
 }
 
 type callResponse struct {
@@ -55,12 +57,29 @@ func (c *conn) queueCall(h header, body []byte) error {
 	case keeper.RequestCancel:
 		q.callee.Cancel(int64(h.id))
 	case keeper.RequestPing:
-		limit := binary.BigEndian.AppendUint32(nil, uint32(min(c.o.MaxRequestBytes, math.MaxInt32)))
-		q.responses <- callResponse{id: h.id, status: keeper.ResponseReply, reply: limit}
+		q.responses <- q.pong(h.id)
 	default:
 		return errors.New("not supported")
 	}
 	return nil
+}
+
+func (q *queueCalls) pong(id int32) callResponse {
+	limit := binary.BigEndian.AppendUint32(nil, uint32(min(q.o.MaxRequestBytes, math.MaxInt32)))
+	return callResponse{id: id, status: keeper.ResponseReply, reply: limit}
+}
+
+// showLife is called while a large request arrives. The client's pings wait behind it, so the server sends answers unasked. No call has
+// the id 0.
+func (q *queueCalls) showLife() {
+	if time.Since(q.shownLife) < progressInterval {
+		return
+	}
+	q.shownLife = time.Now()
+	select {
+	case q.responses <- q.pong(0):
+	default: // the client has enough to read
+	}
 }
 
 // start runs a call on a new goroutine. If memory is short, it answers that the server is busy. It never waits for memory, since

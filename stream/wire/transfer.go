@@ -12,7 +12,7 @@ const (
 	// transferStep is how many bytes start the default TransferTimeout again. That asks for 9 kbit/s, so a dozen connections can
 	// share a link of 128 kbit/s.
 	transferStep = 32 << 10
-	// progressInterval is how often a blocked write to a socket is interrupted to count its bytes.
+	// progressInterval is how often the server looks at the progress of a slow transfer.
 	progressInterval = time.Second
 )
 
@@ -46,18 +46,23 @@ func (t *transfer) advance(bytes int, at time.Time) bool {
 // requestReader reads the rest of a large request, and moves the read deadline as it arrives.
 type requestReader struct {
 	conn     *conn
+	began    time.Time
 	transfer transfer
 }
 
 func (c *conn) restOfRequest() io.Reader {
-	c.request = requestReader{conn: c, transfer: c.beginTransfer()}
+	c.request = requestReader{conn: c, began: time.Now(), transfer: c.beginTransfer()}
 	c.request.transfer.bytes = readBuffer
 	return &c.request
 }
 
 func (r *requestReader) Read(p []byte) (int, error) {
 	n, err := r.conn.in.Read(p)
-	if r.transfer.advance(n, time.Now()) {
+	now := time.Now()
+	if q := r.conn.queueCalls; q != nil && n > 0 && now.Sub(r.began) >= progressInterval {
+		q.showLife()
+	}
+	if r.transfer.advance(n, now) {
 		_ = r.conn.nc.SetReadDeadline(r.transfer.deadline)
 	}
 	return n, err

@@ -54,6 +54,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[sendOrStartCall](),
 	// Release 6 has only those above.
 	reflect.TypeFor[timedCall](),
+	reflect.TypeFor[holdCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

@@ -130,6 +130,7 @@ func sampleCalls() []call {
 			Topic: "t", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{stream.JobID("id")},
 		}}}},
 		&timedCall{time.Second, &countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}}},
+		&holdCall{worker: "w", number: 3},
 	}
 }
 

@@ -10,7 +10,7 @@
 //
 //  1. A worker opens a session, which is its membership of the queue. It opens it again whenever the keeper has lost it.
 //  2. It takes as many jobs as it has free handlers, under a random number. The keeper stores that with the attempts, and
-//     sends the notes of workflows along.
+//     sends the notes of workflows along. Behind a slow link it takes fewer (worker_transit.go).
 //  3. It renews the leases after each third of their time, and when the keeper tells it that a job was cancelled.
 //  4. It acknowledges each job until the keeper has confirmed that.
 //

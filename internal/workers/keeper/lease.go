@@ -51,10 +51,9 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	repliedAfter := now.Add(-w.travelTime(take, now.Sub(sent)))
 	leases := make([]*heldJob, len(take.jobs))
 	for i, j := range take.jobs {
-		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
 		l := &heldJob{
 			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial, memory: j.memory,
-			id:   lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
+			id:   take.leaseID(i),
 			wall: time.UnixMilli(take.now), repliedAfter: repliedAfter, takenAt: now, until: sent.Add(take.grant),
 		}
 		l.lacksMemory = j.memory == nil && take.waited != nil && j.hasKind()
@@ -68,6 +67,12 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 		w.mu.renewal.ringBy(now.Add(provisionalTime))
 	}
 	return leases
+}
+
+func (t *takeCall) leaseID(job int) lease.ID {
+	r := &t.jobs[job].record
+	tp := kafka.TopicPartition{Topic: r.Topic, Partition: r.Partition}
+	return lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: r.Offset}, Number: t.number, Started: t.now}
 }
 
 // travelTime returns how much of a take's whole duration the call and its reply have spent in transit.

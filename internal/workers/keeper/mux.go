@@ -30,6 +30,7 @@ type Caller struct {
 		sync.Mutex
 		lastID  int32
 		waiting map[int32]chan answer
+		onDelay map[int32]func() // of the waiting calls that have one; see delayKey
 	}
 }
 
@@ -43,12 +44,13 @@ func NewCaller(ctx context.Context, carrier Carrier) *Caller {
 	c := &Caller{carrier: carrier}
 	c.Ctx, c.Fail = context.WithCancelCause(ctx)
 	c.mu.waiting = map[int32]chan answer{}
+	c.mu.onDelay = map[int32]func(){}
 	return c
 }
 
 // Call implements Transport.
 func (c *Caller) Call(ctx context.Context, request []byte) ([]byte, error) {
-	id, answers := c.expect()
+	id, answers := c.expect(delayHookOf(ctx))
 	defer c.forget(id)
 	if err := c.carrier.SendCall(ctx, id, request); err != nil {
 		return nil, err
@@ -75,6 +77,15 @@ func (c *Caller) Answer(id int32, reply []byte, err error) {
 	}
 }
 
+// NoteDelay tells the waiting calls that a message is arriving slowly. The carrier repeats that while it lasts.
+func (c *Caller) NoteDelay() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, onDelay := range c.mu.onDelay {
+		onDelay()
+	}
+}
+
 // Lost returns the error of a call on a connection that has ended.
 func (c *Caller) Lost() error {
 	cause := context.Cause(c.Ctx)
@@ -85,7 +96,7 @@ func (c *Caller) Lost() error {
 }
 
 // expect returns a free id, and where its answer will arrive. The id 0 is left to the carrier.
-func (c *Caller) expect() (id int32, answers chan answer) {
+func (c *Caller) expect(onDelay func()) (id int32, answers chan answer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.lastID++
@@ -94,6 +105,9 @@ func (c *Caller) expect() (id int32, answers chan answer) {
 	}
 	answers = make(chan answer, 1)
 	c.mu.waiting[c.mu.lastID] = answers
+	if onDelay != nil {
+		c.mu.onDelay[c.mu.lastID] = onDelay
+	}
 	return c.mu.lastID, answers
 }
 
@@ -102,6 +116,7 @@ func (c *Caller) forget(id int32) chan answer {
 	defer c.mu.Unlock()
 	answers := c.mu.waiting[id]
 	delete(c.mu.waiting, id)
+	delete(c.mu.onDelay, id)
 	return answers
 }
 

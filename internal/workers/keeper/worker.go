@@ -27,6 +27,7 @@ type Worker struct {
 	config  stream.QueueConfig
 	life    *client.QueueLife
 	backoff client.JobBackoff
+	gauge   takeGauge
 
 	ctx  context.Context // ends its goroutines
 	stop context.CancelFunc
@@ -253,7 +254,7 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 	w.mu.Unlock()
 	take := takeWithMemoryCall{takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}}
 	sent := time.Now()
-	err := w.tryInSession(ctx, &take)
+	err := w.sendTake(ctx, &take, sent)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()

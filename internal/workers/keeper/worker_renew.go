@@ -81,6 +81,9 @@ func (w *Worker) expireLeases() {
 	}
 }
 
+const warnLateRenewal = "a renewal of leases was answered too late, so jobs may run again; " +
+	"if large records fill a slow link, raise QueueConfig.Lease"
+
 // renewLeases renews all leases of Run.
 func (w *Worker) renewLeases() error {
 	for leases := range slices.Chunk(w.leasesToRenew(), maxReports) {
@@ -88,6 +91,9 @@ func (w *Worker) renewLeases() error {
 		sent := time.Now()
 		if err := w.tryInSession(w.ctx, &renew); err != nil {
 			return err
+		}
+		if took := time.Since(sent); took > max(renew.grant-renew.grant/renewalsPerLease, bypassAfter) {
+			w.client.logger.Warn(warnLateRenewal, "queue", w.config.Group, "took", took, "lease", renew.grant)
 		}
 		w.mu.Lock()
 		for i, l := range leases {
