@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -23,6 +25,7 @@ import (
 func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 	o := &c.options
 	inner := newClient(c.seeds, *o)
+	inner.isElected = true
 	inner.conn = c.conn
 	inner.connOptions = c.connOptions
 	return elected.New(elected.Options{
@@ -128,8 +131,10 @@ func (c electedCluster) QueueGroups(ctx context.Context) (names []string, err er
 	return names, err
 }
 
-func (c electedCluster) NewFetcher() (elected.Fetcher, error) {
-	conn, err := c.newConn()
+func (c electedCluster) NewFetcher(onProgress func()) (elected.Fetcher, error) {
+	conn, err := c.newConn(kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		return c.dialWithProgress(ctx, network, address, onProgress)
+	}))
 	return electedFetcher{c.clusterClient, conn}, err
 }
 

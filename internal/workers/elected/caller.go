@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -18,6 +19,7 @@ import (
 var (
 	errKeeperChanged = errors.New("the keeper has changed")
 	errNoKeeper      = errors.New("no instance answers for the queue")
+	errCrowded       = errors.New("the link is too slow for the replies to other instances in the same partition")
 )
 
 // caller is the keeper.Carrier of one connection to a keeper in another instance. It is safe for concurrent use.
@@ -26,11 +28,18 @@ type caller struct {
 	*keeper.Caller
 	established chan struct{}
 	sendNow     chan struct{}
+	silence     *time.Timer // runs during receive
+	isSlow      atomic.Bool // the present fetch has reported its progress
+
+	bypasses   *caller // see link
+	bypassOnce sync.Once
+	bypass     *link // nil until a renewal has been late
 
 	// Only the goroutines of run use these.
-	id   connID
-	term int64 // of the keeper; -1 until it has answered
-	in   inStream
+	id         connID
+	term       int64 // of the keeper; -1 until it has answered
+	in         inStream
+	answeredAt time.Time // when the last whole message arrived
 
 	mu struct {
 		sync.Mutex
@@ -41,6 +50,8 @@ type caller struct {
 func newCaller(ctx context.Context, s *site) *caller {
 	c := &caller{site: s, established: make(chan struct{}), sendNow: make(chan struct{}, 1), term: -1}
 	c.Caller = keeper.NewCaller(ctx, c)
+	c.silence = time.AfterFunc(s.slowed(maxSilence), func() { c.Fail(errNoKeeper) })
+	c.silence.Stop()
 	return c
 }
 
@@ -55,9 +66,9 @@ func (c *caller) run(producer stream.Producer, onEstablished func()) error {
 	if err != nil {
 		return err
 	}
-	partition := rand.Int32N(int32(min(max(len(found[c.replies].Leaders), 1), replyPartitions)))
+	partition := c.choosePartition(int32(min(max(len(found[c.replies].Leaders), 1), replyPartitions)))
 	c.id = connID(partition)<<connPartitionShift | connID(rand.Int64N(1<<connPartitionShift))
-	replies, err := c.newTailAtEnd(c.Ctx, stream.TopicPartition{Topic: c.replies, Partition: partition})
+	replies, err := c.newTailAtEnd(c.Ctx, stream.TopicPartition{Topic: c.replies, Partition: partition}, c.noteProgress)
 	if err != nil {
 		c.Fail(err)
 		return context.Cause(c.Ctx)
@@ -107,10 +118,32 @@ func (c *caller) send(producer stream.Producer) error {
 	}
 }
 
+// noteProgress takes a slow response for a sign of life, since a batch of packets can take a minute.
+func (c *caller) noteProgress() {
+	c.isSlow.Store(true)
+	c.silence.Reset(c.slowed(maxSilence))
+	c.NoteDelay()
+}
+
+// isCrowdedOut reports whether the last fetch was slow, and mostly for other connections.
+func (c *caller) isCrowdedOut(records []stream.Record) bool {
+	if !c.isSlow.Swap(false) {
+		return false
+	}
+	own, all := 0, 0
+	for _, r := range records {
+		all += len(r.Value)
+		if decodePacket(r.Value).conn == c.id {
+			own += len(r.Value)
+		}
+	}
+	return 2*own < all
+}
+
 func (c *caller) receive(replies *tail, onEstablished func()) error {
-	silence := time.AfterFunc(c.slowed(maxSilence), func() { c.Fail(errNoKeeper) })
-	defer silence.Stop()
-	for {
+	c.silence.Reset(c.slowed(maxSilence))
+	defer c.silence.Stop()
+	for keptUp := time.Now(); ; {
 		records, err := replies.next(c.Ctx, stream.ReadUncommitted)
 		if err != nil {
 			return fmt.Errorf("cannot read %s: %w", c.replies, err)
@@ -122,17 +155,27 @@ func (c *caller) receive(replies *tail, onEstablished func()) error {
 			case next.kind == packetClose && next.conn == c.id && next.number >= c.term:
 				return errKeeperChanged
 			case next.kind == packetData && next.conn == c.id:
-				silence.Reset(c.slowed(maxSilence))
+				c.silence.Reset(c.slowed(maxSilence))
 				if err := c.handleData(next, onEstablished); err != nil {
 					return err
 				}
 			}
+		}
+		if !c.isCrowdedOut(records) {
+			keptUp = time.Now()
+		} else if time.Since(keptUp) > c.slowed(maxSilence) {
+			return errCrowded // the next connection chooses its partition anew
 		}
 	}
 }
 
 func (c *caller) handleData(next packet, onEstablished func()) error {
 	messages, err := c.in.add(next)
+	if len(messages) > 0 {
+		c.answeredAt = time.Now()
+	} else if time.Since(c.answeredAt) > 2*c.slowed(pingInterval) { // the keeper's link is the slow one
+		c.NoteDelay()
+	}
 	for _, m := range messages {
 		switch {
 		case m.kind == messageHello && !chans.IsClosed(c.established):

@@ -14,7 +14,8 @@ type Cluster interface {
 	// Admin returns an Admin that knows nothing of full queues.
 	Admin() stream.Admin
 	NewProducer(ctx context.Context, c stream.ProducerConfig) (stream.Producer, error)
-	NewFetcher() (Fetcher, error)
+	// NewFetcher returns a fetcher that calls onProgress repeatedly, on any goroutine, while a response arrives slowly.
+	NewFetcher(onProgress func()) (Fetcher, error)
 	NewMember(group string, sessionTimeout time.Duration) (Member, error)
 
 	// Topics returns those of the topics that exist. With nil it returns all that the client may see.

@@ -23,6 +23,10 @@ type feed struct {
 	wasShort atomic.Bool   // the log has told that the cache lacks room
 	removed  atomic.Int64  // offsets that have left their logs before they were copied
 
+	failedFetches atomic.Int64
+	slowSteps     atomic.Int64 // counts the signs that the copy is busy with a slow link
+	slowTurn      chans.Mutex  // held to copy a piece over such a link
+
 	// turn is held to change the mirror's topics and the fields up to the next blank line.
 	turn        chans.Mutex
 	layout      map[string]Topic // that is being fetched; nil: none
@@ -33,21 +37,20 @@ type feed struct {
 	arrivals            arrivalLook
 }
 
-func newFeed(t *term) (*feed, error) {
-	fetcher, err := t.Cluster.NewFetcher()
-	if err != nil {
-		return nil, err
-	}
+func newFeed(t *term) (_ *feed, err error) {
 	f := &feed{
-		term: t, fetcher: fetcher, isStale: make(chan struct{}, 1),
+		term: t, slowTurn: make(chans.Mutex, 1), isStale: make(chan struct{}, 1),
 		turn: make(chans.Mutex, 1), stopFetches: func() {},
 		logEnds:    endsLook{isolation: stream.ReadUncommitted, looking: make(chans.Mutex, 1)},
 		stableEnds: endsLook{isolation: stream.ReadCommitted, looking: make(chans.Mutex, 1)},
 		arrivals:   arrivalLook{looking: make(chans.Mutex, 1), isHeldBack: make(chan struct{}, 1)},
 	}
+	if f.fetcher, err = t.Cluster.NewFetcher(func() { f.slowSteps.Add(1) }); err != nil {
+		return nil, err
+	}
 	t.onClose(func() {
 		f.stopFetching()
-		fetcher.Close()
+		f.fetcher.Close()
 	})
 	return f, nil
 }

@@ -82,10 +82,15 @@ func (f *feed) await(ctx context.Context, tp stream.TopicPartition, end int64) e
 		return nil
 	}
 	for moved := p.Behind(end); moved != nil; moved = p.Behind(end) {
+		steps, failed := f.slowSteps.Load(), f.failedFetches.Load()
 		select {
 		case <-moved:
 			continue
 		case <-time.After(f.term.Timeout):
+			const fewFailures = 5 // a fetch that is given up for a smaller one fails once, and an outage each second
+			if f.slowSteps.Load() > steps && f.failedFetches.Load()-failed <= fewFailures {
+				continue
+			}
 		case <-ctx.Done():
 		}
 		at, _ := p.End()

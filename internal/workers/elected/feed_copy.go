@@ -49,6 +49,7 @@ func (f *feed) copyFrom(ctx context.Context, leader int32, cursors []*Cursor) {
 
 		if ctx.Err() == nil && slices.ContainsFunc(active, hasFailed) {
 			failures++
+			f.failedFetches.Add(1)
 			retryAt = time.Now().Add(retryBackoff.After(failures))
 			chans.Signal(f.isStale)
 		} else if len(active) == len(cursors) {
@@ -92,7 +93,62 @@ func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
 	for i, r := range c.Records {
 		records[i] = mirror.Record{Record: r, TxnProducer: c.TxnProducers[i]}
 	}
-	return p.Append(records, c.Offset, c.Epoch)
+	for {
+		rest, bytes, err := f.appendPiece(ctx, p, c, records)
+		size += bytes
+		if len(rest) == 0 || err != nil {
+			return size, err
+		}
+		records = rest
+	}
+}
+
+// appendPiece copies as many of a cursor's remaining records as the state topic has room for, and at least one. Every reply waits for
+// the copies before it, so those must not fill a slow link for long. If ctx ends, it drops all records, which are fetched again.
+func (f *feed) appendPiece(
+	ctx context.Context, p *mirror.Partition, c *Cursor, records []mirror.Record,
+) (rest []mirror.Record, size int, err error) {
+	if f.term.writer.IsSlow() {
+		if f.slowTurn.LockWithin(ctx) != nil {
+			return nil, 0, nil
+		}
+		defer f.slowTurn.Unlock()
+	}
+	start := time.Now()
+	room, err := f.term.writer.AwaitRoom(ctx)
+	if err != nil {
+		return nil, 0, nil // any error ends ctx
+	}
+	if time.Since(start) > time.Second {
+		f.slowSteps.Add(1)
+	}
+
+	n := 0
+	for left := room; n < len(records) && left > 0; n++ {
+		left -= sizeOf(&records[n].Record)
+	}
+	end, epoch := c.Offset, c.Epoch
+	if n < len(records) {
+		end, epoch = records[n-1].Offset+1, records[n-1].LeaderEpoch
+	}
+	size, err = p.Append(records[:n], end, epoch)
+	if size-room > hugeCopyBytes { // the replies get their turn while the next records are fetched
+		_ = f.term.writer.Confirm(ctx)
+	}
+	return records[n:], size, err
+}
+
+// hugeCopyBytes is a size that holds up all replies for maxSilence at 128 kbit/s.
+const hugeCopyBytes = 128 << 10
+
+// sizeOf returns about how many bytes a record has in a batch.
+func sizeOf(r *stream.Record) int {
+	const numbers = 8
+	size := numbers + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value)
+	}
+	return size
 }
 
 // returnToRange handles a cursor whose offset is out of range. If the log now ends before the offset, it sets LostFrom. If the

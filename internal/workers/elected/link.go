@@ -31,6 +31,7 @@ type link struct {
 
 	producer stream.Producer // of calls; nil until it is needed. Only connect uses it
 	viewer   viewer
+	bypasses *caller // nil unless the link only carries the late renewals of this connection
 
 	mu struct {
 		sync.Mutex
@@ -157,6 +158,7 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper
 		}
 		if l.mu.caller == nil {
 			c := newCaller(l.ctx, l.site)
+			c.bypasses = l.bypasses
 			l.mu.caller = c
 			l.running.Go(func() { l.runCaller(c) })
 		}
@@ -175,6 +177,7 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper
 }
 
 func (l *link) runCaller(c *caller) {
+	defer c.closeBypass()
 	c.Fail(l.connect(c))
 	err := context.Cause(c.Ctx)
 	hasFailed := err != errKeeperChanged && err != errNoKeeper && l.ctx.Err() == nil
@@ -237,7 +240,7 @@ func (l *link) hasCandidate() bool {
 
 // standInIfNeeded has this client run a queue that is open nowhere, so that its calls are served.
 func (l *link) standInIfNeeded(ctx context.Context) {
-	if l.hasCandidate() || !l.viewer.wasUsedWithin(routeTime) { // calls that only look get a view
+	if l.bypasses != nil || l.hasCandidate() || !l.viewer.wasUsedWithin(routeTime) { // calls that only look get a view
 		return
 	}
 	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
@@ -21,6 +22,10 @@ type output struct {
 	turn          chans.Mutex     // held to use transactional
 	transactional stream.Producer // nil until it is needed
 	deadLetters   stream.Producer // likewise; only the queue's copier uses it
+	// The timeouts of the two producers are longer by these times, for records that cannot be divided.
+	extraForTxn, extraForLetters time.Duration
+	slowAt                       time.Time // when a transaction last needed extra time
+	recordBytes, decisionBytes   int       // of the running transaction, as far as its attempts have shown them
 }
 
 // endEarlierTransaction aborts what the last keeper has left open, which would hold up the queue until its timeout.
@@ -33,18 +38,18 @@ func (o *output) endEarlierTransaction() {
 
 func (o *output) ensureTransactional() (err error) {
 	if o.transactional == nil {
-		o.transactional, err = o.newProducer(o.term.transactionalID, statePartitioner{stream.KeyPartitioner(), o.term.state})
+		o.transactional, err = o.newProducer(o.term.transactionalID, statePartitioner{stream.KeyPartitioner(), o.term.state}, o.extraForTxn)
 	}
 	return err
 }
 
-func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner) (stream.Producer, error) {
+func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner, extra time.Duration) (stream.Producer, error) {
 	config := stream.ProducerConfig{
-		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: o.term.Timeout,
+		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: kafka.SaturatingAdd(o.term.Timeout, extra),
 		MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
 	}
 	if transactionalID != "" {
-		config.TransactionTimeout = client.OwnTransactionTimeout
+		config.TransactionTimeout = client.OwnTransactionTimeout + extra
 	}
 	return o.term.Cluster.NewProducer(o.term.ctx, config)
 }
@@ -77,9 +82,14 @@ func (o *output) commit(records []stream.Record, link func([]stream.Result) erro
 	}
 	defer o.turn.Unlock()
 
-	err := o.commitOnce(records, link, vouchers)
+	o.recordBytes = 0
+	o.decisionBytes = 0
+	for i := range records {
+		o.recordBytes += sizeOf(&records[i])
+	}
+	err := o.commitInTime(records, link, vouchers)
 	for retries := 0; retries < maxFences && isFenced(err); retries++ {
-		err = o.commitOnce(records, link, vouchers)
+		err = o.commitInTime(records, link, vouchers)
 	}
 	return kafka.Certain(err)
 }
@@ -99,7 +109,9 @@ func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) 
 	if err != nil {
 		return err
 	}
+	began := time.Now()
 	results, err := tx.ProduceAll(t.ctx, records, nil)
+	err = o.checkPace(began, err)
 	if err == nil {
 		err = t.feed.knowPartitions(results)
 	}
@@ -107,7 +119,7 @@ func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) 
 		err = link(results)
 	}
 	if err == nil {
-		err = o.decide(tx, vouchers)
+		err = o.decide(tx, began, vouchers)
 	}
 	if err != nil && t.ctx.Err() == nil && (tx.Abort(t.ctx) != nil || isFenced(err)) {
 		o.dropTransactional()
@@ -132,13 +144,14 @@ func (o *output) begin() (stream.Txn, error) {
 	return tx, err
 }
 
-func (o *output) decide(tx stream.Txn, vouchers func(*meta.Batch)) error {
+func (o *output) decide(tx stream.Txn, began time.Time, vouchers func(*meta.Batch)) error {
 	t := o.term
 	b := t.store.NewBatch()
 	vouchers(b)
+	o.decisionBytes = len(b.Changes())
 	produce := func(decision []stream.Record) error {
 		_, err := tx.ProduceAll(t.ctx, t.toState(decision), nil)
-		return err
+		return o.checkPace(began, err)
 	}
 	return t.writer.Decide(b, produce, func() error { return tx.Commit(t.ctx) })
 }
@@ -151,6 +164,7 @@ func (o *output) dropTransactional() {
 // Copy implements queue.Host.
 func (o *output) Copy(topic string, copies []deadletter.Copy) []error {
 	ctx := o.term.ctx
+	o.allowTimeFor(copies)
 	partitions, err := o.prepareCopies(ctx, topic)
 	errs := slices.Repeat([]error{err}, len(copies))
 	if err != nil {
@@ -186,7 +200,7 @@ func (o *output) prepareCopies(ctx context.Context, topic string) (partitions in
 		return 0, fmt.Errorf("%w: %q", kafka.ErrUnknownTopic, topic)
 	}
 	if o.deadLetters == nil {
-		if o.deadLetters, err = o.newProducer("", stream.ManualPartitioner()); err != nil {
+		if o.deadLetters, err = o.newProducer("", stream.ManualPartitioner(), o.extraForLetters); err != nil {
 			return 0, err
 		}
 	}

@@ -34,8 +34,8 @@ const (
 const (
 	packetHeader  = 17
 	messageHeader = 13
-	// packetBytes fits into the smallest request that a client can be limited to.
-	packetBytes = 64 << 10
+	// packetBytes takes a second at 128 kbit/s, so a packet arrives within maxSilence even if it has to share such a link.
+	packetBytes = 16 << 10
 	// maxCallBytes is Kafka's default limit for a request.
 	maxCallBytes = 100 << 20
 )

@@ -16,7 +16,8 @@ import (
 const (
 	maxConns = 10_000
 	// callMemory limits the memory of running calls and unsent replies. The same limit applies separately to partly received calls.
-	callMemory = 512 << 20
+	callMemory     = 512 << 20
+	smallCallBytes = 64 << 10
 )
 
 // server serves the calls of other instances. One goroutine reads them, one sends the replies, and each call has its own.
@@ -38,14 +39,15 @@ type server struct {
 
 // serverConn is guarded by server.mu.
 type serverConn struct {
-	id      connID
-	peer    keeper.Peer
-	in      inStream
-	out     outStream
-	silence *time.Timer
-	calls   keeper.Callee
-	ctx     context.Context // ends when it is dropped
-	cancel  context.CancelFunc
+	id        connID
+	peer      keeper.Peer
+	in        inStream
+	out       outStream
+	silence   *time.Timer
+	repliedAt time.Time
+	calls     keeper.Callee
+	ctx       context.Context // ends when it is dropped
+	cancel    context.CancelFunc
 }
 
 func (t *term) openServer() error {
@@ -53,16 +55,14 @@ func (t *term) openServer() error {
 	if err != nil {
 		return err
 	}
-	calls, err := t.newTailAtEnd(t.ctx, firstOf(t.calls))
-	if err != nil {
-		return err
-	}
-	t.onClose(calls.fetcher.Close)
-
-	s := &server{term: t, calls: calls, partitions: int32(len(found[t.replies].Leaders)), sendNow: make(chan struct{}, 1)}
+	s := &server{term: t, partitions: int32(len(found[t.replies].Leaders)), sendNow: make(chan struct{}, 1)}
 	s.mu.conns = map[connID]*serverConn{}
 	s.mu.unsent = map[*serverConn]struct{}{}
 	s.mu.closed = map[connID]struct{}{}
+	if s.calls, err = t.newTailAtEnd(t.ctx, firstOf(t.calls), s.noteProgress); err != nil {
+		return err
+	}
+	t.onClose(s.calls.fetcher.Close)
 	if s.producer, err = t.newProducer(t.ctx); err != nil {
 		return err
 	}
@@ -128,11 +128,29 @@ func (s *server) handlePacket(next packet) {
 	for _, m := range messages {
 		s.handleMessage(c, m)
 	}
+	s.showLife(c)
+}
+
+// noteProgress keeps all connections open while calls arrive slowly, since their pings wait behind those.
+func (s *server) noteProgress() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.mu.conns {
+		c.silence.Reset(s.term.slowed(maxSilence))
+		s.showLife(c)
+	}
+}
+
+// showLife answers a ping that is overdue, and may wait behind a large call. The caller holds mu.
+func (s *server) showLife(c *serverConn) {
+	if time.Since(c.repliedAt) > s.term.slowed(pingInterval) {
+		s.reply(c, message{kind: messagePing})
+	}
 }
 
 // accept registers a new connection, which is dropped after maxSilence without a packet. The caller holds mu.
 func (s *server) accept(id connID) *serverConn {
-	c := &serverConn{id: id}
+	c := &serverConn{id: id, repliedAt: time.Now()}
 	c.ctx, c.cancel = context.WithCancel(s.term.ctx)
 	c.silence = time.AfterFunc(s.term.slowed(maxSilence), func() {
 		s.mu.Lock()
@@ -186,7 +204,7 @@ func (s *server) beginCall(c *serverConn, call message) {
 	// Half of the memory is kept for short and small calls, so that leases are still renewed.
 	memory := min(keeper.Memory(len(call.body)), callMemory/4)
 	limit := callMemory
-	if keeper.MayWaitLong(call.body) || len(call.body) > packetBytes {
+	if keeper.MayWaitLong(call.body) || len(call.body) > smallCallBytes {
 		limit /= 2
 	}
 	if s.mu.memory+memory > limit || c.calls.IsRunning(call.id) {
@@ -223,6 +241,7 @@ func (s *server) serve(ctx context.Context, from keeper.Peer, call message) mess
 
 // reply queues a message for send. The caller holds mu.
 func (s *server) reply(c *serverConn, m message) {
+	c.repliedAt = time.Now()
 	c.out.add(m)
 	s.mu.memory += messageHeader + len(m.body)
 	s.mu.unsent[c] = struct{}{}

@@ -21,21 +21,21 @@ type tail struct {
 	leader  int32 // -1: unknown
 }
 
-func (s *site) newTail(tp stream.TopicPartition) (*tail, error) {
-	fetcher, err := s.Cluster.NewFetcher()
+func (s *site) newTail(tp stream.TopicPartition, onProgress func()) (*tail, error) {
+	fetcher, err := s.Cluster.NewFetcher(onProgress)
 	if err != nil {
 		return nil, err
 	}
 	return &tail{site: s, fetcher: fetcher, cursor: Cursor{TopicPartition: tp, Epoch: -1}, leader: -1}, nil
 }
 
-// newTailAtEnd returns a tail that reads only later records.
-func (s *site) newTailAtEnd(ctx context.Context, tp stream.TopicPartition) (*tail, error) {
+// newTailAtEnd returns a tail that reads only later records. For onProgress, see Cluster.NewFetcher.
+func (s *site) newTailAtEnd(ctx context.Context, tp stream.TopicPartition, onProgress func()) (*tail, error) {
 	ends, err := s.Cluster.Ends(ctx, stream.ReadUncommitted, tp)
 	if err != nil {
 		return nil, err
 	}
-	t, err := s.newTail(tp)
+	t, err := s.newTail(tp, onProgress)
 	if err == nil {
 		t.cursor.Offset = ends[tp].Offset
 	}
@@ -114,7 +114,7 @@ func (s *site) newProducer(ctx context.Context) (stream.Producer, error) {
 }
 
 func (s *site) openStateLog(ctx context.Context) (*stateLog, error) {
-	t, err := s.newTail(firstOf(s.state))
+	t, err := s.newTail(firstOf(s.state), func() {})
 	if err != nil {
 		return nil, err
 	}

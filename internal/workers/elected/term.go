@@ -258,7 +258,9 @@ func (t *term) Call(ctx context.Context, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	stopReporting := keeper.ReportDelay(ctx)
 	err = t.writer.Confirm(ctx)
+	stopReporting()
 	switch {
 	case ctx.Err() != nil: // a reply would tell of that in words only
 		return nil, kafka.OutcomeUnknown(kafka.ContextError(ctx))

@@ -166,7 +166,7 @@ func (v *view) backfillOnDemand() {
 
 // readState reads up to the present end of the state topic, where the claim of a keeper would be.
 func (v *view) readState() error {
-	later, err := v.newTailAtEnd(v.ctx, firstOf(v.state))
+	later, err := v.newTailAtEnd(v.ctx, firstOf(v.state), func() {})
 	if err != nil {
 		return err
 	}

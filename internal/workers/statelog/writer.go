@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/stream"
@@ -32,9 +33,10 @@ const (
 // Writer appends the changes of a store. It implements meta.Recorder, and is safe for concurrent use. It stops for good at its
 // first error, because it cannot know then what the log has.
 type Writer struct {
-	ctx  context.Context // its cause is why the writer has stopped
-	stop context.CancelCauseFunc
-	log  Log
+	ctx   context.Context // its cause is why the writer has stopped
+	stop  context.CancelCauseFunc
+	log   Log
+	gauge *gauge.Gauge // limits the bulk in an append: copies of records, and pieces of the state
 
 	// Start sets these.
 	store *meta.Store
@@ -69,6 +71,7 @@ type Writer struct {
 // commit is the entries of one append.
 type commit struct {
 	entries     []entry
+	bytes       int           // of their payloads
 	done        chan struct{} // closed when they are confirmed
 	beginOffset int64         // of its entry of kindBegin or kindExtractBegin
 }
@@ -85,7 +88,7 @@ func newCommit() *commit { return &commit{done: make(chan struct{})} }
 func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBytes int64) *Writer {
 	minBytes = max(minBytes, 8*recordOverhead) // or the marks of one rewrite and its extract would call for the next
 	return &Writer{
-		ctx: ctx, stop: stop, log: log, minBytes: minBytes,
+		ctx: ctx, stop: stop, log: log, minBytes: minBytes, gauge: gauge.Cautious(),
 		hasChanges: make(chan struct{}, 1), isUrgent: make(chan struct{}, 1),
 		deciding: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 		extracting: make(chans.Mutex, 1), extractDue: make(chan struct{}, 1),
@@ -132,6 +135,7 @@ func (w *Writer) add(k kind, payload []byte) *commit {
 	}
 	last := &c.entries[len(c.entries)-1]
 	last.payload = append(last.payload, payload...)
+	c.bytes += len(payload)
 	chans.Signal(w.hasChanges)
 	if len(last.payload) >= entryBytes {
 		chans.Signal(w.isUrgent)
@@ -147,6 +151,27 @@ func (w *Writer) Confirm(ctx context.Context) error {
 	}
 	return nil
 }
+
+// AwaitRoom waits until the next append has room for changes that can wait, and returns for how many bytes. That keeps Confirm quick on
+// a slow link. Errors: those of Confirm.
+func (w *Writer) AwaitRoom(ctx context.Context) (bytes int, _ error) {
+	w.mu.Lock()
+	c := w.mu.open
+	room := gauge.Unlimited
+	if c != nil {
+		room = w.gauge.Limit() - c.bytes
+	}
+	w.mu.Unlock()
+	if room > 0 {
+		return room, nil
+	}
+	// It waits only once, since other changes may fill every append.
+	err := w.await(ctx, c)
+	return w.gauge.Limit(), err
+}
+
+// IsSlow reports whether the appends have shown that the link is slow.
+func (w *Writer) IsSlow() bool { return w.gauge.IsSlow() }
 
 func (w *Writer) await(ctx context.Context, c *commit) error {
 	chans.Signal(w.isUrgent)
@@ -220,10 +245,12 @@ func (w *Writer) append(c *commit) error {
 		records = append(records, h.records(e.payload)...)
 	}
 
+	start := time.Now()
 	offsets, err := w.log.Append(w.ctx, records)
 	if err != nil {
 		return err
 	}
+	w.gauge.Completed(c.bytes, 2*time.Since(start)) // Confirm waits for up to two appends
 	for i, offset := range offsets {
 		// A decision may have taken the place of a record that the log has lost.
 		if offset != w.nextOffset || i == 0 && len(w.deciding) > 0 {
