@@ -42,7 +42,6 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	}
 
 	c := newClient(seeds, full)
-	c.hasDefaultTimeout = o == nil || o.RequestTimeout == 0
 	if tuning := *hidden.Of(&full); tuning != nil && tuning.Slowdown > 1 {
 		c.connOptions = []kgo.Opt{kgo.ConnIdleTimeout(15 * time.Minute)} // or each slowed heartbeat would connect anew
 	}
@@ -121,8 +120,7 @@ type clusterClient struct {
 	conn        *conn          // for requests that a broker answers without waiting
 	logs        usercode.Queue // runs the calls of Options.Logger
 
-	hasDefaultTimeout bool // Options.RequestTimeout was not set
-	isElected         bool // it is the client of an electedCluster
+	isElected bool // it is the client of an electedCluster
 
 	keeper *keeper.Client // nil without Options.FullQueues
 	// keeperLink is the transport of keeper if the server is a Runnel. It is atomic because conn may already be dialing when

@@ -25,6 +25,15 @@ func (q *queue) dial(ctx context.Context, network, address string) (net.Conn, er
 	return nc, err
 }
 
+// newGauge returns the gauge of a new session. Fetches from a broker nearby have their full size from the start; q.mu is held.
+func (q *queue) newGauge() *gauge.Gauge {
+	const nearby = 10 * time.Millisecond // the bytes of a heartbeat take longer at 128 kbit/s
+	if q.mu.roundTrip < nearby {
+		return new(gauge.Gauge)
+	}
+	return gauge.Cautious()
+}
+
 // mayHang reports whether a busy session has been silent for longer than the link explains; q.mu is held.
 func (s *shareSession) mayHang() bool {
 	const roundTrips = 3 // to connect and to fetch

@@ -112,7 +112,7 @@ func (s *shareSessions) nextFetcher() *shareSession {
 
 	for range s.queue.mu.partitions {
 		if s.all[s.turn] == nil {
-			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn, gauge: gauge.Cautious()}
+			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn, gauge: s.queue.newGauge()}
 		}
 
 		// A busy leader keeps its turn, but one that hangs must not starve the others.
@@ -180,7 +180,7 @@ func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 func (s *shareSession) request(req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(s.queue.life.Aborted, s.queue.conn.timeout)
 	defer cancel()
-	if req.Key() == kmsg.ShareFetch.Int16() && s.queue.client.hasDefaultTimeout {
+	if req.Key() == kmsg.ShareFetch.Int16() && !s.queue.client.options.hasOwnTimeout {
 		ctx = s.queue.life.Aborted // the connection fails as soon as it is silent
 	}
 	resp, err := s.queue.conn.Broker(int(s.leader)).Request(ctx, req)
