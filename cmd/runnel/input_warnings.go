@@ -52,6 +52,8 @@ func (n *inputNotes) noteFirstLine(line []byte) {
 	switch text := bytes.TrimSpace(line); {
 	case fileKind(line) != "":
 		n.once("the input is %s, and is stored in pieces as if it were lines", fileKind(line))
+	case consumedJSON.Match(line) && isKcatRecord(text):
+		n.once("each line is stored as a value; --json reads the output of 'kcat -J' as records")
 	case consumedJSON.Match(line):
 		n.once("each line is stored as a value; --json reads the output of 'consume --json' as records")
 	case len(text) == 1 && (text[0] == '{' || text[0] == '['):
@@ -106,7 +108,7 @@ func checkKey(key, value []byte, separator string) error {
 	return nil
 }
 
-// noteTimestamp warns of a timestamp that is implausibly far in the future. Only ISO 8601 times and consume's output can have such a
+// noteTimestamp warns of a timestamp that is implausibly far in the future. Only ISO 8601 times and dumps can have such a
 // timestamp, since other numbers are refused earlier.
 func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
 	if r.Timestamp >= notation.MaxLikelyMillis {

@@ -25,6 +25,8 @@ JSON (--json, or --format json):
     job_id, job_kind  written like a key
     due               written like the timestamp
   The other fields that those commands print are ignored. Any further field is an error.
+  A line with payload in place of value is read as 'kcat -J' prints it, with key, headers, ts and partition.
+  Its strings keep all their bytes, also those that are not UTF-8.
 
 CSV (--format csv):
   Each row becomes a JSON object with a string for each column, such as {"id":"7","name":"Smith, Ann"}.

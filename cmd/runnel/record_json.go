@@ -62,14 +62,20 @@ func jsonBytes(b []byte) any {
 	return ops.Text(b)
 }
 
+var errMemberTwice = errors.New("it is given twice")
+
 // parseJSONRecord reads a line of JSON. It refuses what encoding/json would silently drop or replace. It stops at
 // headers that take more than maxBytes.
 func parseJSONRecord(line []byte, maxBytes int) (ops.Record, error) {
+	line = bytes.TrimSpace(line)
+	if isKcatRecord(line) {
+		return parseKcatRecord(line, maxBytes)
+	}
 	r := ops.Record{Partition: -1, Timestamp: -1}
 	if !utf8.Valid(line) {
 		return r, errors.New(`the line is not UTF-8; convert the file, or write bytes as {"base64": "…"}`)
 	}
-	if line = bytes.TrimSpace(line); bytes.HasPrefix(line, []byte("[")) {
+	if bytes.HasPrefix(line, []byte("[")) {
 		return r, errors.New("want one JSON object per line, not an array; jq -c '.[]' converts it")
 	}
 	if !json.Valid(line) {
@@ -80,7 +86,7 @@ func parseJSONRecord(line []byte, maxBytes int) (ops.Record, error) {
 	err := eachMember(line, func(member, v []byte) error {
 		name := string(member)
 		if slices.Contains(seen, name) {
-			return errors.New("it is given twice")
+			return errMemberTwice
 		}
 		seen = append(seen, name)
 		switch name {
@@ -122,7 +128,7 @@ func setMember(r *ops.Record, name string, v []byte, maxBytes int) (err error) {
 	case "value":
 		r.Value, err = parseJSONBytes(v)
 	case "headers":
-		r.Headers, err = parseJSONHeaders(v, maxBytes)
+		r.Headers, err = parseHeaders(v, maxBytes, eachJSONHeader)
 	case "partition":
 		if string(v) != "null" {
 			r.Partition, err = parseNumber(strings.TrimSuffix(strings.Trim(string(v), `"`), ".0"), int32(-1))
@@ -248,11 +254,11 @@ func loneSurrogate(v []byte) []byte {
 
 var errJSONHeaders = errors.New(`want [{"key": …, "value": …}] or {"name": "value"}`)
 
-// parseJSONHeaders reads a list of keys and values, or an object. It fails if they take more than maxBytes in a record.
+// parseHeaders returns the headers that each finds in v. It fails if they take more than maxBytes in a record.
 // It measures them before it keeps any, since a header takes many times its size in memory.
-func parseJSONHeaders(v []byte, maxBytes int) ([]ops.Header, error) {
+func parseHeaders(v []byte, maxBytes int, each func([]byte, func(ops.Header) error) error) ([]ops.Header, error) {
 	count, size := 0, 0
-	err := eachJSONHeader(v, func(h ops.Header) error {
+	err := each(v, func(h ops.Header) error {
 		const lengths = 2 // of key and value, at least a byte each
 		count++
 		size += lengths + len(h.Key) + len(h.Value)
@@ -266,14 +272,14 @@ func parseJSONHeaders(v []byte, maxBytes int) ([]ops.Header, error) {
 		return nil, err
 	}
 	headers := make([]ops.Header, 0, count)
-	err = eachJSONHeader(v, func(h ops.Header) error {
+	err = each(v, func(h ops.Header) error {
 		headers = append(headers, h)
 		return nil
 	})
 	return headers, err
 }
 
-// eachJSONHeader calls fn for the headers in v, which they may alias.
+// eachJSONHeader calls fn for the headers in v, a list of keys and values or an object. They may alias v.
 func eachJSONHeader(v []byte, fn func(ops.Header) error) error {
 	switch v[0] {
 	case 'n':
