@@ -46,6 +46,9 @@ Without --throughput the producer's buffer can fill, and latency then includes t
 Inside a running program, the file may have up to 130 000 values and 24 MiB.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.
 
+With --servers, each partition has one batch in flight, whatever max.in.flight.requests.per.connection says.
+For a distant broker, use --batch-size 1000000, the client's own default. At most about 15 s of records are buffered.
+
 --producer-props and --command-property are --property, and each takes several settings. These are known:
 `+wrapNames(producerProperties),
 		`runnel perf produce ./scratch --topic test --num-records 1000000 --record-size 100
@@ -70,9 +73,11 @@ runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jso
 func perfConsumeCommand(a *app) *cobra.Command {
 	var req ops.PerfRequest
 	var threads int
-	c := dirCommand("consume", `Measure a consumer, like kafka-consumer-perf-test
+	var c *cobra.Command
+	c = dirCommand("consume", `Measure a consumer, like kafka-consumer-perf-test
 
 It reads all partitions without a group, and commits nothing.
+Without --timeout or read_committed, it waits up to 3 minutes for a record that a cluster has, since the link may be slow.
 
 --command-property is --property, and takes several settings. These are known:
 `+wrapNames(consumerProperties),
@@ -82,6 +87,7 @@ runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
 			if threads != 1 {
 				a.out.Notef("--threads has no effect: there is one consumer")
 			}
+			req.IsTimeoutGiven = c.Flags().Changed("timeout")
 			return a.measure(dir, ops.PerfConsume, req, "read")
 		})
 	perfFlags(c, &req)

@@ -32,6 +32,8 @@ type consoleProducer struct {
 	req      ops.ProduceRequest // holds the records that wait
 	lines    []int              // their line numbers
 	produced int
+	// weight is that of the records that wait. A request is full at maxWeight.
+	weight, maxWeight int
 	// isInputAhead says that the next request need not wait for input.
 	isInputAhead bool
 	repeats      repeatedIDs
@@ -137,13 +139,16 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	defer cancel()
 	input := p.read(ctx)
 	needsConfirming := false
+	p.fitRequests(t, 0)
 	for more := true; more && err == nil; {
 		more, err = p.collect(input)
 		p.req.Unsynced = syncsRemotely && more && (isFile || p.isInputAhead)
 		needsConfirming = needsConfirming || p.req.Unsynced
+		start := time.Now()
 		if sendErr := p.send(t); sendErr != nil { // it is about an earlier line
 			err = sendErr
 		}
+		p.fitRequests(t, time.Since(start))
 		if !typed {
 			p.a.out.Progress(ops.Progress{What: "records", Done: int64(p.produced)})
 		}
@@ -154,6 +159,14 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	p.repeats.noteTotal(p.a.out.Notef)
 	return errors.Join(err, p.a.out.result(map[string]any{"topic": p.req.Topic, "produced": p.produced},
 		"%s produced to %s", english.Plural(p.produced, "record", ""), p.req.Topic))
+}
+
+// fitRequests sizes the next request by the time that the last one took, since a cluster may be behind a slow link.
+func (p *consoleProducer) fitRequests(t *ops.Target, took time.Duration) {
+	p.maxWeight = ops.MaxProduceWeight
+	if t.IsCluster() {
+		p.maxWeight = min(p.maxWeight, int(ops.BacklogAfter(int64(p.weight), took)))
+	}
 }
 
 // canSeek reports whether the input is a file, and not a pipe. A file never waits for a writer, however slowly a busy machine reads it.
@@ -227,12 +240,12 @@ func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err erro
 	p.req.Records, p.lines = p.req.Records[:0], p.lines[:0]
 	p.isInputAhead = true
 	var due <-chan time.Time
-	for weight := 0; weight < ops.MaxProduceWeight; {
+	for p.weight = 0; p.weight < p.maxWeight; {
 		select {
 		case <-p.a.ctx.Done():
 			return false, p.a.ctx.Err()
 		case <-due:
-			p.isInputAhead = len(input) > 0 || weight > ops.MaxProduceWeight/8
+			p.isInputAhead = len(input) > 0 || p.weight > ops.MaxProduceWeight/8
 			return true, nil
 		case r, ok := <-input:
 			if err := p.a.ctx.Err(); err != nil || !ok { // Ctrl-C may have ended the writer in the middle of this line
@@ -247,7 +260,7 @@ func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err erro
 				p.repeats.add(p.a.out.Notef, r.line, r.Header(stream.HeaderJobID))
 			}
 			p.req.Records, p.lines = append(p.req.Records, r.Record), append(p.lines, r.line)
-			weight += r.Weight()
+			p.weight += r.Weight()
 			if due == nil {
 				due = time.After(produceLinger)
 			}

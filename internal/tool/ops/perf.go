@@ -36,6 +36,8 @@ type PerfRequest struct {
 	FromLatest bool             `json:"from_latest,omitzero"`
 	Timeout    time.Duration    `json:"timeout,omitzero"` // without a record
 	FetchSize  int              `json:"fetch_size,omitzero"`
+	// IsTimeoutGiven makes Timeout apply even while a cluster has records left, which a slow link may be carrying.
+	IsTimeoutGiven bool `json:"-"`
 }
 
 // PerfTuning has further fields of stream.ProducerConfig.

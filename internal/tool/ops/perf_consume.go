@@ -38,7 +38,10 @@ func perfReader(ctx context.Context, client stream.Client, req PerfRequest, maxW
 // clusterReader polls a cluster, where an empty poll may only mean that the answer is on its way.
 type clusterReader struct {
 	stream.Consumer
+	admin stream.Admin
 	timeout time.Duration // without a record
+	// isPatient extends the timeout up to slowFetchTime while the cluster has records left.
+	isPatient bool
 
 	stopsAtEnds bool
 	ends        stream.Offsets
@@ -50,6 +53,8 @@ const (
 	clusterPollWait = 100 * time.Millisecond
 	// defaultPerfTimeout replaces a timeout of 0, since no cluster answers at once.
 	defaultPerfTimeout = 10 * time.Second
+	// slowFetchTime is enough for two batches of 1 MB at 128 kbit/s.
+	slowFetchTime = 3 * time.Minute
 )
 
 // newClusterReader returns a consumer of a whole topic on a cluster. If stopsAtEnds is set, it reads up to the present ends of the
@@ -60,6 +65,8 @@ func newClusterReader(ctx context.Context, client stream.Client, req PerfRequest
 		return nil, err
 	}
 	r := &clusterReader{Consumer: c, timeout: cmp.Or(req.Timeout, defaultPerfTimeout), stopsAtEnds: stopsAtEnds, unfinished: c.Assignment()}
+	r.admin = client.Admin()
+	r.isPatient = !req.IsTimeoutGiven && req.Isolation != stream.ReadCommitted // an open transaction may hold back what is left
 	if stopsAtEnds {
 		if r.ends, err = client.Admin().EndOffsets(ctx, r.unfinished...); err != nil {
 			return nil, errors.Join(err, c.Close(ctx))
@@ -70,6 +77,32 @@ func newClusterReader(ctx context.Context, client stream.Client, req PerfRequest
 
 // PollInto returns no record only at the ends, or after the timeout.
 func (r *clusterReader) PollInto(ctx context.Context, dst []stream.Record) (int, error) {
+	began := time.Now()
+	for {
+		n, err := r.pollUntilTimeout(ctx, dst)
+		if n > 0 || err != nil || !r.isPatient || time.Since(began) > slowFetchTime || !r.hasRecordsLeft(ctx) {
+			return n, err
+		}
+	}
+}
+
+// hasRecordsLeft reports whether the cluster answers, and has records that r is still to read.
+func (r *clusterReader) hasRecordsLeft(ctx context.Context) bool {
+	if len(r.unfinished) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	ends, _ := r.admin.EndOffsets(ctx, r.unfinished...) // the caller reports that no record came
+	for tp, end := range ends {
+		if position, err := r.Position(tp); err == nil && position < end.Offset {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *clusterReader) pollUntilTimeout(ctx context.Context, dst []stream.Record) (int, error) {
 	for began := time.Now(); time.Since(began) < r.timeout; {
 		if err := r.dropFinished(); err != nil || r.stopsAtEnds && len(r.unfinished) == 0 {
 			return 0, err

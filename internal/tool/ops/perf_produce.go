@@ -161,6 +161,11 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 	defer func() { err = cmp.Or(err, w.Close(context.WithoutCancel(ctx))) }()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	var waiting *backlog
+	if b.engine == nil {
+		noteOneBatchInFlight(ctx, b, req, out)
+		waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
+	}
 	m := newMeter(req, out)
 	var r stream.Record
 	for i := int64(0); i < req.Records; {
@@ -177,12 +182,14 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 		for more := true; more && i < req.Records && ctx.Err() == nil; i++ {
 			due, at := w.next(ctx, m, i, &r)
 			size := len(r.Value)
+			waiting.add(ctx, size)
 			send(ctx, &r, func(_ stream.Receipt, err error) {
 				if err != nil {
 					fail(err)
 					return
 				}
 				m.addSent(size, due, at)
+				waiting.remove(size)
 			})
 			m.tick(at)
 			more = req.TransactionalID == "" || at-began < req.TxnDuration
