@@ -7,11 +7,12 @@
 //	go run ./bench/figures -shards -kafka HOST:PORT         the same for "Shards"
 //	go run ./bench/figures -nexmark                         the same for "Nexmark"
 //	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
+//	go run ./bench/figures -link -kafka HOST:PORT           the same for "A distant broker"
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark or -flink, which can be combined,
+// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark, -flink or -link, which can be combined,
 // and also print their tables. Flink needs a JDK and Maven.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
@@ -97,7 +98,9 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
 	}
 	for _, pt := range p.parts() {
-		err = errors.Join(err, drawCharts(ctx, results, pt.file()))
+		if !pt.isLeftOut(results) {
+			err = errors.Join(err, drawCharts(ctx, results, pt.file()))
+		}
 	}
 	if p.isPartial() {
 		return err
@@ -121,6 +124,10 @@ func (p plan) tables(results string) (map[string]string, error) {
 	file := func(name string) string { return filepath.Join(results, name) }
 	ofParts := map[string]string{}
 	for _, pt := range p.parts() {
+		if pt.isLeftOut(results) {
+			ofParts[pt.name] = "These rows need `-kafka`.\n"
+			continue
+		}
 		text, err := pt.tables(file(pt.file()))
 		if err != nil {
 			return nil, err

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +18,7 @@ type part struct {
 	rows, systems string // the values of -run and -systems
 	imageGiB      string
 	programs      []string // that must be on the PATH
+	needsKafka    bool     // for all its rows
 	tables        func(file string) (string, error)
 }
 
@@ -32,9 +35,18 @@ var parts = []part{{
 	name: "flink", about: "stream/state beside Flink",
 	rows: "^(" + strings.Join(versus.FlinkKeys, "|") + ")$", systems: "Runnel, (state|Nexmark)|Flink|SQLite", imageGiB: "4",
 	programs: []string{"java", "javac", "mvn"}, tables: versus.FlinkTables,
+}, {
+	name: "link", about: "clients behind slow links",
+	rows: "^link/[^/]+/(produce|consume)$", systems: "Runnel|franz-go", imageGiB: "1", needsKafka: true, tables: versus.LinkTable,
 }}
 
 func (pt part) file() string { return pt.name + ".json" }
+
+// isLeftOut reports whether the run that gave the results had no broker for the part.
+func (pt part) isLeftOut(results string) bool {
+	_, err := os.Stat(filepath.Join(results, pt.file()))
+	return pt.needsKafka && errors.Is(err, os.ErrNotExist)
+}
 
 // isPartial reports whether the command line has chosen parts.
 func (p plan) isPartial() bool {
@@ -49,6 +61,9 @@ func (p plan) parts() []part {
 // partSteps returns the steps that measure the parts.
 func (p plan) partSteps(root, programs string) (steps []step) {
 	for _, pt := range p.parts() {
+		if pt.needsKafka && p.kafka == "" {
+			continue
+		}
 		steps = append(steps, step{peersDir, pt.file(), []string{
 			onExt4In(root), p.size(pt.imageGiB, "1"), filepath.Join(programs, "peers"), "-json", "-kafka", p.kafka,
 			"-run", pt.rows, "-systems", pt.systems,
@@ -61,6 +76,9 @@ func (p plan) partSteps(root, programs string) (steps []step) {
 // checkPrograms fails before the run if a part would fail after it.
 func (p plan) checkPrograms() error {
 	for _, pt := range p.parts() {
+		if pt.needsKafka && p.kafka == "" && p.isPartial() {
+			return fmt.Errorf("the tables of %s need -kafka", pt.about)
+		}
 		if !hasPrograms(pt.programs...) {
 			return fmt.Errorf("the tables of %s need %s on the PATH", pt.about, strings.Join(pt.programs, ", "))
 		}

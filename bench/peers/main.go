@@ -19,12 +19,13 @@
 //	go run -C bench/peers . -run ^state/     stream/state beside SQLite; with a JDK and Maven also Flink, and with -kafka Kafka Streams
 //	go run -C bench/peers . -run ^nexmark/   the queries of Nexmark; with a JDK and Maven, five of them also on Flink
 //	go run -C bench/peers . -run ^shards/    shards beside one processor; with -kafka also there, and beside Kafka Streams
+//	go run -C bench/peers . -run ^link/      with -kafka, stream/cluster beside franz-go behind slow links; a row takes a minute
 //	go run -C bench/peers . -run ^idle/      the CPU time of an idle service; it takes 45 s
 //	go run -C bench/peers . -run ^remote/    the remote copy beside Litestream
 //
 // The last needs the programs minio, litestream and sqlite3 on the PATH; with -systems Runnel, only the first. MinIO keeps
 // its objects in $TMPDIR. If that is on the disk of -dir, their syncs delay each other. -compare leaves out these rows,
-// and workers/kill, workers/deploy, state/kill, state/memory, shards/deploy and shards/memory.
+// and link/, workers/kill, workers/deploy, state/kill, state/memory, shards/deploy and shards/memory.
 //
 // This module has only the adapters of those systems. The rows are in bench/internal/catalog, and
 // bench/internal/versus measures them.

@@ -23,7 +23,7 @@ import (
 const adapters = "github.com/runnelmq/runnel/bench/peers/systems/"
 
 // peers are all systems beside those of the program bench. Their order decides their colours in the charts.
-var peers = slices.Concat(alternatives, brokers, recentSystems, stateSystems)
+var peers = slices.Concat(alternatives, brokers, recentSystems, stateSystems, linkSystems)
 
 // alternatives take part in the rows that are in no suite.
 var alternatives = []versus.System{

@@ -57,6 +57,7 @@ const (
 	State   Suite = "state"   // a stream is processed with state; the keys begin with state/ or nexmark/
 	Shards  Suite = "shards"  // a processor is divided by key
 	Idle    Suite = "idle"    // a service has nothing to do
+	Link    Suite = "link"    // a client is far from its broker
 )
 
 // A Step is what a worker of a Relay row does with the records of one poll.
@@ -93,6 +94,7 @@ type Row struct {
 	Suite     Suite           `json:"suite,omitempty"`
 	Transport store.Transport `json:"transport,omitempty"` // to the broker
 	Instances store.Instances `json:"instances,omitzero"`
+	Link      LinkWork        `json:"link,omitzero"`
 	JobTime   time.Duration   `json:"job_ns,omitempty"`   // that a handler takes
 	Backlog   int             `json:"backlog,omitempty"`  // the most jobs that wait; default store.MaxBacklog
 	Keys      int             `json:"keys,omitempty"`     // that have a sum
@@ -105,6 +107,16 @@ type Row struct {
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with
 	Timed   Timed  `json:"-"`
 }
+
+// LinkWork describes a row of the suite Link.
+type LinkWork struct {
+	Rate        int           `json:"bits_per_second,omitempty"` // 0: no limit
+	RoundTrip   time.Duration `json:"round_trip_ns"`
+	StoredBatch int           `json:"stored_batch_bytes,omitempty"` // of the backlog that is consumed; 0: the row produces
+}
+
+// Consumes reports whether the client reads the backlog, and does not write it.
+func (w LinkWork) Consumes() bool { return w.StoredBatch > 0 }
 
 // Timed says when a row is measured, and for how long.
 type Timed struct {

@@ -27,6 +27,7 @@ func Rows(sizes Sizes) []Row {
 		consuming(sizes), groups(), transactions(), scaling(sizes),
 		inSuite(Clients, kafkaClients(sizes)), inSuite(Workers, workers(sizes)), inSuite(Remote, remoteCopy(sizes)),
 		inSuite(State, sums(sizes)), nexmark(sizes), inSuite(Shards, shards(sizes)), inSuite(Idle, idleService()),
+		inSuite(Link, links(sizes)),
 	)
 	for i := range rows {
 		r := &rows[i]

@@ -204,6 +204,36 @@ func nexmark(sizes Sizes) []Row {
 	}
 }
 
+// links has backlogs that fill a slow link for 30 s, and gives a client 50 s, if -records and -time have their defaults.
+func links(sizes Sizes) (rows []Row) {
+	for _, link := range []struct {
+		name, title   string
+		rate, records int
+	}{
+		{"50ms", "no limit of rate", 0, sizes.Records / 5},
+		{"10Mbit", "10 Mbit/s", 10e6, sizes.Records / 27},
+		{"1Mbit", "1 Mbit/s", 1e6, sizes.Records / 270},
+	} {
+		add := func(name, work string, partitions, storedBatch int) {
+			rows = append(rows, Row{
+				Name: link.name + "/" + name, Title: work + ", " + link.title, Kind: Scripted, Headline: harness.Rate,
+				Size: 1000, Partitions: partitions, Records: max(link.records, 1),
+				Link:  LinkWork{Rate: link.rate, RoundTrip: 50 * time.Millisecond, StoredBatch: storedBatch},
+				Timed: Timed{Once: link.rate > 0, TimeFactor: 250},
+			})
+		}
+		add("produce", "produce", 16, 0)
+		add("consume", "consume", 16, 16_000)
+		add("produce/one", "produce to one partition", 1, 0)
+		add("consume/one", "consume one partition", 1, 16_000)
+		for _, kB := range []int{200, 600, 1000} {
+			add(fmt.Sprintf("consume/%dkB", kB), fmt.Sprintf("consume batches of %d kB", kB), 16, 1000*kB)
+			add(fmt.Sprintf("consume/one/%dkB", kB), fmt.Sprintf("consume batches of %d kB from one partition", kB), 1, 1000*kB)
+		}
+	}
+	return rows
+}
+
 // idleService lasts for 30 s if -time has its default, so that it includes the engine's rarer chores.
 func idleService() []Row {
 	return []Row{{

@@ -39,6 +39,7 @@ const (
 	OpenFiles     Metric = "open_files"
 	DiskFiles     Metric = "files_on_disk"
 	Goroutines    Metric = "goroutines"
+	LinkShare     Metric = "link_ratio" // of its bandwidth, that keys and values fill
 	Verified      Metric = "records_verified"
 )
 
@@ -92,6 +93,7 @@ type Column struct {
 // Columns are the figures that tables show, in their order. A table leaves out those that none of its rows has.
 var Columns = []Column{
 	{Rate, "Rate"},
+	{LinkShare, "Share of the link"},
 	{PerRecord, "Per record"},
 	{CPUPerRecord, "CPU per record"},
 	{IdleCPU, "CPU per second"},

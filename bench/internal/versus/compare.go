@@ -23,6 +23,7 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/state", ") Drain(", "nonexmark"},
 	{"stream/state", "Strict bool", "nonexmark"},
 	{"stream/state", "Shards) Ready(", "noshards"},
+	{"internal/test/slowlink", "package slowlink", "nolink"},
 }
 
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.

@@ -116,6 +116,8 @@ func (o *options) newTrial(r row, s System) trial {
 	t.CountAll = (r.Synced || r.Timed.Reach) && !s.remote()
 	perSecond := 3e9
 	switch {
+	case r.Suite == catalog.Link: // only the broker stores its records
+		perSecond = 0
 	case r.Kind == catalog.Requests:
 		perSecond = 5e8
 	case r.Kind == catalog.Txn || r.Kind == catalog.Process:
