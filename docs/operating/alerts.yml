@@ -99,6 +99,45 @@ groups:
         annotations:
           summary: 'The relay of outbox {{ $labels.outbox }} keeps failing'
 
+      - alert: RunnelForwarderBlocked
+        expr: max_over_time(runnel_forwarder_blocked[3m]) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Forwarder {{ $labels.forwarder }} waits for a correction, such as a missing right or topic'
+
+      # Outages are what a forwarder is for. Set "for" above those that are usual on your link.
+      - alert: RunnelForwarderOffline
+        expr: |
+          max_over_time(runnel_forwarder_failing[3m]) == 1
+          unless max_over_time(runnel_forwarder_blocked[3m]) == 1
+          unless increase(runnel_forwarder_sent_records_total[3m]) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'Forwarder {{ $labels.forwarder }} has not reached its cluster for an hour'
+
+      # In these two rules, the later parts take a count that rose while it could not be scraped, or just after a restart.
+      - alert: RunnelForwarderDropped
+        expr: |
+          increase(runnel_forwarder_dropped_records_total[1h]) > 0
+          or (max_over_time(runnel_forwarder_dropped_records_total[55m]) > 0
+            unless last_over_time(runnel_forwarder_dropped_records_total[5m] offset 55m))
+          or (runnel_forwarder_dropped_records_total > 0 and resets(runnel_forwarder_sent_records_total[1h]) > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: 'Records were deleted before forwarder {{ $labels.forwarder }} had sent them'
+
+      - alert: RunnelForwarderDeadLetters
+        expr: |
+          increase(runnel_forwarder_dead_records_total[1h]) > 0
+          or (max_over_time(runnel_forwarder_dead_records_total[55m]) > 0
+            unless last_over_time(runnel_forwarder_dead_records_total[5m] offset 55m))
+          or (runnel_forwarder_dead_records_total > 0 and resets(runnel_forwarder_sent_records_total[1h]) > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cluster has refused records of forwarder {{ $labels.forwarder }} for good'
+
       # The count is part of the state, so it survives a restart, and a new instance begins with it. The parts with "offset" take a
       # processor that is new as a whole, and has made dead letters before its first scrape. A shard's count is followed from one
       # instance to the next, and the processor gets one alert.

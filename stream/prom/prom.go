@@ -26,8 +26,8 @@ type Source interface {
 //
 // labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the same names and
 // differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that the metrics use themselves:
-// group, le, producer, queue, state or topic. If labels uses the name kind, outbox, processor or shard, Runnel's own label of that name
-// is renamed to job_kind, job_outbox, job_processor or job_shard.
+// group, le, producer, queue, state or topic. If labels uses the name forwarder, kind, outbox, processor or shard, Runnel's own label of
+// that name is renamed to job_forwarder, job_kind, job_outbox, job_processor or job_shard.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
 	if source == nil {
@@ -38,7 +38,7 @@ func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector 
 	}
 	for _, f := range (stream.Metrics{}).Families() {
 		names := f.Labels
-		for _, label := range []string{"kind", "outbox", "processor", "shard"} {
+		for _, label := range []string{"forwarder", "kind", "outbox", "processor", "shard"} {
 			names = avoid(label, names, labels)
 		}
 		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, names, labels)

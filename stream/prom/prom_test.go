@@ -108,6 +108,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 		m.Outboxes = map[string]stream.OutboxMetrics{"shop": {At: m.At}} // a relay would need a database
 		inputs := map[string]stream.InputMetrics{"t": {Newest: m.At}}
 		m.Processors = map[string]stream.ProcessorMetrics{"meter": {Clock: m.At, Inputs: inputs, Shards: []stream.ProcessorMetrics{{Clock: m.At}}}}
+		m.Forwarders = map[string]stream.ForwarderMetrics{"up": {}}
 		m.Standby = new(stream.StandbyMetrics)
 		m.SkippedRecords = map[string]int64{"billing": 3}
 		for _, f := range m.Families() {
@@ -196,6 +197,22 @@ func TestOutboxes(t *testing.T) {
 	var text strings.Builder
 	kit.Check(t, stream.Metrics(m).WritePrometheus(&text))
 	kit.Eq(t, "an unknown figure has a series", strings.Contains(text.String(), `_rows{outbox="down"}`), false)
+}
+
+// Each figure of a forwarder has a series, also in a program that has a label of the same name.
+func TestForwarders(t *testing.T) {
+	m := snapshot{Forwarders: map[string]stream.ForwarderMetrics{
+		"up": {Backlog: 2, Oldest: 3 * time.Second, Sent: 4, Dead: 5, Dropped: 6, Failing: true},
+	}}
+	lines := parse(t, gather(t, prom.NewCollector(m, nil)))
+	for name, value := range map[string]string{
+		"backlog_records": "2", "oldest_seconds": "3", "sent_records_total": "4", "dead_records_total": "5",
+		"dropped_records_total": "6", "failing": "1", "blocked": "0",
+	} {
+		requireLines(t, lines, "runnel_forwarder_"+name+`{forwarder="up"} `+value)
+	}
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, prometheus.Labels{"forwarder": "own"}))),
+		`runnel_forwarder_failing{forwarder="own", job_forwarder="up"} 1`)
 }
 
 // Each figure of a processor has a series. An instance that has not loaded its state has none for it, since a counter that is 0 at each

@@ -42,6 +42,7 @@ type Overview struct {
 
 	Outboxes   []OutboxSummary    `json:"outboxes,omitzero"`   // whose relays run in the program
 	Processors []ProcessorSummary `json:"processors,omitzero"` // that run in the program
+	Forwarders []ForwarderSummary `json:"forwarders,omitzero"`
 
 	Topics []TopicSummary `json:"topics"`
 	Groups []GroupSummary `json:"groups"`
@@ -100,7 +101,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 		Now: b.now().UnixMilli(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
 		Appended: m.AppendedRecords, Remote: remoteStatusOf(e, m.Remote), Outboxes: outboxesOf(e),
-		Processors: summarizeProcessors(m.Processors),
+		Processors: summarizeProcessors(m.Processors), Forwarders: summarizeForwarders(m.Forwarders),
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
 		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})

@@ -38,7 +38,7 @@ func perfReader(ctx context.Context, client stream.Client, req PerfRequest, maxW
 // clusterReader polls a cluster, where an empty poll may only mean that the answer is on its way.
 type clusterReader struct {
 	stream.Consumer
-	admin stream.Admin
+	admin   stream.Admin
 	timeout time.Duration // without a record
 	// isPatient extends the timeout up to slowFetchTime while the cluster has records left.
 	isPatient bool
