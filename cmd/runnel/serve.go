@@ -34,6 +34,7 @@ type serveFlags struct {
 	page            pageFlags
 	monitor         string
 	remote          remoteFlags
+	forward         forwardFlags
 }
 
 func serveCommand(a *app) *cobra.Command {
@@ -45,6 +46,8 @@ There are no ACLs: every client that is let in can read, write and delete everyt
 
 --monitor shows the names of topics, groups and queues to every client of its port: TLS and SASL do not apply there.
 --allow-remote permits an address beyond loopback for both --listen and --monitor.
+
+`+forwardHelp+`
 
 With --remote, it stands by for as long as another instance writes to the copy, and refuses connections meanwhile.
 Its ports must be free from the start. If your platform stops the old instance only when the new one is ready, give
@@ -61,6 +64,7 @@ instance has taken over without a handover.
 
 `+storeHelp,
 		"runnel serve ./data\n"+
+			"runnel serve ./data --forward kafka1:9092 --forward-topic readings\n"+
 			"runnel serve ./data --remote s3://backups/shop --remote-name shop --remote-sync\n"+
 			"runnel serve ./data --listen :9093 --allow-remote --tls-cert cert.pem --tls-key key.pem --sasl-user app",
 		func(dir string) error { return a.serve(dir, f) })
@@ -80,7 +84,10 @@ instance has taken over without a handover.
 	f.page.addOriginFlag(c, "web-trusted-origin")
 	nameFlag(c, &f.monitor, "monitor", "serve /livez, /readyz and /metrics on this `host:port`, without TLS or a password")
 	f.remote.addFlags(c)
-	c.PreRunE = f.remote.checkUsage
+	f.forward.addFlags(c)
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		return errors.Join(f.remote.checkUsage(c), f.forward.checkUsage(c))
+	}
 	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
 	return c
 }
@@ -133,7 +140,7 @@ type server struct {
 // serve runs the command serve. It checks all that it can before it opens the engine, so that an instance with a mistake in its flags
 // does not take over from a working instance.
 func (a *app) serve(dir string, f serveFlags) error {
-	if err := errors.Join(f.loadCredentials(), f.wire.Validate(), ops.CheckDir(dir, ops.Create)); err != nil {
+	if err := errors.Join(f.loadCredentials(), f.wire.Validate(), f.forward.load(), ops.CheckDir(dir, ops.Create)); err != nil {
 		return err
 	}
 	s := &server{app: a, flags: f, instance: stream.Instance{Dir: dir}}
@@ -218,9 +225,12 @@ func (s *server) ready() error {
 	return errors.New("opening the ports")
 }
 
-// serveClients serves the inspect socket, Kafka clients and the page until ctx ends. The engine's Close then closes the socket and the
-// server for Kafka clients.
+// serveClients serves the inspect socket, Kafka clients and the page, and forwards, until ctx ends. The engine's Close then closes the
+// socket and the server for Kafka clients.
 func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
+	if err := s.createForwardedTopics(ctx, eng); err != nil {
+		return err
+	}
 	if err := s.openPorts(); err != nil {
 		return err
 	}
@@ -251,6 +261,9 @@ func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
 		text += "; the page is at " + address
 	}
 	if err := s.out.result(started, "%s", text); err != nil {
+		return err
+	}
+	if err := s.forward(ctx, eng); err != nil {
 		return err
 	}
 	<-ctx.Done()

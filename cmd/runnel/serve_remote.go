@@ -41,7 +41,7 @@ func (f *remoteFlags) addFlags(c *cobra.Command) {
 }
 
 // checkUsage refuses flags that would have no effect.
-func (f *remoteFlags) checkUsage(c *cobra.Command, _ []string) (err error) {
+func (f *remoteFlags) checkUsage(c *cobra.Command) (err error) {
 	c.Flags().Visit(func(given *pflag.Flag) {
 		if f.url == "" && strings.HasPrefix(given.Name, "remote-") {
 			err = fmt.Errorf("--%s needs --remote", given.Name)

@@ -21,6 +21,7 @@ import (
 type clusterFlags struct {
 	seeds                       []string
 	seedsFlag                   string
+	prefix                      string        // of the flags of addLogin, in a command whose own server has flags of those names
 	companions                  []*pflag.Flag // of addServers
 	options                     cluster.Options
 	needsNoQueues               bool // the command only produces and consumes
@@ -44,7 +45,8 @@ func (f *clusterFlags) checkSeeds() error {
 	case strings.ContainsAny(all, " /"):
 		return fmt.Errorf("%s takes host:port, without a scheme or spaces", f.seedsFlag)
 	case strings.Contains(all, "@"):
-		return fmt.Errorf("%s takes host:port, without a user or password; use --sasl, --sasl-user and --sasl-password-file", f.seedsFlag)
+		return fmt.Errorf("%s takes host:port, without a user or password; use %s, %s and %s",
+			f.seedsFlag, f.flag("sasl"), f.flag("sasl-user"), f.flag("sasl-password-file"))
 	case slices.Contains(f.seeds, ""):
 		return fmt.Errorf("%s has an empty address", f.seedsFlag)
 	}
@@ -105,24 +107,37 @@ func (f *clusterFlags) checkUnused(c *cobra.Command) error {
 }
 
 func (f *clusterFlags) addLogin(c *cobra.Command) {
-	c.Flags().BoolVar(&f.tls, "tls", false, "connect with TLS; the other --tls flags imply it")
-	nameFlag(c, &f.ca, "tls-ca", "PEM `file` of the certificates to trust (default: the system's)")
-	nameFlag(c, &f.cert, "tls-cert", "PEM `file` of the client's certificate")
-	nameFlag(c, &f.key, "tls-key", "PEM `file` of the client's key")
-	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
-	nameFlag(c, &f.mechanism, "sasl", "`mechanism`: plain, scram-sha-256, scram-sha-512 or oauthbearer")
-	nameFlag(c, &f.user, "sasl-user", "user `name` for plain and scram")
-	nameFlag(c, &f.secretFile, "sasl-password-file", "`file` with the password or token (default: $"+passwordVariable+")")
+	c.Flags().BoolVar(&f.tls, f.prefix+"tls", false, "connect with TLS; the other "+f.flag("tls")+" flags imply it")
+	nameFlag(c, &f.ca, f.prefix+"tls-ca", "PEM `file` of the certificates to trust (default: the system's)")
+	nameFlag(c, &f.cert, f.prefix+"tls-cert", "PEM `file` of the client's certificate")
+	nameFlag(c, &f.key, f.prefix+"tls-key", "PEM `file` of the client's key")
+	c.MarkFlagsRequiredTogether(f.prefix+"tls-cert", f.prefix+"tls-key")
+	nameFlag(c, &f.mechanism, f.prefix+"sasl", "`mechanism`: plain, scram-sha-256, scram-sha-512 or oauthbearer")
+	nameFlag(c, &f.user, f.prefix+"sasl-user", "user `name` for plain and scram")
+	nameFlag(c, &f.secretFile, f.prefix+"sasl-password-file", "`file` with the password or token (default: $"+f.passwordVariable()+")")
 }
 
-func (f *clusterFlags) connect(ctx context.Context) (_ stream.Client, err error) {
+// flag returns a flag of addLogin as the user writes it.
+func (f *clusterFlags) flag(name string) string { return "--" + f.prefix + name }
+
+// passwordVariable has the prefix too, so that the password of a command's own server is never sent to a cluster.
+func (f *clusterFlags) passwordVariable() string {
+	return "RUNNEL_" + strings.ToUpper(strings.ReplaceAll(f.prefix, "-", "_")) + "SASL_PASSWORD"
+}
+
+// load checks the flags, and sets the options for TLS and SASL.
+func (f *clusterFlags) load() (err error) {
 	if f.options.TLS, err = f.tlsConfig(); err != nil {
-		return nil, err
+		return err
 	}
 	if f.options.SASL, err = f.sasl(); err != nil {
-		return nil, err
+		return err
 	}
-	if err := f.checkSeeds(); err != nil {
+	return f.checkSeeds()
+}
+
+func (f *clusterFlags) connect(ctx context.Context) (stream.Client, error) {
+	if err := f.load(); err != nil {
 		return nil, err
 	}
 	return cluster.Connect(ctx, f.seeds, &f.options)
@@ -136,16 +151,16 @@ func (f *clusterFlags) tlsConfig() (*tls.Config, error) {
 	if f.ca != "" {
 		pem, err := os.ReadFile(f.ca)
 		if err != nil {
-			return nil, fmt.Errorf("--tls-ca: %w", err)
+			return nil, fmt.Errorf("%s: %w", f.flag("tls-ca"), err)
 		}
 		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("--tls-ca: %s has no PEM certificate", f.ca)
+			return nil, fmt.Errorf("%s: %s has no PEM certificate", f.flag("tls-ca"), f.ca)
 		}
 	}
 	if f.cert != "" {
 		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 		if err != nil {
-			return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
+			return nil, fmt.Errorf("%s and %s: %w", f.flag("tls-cert"), f.flag("tls-key"), err)
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
@@ -165,25 +180,25 @@ func (f *clusterFlags) sasl() (none cluster.SASL, _ error) {
 	case name == "oauthbearer": // read for each connection, because a move can outlast a token
 		return cluster.OAuthBearer(func(context.Context) (string, error) { return f.secret() }), err
 	case withPassword == nil:
-		return none, errors.New("--sasl must be plain, scram-sha-256, scram-sha-512 or oauthbearer")
+		return none, errors.New(f.flag("sasl") + " must be plain, scram-sha-256, scram-sha-512 or oauthbearer")
 	case f.user == "":
-		return none, fmt.Errorf("--sasl %s needs --sasl-user", name)
+		return none, fmt.Errorf("%s %s needs %s", f.flag("sasl"), name, f.flag("sasl-user"))
 	default:
 		return withPassword(f.user, secret), err
 	}
 }
 
 func (f *clusterFlags) secret() (string, error) {
-	secret := os.Getenv(passwordVariable)
+	secret := os.Getenv(f.passwordVariable())
 	if f.secretFile != "" {
 		text, err := os.ReadFile(f.secretFile)
 		if err != nil {
-			return "", fmt.Errorf("--sasl-password-file: %w", err)
+			return "", fmt.Errorf("%s: %w", f.flag("sasl-password-file"), err)
 		}
 		secret = strings.TrimRight(string(text), "\r\n")
 	}
 	if secret == "" {
-		return "", errors.New("--sasl needs a password or token, in --sasl-password-file or $" + passwordVariable)
+		return "", fmt.Errorf("%s needs a password or token, in %s or $%s", f.flag("sasl"), f.flag("sasl-password-file"), f.passwordVariable())
 	}
 	return secret, nil
 }
