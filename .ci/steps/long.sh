@@ -3,7 +3,7 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors
+  fleet leaders keepers deploys upgrade windows processors forwarders
   wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
 
 is_trial=false
@@ -184,6 +184,8 @@ step_trickle() {
   long internal/copies/replica/tests TestCostOfATrickle 100
   long internal/copies/replica/tests TestLongOutage 100
 }
+
+step_forwarders() { long cmd/runnel TestForwardersKilled 1 -forward.kills "$(size 120 6)"; }
 
 step_move() {
   long cmd/runnel TestMoveKilled 1 -move.mb "$(size 10000 100)" -move.kills "$(size 50 3)"
