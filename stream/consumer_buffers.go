@@ -92,6 +92,19 @@ func (c *consumer) dropIdleBuffers() {
 	}
 }
 
+// DropBatches frees the copy of a stored batch that each partition keeps between polls, unless it is small. cluster.Forward calls it, so
+// that its memory does not grow with the partitions. The consumer must not Borrow.
+func (c *consumer) DropBatches() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, pc := range c.mu.partitions {
+		if cap(pc.buf) > smallBatch {
+			pc.closeCursor()
+			pc.dropBuffers()
+		}
+	}
+}
+
 // dropBuffers drops the buffers that the partitions share; c.mu is held.
 func (c *consumer) dropBuffers() {
 	c.mu.spareRecords = nil

@@ -186,6 +186,7 @@ func (f *forwarder) poll(ctx context.Context) (map[*lane][]stream.Record, error)
 	limited, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	records, err := f.consumer.Poll(limited, forwardPollRecords)
+	f.consumer.(interface{ DropBatches() }).DropBatches()
 	if failed, ok := errors.AsType[*stream.PartitionError](err); ok && before[failed.TopicPartition] != nil {
 		before[failed.TopicPartition].fail(err)
 		return nil, nil

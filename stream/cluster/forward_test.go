@@ -486,3 +486,16 @@ func TestForwardStampsARecordWithoutATimestamp(t *testing.T) {
 		awaitForwarder(t, local.Engine, "the record", hasSent(1))
 	})
 }
+
+func TestForwardKeepsNoBatchOfEachPartition(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		storeInBatches(t, e, 24, 1<<20, noise("t", 2400, 10_000))
+		before := kit.LiveHeap()
+		b.forward(t, e, "t")
+		kit.Advance(40 * roundTrip) // it has read each partition, and found that the cluster lacks the topic
+		if kept := kit.LiveHeap() - before; kept > 8<<20 {
+			t.Errorf("the forwarder keeps %d MiB", kept>>20)
+		}
+	})
+}

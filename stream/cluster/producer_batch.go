@@ -149,7 +149,9 @@ func (p *producer) finish(b *producerBatch, err error) {
 		p.countFailures(b)
 	}
 
-	isTold := b.tellsCallersOfFence() // once b is done, they may end their contexts
+	// A forwarder reports its errors itself. Other callers may end their contexts once b is done.
+	isTold := p.forwarding != nil || b.tellsCallersOfFence()
+
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
 		if cause := cmp.Or(err, b.refusal); cause != nil && !isTold {
