@@ -88,7 +88,7 @@ func TestForwardStartsOfflineAndKeepsRecordsWhole(t *testing.T) {
 			want[i].Headers = append(want[i].Headers, r.Headers[len(r.Headers)-1])
 		}
 		kit.Eq(t, "records", got, want)
-		kit.Must(e.Compact(t.Context(), "t"))(t)
+		time.Sleep(3 * time.Minute)
 		kit.Eq(t, "records on the device", len(streamtest.ReadAll(t, e, "t")), 0)
 		time.Sleep(time.Minute)
 		kit.Eq(t, "dropped", forwarderOf(e).Dropped, 0)
@@ -490,10 +490,10 @@ func TestForwardStampsARecordWithoutATimestamp(t *testing.T) {
 func TestForwardKeepsNoBatchOfEachPartition(t *testing.T) {
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
-		storeInBatches(t, e, 24, 1<<20, noise("t", 2400, 10_000))
+		storeInBatches(t, e, 100, 1<<20, noise("t", 30, 900_000))
 		before := kit.LiveHeap()
 		b.forward(t, e, "t")
-		kit.Advance(40 * roundTrip) // it has read each partition, and found that the cluster lacks the topic
+		kit.Advance(18 * roundTrip) // it has read each partition, and found that the cluster lacks the topic
 		if kept := kit.LiveHeap() - before; kept > 8<<20 {
 			t.Errorf("the forwarder keeps %d MiB", kept>>20)
 		}
