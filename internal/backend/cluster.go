@@ -19,6 +19,8 @@ type Cluster[QueueInfo any] interface {
 	// AbortAbandonedTxns aborts a partition's open transactions whose producers no coordinator knows, as after their ids have expired.
 	// If the client may not do that, the error names a command for the operator.
 	AbortAbandonedTxns(ctx context.Context, tp kafka.TopicPartition) error
+	// IsLinkSlow reports whether distance, or a long response in transit, may explain why a request takes seconds.
+	IsLinkSlow() bool
 	// Logger returns the client's logger.
 	Logger() *slog.Logger
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
@@ -92,13 +93,16 @@ func (f *fetcher) endsOfOnline(ctx context.Context, partitions []*partition) (on
 const slowEnds = 10 * time.Second
 
 // endsInTime is endsOfOnline for a cluster that has been healthy. A cluster fails the whole request for one partition that is offline,
-// and only after a long time. So the first request has a short limit. The second leaves such partitions out, and has time for a slow link.
+// and only after a long time. So the first request has a short limit. On a slow link, a second one leaves such partitions out.
 func (f *fetcher) endsInTime(ctx context.Context, partitions []*partition) ([]*partition, stream.Offsets, error) {
 	first, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
 	ends, err := f.host.admin.EndOffsets(first, namesOf(partitions)...)
 	if err == nil || first.Err() == nil {
 		return partitions, ends, err
+	}
+	if cluster, ok := f.host.admin.(internals.Cluster); !ok || !cluster.IsLinkSlow() {
+		return partitions, nil, stream.ErrTimeout
 	}
 
 	second, cancel := context.WithTimeoutCause(ctx, slowEnds, stream.ErrTimeout)

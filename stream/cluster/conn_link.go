@@ -6,43 +6,56 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/gauge"
 )
 
 // link is what a client has learned about the network between itself and one broker. Produce requests keep to the limit of up, and
 // fetches to that of down.
-type link struct{ up, down *gauge.Gauge }
+type link struct {
+	up, down gauge.Gauge
+	probing  chans.Mutex
+	mu       struct {
+		sync.Mutex
+		probedLimit   int       // of up after the last probe; 0 before the first
+		timedOutAt    time.Time // of the last large request
+		distrustUntil time.Time
+	}
+}
 
-// newLink starts with small requests, because a request shows that it is too large only by a timeout, which leaves its outcome
-// unknown. A response shows it within a second.
-func newLink() link { return link{up: gauge.Cautious(), down: new(gauge.Gauge)} }
+func newLink() *link { return &link{probing: make(chans.Mutex, 1)} }
 
 // links has a link for each broker, since one may be much farther away than the others.
 type links struct {
-	byAddress sync.Map // host:port → link
-	byBroker  sync.Map // id → link
-	activity  activity
+	byAddress   sync.Map // host:port → *link
+	byBroker    sync.Map // id → *link
+	activity    activity
+	connectTime atomic.Int64 // of the last connection, as a time.Duration
 }
 
-func (l *links) at(address string) link {
+func (l *links) at(address string) *link {
 	found, _ := l.byAddress.LoadOrStore(address, newLink())
-	return found.(link)
+	return found.(*link)
 }
 
 // to returns the link to a broker. Before the first connection it returns one that is not kept, so look it up for each use.
-func (l *links) to(broker int32) link {
+func (l *links) to(broker int32) *link {
 	if found, ok := l.byBroker.Load(broker); ok {
-		return found.(link)
+		return found.(*link)
 	}
 	return newLink()
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (l *links) OnBrokerConnect(b kgo.BrokerMetadata, _ time.Duration, _ net.Conn, _ error) {
+func (l *links) OnBrokerConnect(b kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+	if err == nil {
+		l.connectTime.Store(int64(took))
+	}
 	l.byBroker.Store(b.NodeID, l.at(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))))
 }
 
@@ -65,7 +78,7 @@ const (
 // deadline is set before each request and each response, and is cleared afterwards. One that has already passed cancels the call.
 type linkConn struct {
 	net.Conn
-	link     link
+	link     *link
 	activity *activity
 	// keepsResponses says that no response is given up for a smaller one.
 	keepsResponses bool
@@ -82,17 +95,18 @@ type linkConn struct {
 
 // incoming is a response that is being read.
 type incoming struct {
-	deadline    time.Time // zero if it has none or is canceled
-	limit       int       // of the link, when the response was asked for
-	bytes       int
-	first, last time.Time // when bytes arrived
+	deadline     time.Time // zero if it has none or is canceled
+	limit        int       // of the link, when the response was asked for
+	bytes        int
+	first, last  time.Time     // when bytes arrived
+	longestPause time.Duration // which is a stall, and says nothing about the rate
 }
 
 // isTooSlow reports whether it is better to ask for less than to wait for the missing bytes. Asking for less does not help if the
 // response is far above the limit already: a broker sends at least one whole batch.
 func (r *incoming) isTooSlow(missing int) bool {
 	size := r.bytes + missing
-	took := r.last.Sub(r.first)
+	took := r.last.Sub(r.first) - r.longestPause
 	if missing <= readBufferBytes || took < judgeAfter || size/2 > r.limit || r.limit == gauge.Least {
 		return false
 	}
@@ -173,6 +187,9 @@ func (c *linkConn) Read(p []byte) (int, error) {
 // received counts bytes of the response, and moves its deadline; mu is held.
 func (c *linkConn) received(bytes int) {
 	r := &c.mu.response
+	if r.bytes > 0 {
+		r.longestPause = max(r.longestPause, time.Since(r.last))
+	}
 	r.last = time.Now()
 	if r.bytes == 0 {
 		r.first = r.last
@@ -203,7 +220,7 @@ func (c *linkConn) timedOut() {
 		c.link.down.TimedOut()
 		return
 	}
-	c.link.up.TimedOut()
+	c.link.requestTimedOut(c.mu.requestedAt)
 	discardUnsent(c.Conn)
 }
 

@@ -29,6 +29,12 @@ func (l *links) isBusy() bool {
 	return last != nil && time.Since(*last) < busyFor
 }
 
+// IsLinkSlow implements backend.Cluster.
+func (a admin) IsLinkSlow() bool {
+	const distant = 300 * time.Millisecond
+	return a.client.links.isBusy() || time.Duration(a.client.links.connectTime.Load()) > distant
+}
+
 // extend returns a child of ctx for a fetch. It ends with limited, which has the RequestTimeout. But the default of that does not
 // apply while the links are busy, since a stored batch cannot be fetched in parts.
 func (c *clusterClient) extend(ctx, limited context.Context) (context.Context, func()) {

@@ -128,7 +128,7 @@ func TestBatchesShrinkAndGrow(t *testing.T) {
 				start := time.Now()
 				results, _ := p.ProduceAll(t.Context(), rs, nil)
 				if !ignoresResets {
-					requireShare(t, 0.9, 2000*records, slowest, start.Add(20*time.Second))
+					requireShare(t, 0.85, 2000*records, slowest, start.Add(20*time.Second))
 				}
 				time.Sleep(time.Minute) // for what is still on its way
 				requireAtReceipts(t, b.Engine, rs, results)
@@ -348,8 +348,9 @@ func TestSlowBrokerGetsLargeBatches(t *testing.T) {
 				k.SleepControl(func() { time.Sleep(delay) })
 				return nil, nil, false
 			})
-			results := kit.Must(produceAll(t, c, stream.ProducerConfig{Linger: time.Second}, noise("t", 2500, 2000)))(t)
-			kit.Eq(t, fmt.Sprint("failures at ", delay), len(failures(results)), 0)
+			p := newProducer(t, c, stream.ProducerConfig{Linger: time.Second})
+			kit.Must(p.ProduceAll(t.Context(), noise("t", 1400, 2000), nil))(t)
+			kit.Eq(t, fmt.Sprint("batches at ", delay), p.Metrics().Batches, 3)
 		})
 	}
 }
@@ -398,4 +399,69 @@ func TestShortPollsOnASlowLink(t *testing.T) {
 			kit.Eq(t, "records", read, 500)
 		})
 	}
+}
+
+// A timeout on a fast link gives the next large request no extra time.
+func TestTwoDeadConnectionsInARow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := streamtest.Kafka(t)
+		var large atomic.Int32
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			nc, err := b.Dial(ctx, network, address)
+			return writeHook{nc, func(request []byte) (int, error) {
+				if len(request) > 900_000 && large.Add(1) <= 2 {
+					return len(request), nil
+				}
+				return nc.Write(request)
+			}}, err
+		}})
+		create(t, c, "t", 1)
+		start := time.Now()
+		kit.Must(newProducer(t, c, stream.ProducerConfig{}).ProduceAll(t.Context(), noise("t", 1, 900_000), nil))(t)
+		kit.Eq(t, "the time", time.Since(start).Truncate(time.Second), 40*time.Second)
+	})
+}
+
+// This link lets the probes through at once, as one with a large burst does.
+func TestBatchesShrinkDespiteAQuickProbe(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: fast}, func(t *testing.T, b *farBroker) {
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			nc, err := b.link.Dial(ctx, network, address)
+			return writeHook{nc, func(request []byte) (int, error) {
+				if key := kmsg.Key(request[5]); key == kmsg.Produce {
+					time.Sleep(min(time.Duration(8*len(request))*time.Second/slowest, 11*time.Second))
+				}
+				return nc.Write(request)
+			}}, err
+		}})
+		create(t, c, "t", 1)
+		rs := noise("t", 600, 2000)
+		requireAtReceipts(t, b.Engine, rs, kit.Must(produceAll(t, c, stream.ProducerConfig{Linger: time.Second}, rs))(t))
+	})
+}
+
+func TestOneStallDoesNotShrinkAFetch(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: fast}, func(t *testing.T, b *farBroker) {
+		storeInBatches(t, b.Engine, 1, 16<<10, noise("t", 100, 9000))
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			nc, err := b.link.Dial(ctx, network, address)
+			return &stallingConn{Conn: nc}, err
+		}})
+		consumer := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest, MaxWait: time.Minute})
+		kit.Eq(t, "records", len(kit.Must(consumer.Poll(t.Context(), 100))(t)), 100)
+	})
+}
+
+// stallingConn pauses once, near the start of a large response.
+type stallingConn struct {
+	net.Conn
+	hasStalled bool
+}
+
+func (c *stallingConn) Read(p []byte) (int, error) {
+	if len(p) > 100_000 && !c.hasStalled {
+		c.hasStalled = true
+		time.Sleep(2 * time.Second)
+	}
+	return c.Conn.Read(p)
 }

@@ -47,7 +47,8 @@
 // # Edge cases of producers
 //
 //   - BatchSize is 1 MB by default, and each partition has one batch in flight at a time. That batch cannot be cancelled.
-//   - A batch is sent in pieces if it would take over 3 s. The first request to a broker has at most 64 KiB, unless one record is larger.
+//   - A batch is sent in pieces if it would take over 3 s. To find that out, the client times padded Metadata requests of 12 to
+//     252 KiB in all: before its first request of over 64 KiB to a broker, and after one has been slow.
 //   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
 //   - Records without a key rotate over the partitions regardless of their backlog.
 //   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.

@@ -30,7 +30,7 @@ func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 	inner.connOptions = c.connOptions
 	return elected.New(elected.Options{
 		Cluster: electedCluster{inner}, ClientID: o.ClientID, CacheDir: o.CacheDir, TopicDefaults: o.TopicDefaults,
-		Timeout: o.RequestTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
+		Timeout: o.RequestTimeout, HasOwnTimeout: o.hasOwnTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
 	})
 }
 

@@ -99,7 +99,8 @@ func (c *clusterClient) lag(
 	// The caller may have further requests to make before its deadline.
 	limit := forever
 	if deadline, ok := ctx.Deadline(); ok {
-		limit = time.Until(deadline) / 4 * 3
+		limit = time.Until(deadline)
+		limit -= min(limit/4, time.Second)
 	}
 	limited, giveUp := context.WithTimeout(ctx, limit)
 	defer giveUp()

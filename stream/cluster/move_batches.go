@@ -169,7 +169,7 @@ func (m *moveTarget) produceOnce(ctx context.Context, c *conn, leader int, ws []
 	defer cancel()
 	start := time.Now()
 	resp, err := req.RequestWith(limited, c.Broker(leader))
-	up := links.to(int32(leader)).up
+	up := &links.to(int32(leader)).up
 	switch {
 	case err == nil:
 		up.Completed(size, time.Since(start))

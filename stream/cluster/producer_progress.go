@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// withTimeout returns the context of a delivery. In the client of an elected keeper, DeliveryTimeout stands for RequestTimeout, so it
-// starts again with each request that the partition has accepted. A backlog behind a slow link is then not taken for an outage.
+// withTimeout returns the context of a delivery. In the client of an elected keeper, DeliveryTimeout stands for RequestTimeout. Its
+// default starts again with each request that the partition has accepted. A backlog behind a slow link is then not taken for an outage.
 func (d *delivery) withTimeout(parent context.Context) (context.Context, func()) {
 	p, b := d.producer, d.batch
-	if !p.client.isElected {
+	if !p.client.isElected || p.client.options.hasOwnTimeout {
 		return p.deliveryContext(parent, b)
 	}
 	left := p.config.DeliveryTimeout - min(time.Since(b.opened), time.Since(b.partition.writtenAt))

@@ -243,7 +243,7 @@ func (d *delivery) attempt(ctx context.Context) error {
 func isRefusal(err error) bool {
 	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
 		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kerr.NotEnoughReplicas,
-		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions, errTooLargeForLink)
+		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions, errTooLargeForLink, errNotSent)
 }
 
 // isOutOfSequence reports whether a broker has refused a batch because it expects another sequence from the producer.
@@ -338,7 +338,12 @@ func (p *producer) submit(ctx context.Context, leader int32, call *produceCall) 
 func (p *producer) sendRequests(leader int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for queue := p.mu.requests[leader]; len(queue) > 0; queue = p.mu.requests[leader] {
+	for {
+		p.probeFor(leader)
+		queue := p.mu.requests[leader]
+		if len(queue) == 0 {
+			break
+		}
 		linkBytes := p.client.links.to(leader).up.Limit()
 		if first := queue[0]; first.canBeCut && len(first.data) > linkBytes {
 			p.mu.requests[leader] = queue[1:]

@@ -26,7 +26,6 @@ const (
 // link carries in time, and a record in sequencesTopic for each of their partitions.
 type sequences struct {
 	producer *producer
-	gauge    *gauge.Gauge // limits the bytes of a round
 
 	busy      chans.Mutex                              // held during a round; guards the next four fields
 	last      map[stream.TopicPartition]storedSequence // nil: must be loaded
@@ -35,9 +34,10 @@ type sequences struct {
 	slowRead  *sequenceRead // see beginRead
 
 	// The producer's lock guards these.
-	queue    []*portion
-	draining bool
-	gaps     map[stream.TopicPartition]*gap // partition -1: records that failed before they had one
+	queue      []*portion
+	roundBytes int // limits a round, and new portions
+	draining   bool
+	gaps       map[stream.TopicPartition]*gap // partition -1: records that failed before they had one
 }
 
 // portion has the batches of records that were produced one after another. A round takes whole portions, so it never writes a record
@@ -61,7 +61,7 @@ type gap struct {
 
 func newSequences(p *producer) *sequences {
 	return &sequences{
-		producer: p, gauge: gauge.Cautious(), busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
+		producer: p, roundBytes: untriedPortionBytes, busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
 		sequences: partitionProducer{tp: partition(sequencesTopic, 0)},
 	}
 }
@@ -137,11 +137,7 @@ func (s *sequences) admit(tp stream.TopicPartition, sequence int64) error {
 // enqueue adds a new batch to the last portion; p.mu is held.
 func (s *sequences) enqueue(b *producerBatch) {
 	if len(s.queue) == 0 || s.queue[len(s.queue)-1].isFull() {
-		limit := s.gauge.Limit()
-		if !s.gauge.IsSlow() {
-			limit = max(limit, untriedPortionBytes)
-		}
-		s.queue = append(s.queue, &portion{limit: limit})
+		s.queue = append(s.queue, &portion{limit: s.roundBytes})
 	}
 	last := s.queue[len(s.queue)-1]
 	last.batches = append(last.batches, b)
@@ -162,10 +158,29 @@ func (s *sequences) grow(bytes int) {
 	}
 }
 
+// requestsPerRound makes a round on a slow link take a fifth of its TransactionTimeout.
+const requestsPerRound = 4
+
+// fitRounds sizes the rounds for the link, if much is waiting. p.mu is held, and released meanwhile.
+func (s *sequences) fitRounds() {
+	first := s.queue[0]
+	if !first.isFull() {
+		return
+	}
+	b, waiting := first.batches[0], first.bytes
+	p := s.producer
+	p.mu.Unlock()
+	ctx, cancel := p.deliveryContext(p.ctx, b)
+	defer cancel()
+	linkBytes := p.LinkBytes(ctx, b.topicPartition(), waiting)
+	p.mu.Lock()
+	s.roundBytes = requestsPerRound * min(linkBytes, gauge.Unlimited/requestsPerRound)
+}
+
 // takeRound removes and seals the portions of the next round, at least one; p.mu is held.
-func (s *sequences) takeRound() (round []*producerBatch, bytes int) {
-	limit := s.gauge.Limit()
-	for len(s.queue) > 0 && (round == nil || bytes+s.queue[0].bytes <= limit) {
+func (s *sequences) takeRound() (round []*producerBatch) {
+	bytes := 0
+	for len(s.queue) > 0 && (round == nil || bytes+s.queue[0].bytes <= s.roundBytes) {
 		round = append(round, s.queue[0].batches...)
 		bytes += s.queue[0].bytes
 		s.queue = slices.Delete(s.queue, 0, 1)
@@ -173,7 +188,7 @@ func (s *sequences) takeRound() (round []*producerBatch, bytes int) {
 	for _, b := range round {
 		b.sealed = true
 	}
-	return round, bytes
+	return round
 }
 
 // drain writes rounds until no batch is left. Batches that open during a round share the next.
@@ -183,17 +198,16 @@ func (s *sequences) drain() {
 	defer p.mu.Unlock()
 	for len(s.queue) > 0 {
 		p.linger(s.queue[0].batches[0])
-		round, bytes := s.takeRound()
+		s.fitRounds()
+		round := s.takeRound()
 		p.mu.Unlock()
-		start := time.Now()
 		ctx, cancel := p.deliveryContext(p.ctx, round[0])
 		err := roundError(ctx, s.writeRound(ctx, round))
 		cancel()
-		if sent := round[0].sent; !sent.IsZero() {
-			start = sent // the round trips before it do not depend on the size
-		}
-		s.gauge.Ended(bytes, time.Since(start), err)
 		p.mu.Lock()
+		if err != nil { // the link may have slowed down
+			s.roundBytes = min(s.roundBytes, untriedPortionBytes)
+		}
 		for _, b := range round {
 			if err != nil {
 				b.rollBack()

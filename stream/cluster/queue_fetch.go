@@ -55,7 +55,7 @@ func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequ
 	const recordLimit = 1 // acquire no more than MaxRecords, even within a batch
 	req := &kmsg.ShareFetchRequest{
 		GroupID: &s.queue.config.Group, MemberID: &s.queue.memberID, ShareSessionEpoch: s.nextEpoch(),
-		MinBytes: 1, MaxBytes: int32(min(s.gauge.Limit(), partitionFetchBytes)), ShareAcquireMode: recordLimit,
+		MinBytes: 1, MaxBytes: partitionFetchBytes, ShareAcquireMode: recordLimit,
 	}
 	for i, p := range parts {
 		if i == 0 || p.topicID != parts[i-1].topicID {
@@ -78,6 +78,12 @@ func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequ
 
 // fetch asks for the records that callers wait for, and reports whether it got any.
 func (s *shareSession) fetch() (got bool) {
+	if s.gauge == nil {
+		s.gauge = s.newGauge()
+		if s.gauge.Limit() < partitionFetchBytes {
+			return false // the probe was slow, so another leader may have the turn by now
+		}
+	}
 	q, start := s.queue, time.Now()
 	q.mu.Lock()
 	n := q.demand()
@@ -92,6 +98,7 @@ func (s *shareSession) fetch() (got bool) {
 	// The leaders take turns, so they share the wait: a round over idle ones stays short.
 	req := s.fetchRequest(parts)
 	wait := fetchWait / time.Duration(min(leaders, 10))
+	req.MaxBytes = min(req.MaxBytes, int32(s.gauge.Limit()))
 	req.MaxWaitMillis = millis(wait)
 	req.MaxRecords = int32(client.PollLimit(n))
 	req.BatchSize = int32(client.PollLimit(n))

@@ -25,13 +25,20 @@ func (q *queue) dial(ctx context.Context, network, address string) (net.Conn, er
 	return nc, err
 }
 
-// newGauge returns the gauge of a new session. Fetches from a broker nearby have their full size from the start; q.mu is held.
-func (q *queue) newGauge() *gauge.Gauge {
+// newGauge returns the gauge of a session before its first fetch. It takes a link whose requests are slow for slow in both directions.
+func (s *shareSession) newGauge() *gauge.Gauge {
 	const nearby = 10 * time.Millisecond // the bytes of a heartbeat take longer at 128 kbit/s
-	if q.mu.roundTrip < nearby {
-		return new(gauge.Gauge)
+	q := s.queue
+	q.mu.Lock()
+	isNearby := q.mu.roundTrip < nearby
+	q.mu.Unlock()
+	if !isNearby {
+		_ = q.client.probe(q.life.Aborted, q.conn, s.leader, partitionFetchBytes) // the fetch reports it
 	}
-	return gauge.Cautious()
+	if q.client.links.to(s.leader).up.Limit() < partitionFetchBytes {
+		return gauge.Cautious()
+	}
+	return new(gauge.Gauge)
 }
 
 // mayHang reports whether a busy session has been silent for longer than the link explains; q.mu is held.

@@ -125,7 +125,6 @@ type backlog struct {
 
 func (f *farQueue) store(t *testing.T, b backlog) {
 	config := stream.ProducerConfig{Linger: time.Second}
-	kit.Must(produceAll(t, f.direct, config, noise("next", 500, 2000)))(t) // a new client writes small batches
 	kit.Must(produceAll(t, f.direct, config, noise("t", b.jobs, b.bytes)))(t)
 }
 
@@ -395,5 +394,25 @@ func TestCrowdedRepliesBehindALink(t *testing.T) {
 		start := time.Now()
 		b.workOff(t, q)
 		kit.Eq(t, "within a lease", time.Since(start) < 30*time.Second, true)
+	})
+}
+
+// Heartbeats reconnect, but they do not hold a job whose session is dead.
+func TestDeadSessionBehindALinkFreesItsJob(t *testing.T) {
+	onFarRunnel(t, slowlink.Config{}, func(t *testing.T, f *farQueue) {
+		b := backlog{jobs: 1, bytes: 100_000}
+		f.store(t, b)
+		kit.Must(b.open(t, f.connect(t, cluster.Options{Dial: f.far})).Receive(t.Context(), 1))(t)
+		f.link.Freeze()
+		other := b.open(t, f.direct)
+		kit.Returns(t, 31*time.Second, "the second attempt", func() { _, _ = other.Receive(t.Context(), 1) })
+	})
+}
+
+func TestFirstReceiveBehindAFastLinkIsWhole(t *testing.T) {
+	withEachQueue(t, slowlink.Config{RoundTrip: roundTrip}, func(t *testing.T, _ string, f *farQueue, c stream.Client) {
+		config := stream.ProducerConfig{Linger: time.Second, Partitioner: stream.ManualPartitioner()}
+		kit.Must(produceAll(t, f.direct, config, noise("t", 100, 3000)))(t)
+		kit.Eq(t, "jobs", len(kit.Must(backlog{}.open(t, c).Receive(t.Context(), 100))(t)), 100)
 	})
 }

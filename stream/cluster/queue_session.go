@@ -41,7 +41,7 @@ type shareSession struct {
 	busySince  time.Time // zero between exchanges; q.mu guards it
 	epoch      int32     // of the next request; 0 opens a session
 	partitions []sharePartition
-	gauge      *gauge.Gauge // limits a fetch
+	gauge      *gauge.Gauge // limits a fetch; nil before the first
 	// These describe the last fetch.
 	fetchBytes int
 	fetchTime  time.Duration
@@ -112,7 +112,7 @@ func (s *shareSessions) nextFetcher() *shareSession {
 
 	for range s.queue.mu.partitions {
 		if s.all[s.turn] == nil {
-			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn, gauge: s.queue.newGauge()}
+			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn}
 		}
 
 		// A busy leader keeps its turn, but one that hangs must not starve the others.

@@ -216,7 +216,7 @@ func (c *conn) addJobs(session *shareSession, out *shareResponse, leases []*leas
 		}
 		leases, records = leases[n:], records[n:]
 	}
-	session.isReceiving.Store(sent > transferStep)
+	session.lastResponse.Store(int64(sent))
 	return c.throttle(&c.fetchQuota, sent), nil
 }
 

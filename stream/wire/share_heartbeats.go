@@ -49,7 +49,7 @@ func (s *shareSessions) noteHeartbeat(key shareKey, h heartbeat) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	session := s.all[key]
-	if session != nil && session.isClusterQueue && h.renews && session.isReceiving.Load() && time.Since(session.lastUsed) > time.Second {
+	if session != nil && session.isClusterQueue && h.renews && session.mayBeReceiving() {
 		session.jobs.RenewInTransit() // the queue's own renewals wait for the end of the response
 	}
 	if session == nil || session.isClusterQueue || h.at.Before(session.heartbeat.at) {
@@ -94,4 +94,13 @@ func (s *shareSessions) expire(session *shareSession) {
 	if session.owner == nil && !time.Now().Before(session.deadline) {
 		s.abandon(session)
 	}
+}
+
+// mayBeReceiving reports whether the last response would still be far from complete over half of 128 kbit/s. The session's connection
+// may be dead while its heartbeats arrive, so they must not hold its jobs for longer. shareSessions.mu is held.
+func (s *shareSession) mayBeReceiving() bool {
+	const bytesPerSecond, shortestLease = 8000, 15 * time.Second
+	transit := time.Duration(s.lastResponse.Load()/bytesPerSecond) * time.Second
+	elapsed := time.Since(s.lastUsed)
+	return elapsed > time.Second && elapsed < transit-shortestLease
 }

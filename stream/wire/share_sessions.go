@@ -32,8 +32,8 @@ type shareSession struct {
 	jobs           *member.Session
 	isClusterQueue bool
 
-	hasAcknowledged atomic.Bool // its worker has accepted, rejected or released a job
-	isReceiving     atomic.Bool // its last request has got a large response
+	hasAcknowledged atomic.Bool  // its worker has accepted, rejected or released a job
+	lastResponse    atomic.Int64 // the bytes of the jobs in it; 0 from the next request on
 
 	// shareSessions.mu guards these.
 	epoch      int32 // of the next request
@@ -123,7 +123,7 @@ func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, err
 	default:
 		session.epoch = kafka.NextEpoch(epoch)
 	}
-	session.isReceiving.Store(false)
+	session.lastResponse.Store(0)
 	if session.owner == nil {
 		session.owner = c
 		c.hasShareSessions = true

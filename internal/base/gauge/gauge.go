@@ -37,20 +37,7 @@ type Gauge struct {
 		limit  int // 0: Unlimited
 		isSlow bool
 		slowAt time.Time // of the last transfer that was slow or timed out
-		last   transfer
 	}
-}
-
-type transfer struct {
-	bytes int
-	took  time.Duration
-}
-
-// showLatency reports whether two transfers of different sizes took the same time. Then the time is that of round trips or of a busy
-// broker, and smaller transfers would only lower the throughput.
-func showLatency(a, b transfer) bool {
-	differInSize := max(a.bytes, b.bytes)/3 > min(a.bytes, b.bytes)/2
-	return differInSize && (a.took-b.took).Abs() < a.took/10
 }
 
 // Cautious returns a gauge whose first limit suits a slow link. On a fast link it grows fourfold with each transfer.
@@ -80,7 +67,7 @@ func (g *Gauge) ExtraTime(bytes int) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	limit := cmp.Or(g.mu.limit, Unlimited)
-	if bytes/2 <= limit || time.Since(g.mu.slowAt) > slowFor {
+	if bytes/2 <= limit || !g.mu.isSlow && time.Since(g.mu.slowAt) > slowFor {
 		return 0
 	}
 	return tolerated * time.Duration(bytes) / time.Duration(limit)
@@ -88,15 +75,12 @@ func (g *Gauge) ExtraTime(bytes int) time.Duration {
 
 // Completed learns from a transfer that has succeeded.
 func (g *Gauge) Completed(bytes int, took time.Duration) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	before := g.mu.last
-	g.mu.last = transfer{bytes, took}
-
 	// The time of a small transfer is latency, which says nothing about the bandwidth.
 	if bytes < Least/2 {
 		return
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	factor := min(Target.Seconds()/took.Seconds(), growth)
 	if factor < growth {
 		g.mu.slowAt = time.Now()
@@ -104,15 +88,21 @@ func (g *Gauge) Completed(bytes int, took time.Duration) {
 	fitting := int(min(factor*float64(bytes), Unlimited))
 	limit := cmp.Or(g.mu.limit, Unlimited)
 	switch {
-	case factor < 2 && showLatency(g.mu.last, before):
-		larger := min(max(bytes, before.bytes), Unlimited/2)
-		g.mu.limit = max(limit, 2*larger)
 	case took > tolerated, fitting > limit:
 		g.mu.limit = max(fitting, Least)
 		g.mu.isSlow = factor < growth
 	case took > Target:
 		g.mu.isSlow = true
 	}
+}
+
+// Measured sets the limit from the time that some bytes have taken on the link itself, without any latency.
+func (g *Gauge) Measured(bytes int, took time.Duration) {
+	fitting := float64(bytes) * Target.Seconds() / max(took, 0).Seconds()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.limit = max(int(min(fitting, Unlimited)), Least)
+	g.mu.isSlow = g.mu.limit < Unlimited
 }
 
 // TimedOut learns that a transfer has not ended in time. The limit falls at once to what a slow link carries, because each further

@@ -100,3 +100,9 @@ type Member interface {
 	// Close tries to leave the group until ctx ends.
 	Close(ctx context.Context)
 }
+
+// LinkProducer is what every producer of a Cluster is too.
+type LinkProducer interface {
+	// LinkBytes is that of statelog.Log, for any partition.
+	LinkBytes(ctx context.Context, tp stream.TopicPartition, wanted int) int
+}

@@ -108,14 +108,18 @@ func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
 func (f *feed) appendPiece(
 	ctx context.Context, p *mirror.Partition, c *Cursor, records []mirror.Record,
 ) (rest []mirror.Record, size int, err error) {
-	if f.term.writer.IsSlow() {
+	wanted := 0
+	for i := range records {
+		wanted += sizeOf(&records[i].Record)
+	}
+	if f.term.writer.IsSlow(wanted) {
 		if f.slowTurn.LockWithin(ctx) != nil {
 			return nil, 0, nil
 		}
 		defer f.slowTurn.Unlock()
 	}
 	start := time.Now()
-	room, err := f.term.writer.AwaitRoom(ctx)
+	room, err := f.term.writer.AwaitRoom(ctx, wanted)
 	if err != nil {
 		return nil, 0, nil // any error ends ctx
 	}

@@ -17,6 +17,7 @@ type Options struct {
 	CacheDir       string
 	TopicDefaults  map[string]string
 	Timeout        time.Duration
+	HasOwnTimeout  bool // the program has set Timeout, so a slow link does not extend it
 	MetadataMaxAge time.Duration
 	Logger         *slog.Logger
 	Tuning

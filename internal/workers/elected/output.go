@@ -45,8 +45,11 @@ func (o *output) ensureTransactional() (err error) {
 
 func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner, extra time.Duration) (stream.Producer, error) {
 	config := stream.ProducerConfig{
-		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: kafka.SaturatingAdd(o.term.Timeout, extra),
+		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: o.term.Timeout,
 		MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
+	}
+	if !o.term.HasOwnTimeout {
+		config.DeliveryTimeout += extra
 	}
 	if transactionalID != "" {
 		config.TransactionTimeout = client.OwnTransactionTimeout + extra

@@ -49,8 +49,7 @@ func (o *output) commitInTime(records []stream.Record, link func([]stream.Result
 
 // mayBlameLink reports whether a slow link could explain that the transaction is late. An outage should not lengthen the timeout.
 func (o *output) mayBlameLink() bool {
-	const quickBytes = 32 << 10
-	return o.recordBytes+o.decisionBytes > quickBytes || o.term.writer.IsSlow()
+	return o.term.writer.IsSlow(o.recordBytes + o.decisionBytes)
 }
 
 // checkPace is given the error of a write. It gives up a transaction with the short timeout while that is harmless: if the cluster
@@ -67,7 +66,10 @@ func (o *output) checkPace(began time.Time, err error) error {
 func (o *output) allowTimeFor(copies []deadletter.Copy) {
 	extra := o.extraForLetters
 	for _, c := range copies {
-		extra = max(extra, crossingTime(sizeOf(&stream.Record{Key: c.Key, Value: c.Value, Headers: c.Headers})))
+		bytes := sizeOf(&stream.Record{Key: c.Key, Value: c.Value, Headers: c.Headers})
+		if o.term.writer.IsSlow(bytes) {
+			extra = max(extra, crossingTime(bytes))
+		}
 	}
 	if extra > o.extraForLetters && o.deadLetters != nil {
 		closeProducer(o.deadLetters)

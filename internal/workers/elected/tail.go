@@ -138,6 +138,10 @@ func (s *site) toState(records []stream.Record) []stream.Record {
 	return records
 }
 
+func (l *stateLog) LinkBytes(ctx context.Context, wanted int) int {
+	return l.producer.(LinkProducer).LinkBytes(ctx, firstOf(l.site.state), wanted)
+}
+
 func (l *stateLog) Append(ctx context.Context, records []stream.Record) ([]int64, error) {
 	results, err := l.producer.ProduceAll(ctx, l.site.toState(records), nil)
 	offsets := make([]int64, len(results))

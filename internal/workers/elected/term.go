@@ -258,7 +258,7 @@ func (t *term) Call(ctx context.Context, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	stopReporting := keeper.ReportDelay(ctx)
+	stopReporting := keeper.ReportDelay(ctx, func() bool { return t.writer.IsSlow(0) })
 	err = t.writer.Confirm(ctx)
 	stopReporting()
 	switch {

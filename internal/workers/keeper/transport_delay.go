@@ -22,15 +22,18 @@ func delayHookOf(ctx context.Context) func() {
 	return hook
 }
 
-// ReportDelay tells the call with this context each second that its reply is ready and held up, until stop is called.
-func ReportDelay(ctx context.Context) (stop func()) {
+// ReportDelay tells the call with this context each second that its reply is ready and held up, until stop is called. It does
+// so only while the link isSlow, since smaller takes do not help against a slow broker.
+func ReportDelay(ctx context.Context, isSlow func() bool) (stop func()) {
 	hook := delayHookOf(ctx)
 	if hook == nil {
 		return func() {}
 	}
 	return whenLate(ctx, time.Second, func(ctx context.Context) {
 		for ctx.Err() == nil {
-			hook()
+			if isSlow() {
+				hook()
+			}
 			chans.Sleep(ctx, time.Second)
 		}
 	})

@@ -88,7 +88,9 @@ func (w *Worker) sendTake(ctx context.Context, take *takeWithMemoryCall, sent ti
 	}
 
 	took := w.travelTime(&take.takeCall, time.Since(sent))
-	w.gauge.arrived(take.jobs, took)
+	if wasDelayed || took < gauge.Target { // otherwise the keeper was slow, and not the link
+		w.gauge.arrived(take.jobs, took)
+	}
 	if wasDelayed && took > w.config.Lease/renewalsPerLease {
 		return w.renewLate(watched, &take.takeCall, sent, took)
 	}

@@ -176,3 +176,5 @@ func (k *keeper) state() map[string]int {
 	}
 	return sizes
 }
+
+func (*memoryLog) LinkBytes(context.Context, int) int { return 1 << 30 }

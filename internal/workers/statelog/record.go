@@ -19,6 +19,8 @@ type Log interface {
 	Read(ctx context.Context, from int64, isolation stream.Isolation) (records []stream.Record, next int64, err error)
 	// Bounds returns the log start, and the end that is visible after that.
 	Bounds(ctx context.Context, isolation stream.Isolation) (start, end int64, err error)
+	// LinkBytes returns how many bytes reach the log in a few seconds. It may measure that first, if many are wanted.
+	LinkBytes(ctx context.Context, wanted int) int
 	// Trim removes the records below an offset.
 	Trim(ctx context.Context, before int64) error
 }

@@ -94,7 +94,7 @@ func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error)
 	var from []byte
 	for {
 		var c *commit
-		from, err = w.store.ExportQueues(from, min(pieceBytes, w.gauge.Limit()), needed, func(changes []byte) {
+		from, err = w.store.ExportQueues(from, min(pieceBytes, w.bulkBytes(w.ctx, pieceBytes)), needed, func(changes []byte) {
 			c = w.add(kindPiece, changes)
 			size += int64(len(changes))
 		})

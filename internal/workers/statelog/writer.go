@@ -33,10 +33,9 @@ const (
 // Writer appends the changes of a store. It implements meta.Recorder, and is safe for concurrent use. It stops for good at its
 // first error, because it cannot know then what the log has.
 type Writer struct {
-	ctx   context.Context // its cause is why the writer has stopped
-	stop  context.CancelCauseFunc
-	log   Log
-	gauge *gauge.Gauge // limits the bulk in an append: copies of records, and pieces of the state
+	ctx  context.Context // its cause is why the writer has stopped
+	stop context.CancelCauseFunc
+	log  Log
 
 	// Start sets these.
 	store *meta.Store
@@ -88,7 +87,7 @@ func newCommit() *commit { return &commit{done: make(chan struct{})} }
 func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBytes int64) *Writer {
 	minBytes = max(minBytes, 8*recordOverhead) // or the marks of one rewrite and its extract would call for the next
 	return &Writer{
-		ctx: ctx, stop: stop, log: log, minBytes: minBytes, gauge: gauge.Cautious(),
+		ctx: ctx, stop: stop, log: log, minBytes: minBytes,
 		hasChanges: make(chan struct{}, 1), isUrgent: make(chan struct{}, 1),
 		deciding: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 		extracting: make(chans.Mutex, 1), extractDue: make(chan struct{}, 1),
@@ -154,12 +153,13 @@ func (w *Writer) Confirm(ctx context.Context) error {
 
 // AwaitRoom waits until the next append has room for changes that can wait, and returns for how many bytes. That keeps Confirm quick on
 // a slow link. Errors: those of Confirm.
-func (w *Writer) AwaitRoom(ctx context.Context) (bytes int, _ error) {
+func (w *Writer) AwaitRoom(ctx context.Context, wanted int) (bytes int, _ error) {
+	limit := w.bulkBytes(ctx, wanted)
 	w.mu.Lock()
 	c := w.mu.open
 	room := gauge.Unlimited
 	if c != nil {
-		room = w.gauge.Limit() - c.bytes
+		room = limit - c.bytes
 	}
 	w.mu.Unlock()
 	if room > 0 {
@@ -167,11 +167,16 @@ func (w *Writer) AwaitRoom(ctx context.Context) (bytes int, _ error) {
 	}
 	// It waits only once, since other changes may fill every append.
 	err := w.await(ctx, c)
-	return w.gauge.Limit(), err
+	return limit, err
 }
 
-// IsSlow reports whether the appends have shown that the link is slow.
-func (w *Writer) IsSlow() bool { return w.gauge.IsSlow() }
+// bulkBytes limits the copies of records and the pieces of the state in an append. Confirm waits for up to two appends.
+func (w *Writer) bulkBytes(ctx context.Context, wanted int) int {
+	return w.log.LinkBytes(ctx, wanted) / 2
+}
+
+// IsSlow reports whether the link is too slow for a batch of the default size, or for the wanted bytes.
+func (w *Writer) IsSlow(wanted int) bool { return w.log.LinkBytes(w.ctx, wanted) < max(wanted, 1<<20) }
 
 func (w *Writer) await(ctx context.Context, c *commit) error {
 	chans.Signal(w.isUrgent)
@@ -245,12 +250,10 @@ func (w *Writer) append(c *commit) error {
 		records = append(records, h.records(e.payload)...)
 	}
 
-	start := time.Now()
 	offsets, err := w.log.Append(w.ctx, records)
 	if err != nil {
 		return err
 	}
-	w.gauge.Completed(c.bytes, 2*time.Since(start)) // Confirm waits for up to two appends
 	for i, offset := range offsets {
 		// A decision may have taken the place of a record that the log has lost.
 		if offset != w.nextOffset || i == 0 && len(w.deciding) > 0 {

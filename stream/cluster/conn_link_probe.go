@@ -1,0 +1,161 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/base/gauge"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The time of a Produce request does not tell a slow link from a slow broker or a dead connection, and smaller batches help only against
+// the first. So before its first large request, and whenever the limit has shrunk, the client times requests that cost the broker no
+// work. They ask for metadata, and are padded with a tagged field that brokers ignore (KIP-482).
+
+const (
+	// unprobedBytes may go without a probe. They take 4 seconds at 128 kbit/s.
+	unprobedBytes = 64 << 10
+
+	// The short probe fits TCP's first window. If it is too quick to be timed, long ones follow, which also use up the burst that a
+	// link may allow. Each is below leastRequestBytes.
+	shortProbeBytes = 12 << 10
+	timeableProbe   = 50 * time.Millisecond
+	longProbeBytes  = 80 << 10
+	longProbes      = 3
+
+	paddingTag = 1 << 20 // far above the tags that Kafka has assigned
+
+	// A retry that times out too shows that the probe before it was wrong. The gauge then does without probes for distrustFor.
+	retryWithin = time.Minute
+	distrustFor = 5 * time.Minute
+)
+
+// needsProbe reports whether the link should be probed before it gets so many bytes.
+func (l *link) needsProbe(bytes int) bool {
+	limit := l.up.Limit()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isInDoubt := l.mu.probedLimit == 0 || limit < l.mu.probedLimit
+	return bytes > min(limit, unprobedBytes) && isInDoubt && !time.Now().Before(l.mu.distrustUntil)
+}
+
+// requestTimedOut shrinks the limit of requests.
+func (l *link) requestTimedOut(sentAt time.Time) {
+	l.up.TimedOut()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if pause := sentAt.Sub(l.mu.timedOutAt); pause >= 0 && pause < retryWithin {
+		l.mu.distrustUntil = time.Now().Add(distrustFor)
+	}
+	l.mu.timedOutAt = time.Now()
+}
+
+// probe sets the limit of requests to a broker, if the link needsProbe. It fails only if the broker does not answer at all.
+func (c *clusterClient) probe(ctx context.Context, conn *conn, id int32, bytes int) error {
+	if !c.links.to(id).needsProbe(bytes) {
+		return nil
+	}
+	broker := conn.Broker(int(id))
+	if _, err := timeProbes(ctx, broker, 1, 0); err != nil { // the first one may have to connect
+		return err
+	}
+	l := c.links.to(id)
+	if err := l.probing.LockWithin(ctx); err != nil {
+		return err
+	}
+	defer l.probing.Unlock()
+	if !l.needsProbe(bytes) {
+		return nil
+	}
+
+	// If the padding does not get through, the gauge has seen the timeout, or else learns from the batches.
+	if sent, took, err := timePadding(ctx, broker); err == nil {
+		l.up.Measured(sent, took)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.probedLimit = l.up.Limit()
+	return nil
+}
+
+// timePadding returns how long some bytes take beyond the round trip.
+func timePadding(ctx context.Context, broker kmsg.Requestor) (bytes int, _ time.Duration, _ error) {
+	roundTrip, err := timeProbes(ctx, broker, 1, 0)
+	if err != nil {
+		return 0, 0, err
+	}
+	took, err := timeProbes(ctx, broker, 1, shortProbeBytes)
+	if err != nil || took-roundTrip > timeableProbe {
+		return shortProbeBytes, took - roundTrip, err
+	}
+	took, err = timeProbes(ctx, broker, longProbes, longProbeBytes)
+	return longProbes * longProbeBytes, took - roundTrip, err
+}
+
+// timeProbes sends padded requests all at once, and returns the time until the last response.
+func timeProbes(ctx context.Context, broker kmsg.Requestor, count, bytes int) (time.Duration, error) {
+	padding := make([]byte, bytes)
+	_, _ = rand.Read(padding) // a tunnel may compress zeros
+	errs := make([]error, count)
+	var requests sync.WaitGroup
+	start := time.Now()
+	for i := range count {
+		requests.Go(func() {
+			req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}
+			if bytes > 0 {
+				req.UnknownTags.Set(paddingTag, padding)
+			}
+			_, errs[i] = req.RequestWith(ctx, broker)
+		})
+	}
+	requests.Wait()
+	return time.Since(start), requestError(errors.Join(errs...))
+}
+
+// probeFor probes the link for the batches that wait for a leader, and fails them if it does not answer. p.mu is held, and released
+// meanwhile.
+func (p *producer) probeFor(leader int32) {
+	bytes := 0
+	for _, call := range p.mu.requests[leader] {
+		bytes += len(call.data)
+	}
+	if !p.client.links.to(leader).needsProbe(bytes) {
+		return
+	}
+	p.mu.Unlock()
+	err := p.client.probe(p.ctx, p.conn, leader, bytes)
+	if err != nil {
+		_, _ = p.conn.brokers(p.ctx) // the broker may have a new address
+	}
+	p.mu.Lock()
+	if err == nil {
+		return
+	}
+	for _, call := range p.mu.requests[leader] {
+		call.err = fmt.Errorf("%w: %w", errNotSent, err)
+		close(call.done)
+	}
+	p.mu.requests[leader] = nil
+}
+
+var errNotSent = errors.New("not sent")
+
+// LinkBytes returns how many bytes reach a partition's leader in gauge.Target, for a caller that has so many to write. It implements
+// elected.LinkProducer.
+func (p *producer) LinkBytes(ctx context.Context, tp stream.TopicPartition, wanted int) int {
+	t, ok := p.client.topics.Load(tp.Topic)
+	if !ok {
+		return gauge.Unlimited
+	}
+	leader := metadata{tp.Topic: t.(*cachedTopic).topicMetadata}.leader(tp)
+	if leader >= 0 {
+		_ = p.client.probe(ctx, p.conn, leader, wanted) // the write reports it
+	}
+	return p.client.links.to(leader).up.Limit()
+}
