@@ -37,6 +37,7 @@ func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicP
 	if err != nil {
 		return out, err
 	}
+	e.explainForwarder(group, out)
 	return out, a.explainKept(ctx, out)
 }
 

@@ -10,9 +10,11 @@ type ForwarderMetrics struct {
 	// LagMetrics of the forwarder's group, so they follow up to a few seconds late.
 	Backlog int64
 	Oldest  time.Duration
-	// Sent counts the records that the cluster has acknowledged, and Dead those that went to the topic of dead letters. Dropped
-	// counts the offsets that retention or DeleteRecords has removed before they were sent.
-	Sent, Dead, Dropped int64
+	// Sent counts the records that the cluster has acknowledged. Dropped counts the offsets that retention or DeleteRecords has
+	// removed before they were sent.
+	Sent, Dropped int64
+	// Dead is the number of letters in the topic of dead letters, also from earlier calls.
+	Dead int64
 
 	// Failing is true while an error keeps some records from being sent. Blocked is also true if that error is not an outage of
 	// the link or the cluster, but for example a missing right or topic.
@@ -47,6 +49,15 @@ func (e *Engine) forwarderMetrics(groups map[string]GroupMetrics) (all map[strin
 	return all
 }
 
+// explainForwarder replaces the explanations of a forwarder's partitions while it fails, since its pauses are only the symptom.
+func (e *Engine) explainForwarder(group string, explanations []Explanation) {
+	if m := e.forwarderMetrics(nil)[group]; m.Failing {
+		for i := range explanations {
+			explanations[i].Text = "the group's forwarder waits: " + m.LastError.Error()
+		}
+	}
+}
+
 func forwarderFamilies(forwarders map[string]ForwarderMetrics) []MetricFamily {
 	table := newMetricTable("runnel_forwarder_", ForwarderMetrics.rows, "forwarder")
 	table.addEach(forwarders)
@@ -60,7 +71,7 @@ func (m ForwarderMetrics) rows() []metricRow {
 		gauge("failing", "1 while an error keeps records from being sent, else 0.", oneIf(m.Failing)),
 		gauge("blocked", "1 while that error is no outage, but for example a missing right or topic, else 0.", oneIf(m.Blocked)),
 		counter("sent_records_total", "Records that the cluster has acknowledged.", float64(m.Sent)),
-		counter("dead_records_total", "Records that the cluster has refused for good.", float64(m.Dead)),
+		gauge("dead_records", "Stored dead letters: records that the cluster has refused for good.", float64(m.Dead)),
 		counter("dropped_records_total", "Records that were deleted before they were sent.", float64(m.Dropped)),
 	}
 }

@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: 'Forwarder {{ $labels.forwarder }} has not reached its cluster for an hour'
 
-      # In these two rules, the later parts take a count that rose while it could not be scraped, or just after a restart.
+      # The later parts take a count that rose while it could not be scraped, or just after a restart.
       - alert: RunnelForwarderDropped
         expr: |
           increase(runnel_forwarder_dropped_records_total[1h]) > 0
@@ -129,11 +129,7 @@ groups:
           summary: 'Records were deleted before forwarder {{ $labels.forwarder }} had sent them'
 
       - alert: RunnelForwarderDeadLetters
-        expr: |
-          increase(runnel_forwarder_dead_records_total[1h]) > 0
-          or (max_over_time(runnel_forwarder_dead_records_total[55m]) > 0
-            unless last_over_time(runnel_forwarder_dead_records_total[5m] offset 55m))
-          or (runnel_forwarder_dead_records_total > 0 and resets(runnel_forwarder_sent_records_total[1h]) > 0)
+        expr: runnel_forwarder_dead_records > 0
         labels: {severity: warning}
         annotations:
           summary: 'The cluster has refused records of forwarder {{ $labels.forwarder }} for good'

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -43,8 +45,17 @@ func (o *ForwardOptions) validate(seeds []string) error {
 	_, clientErr := o.Client.withDefaults()
 	producer := stream.ProducerConfig{Compression: o.Compression}
 	errs := []error{clientErr, checkSeeds(seeds), producer.Validate()}
-	if len(o.Topics) == 0 || slices.Contains(o.Topics, o.deadTopic()) {
-		errs = append(errs, fmt.Errorf("%w: ForwardOptions.Topics is empty, or has the topic of dead letters", kafka.ErrInvalidConfig))
+	for _, seed := range seeds {
+		_, port, _ := net.SplitHostPort(seed)
+		if _, err := strconv.ParseUint(port, 10, 16); port != "" && err != nil { // Connect would take it for an outage
+			errs = append(errs, fmt.Errorf("%w: the seed %q has an invalid port", kafka.ErrInvalidConfig, seed))
+		}
+	}
+	if len(o.Topics) == 0 {
+		errs = append(errs, fmt.Errorf("%w: ForwardOptions.Topics is empty", kafka.ErrInvalidConfig))
+	}
+	if slices.Contains(o.Topics, o.deadTopic()) {
+		errs = append(errs, fmt.Errorf("%w: ForwardOptions.Topics has the topic of dead letters", kafka.ErrInvalidConfig))
 	}
 	for _, topic := range append([]string{o.deadTopic()}, o.Topics...) {
 		if err := kafka.CheckTopicName(topic); err != nil {
@@ -86,7 +97,7 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 
 	f := &forwarder{
 		options: o, seeds: slices.Clone(seeds), engine: from, broker: internals.Broker(from), roundSize: gauge.Cautious(),
-		lanes: map[stream.TopicPartition]*lane{}, startedAt: time.Now(),
+		lanes: map[stream.TopicPartition]*lane{}, startedAt: time.Now(), unseenTargets: slices.Clone(o.Topics),
 	}
 	var logs usercode.Queue
 	defer logs.Settle()
@@ -130,6 +141,10 @@ type forwarder struct {
 
 	producer  *producer // nil until the cluster has answered
 	roundSize *gauge.Gauge
+	// See findTargets.
+	unseenTargets []string
+	missingTarget error
+	findAfter     time.Time
 }
 
 func (f *forwarder) run(ctx context.Context) error {
@@ -141,8 +156,8 @@ func (f *forwarder) run(ctx context.Context) error {
 		case isAny(err, kafka.ErrClosed, kafka.ErrReadOnly):
 			return err
 		}
-		f.status.setError(cmp.Or(err, f.laneError()))
 		if err != nil {
+			f.status.setError(err)
 			chans.Sleep(ctx, forwardRetryInterval)
 		}
 	}
@@ -162,6 +177,10 @@ func (f *forwarder) step(ctx context.Context) error {
 		return err
 	}
 
+	f.findTargets(ctx)
+	if ctx.Err() == nil {
+		f.status.setError(f.laneError())
+	}
 	polled, err := f.poll(ctx)
 	if err == nil {
 		f.send(ctx, f.choose(ctx, polled))

@@ -41,11 +41,12 @@ func (l *lane) isWaiting() bool { return l.next < 0 || time.Now().Before(l.retry
 
 func (l *lane) isUnsent(r stream.Record) bool { return r.Offset >= l.next && !l.finished[r.Offset] }
 
-// laneError returns the error of the first lane that has one, or else that of a topic without lanes.
+// laneError returns the error of the first lane that has one, or else that of a missing topic.
 func (f *forwarder) laneError() (err error) {
 	for _, tp := range partitionsOf(f.lanes) {
 		err = cmp.Or(err, f.lanes[tp].err)
 	}
+	err = cmp.Or(err, f.missingTarget)
 	if time.Since(f.startedAt) < forwardIdleInterval {
 		return err // the program may be about to create the topic
 	}
@@ -54,6 +55,7 @@ func (f *forwarder) laneError() (err error) {
 
 // keepBooks brings the lanes up to date with the engine, and commits them if that is due.
 func (f *forwarder) keepBooks(ctx context.Context) error {
+	f.countDeadLetters(ctx)
 	if err := f.survey(ctx); err != nil || time.Now().Before(f.commitAfter) {
 		return err
 	}
@@ -171,6 +173,9 @@ func (f *forwarder) poll(ctx context.Context) (map[*lane][]stream.Record, error)
 	before := maps.Clone(f.lanes)
 	polled := map[*lane][]stream.Record{}
 	wait := forwardIdleInterval
+	if f.missingTarget != nil {
+		wait = forwardRetryInterval
+	}
 	for tp, l := range f.lanes {
 		if l.isWaiting() {
 			f.consumer.Pause(tp)

@@ -8,8 +8,6 @@ import (
 	"hash/crc32"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -18,11 +16,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-const (
-	// forwardMessageBytes is just below Kafka's default limit of a request. A broker would hang up on a larger one, without a refusal.
-	forwardMessageBytes = 99 << 20
-	deadLetterBytes     = 512 << 20
-)
+// forwardMessageBytes is just below Kafka's default limit of a request. A broker would hang up on a larger one, without a refusal.
+const forwardMessageBytes = 99 << 20
 
 // connect opens the producer. It retries a batch for as long as an outage lasts, because the cluster recognizes such a retry.
 func (f *forwarder) connect(ctx context.Context) error {
@@ -45,8 +40,23 @@ func (f *forwarder) connect(ctx context.Context) error {
 	}
 	f.producer = p.(*producer)
 	f.producer.forwarding = &forwarding{onRetry: f.status.noteRetry, halted: map[string]error{}}
-	f.status.setError(f.laneError())
 	return nil
+}
+
+// findTargets looks up the topics that it has not yet seen on the cluster, so that a mistake shows before the first record.
+func (f *forwarder) findTargets(ctx context.Context) {
+	if time.Now().Before(f.findAfter) {
+		return
+	}
+	f.missingTarget = nil
+	f.unseenTargets = slices.DeleteFunc(f.unseenTargets, func(topic string) bool {
+		_, err := f.producer.client.topicAfter(ctx, topic, nil)
+		if err != nil {
+			f.missingTarget = fmt.Errorf("on the cluster: %w", err)
+		}
+		return err == nil
+	})
+	f.findAfter = time.Now().Add(forwardRetryInterval)
 }
 
 // forwardRound has the records that are sent together.
@@ -201,58 +211,4 @@ func (f *forwarder) produce(ctx context.Context, records []stream.Record) (resul
 	f.producer.cancel(kafka.ErrClosed)
 	<-done
 	return results
-}
-
-// deadLetter turns a record of a round into a dead letter with the headers of KIP-1191. The last header has the reason.
-func (f *forwarder) deadLetter(l *lane, r stream.Record, reason error) stream.Record {
-	header := func(name, value string) stream.Header {
-		return stream.Header{Key: kafka.ErrorHeaders + name, Value: []byte(value)}
-	}
-	isOfEarlierDeath := func(h stream.Header) bool { return strings.HasPrefix(h.Key, kafka.ErrorHeaders) }
-	own := r.Headers[:len(r.Headers)-1] // without HeaderForwarded
-	r.Headers = append(slices.DeleteFunc(own, isOfEarlierDeath),
-		header("topic", l.tp.Topic),
-		header("partition", strconv.Itoa(int(l.tp.Partition))),
-		header("offset", strconv.FormatInt(r.Offset, 10)),
-		header("group", f.options.Name),
-		header("message", reason.Error()))
-	r.Topic = f.options.deadTopic()
-	r.Partition = 0
-	return r
-}
-
-// bury stores dead letters. A lane waits at a record whose letter cannot be stored.
-func (f *forwarder) bury(ctx context.Context, dead *forwardRound) {
-	results, err := f.storeDeadLetters(ctx, dead.records)
-	for i, r := range dead.records {
-		l := dead.lanes[i]
-		if results == nil || results[i].Err != nil {
-			l.fail(fmt.Errorf("cannot write a dead letter to topic %s: %w", r.Topic, err))
-			continue
-		}
-		l.finished[r.Offset] = true
-		reason := r.Headers[len(r.Headers)-1].Value
-		f.status.addDead(l.tp, r.Offset, string(reason))
-	}
-}
-
-func (f *forwarder) storeDeadLetters(ctx context.Context, letters []stream.Record) ([]stream.Result, error) {
-	config := stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": strconv.Itoa(deadLetterBytes)}}
-	err := f.engine.Admin().CreateTopic(ctx, f.options.deadTopic(), config)
-	if err != nil && !errors.Is(err, kafka.ErrTopicExists) {
-		return nil, err
-	}
-
-	// If the backlog has filled the disk, it can leave only once the letter is stored.
-	topic, err := f.broker.Catalog.Topic(f.options.deadTopic())
-	if err != nil {
-		return nil, err
-	}
-	topic.AllowReserve()
-	p, err := f.engine.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksSynced, MaxMessageBytes: deadLetterBytes})
-	if err != nil {
-		return nil, err
-	}
-	defer p.Close(ctx)
-	return p.ProduceAll(ctx, letters, nil)
 }

@@ -89,11 +89,10 @@ func (s *forwardStatus) addSent(records int64) {
 	s.mu.metrics.Sent += records
 }
 
-func (s *forwardStatus) addDead(tp stream.TopicPartition, offset int64, reason string) {
-	s.logger.Error("the cluster will not take a record, so it is a dead letter", "partition", tp, "offset", offset, "reason", reason)
+func (s *forwardStatus) setDead(letters int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.metrics.Dead++
+	s.mu.metrics.Dead = letters
 }
 
 func (s *forwardStatus) addDropped(tp stream.TopicPartition, records int64) {

@@ -77,6 +77,7 @@ func TestForwardStartsOfflineAndKeepsRecordsWhole(t *testing.T) {
 		kit.Eq(t, "backlog, failing, blocked", fmt.Sprint(m.Backlog, m.Failing, m.Blocked), "3 true false")
 		kit.Eq(t, "the age is known", m.Oldest >= 15*time.Minute, true)
 		kit.Contains(t, m.LastError.Error(), "the link is down")
+		kit.Contains(t, kit.Must(e.Explain(t.Context(), "runnel-forward"))(t)[0].Text, "the link is down")
 		kit.Eq(t, "warnings", log.Count("cannot reach the cluster"), 2)
 
 		b.link.SetDown(false)
@@ -246,7 +247,12 @@ func TestForwardDeadLetters(t *testing.T) {
 		kit.Check(t, b.Engine.Admin().AlterTopic(t.Context(), "t", nil, "max.message.bytes"))
 		streamtest.ProduceRecords(t, e, "t", rs[5])
 		awaitForwarder(t, e, "the record that was sent again", hasSent(5))
-		letters := streamtest.ReadAll(t, streamtest.PowerCut(t, e), deadLetters)
+		e = streamtest.PowerCut(t, e)
+		b.forward(t, e, "t")
+		kit.Eq(t, "dead after a restart", forwarderOf(e).Dead, 3)
+		letters := streamtest.ReadAll(t, e, deadLetters)
+		kit.Check(t, e.Admin().DeleteTopic(t.Context(), deadLetters))
+		awaitForwarder(t, e, "no dead letters", func(m stream.ForwarderMetrics) bool { return m.Dead == 0 })
 		kit.Eq(t, "letters", len(letters), 3)
 		for i, reason := range []string{"too large", "key", "too large"} {
 			kit.Eq(t, "value", letters[i].Value, rs[2*i+1].Value)
@@ -376,7 +382,7 @@ func TestForwardRefuses(t *testing.T) {
 		}
 		valid := cluster.ForwardOptions{Client: client, Topics: topics}
 		kit.Says(t, cluster.Forward(t.Context(), b.Engine, nil, valid), stream.ErrInvalidConfig, "seeds")
-		kit.Says(t, cluster.Forward(t.Context(), b.Engine, []string{"host:port"}, valid), stream.ErrInvalidConfig, "port")
+		kit.Says(t, cluster.Forward(t.Context(), b.Engine, []string{"host:90920"}, valid), stream.ErrInvalidConfig, "port")
 
 		streamtest.Produce(t, b.Engine, "t", "a")
 		_, stop := b.forward(t, b.Engine, "t")
@@ -388,10 +394,13 @@ func TestForwardRefuses(t *testing.T) {
 	})
 }
 
-func TestForwardReportsATopicThatTheEngineLacks(t *testing.T) {
+func TestForwardReportsAMisspelledTopicWithoutRecords(t *testing.T) {
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
 		b.forward(t, e, "typo")
+		kit.Says(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrUnknownTopic, "on the cluster")
+		create(t, b.Engine, "typo", 1)
+		time.Sleep(time.Minute)
 		kit.Says(t, awaitForwarder(t, e, "the alert", isBlocked).LastError, stream.ErrUnknownTopic, "in the engine")
 		create(t, e, "typo", 1)
 		awaitForwarder(t, e, "the end of the alert", hasNoBacklog)

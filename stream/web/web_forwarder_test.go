@@ -26,7 +26,8 @@ func TestForwarder(t *testing.T) {
 
 		m := stream.ForwarderMetrics{Seeds: []string{"a:1", "b:2"}, Topics: []string{"readings"}, Sent: 4, Dropped: 5, Dead: 6}
 		internals.AddForwarder(eng, "up", func() stream.ForwarderMetrics { return m })
-		shows(t, overview(), "Healthy", "Forwarder up", "Backlog 3", "Oldest 7", "Sent 4", "Dropped 5", "Dead letters 6", "a:1, b:2")
+		shows(t, overview(), "Healthy", "Forwarder up", "Backlog 3", "Oldest 7",
+			"Sent since start 4", "Dropped since start 5", "Dead letters 6", "a:1, b:2")
 
 		m.LastError = errors.New("no <b>route")
 		m.LastErrorAt = time.Now()

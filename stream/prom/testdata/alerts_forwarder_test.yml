@@ -33,11 +33,11 @@ tests:
       - {series: 'runnel_forwarder_dropped_records_total{forwarder="restarted"}', values: 3x120}
       - {series: 'runnel_forwarder_dropped_records_total{forwarder="old"}', values: 0x10 3x109}
       - {series: 'runnel_forwarder_dropped_records_total{forwarder="well"}', values: 0x120}
-      - {series: 'runnel_forwarder_dead_records_total{forwarder="new"}', values: 0x110 3x9}
-      - {series: 'runnel_forwarder_dead_records_total{forwarder="away"}', values: 0x10 _x100 3x9}
-      - {series: 'runnel_forwarder_dead_records_total{forwarder="restarted"}', values: 3x120}
-      - {series: 'runnel_forwarder_dead_records_total{forwarder="old"}', values: 0x10 3x109}
-      - {series: 'runnel_forwarder_dead_records_total{forwarder="well"}', values: 0x120}
+      - {series: 'runnel_forwarder_dead_records{forwarder="new"}', values: 0x110 3x9}
+      - {series: 'runnel_forwarder_dead_records{forwarder="away"}', values: 0x10 _x100 3x9}
+      - {series: 'runnel_forwarder_dead_records{forwarder="restarted"}', values: 3x120}
+      - {series: 'runnel_forwarder_dead_records{forwarder="resent"}', values: 3x110 0x9}
+      - {series: 'runnel_forwarder_dead_records{forwarder="well"}', values: 0x120}
       - {series: 'runnel_forwarder_sent_records_total{forwarder="restarted"}', values: 900x110 5x9}
     alert_rule_test:
       - alertname: RunnelForwarderDropped
