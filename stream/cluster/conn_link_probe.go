@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -41,8 +42,9 @@ func (l *link) needsProbe(bytes int) bool {
 	limit := l.up.Limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isInDoubt := l.mu.probedLimit == 0 || limit < l.mu.probedLimit
-	return bytes > min(limit, unprobedBytes) && isInDoubt && !time.Now().Before(l.mu.distrustUntil)
+	isFirst := l.mu.probedLimit == 0 && bytes > unprobedBytes
+	hasShrunk := limit < cmp.Or(l.mu.probedLimit, gauge.Unlimited)
+	return (isFirst || hasShrunk) && !time.Now().Before(l.mu.distrustUntil)
 }
 
 // requestTimedOut shrinks the limit of requests.
@@ -125,7 +127,7 @@ func (p *producer) probeFor(leader int32) {
 	for _, call := range p.mu.requests[leader] {
 		bytes += len(call.data)
 	}
-	if !p.client.links.to(leader).needsProbe(bytes) {
+	if bytes == 0 || !p.client.links.to(leader).needsProbe(bytes) {
 		return
 	}
 	p.mu.Unlock()

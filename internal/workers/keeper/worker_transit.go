@@ -88,9 +88,10 @@ func (w *Worker) sendTake(ctx context.Context, take *takeWithMemoryCall, sent ti
 	}
 
 	took := w.travelTime(&take.takeCall, time.Since(sent))
-	if wasDelayed || took < gauge.Target { // otherwise the keeper was slow, and not the link
-		w.gauge.arrived(take.jobs, took)
+	if !wasDelayed {
+		took = min(took, gauge.Target/2) // the keeper was slow and not the link, so takes may grow
 	}
+	w.gauge.arrived(take.jobs, took)
 	if wasDelayed && took > w.config.Lease/renewalsPerLease {
 		return w.renewLate(watched, &take.takeCall, sent, took)
 	}
