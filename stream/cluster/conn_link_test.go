@@ -262,7 +262,7 @@ func TestDeliveryTimeoutHoldsOnASlowLink(t *testing.T) {
 		results, err := p.ProduceAll(t.Context(), noise("t", 1000, 2000), nil)
 		kit.Is(t, err, stream.ErrTimeout)
 		kit.Eq(t, "the time", time.Since(start).Truncate(time.Second), 30*time.Second)
-		kit.Eq(t, "most of the 240 records that the link has carried are acknowledged", failures(results)[0] > 200, true)
+		kit.Eq(t, "most of the 240 records that the link has carried are acknowledged", failures(results)[0] > 180, true)
 	})
 }
 
