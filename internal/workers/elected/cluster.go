@@ -101,7 +101,7 @@ type Member interface {
 	Close(ctx context.Context)
 }
 
-// LinkProducer is what every producer of a Cluster is too.
+// LinkProducer is a producer that knows what its link carries.
 type LinkProducer interface {
 	// LinkBytes is that of statelog.Log, for any partition.
 	LinkBytes(ctx context.Context, tp stream.TopicPartition, wanted int) int

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
@@ -139,7 +140,11 @@ func (s *site) toState(records []stream.Record) []stream.Record {
 }
 
 func (l *stateLog) LinkBytes(ctx context.Context, wanted int) int {
-	return l.producer.(LinkProducer).LinkBytes(ctx, firstOf(l.site.state), wanted)
+	producer, ok := l.producer.(LinkProducer)
+	if !ok {
+		return gauge.Unlimited // A view writes nothing.
+	}
+	return producer.LinkBytes(ctx, firstOf(l.site.state), wanted)
 }
 
 func (l *stateLog) Append(ctx context.Context, records []stream.Record) ([]int64, error) {
