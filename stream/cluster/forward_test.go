@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -313,7 +314,13 @@ func TestForwardCountsWhatALimitDrops(t *testing.T) {
 			b.link.SetDown(false)
 			kit.Eq(t, during+": dropped", awaitForwarder(t, e, "no backlog", hasNoBacklog).Dropped, dropped)
 			kit.Eq(t, during+": arrived", b.Engine.Metrics().AppendedRecords, 200-dropped)
-			kit.Contains(t, log.String(), fmt.Sprint("partition=t-0 records=", dropped))
+
+			// The forwarder may look between the removal of two segments, and then logs each.
+			var logged int64
+			for _, line := range regexp.MustCompile(`partition=t-0 records=(\d+)`).FindAllStringSubmatch(log.String(), -1) {
+				logged += kit.Must(strconv.ParseInt(line[1], 10, 64))(t)
+			}
+			kit.Eq(t, during+": logged", logged, dropped)
 		})
 	}
 }
