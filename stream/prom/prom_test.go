@@ -206,7 +206,7 @@ func TestForwarders(t *testing.T) {
 	}}
 	lines := parse(t, gather(t, prom.NewCollector(m, nil)))
 	for name, value := range map[string]string{
-		"backlog_records": "2", "oldest_seconds": "3", "sent_records_total": "4", "dead_records_total": "5",
+		"backlog_records": "2", "oldest_seconds": "3", "sent_records_total": "4", "dead_records": "5",
 		"dropped_records_total": "6", "failing": "1", "blocked": "0",
 	} {
 		requireLines(t, lines, "runnel_forwarder_"+name+`{forwarder="up"} `+value)
