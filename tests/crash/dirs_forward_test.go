@@ -24,7 +24,9 @@ func forwardOldReadings(t *testing.T, c stream.Client, values ...string) []strea
 	hub := streamtest.Kafka(t)
 	streamtest.CreateTopic(t, hub.Engine, "readings", 3)
 	o := cluster.ForwardOptions{Topics: []string{"readings"}, Client: &cluster.Options{Dial: hub.Dial}}
-	defer streamtest.Go(t, func(ctx context.Context) error { return cluster.Forward(ctx, internals.EngineOf(c), []string{hub.Addr}, o) })()
+	defer streamtest.Go(t, func(ctx context.Context) error {
+		return cluster.Forward(ctx, internals.EngineOf(c), []string{hub.Addr}, o)
+	})()
 	streamtest.WaitCaughtUp(t, c, "runnel-forward", "readings")
 	return streamtest.ReadAll(t, hub.Engine, "readings")
 }
