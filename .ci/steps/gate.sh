@@ -240,8 +240,11 @@ step_browser() {
   test_only -count=1 -failfast -timeout 20m ./stream/web -run '^TestBrowser$' -browser
 }
 
+# The tests of stream/cluster behind simulated links. The gate has their short form, and the step links of -long the long one.
+link_tests='^Test(Far.*|Forward.*|.*SlowLink|.*BehindALink.*|.*ShrinkAndGrow)$'
+
 # The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
-step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip '/^(memory|disk|wire|kfake)$'; }
+step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"; }
 
 # Tests that count costs, or try each fault in turn. The steps suites and suites_stream run them in their long form. Under the race
 # detector they would repeat the same few paths for minutes.
@@ -286,8 +289,9 @@ step_race_stream() {
   packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/cluster ./stream/state)")
   # shellcheck disable=SC2086 # several packages
   race -skip "$exhaustive|$backlogs|^TestFranzGo" $packages || failed=1
-  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1 # see "Timers in virtual time" in docs/dev/testing.md
-  race ./stream/cluster -long || failed=1                 # the fake cluster is used only with -long
+  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1     # see "Timers in virtual time" in docs/dev/testing.md
+  race ./stream/cluster -long -skip "$link_tests" || failed=1 # the fake cluster is used only with -long
+  race ./stream/cluster -run "$link_tests" || failed=1
   return "$failed"
 }
 
@@ -345,7 +349,7 @@ step_fuzz() {
 }
 
 # long_forms takes a pattern of directories, and runs those of their tests that do more with -long. It leaves out the packages that
-# have a step of their own: stream/cluster runs in full in the steps race_stream and kafka. The steps programs and invariants of
+# have a step of their own: stream/cluster runs in the steps race_stream and kafka. The steps programs and invariants of
 # -long have what is left out of the command, and the full number of random rounds.
 long_forms() {
   local list dir tests failed=0

@@ -3,7 +3,7 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors forwarders
+  fleet leaders keepers deploys upgrade windows processors links forwarders
   wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
 
 is_trial=false
@@ -185,6 +185,7 @@ step_trickle() {
   long internal/copies/replica/tests TestLongOutage 100
 }
 
+step_links() { long stream/cluster "$link_tests" 1:0.1; }
 step_forwarders() { long cmd/runnel TestForwardersKilled 1 -forward.kills "$(size 120 6)"; }
 
 step_move() {
