@@ -115,7 +115,7 @@ func (c *committer) transact(ctx context.Context, b *batch) (offset int64, err e
 		return 0, err
 	}
 	if offset, err = c.send(ctx, txn, b); err == nil {
-		b.outcome, err = commitUntilKnown(ctx, txn)
+		b.outcome, err = c.commitUntilKnown(ctx, txn)
 	}
 	if err == nil {
 		return offset, nil
@@ -193,14 +193,25 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, 
 // commitTries is how often a commit is tried while it is known not to have happened.
 const commitTries = 3
 
+// slowCommit is the time after which each further try of a commit is logged.
+const slowCommit = 10 * time.Second
+
 // commitUntilKnown commits a transaction, and retries after transient errors. A retry also resolves an unknown outcome.
-func commitUntilKnown(ctx context.Context, txn stream.Txn) (outcome stream.TxnOutcome, _ error) {
+func (c *committer) commitUntilKnown(ctx context.Context, txn stream.Txn) (outcome stream.TxnOutcome, _ error) {
+	began := time.Now()
 	for tries := 1; ; tries++ {
 		err := txn.Commit(ctx)
 		outcome = client.AfterCommit(outcome, err)
 		mayPass := stream.IsRetriable(err) || errors.Is(err, stream.ErrOutcomeUnknown) && !stream.IsFatal(err) && !stream.NeedsAbort(err)
-		if !mayPass || outcome == stream.TxnAborted && tries >= commitTries || !chans.Sleep(ctx, commitBackoff.After(tries)) {
+		isOutOfTries := outcome == stream.TxnAborted && tries >= commitTries
+		if !mayPass || isOutOfTries {
 			return outcome, err
+		}
+		if !chans.Sleep(ctx, commitBackoff.After(tries)) {
+			return outcome, err
+		}
+		if elapsed := time.Since(began); elapsed > slowCommit {
+			c.host.logger.Warn("processor waits for the outcome of a commit", "elapsed", elapsed.Round(time.Second), "error", err)
 		}
 	}
 }
