@@ -26,10 +26,13 @@ func BacklogAfter(bytes int64, took time.Duration) int64 {
 
 // backlog keeps one sender within BacklogAfter. A nil backlog sets no limit.
 type backlog struct {
-	began        time.Time
-	batchBytes   int64 // this much may always wait, so that a batch can fill
-	sent         int64
-	allowed      int64 // sent may reach this without another look at acknowledged
+	began      time.Time
+	batchBytes int64 // this much may always wait, so that a batch can fill
+	sent       int64
+	allowed    int64 // sent may reach this without another look at acknowledged
+
+	// Each record writes to both halves, from different goroutines. The padding keeps them in separate cache lines.
+	_            [64]byte
 	acknowledged atomic.Int64
 	shrunk       chan struct{}
 }
