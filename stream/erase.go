@@ -107,7 +107,7 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 	}
 	report.Tombstones = len(values.tombstones)
 
-	cause := "the cluster removes them when it next compacts the partitions, which MaxCompactionLag hastens"
+	cause := "the cluster removes them when it next compacts the partitions, for which MaxCompactionLag sets a deadline"
 	if local, ok := c.Admin().(interface{ Engine() *Engine }); ok { // also a wrapped one
 		if !o.DryRun {
 			if cause, err = report.compact(ctx, local.Engine(), topic, keys); err != nil {

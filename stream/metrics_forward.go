@@ -69,7 +69,7 @@ func (m ForwarderMetrics) rows() []metricRow {
 		gauge("backlog_records", "Records that have not arrived at the cluster.", float64(m.Backlog)),
 		gauge("oldest_seconds", "Age of the oldest record that has not arrived, by its timestamp.", m.Oldest.Seconds()),
 		gauge("failing", "1 while an error keeps records from being sent, else 0.", oneIf(m.Failing)),
-		gauge("blocked", "1 while that error is no outage, but for example a missing right or topic, else 0.", oneIf(m.Blocked)),
+		gauge("blocked", "1 while that error is not an outage, but for example a missing right or topic, else 0.", oneIf(m.Blocked)),
 		counter("sent_records_total", "Records that the cluster has acknowledged.", float64(m.Sent)),
 		gauge("dead_records", "Stored dead letters: records that the cluster has refused for good.", float64(m.Dead)),
 		counter("dropped_records_total", "Records that were deleted before they were sent.", float64(m.Dropped)),

@@ -51,7 +51,7 @@ func (m OutboxMetrics) relayRows() []metricRow {
 		gauge("has_lease", "1 if the relay can use the tables of the lease, else 0.", oneIf(m.HasLease)),
 		gauge("failing", "1 while the relay cannot work, and after it has ended with an error, else 0.", oneIf(m.Err != nil)),
 		counter("sent_rows_total", "Rows that this relay has produced.", float64(m.Sent)),
-		counter("repeated_rows_total", "Rows made pending again because no living engine had them.", float64(m.Repeated)),
+		counter("repeated_rows_total", "Rows made pending again because no running engine had them.", float64(m.Repeated)),
 	}
 }
 

@@ -27,7 +27,7 @@ func consumeCommand(a *app) *cobra.Command {
 	c := dirCommand("consume", `Print a topic's records
 
 It prints the records that exist now, one partition after the other. --follow alone prints only new ones.
-It joins no group and commits nothing. It passes over damage, and then exits with status 1.
+It joins no group and commits nothing. It skips damaged records, and then exits with status 1.
 
 Each line is a value. \N is null, and text that is empty or unsafe is quoted as in a shell: $'a\nb'.
 --json prints whole records. 'runnel produce' reads both forms back, but of the --print flags only --print-key.

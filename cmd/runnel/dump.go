@@ -29,7 +29,7 @@ func dumpCommand(a *app) *cobra.Command {
 		Long: `Print what segments, indexes and snapshots contain
 
 PATH is a file, a partition's directory, a data directory or its quarantine. A Kafka broker's files work too.
-It changes nothing, and goes on after invalid bytes. The exit status is 1 if there are any.`,
+It changes nothing, and continues after invalid bytes. The exit status is 1 if there are any.`,
 		Example: `  runnel dump ./data/topics/orders-0/00000000000000000000.log --print-data-log
   runnel dump ./data --topic orders --partition 0`,
 		RunE: func(c *cobra.Command, args []string) error {

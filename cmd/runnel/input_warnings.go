@@ -103,7 +103,7 @@ func suggestsCSV(separator string) bool { return separator == "," || separator =
 func checkKey(key, value []byte, separator string) error {
 	if suggestsCSV(separator) && endsWithinQuotes(key, value) {
 		return fmt.Errorf("the key would be %.40q, since the separator lies within quotes; "+
-			"--format csv reads quoted cells, and --raw splits here all the same", key)
+			"--format csv reads quoted cells, and --raw splits here anyway", key)
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ func queuesCancel(a *app) *cobra.Command {
 		`Finish jobs without running them, and dismiss dead ones
 
 It does not ask, and cannot be undone. The context of a running handler ends.
-The jobs' undos run, and their children go on. 'runnel queues cancel-job' has other ways.`,
+The jobs' undos run, and their children keep running. 'runnel queues cancel-job' has more options.`,
 		`runnel queues cancel ./data --group mail --id welcome-17
 runnel queues cancel ./data --group mail --state dead --error "no such user"
 runnel queues cancel ./data --group mail --all --dry-run`)
@@ -159,7 +159,7 @@ func queuesRunNow(a *app) *cobra.Command {
 A pause and the queue's PerKey still apply. A dead job begins with attempt 1 again.
 Only the last job of an id comes back. An earlier one is finished as replaced, or as a
 duplicate if an open job has its id. A workflow that waits for a sleep, a signal, a message
-or its children goes on waiting. A note names a dead job whose work a later job of its id
+or its children keeps waiting. A note names a dead job whose work a later job of its id
 has done, so try --dry-run first.`,
 		`runnel queues run-now ./data --group mail --state retrying
 runnel queues run-now ./data --group mail --id welcome-17`)
@@ -179,7 +179,7 @@ runnel queues reschedule ./data --group mail --kind digest --delay 2h`)
 	return c
 }
 
-const filtersHelp = `It changes the jobs that match all the given filters, and succeeds also if none does.
+const filtersHelp = `It changes the jobs that match all the given filters, and succeeds even if none does.
 'runnel queues jobs' with the same filters lists them.`
 
 // jobChange is what differs between the commands that change the selected jobs.

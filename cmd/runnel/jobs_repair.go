@@ -78,14 +78,14 @@ That step and all later ones get new tokens, so their effects happen again. --dr
 It fails if that would drop children, a received message, an Undo or a step that an Undo precedes.`,
 		"runnel queues rewind ./data --group orders --id order-17 --step quote --dry-run")
 	fieldFlag(c, &req.Name, "step", "the `name` of the step, or of another call")
-	c.Flags().BoolVar(&req.DropsSignals, "drop-signals", false, "also drop the signals that the job has got since, so that it waits for new ones")
+	c.Flags().BoolVar(&req.DropsSignals, "drop-signals", false, "also drop the signals that the job has received since, so that it waits for new ones")
 	require(c, "step")
 	return c
 }
 
 func queuesRetryStep(a *app) *cobra.Command {
 	req := &ops.RepairRequest{Action: ops.ActionRetryStep}
-	return jobRepairCommand(a, req, "retry-step", "tries the step again", `Give new attempts to the step that a workflow has died of
+	return jobRepairCommand(a, req, "retry-step", "tries the step again", `Give new attempts to the step whose failure made a workflow dead
 
 run-now does not call that step again if other calls have followed its failure, as on the goroutines of an errgroup.
 No step that has succeeded runs again. --dry-run lists what has run since the failure.`,
@@ -119,7 +119,7 @@ job.Receive takes it from there. If the box has had the --key within a day, the 
 
 func queuesRemoveSignal(a *app) *cobra.Command {
 	req := &ops.RepairRequest{Action: ops.ActionRemoveSignal}
-	c := jobRepairCommand(a, req, "remove-signal", "the signal is removed", `Take a signal from a job, so that it can get another of that name
+	c := jobRepairCommand(a, req, "remove-signal", "the signal is removed", `Remove a signal from a job, so that it can receive another with that name
 
 It fails if the job has acted on the signal. Then use rewind with --drop-signals.`,
 		"runnel queues remove-signal ./data --group orders --id order-17 --name approval")

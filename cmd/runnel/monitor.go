@@ -19,7 +19,7 @@ type monitorFlags struct {
 
 func monitorCommand(a *app) *cobra.Command {
 	var f monitorFlags
-	const short = "Serve the backlog of a cluster's queues as metrics, also while no worker is up"
+	const short = "Serve the backlog of a cluster's queues as metrics, even while no worker is up"
 	c := &cobra.Command{
 		Use: "monitor --servers HOST:PORT", Short: short,
 		Long: short + `

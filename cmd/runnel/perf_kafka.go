@@ -37,7 +37,7 @@ var perfFlagHints = map[string]string{
 	"print-metrics":      "leave it out; --json prints all that is measured, and 'runnel serve --monitor' has a server's metrics",
 	"random-seed":        "leave it out; to send the same values in each run, use --payload-file",
 	"socket-buffer-size": "leave it out, since the system sizes the buffers of sockets",
-	"warmup-records":     "use --reporting-interval, and pass over the first results",
+	"warmup-records":     "use --reporting-interval, and ignore the first results",
 }
 
 // propertyWord matches a setting of a Kafka client. All such names except acks and retries have a dot, so a directory such as run=3

@@ -157,7 +157,7 @@ type jobOptions struct {
 func (o *jobOptions) addFlags(c *cobra.Command) {
 	idFlag(c, &o.id, "the job's `id`, if the input has one record")
 	fieldFlag(c, &o.kind, "kind", "the `kind` of all jobs, whose values are then their arguments in JSON")
-	c.Flags().BoolVar(&o.replaces, "replace", false, "each record replaces the open job with its id, and is no duplicate")
+	c.Flags().BoolVar(&o.replaces, "replace", false, "each record replaces the open job with its id, and is not a duplicate")
 	o.dueOptions.addFlags(c)
 }
 

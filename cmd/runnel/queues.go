@@ -219,7 +219,7 @@ func (a *app) printDeadLetter(queue ops.Text, d ops.DeadLetter) error {
 
 func queuesRedrive(a *app) *cobra.Command {
 	var req ops.DeadRequest
-	c := dirCommand("redrive", `Have dead records delivered again
+	c := dirCommand("redrive", `Deliver dead records again
 
 'runnel queues dead-letters' with the same flags shows which records these are. 'runnel queues run-now --state dead'
 does the same, and can also select by id or key.`,

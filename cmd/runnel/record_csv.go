@@ -36,7 +36,7 @@ func (o *csvOptions) addFlags(c *cobra.Command) {
 
 // addLayoutFlags adds the flags that say where the cells and the header are.
 func (o *csvOptions) addLayoutFlags(c *cobra.Command) {
-	c.Flags().Func("delimiter", "CSV: the `character` between cells (default: found)", func(s string) error {
+	c.Flags().Func("delimiter", "CSV: the `character` between cells (default: detected)", func(s string) error {
 		s = strings.ReplaceAll(s, `\t`, "\t")
 		if len(s) != 1 || !separatorLine.MatchString("sep="+s) {
 			return errors.New(`want one punctuation character, or \t`)
@@ -44,7 +44,7 @@ func (o *csvOptions) addLayoutFlags(c *cobra.Command) {
 		o.delimiter = s[0]
 		return nil
 	})
-	numberFlag(c, &o.headerLine, "header-line", 1, "CSV: the `number` of the line with the columns' names (default: found)")
+	numberFlag(c, &o.headerLine, "header-line", 1, "CSV: the `number` of the line with the columns' names (default: detected)")
 	namesFlag(c, &o.given, "columns", "CSV: the `names` of the columns, if the input has no header")
 	c.MarkFlagsMutuallyExclusive("header-line", "columns")
 }

@@ -127,7 +127,7 @@ func (a *app) verifyRemote(store remote.Store) error {
 		}
 		err = a.out.result(map[string]remoteSummary{"summary": {damaged, read.Objects, read.Bytes}}, "%s.", text)
 	}
-	return withDamage(err, damaged, "unless the key is wrong, a running writer mends the newest state; times before that may be lost")
+	return withDamage(err, damaged, "unless the key is wrong, a running writer repairs the newest state; times before that may be lost")
 }
 
 // progressStore shows on the progress line how much has been read from a store.

@@ -65,7 +65,7 @@ func (a *app) rewindCommand() *cobra.Command {
 	c := a.storeCommand("rewind", `Take a remote copy and its service back to an earlier time
 
 It restores that time into --work-dir, and makes it the newest state of the copy, under the same prefix. The writer is
-closed or fenced, and a standby or a restarted instance goes on from there, within a lease.
+closed or fenced, and a standby or a restarted instance continues from there, within a lease.
 The history stays, so a rewind can be undone.
 As after any restore, jobs that have ended since then run again. If the command is interrupted, run it again.`,
 		"runnel remote rewind s3://backups/shop --at 2026-03-01T03:00:00Z", func(store remote.Store) error {

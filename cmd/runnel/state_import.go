@@ -81,7 +81,7 @@ runnel state import ./data --processor meter --file totals.csv --table totals --
 		req.Clock = time.UnixMilli(ms).UTC()
 		return err
 	})
-	nameFlag(c, &req.Table, "table", "the file is no export, but has the rows for the table of this `name`")
+	nameFlag(c, &req.Table, "table", "the file is not an export, but has the rows for the table of this `name`")
 	im.rows.addFlags(c)
 	im.addShardFlags(c)
 	return c

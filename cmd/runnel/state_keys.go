@@ -17,7 +17,7 @@ import (
 
 // This file writes the keys and values of a processor as text, and reads keys in the same notation.
 
-const stateKeysHelp = `A key is written as the output shows it. Keep the shell away from its quotes:
+const stateKeysHelp = `A key is written as the output shows it. Protect its quotes from the shell:
   --key ann
   --key '["ann","eur"]'                   state.Key("ann", "eur")
   --key '["ann","0000000000000000007"]'   state.Key("ann", state.Number(7))

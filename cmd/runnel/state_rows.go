@@ -42,7 +42,7 @@ var (
 
 func (o *rowOptions) addFlags(c *cobra.Command) {
 	choiceFlag(c, &o.format.syntax, "format", map[string]inputSyntax{"json": jsonSyntax, "csv": csvSyntax},
-		"the `format` of the rows: csv or json (default: found)")
+		"the `format` of the rows: csv or json (default: detected)")
 	namesFlag(c, &o.keyFields, "key-field", "the `names` of the columns or JSON fields that make up the key")
 	nameFlag(c, &o.valueField, "value-field", "the `name` of the column or JSON field that is the value (default: the whole row)")
 	namesFlag(c, &o.textColumns, "text-columns", "CSV: the `names` of columns that are strings, whatever they look like")

@@ -31,7 +31,7 @@ func topicsErase(a *app) *cobra.Command {
 
 It writes a tombstone to each partition that has a value, compacts the topic, and reads it again. It cannot be undone.
 With --servers it cannot compact. It then fails until the servers have done so, so run it again later.
-It names each key that had no value, which is no error, and the places outside the topic that may still have copies.
+It names each key that had no value, which is not an error, and the places outside the topic that may still have copies.
 
 --key-file has one key on each line, as consume prints it: $'a\x00b' has a zero byte, and $'' is the empty key.
 Empty lines are skipped, and spaces belong to the key. CRLF, and UTF-16 with a byte order mark, work too.

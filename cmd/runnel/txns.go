@@ -37,7 +37,7 @@ func txnsAbort(a *app) *cobra.Command {
 	var req ops.TxnRequest
 	c := dirCommand("abort", `Abort an open transaction
 
-To its producer this looks like a transaction timeout. Readers of committed records go on.`,
+To its producer this looks like a transaction timeout. Readers of committed records continue.`,
 		"runnel txns abort ./data --transactional-id checkout-1",
 		func(dir string) error {
 			return run(a, dir, ops.AbortTxn, req, func(r ops.TxnChanged) error {

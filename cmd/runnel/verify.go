@@ -26,7 +26,7 @@ func verifyCommand(a *app) *cobra.Command {
 	return dirCommand("verify", `Read everything and report damage
 
 It changes nothing. What a crash can leave is a note, not damage.
-A processor's lost state is damage, also after a repair, until it is mended.
+A processor's lost state is damage, also after a repair, until it is restored.
 Beside a running program it checks less, and needs inspect.Serve for the metadata.
 Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
 		"runnel verify ./data",
@@ -51,7 +51,7 @@ type checkSummary struct {
 // withDamage gives repairAdvice unless only states are lost.
 func (s checkSummary) withDamage(err error, repairAdvice string) error {
 	if s.Damage == s.lostStates {
-		return withDamage(err, s.Damage, "a repair cannot bring back a processor's state, so mend it as described above")
+		return withDamage(err, s.Damage, "a repair cannot bring back a processor's state, so restore it as described above")
 	}
 	return withDamage(err, s.Damage, repairAdvice)
 }
@@ -86,7 +86,7 @@ Run an interrupted repair again. A repaired backup is a data directory, which la
 
 Records:
   The offsets of damaged or missing records become a gap, and other records keep theirs. A named producer does not
-  fill the gap. If the end of a log is lost, new records go on from the old end, or 2^31 offsets later if that is unknown.
+  fill the gap. If the end of a log is lost, new records continue from the old end, or 2^31 offsets later if that is unknown.
   A transaction that may have lost its end is aborted, unless there is proof of its commit.
   A batch's header is restored if the checksum confirms it, and an index is written again.
   A renamed segment or directory is renamed back if its name is certain, and otherwise set aside.
@@ -106,7 +106,7 @@ Metadata:
   Committed offsets and the sequences of named producers are the last readable ones, or none.
   Jobs that are not known to be finished run again, dead ones too. If a partition had jobs that were waiting, were
   dead or had an id, all its records run again from the first such job.
-  Members of groups and transactional ids are forgotten, and Kafka clients go on as after a restore.`
+  Members of groups and transactional ids are forgotten, and Kafka clients continue as after a restore.`
 
 func repairCommand(a *app) *cobra.Command {
 	var apply bool
@@ -133,9 +133,9 @@ func repairCommand(a *app) *cobra.Command {
 			case s.lostStates > 0 && !apply:
 				return s.withDamage(nil, "nothing was changed; --apply repairs the files, and then says whether state is lost")
 			case s.lostStates > 0 && s.Actions == 0:
-				return a.out.textf("The files need no repair, but state is lost: mend it as described above.")
+				return a.out.textf("The files need no repair, but state is lost: restore it as described above.")
 			case s.lostStates > 0:
-				return a.out.textf("Repaired, but state is lost: mend it as described above. The old files and a report are in %s.", s.Kept)
+				return a.out.textf("Repaired, but state is lost: restore it as described above. The old files and a report are in %s.", s.Kept)
 			case s.Actions == 0:
 				return a.out.textf("Nothing to repair.")
 			case apply:

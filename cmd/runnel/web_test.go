@@ -270,7 +270,7 @@ func TestWebMistakes(t *testing.T) {
 		"web $DIR --listen 0.0.0.0:0":                                       "give --listen a loopback address",
 		"web $DIR --listen :0":                                              "give --listen a loopback address",
 		"web $DIR --listen 7070":                                            "--listen needs host:port",
-		"web $DIR --trusted-origin ops.example.com":                         "is no origin such as",
+		"web $DIR --trusted-origin ops.example.com":                         "is not an origin such as",
 		"serve $TMP/new --listen 127.0.0.1:0 --web-trusted-origin http://a": "needs --web",
 		"web $TMP/new":                                                      "new",
 		"serve $TMP/new --listen 127.0.0.1:0 --web :0":                      "give --web a loopback address",

@@ -94,7 +94,7 @@ func TestInterrupt(t *testing.T) {
 		cmd.Wait()
 		timer.Stop()
 		if code := cmd.ProcessState.ExitCode(); !sent.Load() || code != interrupted ||
-			!strings.Contains(stderr.String(), "goes on from here") {
+			!strings.Contains(stderr.String(), "continues from here") {
 			t.Errorf("%q: exit code %d, standard output %q, standard error %q", args, code, stdout, stderr)
 		}
 		if r := serve(t, dir, 0); r.waiting != 0 {

@@ -57,7 +57,7 @@ func main() {
 		"`directory` of the bank; made if it is missing (default: a temporary one that is removed)")
 	flag.IntVar(&c.accounts, "accounts", 20, "accounts of a new bank; one that is there keeps its own")
 	flag.IntVar(&c.transfers, "transfers", 5000, "transfers that a run makes; one that will be killed makes them without end")
-	flag.IntVar(&c.kills, "kills", 0, "run until so many runs have been killed, and then once to the end")
+	flag.IntVar(&c.kills, "kills", 0, "run until this many runs have been killed, and then once to the end")
 	flag.Uint64Var(&c.seed, "seed", 0, "for transfers and moments of kills (default: another one each time)")
 	flag.Parse()
 	if flag.NArg() > 0 || c.accounts < 2 || c.transfers < 0 || c.kills < 0 {
@@ -90,7 +90,7 @@ func (c *config) main(ctx context.Context) int {
 	case err == nil:
 		return 0
 	case ctx.Err() != nil:
-		fmt.Fprintln(os.Stderr, "interrupted: with the same -dir the next run goes on from here")
+		fmt.Fprintln(os.Stderr, "interrupted: with the same -dir the next run continues from here")
 		return interrupted
 	case errors.Is(err, stream.ErrLocked):
 		fmt.Fprintf(os.Stderr, "exactly_once: another run is using %s: %v\n", c.dir, err)

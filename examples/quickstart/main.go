@@ -75,7 +75,7 @@ func main() {
 	switch {
 	case err == nil:
 	case errors.Is(err, context.Canceled):
-		fmt.Fprintln(os.Stderr, "interrupted: the next run goes on from here")
+		fmt.Fprintln(os.Stderr, "interrupted: the next run continues from here")
 		os.Exit(interrupted)
 	case errors.Is(err, stream.ErrLocked):
 		fmt.Fprintf(os.Stderr, "quickstart: another run is using %s: %v\n", *dir, err)

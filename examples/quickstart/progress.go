@@ -36,7 +36,7 @@ func newProgress(ctx context.Context, eng *stream.Engine, c stream.Consumer, top
 		p.stored.Add(o.Offset)
 	}
 	if n := p.stored.Load(); n > 0 {
-		fmt.Fprintf(w, "going on: %s lines are stored, %s of them are counted\n", humanize.Comma(n), humanize.Comma(before))
+		fmt.Fprintf(w, "continuing: %s lines are stored, %s of them are counted\n", humanize.Comma(n), humanize.Comma(before))
 	}
 	return p, nil
 }

@@ -120,7 +120,7 @@ func (c *cleaner) cleanNow(ctx context.Context, f *LogHandle, sealedEnd int64, i
 		}
 	}
 	if unreadable {
-		return fmt.Errorf("%s: %w: a segment cannot be read, and keeps all its records; runnel repair mends it",
+		return fmt.Errorf("%s: %w: a segment cannot be read, and keeps all its records; run 'runnel repair'",
 			f.p.tp, kafka.ErrCorrupt)
 	}
 	return nil

@@ -31,7 +31,7 @@ func (r *Remote) Wait(ctx context.Context, t replica.Barrier) error {
 		return nil
 	}
 	if err := r.writer.Wait(ctx, t); err != nil {
-		return r.Explain(fmt.Errorf("wait for the remote store: %w", err))
+		return r.Explain(fmt.Errorf("wait for the object store: %w", err))
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func (r *Remote) Await(ctx context.Context) error {
 	return nil
 }
 
-var errNotAssured = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
+var errNotAssured = fmt.Errorf("%w: the object store has not confirmed this instance within Remote.Lease, so a standby may "+
 	"take over", kafka.ErrLeaseLost)
 
 // CheckAssurance implements ledger.Fence. It returns an error if a standby may have taken over. Without Syncs it returns nil.
@@ -115,7 +115,7 @@ func (r *Remote) onAssuranceChange(held bool) {
 	}
 	a.Unlock()
 	if turnsAway && !r.writer.IsReplaced() { // the writer has logged that cause
-		r.b.o.Logger.Error("turning clients away until the remote store answers, since a standby may take over")
+		r.b.o.Logger.Error("turning clients away until the object store answers, since a standby may take over")
 	}
 	r.b.queues.FenceChanged()
 }

@@ -62,7 +62,7 @@ func (n *Notices) ReportSkip(s Skip, logger *slog.Logger, event func(string, kaf
 
 	message := "skipping records that retention or DeleteRecords has removed before they were read"
 	if s.To > s.LogStart {
-		message += ", and by ResetLatest all later ones too; ResetNearest would go on at the oldest"
+		message += ", and by ResetLatest all later ones too; ResetNearest would continue at the oldest record"
 	}
 	logger.Warn(message, "group", kafka.Printable(s.Group), "partition", s.TopicPartition, "from", s.From, "to", s.To,
 		"skipped", s.To-s.From, "removed", s.Removed())

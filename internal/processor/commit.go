@@ -184,7 +184,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, 
 		return 0, err
 	}
 	if first := receipt.Offset - int64(b.checkpoint.Records); first <= c.store.Mark().Offset {
-		return 0, fmt.Errorf("%s has lost its end: it goes on at offset %d, and had a checkpoint at %d",
+		return 0, fmt.Errorf("%s has lost its end: it continues at offset %d, and had a checkpoint at %d",
 			record.Topic, first, c.store.Mark().Offset)
 	}
 	return receipt.Offset, nil

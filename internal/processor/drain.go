@@ -111,7 +111,7 @@ func (l *loop) followDrain() {
 	}
 	if r := l.term.inputs.earliest(); r != nil && l.term.clock.Drain.IsOver() && !l.drain.hasRefused {
 		l.drain.hasRefused = true
-		err := fmt.Errorf("%w: %s is not handled; to go on, although closed windows can then open again, %s",
+		err := fmt.Errorf("%w: %s is not handled; to continue, although closed windows can then open again, %s",
 			fault.ErrDrained, r, l.host.source.Advice().ResetClock())
 		l.host.logger.Error("input has come after Drain", "error", err)
 		l.host.board.publish(func(s *status) { s.refused = err })

@@ -43,7 +43,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		}
 	}
 
-	cause := "the cluster removes them when it next compacts the topic, which MaxCompactionLag hastens"
+	cause := "the cluster removes them when it next compacts the topic, for which MaxCompactionLag sets a deadline"
 	if engine := internals.EngineOf(h.client); engine != nil {
 		if _, err := engine.Compact(ctx, h.config.StateTopic()); err != nil {
 			return err
@@ -122,7 +122,7 @@ func (p *Processor) checkErased(ctx context.Context, keys []string) error {
 	return err
 }
 
-var errKeptBehind = errors.New("a kept cache does not have this erasure")
+var errKeptBehind = errors.New("the keys were not erased from a cache that is kept aside")
 
 // commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
 // errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.

@@ -213,7 +213,7 @@ func (f *fetcher) add(polled []stream.Record) error {
 		switch {
 		case r.Offset < p.position.Offset:
 			return fmt.Errorf("%w: %s has lost records that were handled, and has others from offset %d on; the next call of Run "+
-				"goes on at offset %d, without the records between", fault.ErrPosition, p.tp, r.Offset, p.position.Offset)
+				"continues at offset %d, without the records between", fault.ErrPosition, p.tp, r.Offset, p.position.Offset)
 		case r.Offset < p.fetched:
 			return fmt.Errorf("%s has gone back from offset %d to %d: %w", p.tp, p.fetched, r.Offset, stream.ErrOffsetOutOfRange)
 		}

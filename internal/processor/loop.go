@@ -276,7 +276,7 @@ func (l *loop) planWake(need *watermark.Step) error {
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {
 		if t.clock.Role != watermark.Guest { // a script that followed this advice would move the clock
-			l.host.logger.Warn("processor keeps what is due and has no handler; call Handle for it before Run", "due", name)
+			l.host.logger.Warn("windows or timers are due, but have no handler and are kept; call Handle for them before Run", "due", name)
 		}
 	})
 	if !slices.Equal(names, l.unhandled) {

@@ -60,7 +60,7 @@ func (o *owner) runTerms(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
-// confirmRefusal reloads the state after an fault.ErrPosition, and returns that error only if this instance had the latest state.
+// confirmRefusal reloads the state after a fault.ErrPosition, and returns that error only if this instance had the latest state.
 // Otherwise it returns errNotOwner: an instance that was replaced without noticing has compared an old state with the next
 // owner's offsets, or has looked for input that the next owner has finished.
 func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {

@@ -98,7 +98,7 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.committed == nil && isSameTopic: // the offsets have expired
 		return s.stored.Offset, nil
 	case s.committed == nil && s.stored != nil:
-		return 0, s.refuse("has been moved or created again, and the group has no offset in it; to go on at offset N, " +
+		return 0, s.refuse("has been moved or created again, and the group has no offset in it; to continue at offset N, " +
 			s.host.resetAdvice(s.tp, "--to-offset N"))
 	case s.committed == nil && s.isAdded:
 		return 0, nil
@@ -147,7 +147,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 	if ends[s.tp].Offset < stored { // the partition has lost its end, so this is the way out of errOutOfRange
 		return s.adoptCommitted(), nil
 	}
-	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to go on where the state is, "+
+	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to continue where the state is, "+
 		"%s; to compute everything again, %s", stored, committed, s.host.source.Advice().Rewrite(), s.host.source.Advice().Recompute()))
 }
 
@@ -156,7 +156,7 @@ func (s *start) adoptCommitted() int64 {
 	if s.stored != nil {
 		from = fmt.Sprint(s.stored.Offset)
 	}
-	s.host.logger.Warn("processor goes on where its group's offset was set", "partition", s.tp, "from", from, "to", s.committed.Offset)
+	s.host.logger.Warn("processor continues at the offset to which its group was moved", "partition", s.tp, "from", from, "to", s.committed.Offset)
 	return s.committed.Offset
 }
 
@@ -181,7 +181,7 @@ func (h *host) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offs
 		return err
 	}
 	if first := starts[tp].Offset; offset < first {
-		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to go on without them, %s",
+		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to continue without them, %s",
 			fault.ErrPosition, offset, first-1, tp, h.resetAdvice(tp, "--to-earliest"))
 	}
 	ends, err := h.admin.EndOffsets(ctx, tp)
@@ -189,7 +189,7 @@ func (h *host) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offs
 		return err
 	}
 	if end := ends[tp].Offset; offset > end {
-		return fmt.Errorf("%w: %s was read up to offset %d, and now ends at %d; to go on without the lost records, %s",
+		return fmt.Errorf("%w: %s was read up to offset %d, and now ends at %d; to continue without the lost records, %s",
 			fault.ErrPosition, tp, offset, end, h.resetAdvice(tp, "--to-latest"))
 	}
 	return fmt.Errorf("%s has lost records that were not committed yet: %w", tp, stream.ErrOffsetOutOfRange)

@@ -84,7 +84,7 @@ func (a admin) checkSeesAllTxns(ctx context.Context) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("it takes Describe on all transactional ids to tell: %w", err)
+		return fmt.Errorf("checking that requires Describe on all transactional ids: %w", err)
 	}
 	const coordinatorsTopic = "__transaction_state"
 	m, _ := readMetadata(ctx, a.conn, []string{coordinatorsTopic}) // few clients may see it
@@ -147,7 +147,7 @@ func (a admin) writeAbortMarker(ctx context.Context, txn stream.ProducerInfo) er
 		return errNoResponse
 	})
 	if errors.Is(err, ErrAccessDenied) {
-		return fmt.Errorf("only a marker can end the transaction, which takes Alter or ClusterAction on the cluster: %w", err)
+		return fmt.Errorf("only a marker can end the transaction, which requires Alter or ClusterAction on the cluster: %w", err)
 	}
 	return err
 }

@@ -369,7 +369,7 @@ func TestRemovedMarker(t *testing.T) {
 		config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: true}
 		co := newConsumer(t, c, config)
 		kit.Eq(t, "records", len(kit.Must(co.Poll(ctx, 100))(t)), either(c, 100, 0))
-		kit.Eq(t, "warnings", o.Count("ResetNearest would go on"), either(c, 0, 1))
+		kit.Eq(t, "warnings", o.Count("ResetNearest would continue"), either(c, 0, 1))
 		kit.Check(t, co.Close(ctx))
 
 		config.Reset = stream.ResetNearest

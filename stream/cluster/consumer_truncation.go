@@ -189,7 +189,7 @@ func (c *consumer) truncate(pc *partitionConsumer, end int64) {
 		c.discard(pc)
 		return
 	}
-	c.client.options.Logger.Warn("the log has lost records that were read; going on after the last that survives",
+	c.client.options.Logger.Warn("the log has lost records that were read; continuing after the last surviving record",
 		"group", kafka.Printable(c.config.Group), "partition", pc.tp, "offset", pc.position, "end", end)
 	pc.lost = lostRecords{from: end, to: pc.position, epoch: pc.epoch}
 	c.moveTo(pc, end, true)

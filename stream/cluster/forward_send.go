@@ -103,7 +103,7 @@ func (f *forwarder) partitionsOfTarget(ctx context.Context, local stream.TopicIn
 		return 0, err
 	}
 	if target.id == local.ID {
-		return 0, fmt.Errorf("%w: topic %s is the engine's own, so its records would go round for ever", kafka.ErrInvalidConfig, local.Name)
+		return 0, fmt.Errorf("%w: topic %s is the engine's own, so its records would be forwarded in a loop", kafka.ErrInvalidConfig, local.Name)
 	}
 	return len(target.leaders), nil
 }

@@ -168,7 +168,7 @@ func TestClockSteps(t *testing.T) {
 		r.skew.Add(int64(-2 * day))
 		time.Sleep(2 * day)
 		r.requireTicks("4 03:00")
-		kit.Contains(r.t, r.log.String(), "the clock has gone back")
+		kit.Contains(r.t, r.log.String(), "the clock moved back")
 		time.Sleep(day)
 		r.requireTicks("4 03:00, 5 03:00")
 	})

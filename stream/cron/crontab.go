@@ -93,7 +93,7 @@ func (e expression) adviceForDays(crontab calendar) string {
 			return "for a crontab's days, write " + candidate.String()
 		}
 	}
-	return fmt.Sprintf("for a crontab's days, write %s and let the handler pass over days of the month other than %s; "+
+	return fmt.Sprintf("for a crontab's days, write %s and let the handler skip days of the month other than %s; "+
 		"MON#1,MON#3 is a month's first and third Monday", byWeekday, e[dayField])
 }
 

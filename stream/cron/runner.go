@@ -185,7 +185,7 @@ func (r *runner) awaitTick(ctx context.Context) (int64, error) {
 		}
 		if now < r.done-tolerance && !warned {
 			warned = true
-			r.logger.Warn("cron: the clock has gone back, and the job waits for it; under a new name it would not",
+			r.logger.Warn("cron: the clock moved back, so the job is paused; rename the job to resume it now",
 				"now", r.schedule.timeOf(now), "until", r.schedule.timeOf(next))
 		}
 		if !chans.Sleep(ctx, r.clock.until(next, r.probe.inVirtualTime())) {

@@ -82,7 +82,7 @@ func (s *Scheduler) step(ctx context.Context) (wait time.Duration, err error) {
 func (s *Scheduler) warnOfClock(now int64) {
 	isBehind := now < s.table.latestDone-tolerance
 	if isBehind && !s.hasWarned {
-		s.logger.Warn("cron: the clock has gone back, and jobs wait for it; one that is removed and set again does not",
+		s.logger.Warn("cron: the clock moved back, so jobs are paused; remove a job and set it again to resume it now",
 			"now", time.Unix(now, 0).UTC(), "until", time.Unix(s.table.latestDone, 0).UTC())
 	}
 	s.hasWarned = isBehind

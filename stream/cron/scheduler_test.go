@@ -511,7 +511,7 @@ func TestClockOfASchedulerWasAhead(t *testing.T) {
 		r.requireTicks("21 00:00")
 		r.skew.Store(0)
 		time.Sleep(2 * time.Hour)
-		kit.Contains(r.t, r.log.String(), "the clock has gone back")
+		kit.Contains(r.t, r.log.String(), "the clock moved back")
 		kit.Check(r.t, s.Remove(r.t.Context(), hourly.Name))
 		kit.Check(r.t, s.Set(r.t.Context(), hourly))
 		time.Sleep(time.Hour)

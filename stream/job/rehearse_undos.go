@@ -99,7 +99,7 @@ func (c *undoCheck) check(ctx context.Context, undo *query.HeldUndo) Finding {
 	kind := kindOf(undo.Headers)
 	misfit = fmt.Errorf("its undo %.100q of kind %.255q: %w", undo.Name, kind, misfit)
 	if cause := c.exemption(kind); cause != "" {
-		q.logger.Warn("this program cannot run an undo of a job, which is no finding of the rehearsal", "queue", q.config.Group,
+		q.logger.Warn("this program cannot run an undo of a job, which the rehearsal does not report as a finding", "queue", q.config.Group,
 			"id", c.holder.ID, "cause", cause, "error", misfit)
 		return Finding{}
 	}

@@ -65,7 +65,7 @@ func (a *attempt) warnIfStepFailed(next string) {
 	a.mu.failedStep = ""
 	a.mu.Unlock()
 	if failed != "" && failed != next && a.queue.isFirstWarning(a.kind, "step") {
-		a.queue.logger.Warn("handler goes on after a failed job.Step, which runs again in a replay and may then succeed; use job.Try",
+		a.queue.logger.Warn("handler continues after a failed job.Step, which runs again in a replay and may then succeed; use job.Try",
 			a.logAttrs("step", strings.TrimPrefix(failed, callnote.Name(callnote.Step, "")))...)
 	}
 }

@@ -156,10 +156,10 @@ func TestImportOfAPassedExport(t *testing.T) {
 		r.settle()
 		kit.Check(r, in.Erase(r.Context(), "b"))
 		in.stop()
-		r.wantRefused(file, replace, state.ErrImportConflict, "no export of the present state")
+		r.wantRefused(file, replace, state.ErrImportConflict, "not an export of the present state")
 		r.wantRefused(`{"key":"a","value":1}`, state.ImportOptions{Replace: true, Table: "sums"}, state.ErrImportConflict, "would be lost")
 		r.config.Name = "q"
-		r.wantRefused(file, state.ImportOptions{}, state.ErrImportConflict, "has gone on")
+		r.wantRefused(file, state.ImportOptions{}, state.ErrImportConflict, "has committed changes")
 		kit.Contains(r, r.mustImport(file, state.ImportOptions{Recompute: true, DryRun: true}), "lacks the last", "erase them again")
 		r.config.Name = "p"
 		kit.Contains(r, r.mustImport(file, force), "handled again", "erase them again")

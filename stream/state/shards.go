@@ -52,7 +52,7 @@ func NewShards(c stream.Client, config Config, n int, setup func(p *Processor)) 
 	case n < 1 || n > MaxShards:
 		return nil, fault.Invalid("a processor has 1 to %d shards, and not %d", MaxShards, n)
 	case config.Topic.Partitions%n != 0:
-		return nil, fault.Invalid("Topic.Partitions is %d, which is no multiple of %d shards", config.Topic.Partitions, n)
+		return nil, fault.Invalid("Topic.Partitions is %d, which is not a multiple of %d shards", config.Topic.Partitions, n)
 	}
 	s := &Shards{inner: processor.NewShards(c, full, n)}
 	for _, shard := range s.inner.All() {

@@ -141,7 +141,7 @@ func TestSplitRefuses(t *testing.T) {
 		r.wantRefused(file, splitInto(4), state.ErrImportConflict, "catch up first")
 		r.mustImport(file, with(func(o *state.ImportOptions) { o.AllowMisplaced, o.DryRun = true, true }))
 		r.runToEnd(2)
-		r.wantRefused(file, replace, state.ErrImportConflict, "no export of the present state")
+		r.wantRefused(file, replace, state.ErrImportConflict, "not an export of the present state")
 
 		file = r.export()
 		r.wantRefused(file, with(func(o *state.ImportOptions) { o.ByKey = nil }), invalid, `["sums" "pairs" "daily"]`)

@@ -65,7 +65,7 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 		t.Fatalf("streamtest: WithStepFaults is an option of Torture")
 	}
 	if c.faults {
-		t.Fatalf("streamtest: WithFaults is an option of Torture; set single faults with FailNextCommit and its kin")
+		t.Fatalf("streamtest: WithFaults is an option of Torture; set single faults with helpers such as FailNextCommit")
 	}
 	o := c.o
 	if o.Logger == nil {

@@ -241,7 +241,7 @@ func (c *campaign) runUntilFailure(t *testing.T, runs int) string {
 			continue
 		}
 		if c.replayFault.name != "" && !r.steps.hasStruck() {
-			return fmt.Sprintf("Torture: the workload has not come to %v, which %s names", c.replayFault.at, faultVariable)
+			return fmt.Sprintf("Torture: the workload has not reached %v, which %s names", c.replayFault.at, faultVariable)
 		}
 		if i == 0 && r.steps != nil && c.replay == 0 && c.replayFault.name == "" && !r.skipped.Load() {
 			if failure := c.runStepFaults(t, r.steps.calls); failure != "" {

@@ -137,6 +137,6 @@ func (c *campaign) runStepFaults(t *testing.T, calls []kindCall) string {
 			}
 		}
 	}
-	t.Logf("Torture: %d runs with faults at %d calls of workflows passed; %d did not come to their call", runs, len(calls), missed)
+	t.Logf("Torture: %d runs with faults at %d calls of workflows passed; %d did not reach their call", runs, len(calls), missed)
 	return ""
 }

@@ -73,7 +73,7 @@ func TestTrustedOrigins(t *testing.T) {
 		{"https://ops.example.com", "http://ops.example.com", http.StatusForbidden, "TrustedOrigins"},
 		{"http://ops.example.com", "null", http.StatusForbidden, "only from the page itself"},
 		{"", "", http.StatusForbidden, `"" is no origin`},
-		{"ops.example.com:8080", "", http.StatusForbidden, "is no origin"},
+		{"ops.example.com:8080", "", http.StatusForbidden, "is not an origin"},
 		{"http://*.example.com", "", http.StatusForbidden, "must name one host"},
 		{"http://ops.example.com/runnel/", "", http.StatusForbidden, "write http://ops.example.com\n"},
 	} {

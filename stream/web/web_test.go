@@ -28,7 +28,7 @@ func requireLinksWork(t *testing.T, h http.Handler, more ...string) {
 			t.Errorf("%s: status %d, %q", address, w.Code, find(titles, w.Body.String()))
 		}
 		page := w.Body.String()
-		if strings.Contains(page, "Nothing to change") && !strings.Contains(page, "go on waiting") {
+		if strings.Contains(page, "Nothing to change") && !strings.Contains(page, "keep waiting") {
 			t.Errorf("%s selects no job", address)
 		}
 		isNewSearch := strings.Contains(address, "search=records") && !strings.Contains(address, "from=")

@@ -166,7 +166,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	}
 	if err := c.b.Remote.CheckAssurance(); err != nil && c.syncsFirst(call) {
 		// Otherwise a client without idempotence would add a duplicate with each retry of a long outage.
-		return refusef(kerr.NotEnoughReplicas, "the remote store cannot be reached")
+		return refusef(kerr.NotEnoughReplicas, "the object store cannot be reached")
 	}
 	t, answer := &call.resp.Topics[b.topic], call.answer(b)
 	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, answer.Partition)

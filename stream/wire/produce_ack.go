@@ -128,7 +128,7 @@ func (c *conn) awaitRemote(p *produceCall) {
 	for i := range p.batches {
 		if b := &p.batches[i]; b.isUnsynced() {
 			b.unsynced = nil
-			p.fail(b, refusef(kerr.RequestTimedOut, "the remote store has not confirmed the records"))
+			p.fail(b, refusef(kerr.RequestTimedOut, "the object store has not confirmed the records"))
 		}
 	}
 }

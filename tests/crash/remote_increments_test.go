@@ -139,7 +139,7 @@ func (h *remoteHistory) setDisk(disk *vfs.Sim) {
 
 // replaceWriter ends the writer in some way, and opens its directory or an empty one.
 func (h *remoteHistory) replaceWriter() {
-	if strings.Contains(h.writer.log.String(), "cannot capture") {
+	if strings.Contains(h.writer.log.String(), "cannot read the engine's changes") {
 		h.t.Error("a healthy engine has reported that it cannot be captured")
 	}
 	if chance(h.r, 0.4) {

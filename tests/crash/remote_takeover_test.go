@@ -167,7 +167,7 @@ func TestRemoteStandbyGivesUp(t *testing.T) {
 		cutOff := withTimeout(2 * remoteLease).standBy()
 		cutOff.view.SetDown(true)
 		kit.ErrorOf(t, "cut off", cutOff.result(2*remoteLease), memstore.ErrDown)
-		kit.Eq(t, "lines about the outage", strings.Count(cutOff.log.String(), "cannot use the remote store"), 1)
+		kit.Eq(t, "lines about the outage", strings.Count(cutOff.log.String(), "cannot use the object store"), 1)
 
 		kit.Check(t, writer.confirm(2))
 		writer.kill()

@@ -81,7 +81,7 @@ func TestRemoteOutageHoldsNoLog(t *testing.T) {
 					time.Sleep(5 * time.Second)
 					writer.view.SetDown(false)
 					s.requireCopy(writer)
-					kit.Eq(t, "reported as a fault", strings.Contains(writer.log.String(), "cannot capture"), false)
+					kit.Eq(t, "reported as a fault", strings.Contains(writer.log.String(), "cannot read the engine's changes"), false)
 				})
 			})
 		}
@@ -147,7 +147,7 @@ func TestRemoteDropsACaptureOfFailedMetadata(t *testing.T) {
 			}
 			writer.disk.Inject(nil)
 			s.requireCopy(writer)
-			kit.Eq(t, "R1: a capture was dropped", strings.Contains(writer.log.String(), "cannot capture"), true)
+			kit.Eq(t, "R1: a capture was dropped", strings.Contains(writer.log.String(), "cannot read the engine's changes"), true)
 		})
 	}
 }

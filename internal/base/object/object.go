@@ -38,7 +38,7 @@ func isForbidden(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '
 // CheckName returns an error that matches ErrInvalidConfig unless IsName.
 func CheckName(name string) error {
 	if !IsName(name) {
-		return fmt.Errorf(`%w: %.300q is no name of an object: use up to %d of a-z, 0-9 and "-", with single "/" between parts`,
+		return fmt.Errorf(`%w: %.300q is not a valid name of an object: use up to %d of a-z, 0-9 and "-", with single "/" between parts`,
 			kafka.ErrInvalidConfig, name, maxNameBytes)
 	}
 	return nil

@@ -207,7 +207,7 @@ func (c *client) attempt(
 	defer cancel()
 	result := make(chan error, 1)
 	go func() {
-		err := errors.New("the store has ended its goroutine")
+		err := errors.New("a method of the store has called runtime.Goexit")
 		defer func() {
 			if v := recover(); v != nil {
 				err = fmt.Errorf("the store has panicked: %v", v)

@@ -87,7 +87,7 @@ func (l local) check(head *header, s *Settings) error {
 		return nil
 	case l.lineage.Rewound || l.lineage == meta.Lineage{}:
 		return fmt.Errorf("%w: the directory was restored from a backup or to an earlier time, and the remote copy has "+
-			"gone on since; %s; 'runnel remote rewind' takes the copy itself back", kafka.ErrInvalidConfig, advice)
+			"changed since; %s; 'runnel remote rewind' takes the copy itself back", kafka.ErrInvalidConfig, advice)
 	case l.lineage.Chain != "" && l.lineage.Chain != head.Chain:
 		return fmt.Errorf("%w: the directory was last used with another store or prefix, and may be newer than this "+
 			"remote copy; go back to that prefix, or else: %s", kafka.ErrInvalidConfig, advice)

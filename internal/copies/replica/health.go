@@ -24,12 +24,12 @@ const (
 )
 
 var faultMessages = [faults]struct{ begins, ends string }{
-	storeFault:   {"cannot write to the remote store; will retry", "the remote store works again"},
-	uploadFault:  {"cannot upload to the remote store; will retry", "an upload to the remote store has succeeded again"},
-	copyFault:    {"the remote copy cannot be restored; sending what it lacks again", "the remote copy is whole again"},
-	captureFault: {"cannot capture the engine for the remote copy; will retry", "the engine can be captured again"},
+	storeFault:   {"cannot write to the object store; will retry", "the object store works again"},
+	uploadFault:  {"cannot upload to the object store; will retry", "an upload to the object store has succeeded again"},
+	copyFault:    {"the remote copy cannot be restored; sending what it lacks again", "the remote copy is repaired"},
+	captureFault: {"cannot read the engine's changes for the remote copy; will retry", "the engine's changes can be read again"},
 	stallFault:   {"the remote copy waits for the disk", "the disk answers again"},
-	baseFault:    {"cannot tidy the remote copy; will retry", "the remote copy can be tidied again"},
+	baseFault:    {"cannot pack or delete old objects of the remote copy; will retry", "old objects of the remote copy can be packed and deleted again"},
 }
 
 // health is how well a writer keeps up. It logs changes.

@@ -71,7 +71,7 @@ func (k *kmsKey) isDue() bool {
 func (k *kmsKey) noteRefusal(cause error) {
 	k.mu.Lock()
 	isNew := k.mu.refusal == nil
-	k.mu.refusal = fmt.Errorf("the copy goes on without its KMS key: %w", cause)
+	k.mu.refusal = fmt.Errorf("the copy continues without its KMS key: %w", cause)
 	k.mu.retryAt = time.Now().Add(keyRetryInterval)
 	if k.mu.hasWorked {
 		k.mu.lapse = fmt.Errorf("the copy has stored objects without its KMS key: %w", cause)
@@ -79,7 +79,7 @@ func (k *kmsKey) noteRefusal(cause error) {
 	}
 	k.mu.Unlock()
 	if isNew {
-		k.logger.Error("the remote store refuses the KMS key; the copy goes on without it, and will try it again", "error", cause)
+		k.logger.Error("the object store refuses the KMS key; the copy continues without it, and will try it again", "error", cause)
 	}
 }
 
@@ -90,7 +90,7 @@ func (k *kmsKey) noteSuccess() {
 	k.mu.hasWorked = true
 	k.mu.Unlock()
 	if wasRefused {
-		k.logger.Info("the remote store accepts the KMS key again; the objects that were stored without it stay so")
+		k.logger.Info("the object store accepts the KMS key again; the objects that were stored without it are not encrypted again")
 	}
 }
 

@@ -262,7 +262,7 @@ func (p *pins) remove(w *Writer) {
 // until the next attempt.
 func RemovePins(dir datadir.Dir) { _ = vfs.RemoveTree(dir.FS, dir.Join(datadir.RemotePins)) }
 
-var errPinsTakeSpace = errors.New("the disk is nearly full, and files that wait for the remote store take space")
+var errPinsTakeSpace = errors.New("the disk is nearly full, and files that wait for the object store take space")
 
 // checkAbort returns an error, which ends the upload, if the upload keeps the engine from repairing its metadata store, or from
 // freeing space that it needs.

@@ -71,7 +71,7 @@ func (s *standby) mayAsk(ctx context.Context) (bool, error) {
 		}
 		s.penalty = penalty{term: head.Term, until: lastAt + wait.Milliseconds(), latest: time.Now().Add(wait)}
 		if left := time.Duration(s.penalty.until-head.Written) * time.Millisecond; left > 0 {
-			s.o.Logger.Warn("this rank has ended soon after it took over, so it waits before it asks again",
+			s.o.Logger.Warn("an instance of this rank stopped soon after it took over, so this one waits before it asks for a handover",
 				"rank", s.o.Rank, "failures", failures, "wait", min(left, wait).Round(time.Second))
 		}
 	}

@@ -68,7 +68,7 @@ func (s *standby) replaceData(ctx context.Context, d *download) error {
 			return err
 		}
 	default:
-		s.o.Logger.Info("the remote copy has all records of this directory, and has gone on; bringing it up to date")
+		s.o.Logger.Info("the remote copy has all records of this directory, and newer ones; bringing the directory up to date")
 	}
 	s.forgetData()
 	return d.start(matches)
@@ -184,7 +184,7 @@ func sizeOfTree(fsys vfs.FS, dir string) (size int64) {
 
 func (s *standby) setAllAside(ctx context.Context, d *download, matches fileSizes) error {
 	aside := s.o.Dir.Join(datadir.Superseded)
-	s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside", "to", aside)
+	s.o.Logger.Warn("another instance has written to the remote copy; moving this directory's data aside", "to", aside)
 	if err := s.removeSuperseded(); err != nil {
 		return err
 	}

@@ -203,7 +203,7 @@ func (s *rewriteSource) read(r *rewrite, i int, position int64) ([]byte, error) 
 	case r.lifetime() == untilReplaced:
 		s.lostHints[r.dir] = append(s.lostHints[r.dir], r.name)
 	default:
-		s.w.o.Logger.Error("the remote copy has damage that the directory cannot mend", "partition", r.dir, "error", err)
+		s.w.o.Logger.Error("the remote copy has damage that the directory cannot repair", "partition", r.dir, "error", err)
 	}
 	return nil, nil
 }

@@ -82,7 +82,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		mayDoWithout := isOutage(err) && !s.o.Sync && s.mayBeLastWriter()
 		switch {
 		case mayDoWithout && s.hasWaitedForTheStore():
-			s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
+			s.o.Logger.Warn("the object store does not answer; opening without it", "error", err)
 			w := newWriter(s.o, s.follower.client, s.local)
 			w.health.set(storeFault, err)
 			return w, nil
@@ -161,7 +161,7 @@ func (s *standby) awaitRepair(ctx context.Context, damage error) bool {
 		return false
 	}
 
-	s.o.Logger.Error("the remote copy has damage; waiting for its writer to mend it", "error", damage)
+	s.o.Logger.Error("the remote copy has damage; waiting for its writer to repair it", "error", damage)
 	last, heardAt := f.head.Number, time.Now()
 	for !s.hasTimedOut() && time.Since(heardAt) <= s.o.Lease && chans.Sleep(ctx, s.o.Lease/heartbeatsPerLease) {
 		if f.isOvertaken(ctx, damage) {
@@ -178,7 +178,7 @@ func (s *standby) awaitRepair(ctx context.Context, damage error) bool {
 func (s *standby) reportOutage(err error) {
 	if !s.toldOfOutage {
 		s.toldOfOutage = true
-		s.o.Logger.Error("the standby cannot use the remote store; will retry", "error", err)
+		s.o.Logger.Error("the standby cannot use the object store; will retry", "error", err)
 	}
 }
 

@@ -117,7 +117,7 @@ func (t *tail) measure(dir datadir.Dir, shared int64) error {
 // setTailsAside copies each tail into a segment of its own.
 func (s *standby) setTailsAside(unsent tails) error {
 	fsys, logs := s.o.Dir.FS, path.Join(s.o.Dir.Join(datadir.Superseded), datadir.Topics)
-	s.o.Logger.Warn("the remote copy has gone on without this directory, and there is no room for both; keeping only the records "+
+	s.o.Logger.Warn("another instance has written to the remote copy, and the disk has no room for both versions; keeping only the records "+
 		"that the copy lacks, for 'runnel dump' and 'runnel import'", "in", logs, "bytes", unsent.size)
 	if err := s.removeSuperseded(); err != nil {
 		return err

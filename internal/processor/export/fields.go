@@ -70,7 +70,7 @@ func (i *instant) UnmarshalJSON(encoded []byte) error {
 	millis, err := strconv.ParseInt(string(encoded), 10, 64)
 	isOrdinary := millis > lastBeforeText && millis < firstBeyondText
 	if err != nil || isOrdinary || millis > 2*form.Farthest || millis < -2*form.Farthest {
-		return fmt.Errorf(`%.50s is no time such as "2026-01-31T12:00:00Z"`, encoded)
+		return fmt.Errorf(`%.50s is not a time such as "2026-01-31T12:00:00Z"`, encoded)
 	}
 	*i = instant{millis, true}
 	return nil

@@ -14,7 +14,7 @@ import (
 
 // Package state exports these errors, and explains them.
 var (
-	ErrPosition    = errors.New("the processor cannot tell where its input goes on")
+	ErrPosition    = errors.New("the processor cannot resume: its state does not match the input's offsets")
 	ErrUndecodable = errors.New("a stored value does not decode")
 	ErrLate        = errors.New("the window has closed")
 	ErrDrained     = errors.New("the processor has been drained, so its state is final")

@@ -164,10 +164,10 @@ func (im *importer) checkOverwriting(ctx context.Context, s *stage) error {
 		}
 		if !isIntact {
 			return fmt.Errorf("%w: the file lacks the last %d commits of processor %s, whose topic is damaged; export from a cache "+
-				"that has them, or to go on without them, %s", ErrConflict, last.Number-s.header.Number, name, forceHint)
+				"that has them, or to continue without them, %s", ErrConflict, last.Number-s.header.Number, name, forceHint)
 		}
 	}
-	return fmt.Errorf("%w: the file is no export of the present state of processor %s, all of which would be lost; run %s to "+
+	return fmt.Errorf("%w: the file is not an export of the present state of processor %s, all of which would be lost; run %s to "+
 		"keep a copy, and then either import that copy with your changes, or %s", ErrConflict, name,
 		im.target.Advice().Command("export", "--file", name+"-present.jsonl"), forceHint)
 }
@@ -193,7 +193,7 @@ func (im *importer) checkSource(ctx context.Context, shard form.Shard) error {
 			return err
 		}
 		if isIntact {
-			return fmt.Errorf("%w: processor %s has gone on since this export; run %s and import that file, or %s", ErrConflict,
+			return fmt.Errorf("%w: processor %s has committed changes since this export; run %s and import that file, or %s", ErrConflict,
 				h.Processor, source.Advice().Command("export", "--file", h.Processor+"-present.jsonl"), forceHint)
 		}
 	}

@@ -157,7 +157,7 @@ func (c *Writing) NoteLate(what, key string, at time.Time) {
 		c.LateFor = cmp.Or(c.LateFor, what)
 		return
 	}
-	c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to go on without it, return stream.Reject(tx.Err())",
+	c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to continue without it, return stream.Reject(tx.Err())",
 		fault.ErrLate, what, key, form.FormatTime(form.Millis(at))))
 }
 

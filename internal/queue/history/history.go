@@ -191,7 +191,7 @@ func (h *History) reportShed(jobs int64) {
 // WarnOfShed logs the number of jobs that have been shed since the last warning, if any.
 func (h *History) WarnOfShed() {
 	if h.unreported > 0 {
-		h.queue.Logger.Warn("the disk is short of room, so the oldest jobs have left the history before KeepFinished", "queue", h.queue.Name,
+		h.queue.Logger.Warn("the disk is nearly full, so the oldest jobs were deleted from the history before KeepFinished", "queue", h.queue.Name,
 			"jobs", h.unreported)
 		h.unreported = 0
 	}

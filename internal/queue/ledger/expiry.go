@@ -62,7 +62,7 @@ func (q *Queue) observeClock() {
 		q.resumeGuard()
 	}
 	if ahead := g.Observe(readingOf(q.Now)); ahead > 0 && wasTrusted && !q.IsReadOnly {
-		q.Logger.Warn("wall clock jumped forward, or the queue has rested for long; its expired jobs stay on the disk for now",
+		q.Logger.Warn("wall clock jumped forward, or the queue was unused for a long time; its expired jobs stay on the disk for now",
 			"queue", q.Name, "ahead", ahead)
 	}
 }

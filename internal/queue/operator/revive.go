@@ -230,7 +230,7 @@ func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules
 func logNotRevived(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 	message := "dead job is dropped as a duplicate, since another job has its id"
 	if e.IsSuperseded {
-		message = "dead job is finished as replaced, since a later job has had its id"
+		message = "dead job is finished as replaced, since a later job has used its id"
 	}
 	p.Queue.Drops.Warn(message, "queue", p.Queue.Name, "id", job.ID, "partition", p.TP, "offset", job.Offset, "reason", job.Reason)
 }

@@ -81,7 +81,7 @@ func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ err
 		}
 		return o.deliverAhead(&letter, dropped, true)
 	case cameWithStart:
-		q.Drops.Warn("message is dropped again, since it has had its chance to start a job", "queue", q.Name, "id", letter.ID,
+		q.Drops.Warn("message is dropped again, since a message starts at most one job", "queue", q.Name, "id", letter.ID,
 			"box", letter.Box)
 		return 0, nil
 	case noJob != nil:

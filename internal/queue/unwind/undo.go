@@ -62,7 +62,7 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 		return waits, err
 	}
 	if job.Outcome != jobtable.Succeeded {
-		q.Drops.Warn("undo has not succeeded, and the next one goes on", "queue", q.Name, "id", e.ID, "undo", undo.Name,
+		q.Drops.Warn("undo has not succeeded; continuing with the next undo", "queue", q.Name, "id", e.ID, "undo", undo.Name,
 			"outcome", timeline.OutcomeOf(job.Outcome))
 	}
 	return goesOn, nil
@@ -138,7 +138,7 @@ func WarnOfForgottenUndos(p *ledger.Partition) {
 		return
 	}
 	if _, hasNotes, _ := p.Table.FirstJobWithNotes(0); hasNotes || p.Table.Spans(jobtable.ByOffset) > 0 {
-		p.Queue.Drops.Warn("queue forgets the jobs of a partition, and any undos of theirs do not run", "queue", p.Queue.Name, "partition", p.TP)
+		p.Queue.Drops.Warn("queue forgets the jobs of a partition, and their undos do not run", "queue", p.Queue.Name, "partition", p.TP)
 	}
 }
 

@@ -78,7 +78,7 @@ func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition)
 func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
 	if e.Kind == rules.Classified && e.IsDuplicate && job.Is(jobtable.IsChild) {
 		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id; "+
-			"the children of a cancelled or replaced parent go on, unless CancelTree has cancelled it", "queue", u.queue.Name, "id", job.ID)
+			"the children of a cancelled or replaced parent keep running, unless CancelTree has cancelled it", "queue", u.queue.Name, "id", job.ID)
 	}
 	if !old.Is(jobtable.HasNotes) {
 		return

@@ -109,14 +109,14 @@ func (d *diagnosis) lostSends() {
 		switch tx := s.sender.txn; {
 		case s.receipt.Duplicate:
 			d.add("sequence used twice", "%v was dropped as a duplicate, because producer %q had reached its Sequence %d "+
-				"with other records. Take sequences from the source, or go on from LastSequence.",
+				"with other records. Take sequences from the source, or continue from LastSequence.",
 				s, s.sender.config.Name, s.sequence)
 		case tx != nil:
 			if next := d.wentOn(tx.commit.began); tx.commitErr != nil && next != "" {
-				d.add("lost error", "%v failed (%v), and the program went on to %s.", tx.commit, tx.commitErr, next)
+				d.add("lost error", "%v failed (%v), and the program continued to %s.", tx.commit, tx.commitErr, next)
 			}
 		case s.err != nil && d.wentOn(s.ended) != "":
-			d.add("lost error", "%v failed (%v) and is not in the log, but the program went on to %s.",
+			d.add("lost error", "%v failed (%v) and is not in the log, but the program continued to %s.",
 				s, s.err, d.wentOn(s.ended))
 		case (s.ended == never || s.err != nil) && s.returned < d.crash && s.call.name == "Produce":
 			outcome := "had no outcome at the crash"
@@ -124,7 +124,7 @@ func (d *diagnosis) lostSends() {
 				outcome = fmt.Sprintf("failed (%v)", s.err)
 			}
 			if next := d.wentOn(s.returned); next != "" {
-				outcome += ", but the program had gone on to " + next
+				outcome += ", but the program had continued to " + next
 			}
 			d.add("outcome not awaited", "%v %s. It is not in the log. Wait for the callback and check its error.", s, outcome)
 		case s.err == nil && s.ended < d.crash && s.receipt.Acks != stream.AcksSynced && (d.missing(s) || !d.placed(s)):
@@ -288,7 +288,7 @@ func (d *diagnosis) skippedInput() {
 		for _, x := range d.deliveries {
 			if x.poll.ended < d.crash && x.poll.finished > d.crash && x.reader.config.Group == r.config.Group &&
 				slices.Contains(missed, d.final.log.at(x.position)) {
-				d.add("offsets kept by hand", "%v was in work at the crash, and %v then passed over it. "+
+				d.add("offsets kept by hand", "%v was in work at the crash, and %v then skipped it. "+
 					"Store the position in one step with the work.", x.stored, r.seek)
 			}
 		}

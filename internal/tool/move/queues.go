@@ -300,7 +300,7 @@ func (r *run) checkLosses(queues []Queue) error {
 	if refusal.Len() == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w:\n%sto switch all the same, set MoveOptions.AcceptQueueLoss\n"+
+	return fmt.Errorf("%w:\n%sto switch anyway, set MoveOptions.AcceptQueueLoss\n"+
 		"to keep each job in its state, set MoveOptions.FullQueues", ErrQueueLoss, &refusal)
 }
 

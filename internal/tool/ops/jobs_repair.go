@@ -131,7 +131,7 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 	case job.State == stream.JobFinished:
 		return Repaired{}, nil, refusal("the job is finished")
 	case req.State != 0 && req.State != job.State:
-		return Repaired{}, nil, refusal("the job has moved on, and is %s now", job.Word())
+		return Repaired{}, nil, refusal("the job's state has changed, and it is %s now", job.Word())
 	}
 	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
 	if req.Action.revives() && isRepeat(ctx, r.jobs(r.queue), &job.Job, r.info.DedupWindow, r.now()) {
@@ -165,7 +165,7 @@ func repairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[
 		return err
 	}
 	if result.Jobs == 0 {
-		return refusal("the job has moved on meanwhile")
+		return refusal("the job's state has changed meanwhile")
 	}
 	result.Executed = true
 	return out.Send(result)

@@ -36,7 +36,7 @@ func noteStateDeleted(ctx context.Context, c stream.Client, o Observer, topic st
 	if name, isState := strings.CutPrefix(topic, kafka.StateTopicPrefix); isState {
 		o.Notef("processor %s loses all its tables, windows and timers; it refuses to run while its group has offsets, and without them "+
 			"computes everything again from the records that its inputs still have, and repeats its output", name)
-		o.Notef("a processor without inputs goes on with empty tables, also if it is running now")
+		o.Notef("a processor without inputs continues with empty tables, even if it is running now")
 		processor := advice.For{Name: name, HasShards: countShards(ctx, c, name) > 1}
 		o.Notef("to delete its group too, %s", processor.Delete())
 		o.Notef("to get the state back after the deletion, %s", processor.FromCache(""))

@@ -139,7 +139,7 @@ func (c stateChanger) importFile(ctx context.Context, b backendClient, req State
 		Replace: req.Replace, Force: req.Force, DryRun: !c.execute, Logger: warningsTo(out),
 	}, progressTo(out))
 	if errors.Is(err, stream.ErrGroupNotEmpty) && !out.inProgram() {
-		out.Notef("no program has the directory open, so the instances are those of the last run; they hinder only a dry run")
+		out.Notef("no program has the directory open, so the instances are those of the last run; they block only a dry run")
 	}
 	if err != nil {
 		return err

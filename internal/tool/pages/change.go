@@ -43,7 +43,7 @@ var jobChanges = map[string]struct {
 	},
 	"cancel": {
 		ops.PlanCancelJobs, ops.CancelJobs, "Cancel %s",
-		"They never run again, and running handlers are interrupted. Their undos run, and their children go on.", "Cancelled %s.",
+		"They never run again, and running handlers are interrupted. Their undos run, and their children keep running.", "Cancelled %s.",
 	},
 }
 
@@ -156,13 +156,13 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	s.Sequel, s.Terms = change.sequel, terms
 	s.IsPointless = isExact && planned == 0
 	if s.IsPointless {
-		s.Sequel = "No job that this applies to matches now. It may have moved on."
+		s.Sequel = "No job that this applies to matches now. Its state may have changed."
 	}
 	if name == "run" && (len(request.States) == 0 || request.States[0] == stream.JobScheduled) {
-		s.Sequel += " Workflows that wait for a sleep, a signal, a message or their children go on waiting, and are not counted."
+		s.Sequel += " Workflows that wait for a sleep, a signal, a message or their children keep waiting, and are not counted."
 	}
 	if sums.MayRunUndos {
-		s.Sequel += " A dead job that gives way to a later job of its id is finished instead, and its undos may run."
+		s.Sequel += " A dead job that is replaced by a later job with its id is finished instead, and its undos may run."
 	}
 	if sums.HeldUndos > 0 {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.",

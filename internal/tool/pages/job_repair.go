@@ -19,7 +19,7 @@ var repairDialogs = map[ops.Action]struct {
 	ops.ActionRetryStep:     {"Retry the step that JOB has died of", "Retry the step", "The job tries the step again.", false},
 	ops.ActionCancel:        {"Cancel JOB", "Cancel the job", "", true},
 	ops.ActionCancelTree:    {"Cancel JOB with its children", "Cancel with children", "", true},
-	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The job has got the signal.", false},
+	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The job has received the signal.", false},
 	ops.ActionSend:          {"Send a message to JOB", "Send the message", "The message is in its box.", false},
 	ops.ActionRemoveSignal:  {"Remove the signal NAME from JOB", "Remove the signal", "The signal is removed.", true},
 	ops.ActionRemoveMessage: {"Remove a message of JOB", "Remove the message", "The message is removed.", true},

@@ -19,7 +19,7 @@ func TestSleepIsEndedAndNotRunNow(t *testing.T) {
 		kit.Eq(s.t, "buttons", s.linkTo(order, "Run now")+s.linkTo("?queue=q&state=scheduled", "Run now"), "")
 		kit.Contains(s.t, s.confirm(order+"&change=run"), "409", "would only wait again")
 		all := s.linkTo("?queue=q&state=scheduled", "Run all now")
-		s.sees(all, "Nothing to change", "go on waiting")
+		s.sees(all, "Nothing to change", "keep waiting")
 		kit.Contains(s.t, s.confirm(all), "Nothing has changed")
 		s.requireCalls()
 
@@ -37,7 +37,7 @@ func TestSignalButtons(t *testing.T) {
 		question := s.linkTo(order, "Send a signal")
 		s.sees(question, "Send a signal to order?", `waits for the signal "approval"`)
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "yes"), "400", "has to be JSON", "Send the signal")
-		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "17"), "has got the signal", "tries again")
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "17"), "has received the signal", "tries again")
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "400", "remove it first")
 
 		kit.Contains(s.t, s.confirm(s.linkTo(order, "Remove")), "The signal is removed.", "waits for the signal approval")
@@ -162,7 +162,7 @@ func TestButtonOfAListKeepsToItsState(t *testing.T) {
 		order := s.start("order", "sleep:nap step:flaky")
 		cancel := s.linkTo("?queue=q&state=scheduled", "Cancel")
 		s.confirm(s.linkTo(order, "End the sleep"))
-		kit.Contains(s.t, s.confirm(cancel), "409", "has moved on, and is retrying now")
+		kit.Contains(s.t, s.confirm(cancel), "409", "has changed, and it is retrying now")
 		kit.Contains(s.t, s.confirm(s.linkTo(order, "Run now")), "1 job can run now.")
 		s.requireCalls("flaky", "flaky")
 	})
@@ -305,7 +305,7 @@ func TestRunNowSaysThatItDoesNotRetryAPassedStep(t *testing.T) {
 		var notes noteList
 		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), ops.InProgram(s.client, &notes), ops.JobRequest{Group: "q", ID: "payroll"},
 			func(ops.JobsChanged) error { return nil }))
-		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job had gone on after the step", "retry-step")
+		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job made further calls after its failed step", "retry-step")
 	})
 }
 

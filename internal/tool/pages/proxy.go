@@ -56,7 +56,7 @@ func (s *Site) proxySign(r *http.Request) string {
 func ParseOrigin(text string) (string, error) {
 	u, err := url.Parse(strings.ToLower(text))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
-		return "", fmt.Errorf("%q is no origin such as http://ops.example.com:8080", text)
+		return "", fmt.Errorf("%q is not an origin such as http://ops.example.com:8080", text)
 	}
 	if strings.ContainsFunc(u.Host, func(r rune) bool { return r == '*' || r > unicode.MaxASCII }) {
 		return "", fmt.Errorf("the origin %q must name one host, in ASCII", text)

@@ -161,7 +161,7 @@ func (v *visit) addTabs(s *queueScreen) {
 		if t.IsCurrent {
 			s.Empty = j.empty
 			if j.count != nil && j.count(s.Queue) > 0 {
-				s.Empty = "These jobs have just moved on, or the queue has not read them yet. Reload to look again."
+				s.Empty = "These jobs have just changed their state, or the queue has not read them yet. Reload to look again."
 			}
 		}
 		s.Tabs = append(s.Tabs, t)

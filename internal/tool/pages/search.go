@@ -198,7 +198,7 @@ func (v *visit) recordSelection(now int64) ops.SearchRequest {
 	if text := v.query.Get("from"); text != "" {
 		p := &ops.SearchCursor{}
 		if _, err := fmt.Sscanf(text, cursorFormat, &p.Anchor, &p.Stage, &p.Partition, &p.Offset, &p.Passed); err != nil {
-			v.refuse("the address does not say where the search goes on")
+			v.refuse("the address does not say where the search continues")
 		}
 		request.From = p
 	}

@@ -153,7 +153,7 @@ func (l *stateLog) Append(ctx context.Context, records []stream.Record) ([]int64
 	for i, r := range results {
 		offsets[i] = r.Receipt.Offset
 		if err == nil && offsets[i] < 0 {
-			err = errors.New("the broker has not told the offset")
+			err = errors.New("the broker has not returned the offset")
 		}
 	}
 	if err != nil {

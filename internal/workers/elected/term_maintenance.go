@@ -49,7 +49,7 @@ func (t *term) maintain() {
 func (t *term) isCut() bool {
 	isCut := t.writer.IsCut()
 	if isCut {
-		t.Logger.Error("the state topic has been cut; writing the state again", "queue", t.queue, "topic", t.state)
+		t.Logger.Error("records were deleted from the state topic; writing the state again", "queue", t.queue, "topic", t.state)
 	}
 	return isCut
 }

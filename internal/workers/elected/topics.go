@@ -149,7 +149,7 @@ func (s *site) checkName(ctx context.Context, fromGroup string) error {
 		return kafka.NotAGroup(fromGroup)
 	}
 	if g.Members > 0 {
-		return fmt.Errorf("%w: %q still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty, fromGroup)
+		return fmt.Errorf("%w: %q still has consumers, so a queue cannot start at its offsets", kafka.ErrGroupNotEmpty, fromGroup)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func (s *site) checkSettings(ctx context.Context, kind error) error {
 		}
 	}
 	if len(has) > 0 {
-		return fmt.Errorf("%w: %s has %s, but must be neither compacted nor cut; set %s", kind, s.state, strings.Join(has, " and "),
+		return fmt.Errorf("%w: %s has %s, but must have neither compaction nor a retention; set %s", kind, s.state, strings.Join(has, " and "),
 			strings.Join(needs, " and "))
 	}
 	return err

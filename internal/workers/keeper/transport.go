@@ -37,7 +37,7 @@ type Transport interface {
 var ErrAway = errors.New("the process that runs the queue cannot be reached")
 
 // ErrLost is how a Transport says that no keeper can ever serve the queue again. Its workers then stop.
-var ErrLost = errors.New("the queue cannot go on")
+var ErrLost = errors.New("the queue cannot continue")
 
 // ErrAccessDenied is cluster.ErrAccessDenied. A keeper on Kafka passes it on.
 var ErrAccessDenied = kafka.ErrAccessDenied

@@ -51,7 +51,7 @@ func (s *store) listPages(
 			return err
 		}
 		if page.Name == nil {
-			return errors.New("the response is no listing of a bucket: check the endpoint")
+			return errors.New("the response is not a listing of a bucket: check the endpoint")
 		}
 		for _, entry := range page.Contents {
 			key := aws.ToString(entry.Key)

@@ -157,10 +157,10 @@ func conformRaces(t *testing.T, open opener) {
 
 func conformNames(t *testing.T, store remote.Store) {
 	for _, name := range []string{"", "../a", "/a", "a/", "a//b", "A", `a\b`, "c:a", ".tmp/a", "a\n", strings.Repeat("a", 256)} {
-		wantError(t, store.Create(t.Context(), name, nil), kafka.ErrInvalidConfig, "is no name")
-		wantError(t, store.Delete(t.Context(), name), kafka.ErrInvalidConfig, "is no name")
+		wantError(t, store.Create(t.Context(), name, nil), kafka.ErrInvalidConfig, "is not a valid name")
+		wantError(t, store.Delete(t.Context(), name), kafka.ErrInvalidConfig, "is not a valid name")
 		_, err := store.Get(t.Context(), name)
-		wantError(t, err, kafka.ErrInvalidConfig, "is no name")
+		wantError(t, err, kafka.ErrInvalidConfig, "is not a valid name")
 	}
 }
 

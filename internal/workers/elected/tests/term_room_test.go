@@ -36,7 +36,7 @@ func TestHistoryGivesWayInTheCache(t *testing.T) {
 					r.ok(in.receive(id + "#1")[0].Finish(r.ctx, value[size.record:]))
 					time.Sleep(10 * time.Millisecond)
 				}
-				kit.Contains(r, r.log.String(), "left the history")
+				kit.Contains(r, r.log.String(), "deleted from the history")
 				r.ok(in.Close())
 
 				in = r.open(config)
@@ -95,7 +95,7 @@ func TestTakeoverWithLittleRoom(t *testing.T) {
 		time.Sleep(settleTime)
 		worker := r.keeper.Load()
 		kit.Eq(r, "a worker has taken it", worker != enqueuer, true)
-		kit.Contains(r, r.log.String(), "left the history")
+		kit.Contains(r, r.log.String(), "deleted from the history")
 		r.produce(job("next"))
 		worker.accept("next#1")
 	})
@@ -125,7 +125,7 @@ func TestSteadyJobsNeverFillTheCache(t *testing.T) {
 		r.tuning.FS = disk
 		in := r.open(withHistory)
 		random := rand.NewChaCha8([32]byte{})
-		for second := 0; r.log.Count("left the history") < 2; second++ {
+		for second := 0; r.log.Count("deleted from the history") < 2; second++ {
 			records := make([]stream.Record, 100)
 			for i := range records {
 				records[i] = job(fmt.Sprint(second, "-", i))

@@ -59,7 +59,7 @@ func TestKeeperMendsACut(t *testing.T) {
 		time.Sleep(time.Second)
 		r.cut(stateTopic)
 		time.Sleep(time.Minute)
-		kit.Contains(r, r.log.String(), "has been cut")
+		kit.Contains(r, r.log.String(), "records were deleted from the state topic")
 		r.cut(stateTopic)
 		r.ok(in.Close())
 		r.connect().wantJobs("b scheduled")
