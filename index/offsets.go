@@ -47,7 +47,7 @@ func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d",
 				ErrBroken, i, int32(s.relative()), s.pos())
 		}
-		if s == 0 || i > 0 && (s.relative() <= slots[i-1].relative() || s.pos() <= slots[i-1].pos()) {
+		if s == 0 || (i > 0 && (s.relative() <= slots[i-1].relative() || s.pos() <= slots[i-1].pos())) {
 			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d does not rise",
 				ErrBroken, i, s.relative(), s.pos())
 		}
@@ -65,7 +65,7 @@ func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 // A refused entry only costs a reader a longer scan.
 func (x *Offsets) Append(offset int64, pos int32) bool {
 	relative := offset - x.base
-	if offset < x.base || relative < 0 || relative > math.MaxInt32 || pos < 0 || relative == 0 && pos == 0 {
+	if offset < x.base || relative < 0 || relative > math.MaxInt32 || pos < 0 || (relative == 0 && pos == 0) {
 		return false
 	}
 	if n := x.entries.len(); n > 0 {

@@ -46,7 +46,7 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d",
 				ErrBroken, i, s.timestamp, s.relative)
 		}
-		if s == (timeSlot{}) || i > 0 && (s.timestamp <= slots[i-1].timestamp || s.relative <= slots[i-1].relative) {
+		if s == (timeSlot{}) || (i > 0 && (s.timestamp <= slots[i-1].timestamp || s.relative <= slots[i-1].relative)) {
 			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d does not rise",
 				ErrBroken, i, s.timestamp, s.relative)
 		}
@@ -62,7 +62,7 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 //   - The entry is the time 0 at the base, which adds no information.
 func (x *Times) Append(timestamp, offset int64) bool {
 	relative := offset - x.base
-	if timestamp < 0 || offset < x.base || relative < 0 || relative > math.MaxInt32 || timestamp == 0 && relative == 0 {
+	if timestamp < 0 || offset < x.base || relative < 0 || relative > math.MaxInt32 || (timestamp == 0 && relative == 0) {
 		return false
 	}
 	s := timeSlot{timestamp, int32(relative)}

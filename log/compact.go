@@ -135,7 +135,7 @@ func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err er
 	c.MapBytes = min(c.MapBytes, maxMapBytes)
 	p := l.plan(c.Now, c.MinLag)
 	done = Compacted{From: p.from, To: p.from}
-	hasWork := p.to > p.from || c.EvenIfClean && len(p.segments) > 0
+	hasWork := p.to > p.from || (c.EvenIfClean && len(p.segments) > 0)
 	if err := l.usable(); err != nil || !hasWork {
 		return done, err
 	}

@@ -244,9 +244,9 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	if err != nil {
 		return err
 	}
-	gone := filler || out.Count() == 0 && !c.p.mayBeRepeated(b)
+	gone := filler || (out.Count() == 0 && !c.p.mayBeRepeated(b))
 	// A lone filler is rewritten unchanged.
-	if kept >= 0 || gone && !filler || filler && c.gap < b.BaseOffset() {
+	if kept >= 0 || (gone && !filler) || (filler && c.gap < b.BaseOffset()) {
 		if err := c.createFile(); err != nil {
 			return err
 		}

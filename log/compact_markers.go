@@ -26,9 +26,9 @@ func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err er
 		needed = true
 	}
 	horizon, dated := b.DeleteHorizon()
-	expired := dated && horizon <= p.c.Now || p.gc != nil && m.Commit
+	expired := (dated && horizon <= p.c.Now) || (p.gc != nil && m.Commit)
 	epoch, fences := p.markerEpochs[id]
-	if needed || dated && !expired || expired && fences && epoch == b.ProducerEpoch() {
+	if needed || (dated && !expired) || (expired && fences && epoch == b.ProducerEpoch()) {
 		return b, -1, nil
 	}
 	if expired && !m.Commit {

@@ -405,7 +405,7 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 			}
 			return false
 		}
-		tombstones = tombstones || r.Value == nil && r.Offset < p.end
+		tombstones = tombstones || (r.Value == nil && r.Offset < p.end)
 		return true
 	}
 	out, kept, err = p.filter.Apply(b, keep, -1)

@@ -283,7 +283,7 @@ func (c *Cursor) checkedBatch() (batch.Batch, error) {
 			return nil, err
 		}
 		// Batches before the wanted offset are checked here, because the caller never sees them.
-		if c.Check == CheckLater && h.LastOffset() >= c.next || c.s.checked.has(c.pos, n) {
+		if (c.Check == CheckLater && h.LastOffset() >= c.next) || c.s.checked.has(c.pos, n) {
 			return c.w.bytes(c.pos, n)
 		}
 	}

@@ -131,7 +131,7 @@ func (c *Cursor) fetch(r *FetchRequest) (Fetched, error) {
 func (c *Cursor) fetchWindow(r *FetchRequest) (_ Fetched, err error) {
 	defer vfs.Catch(vfs.Arm(), c.w.f, &err)
 	_, first, err := c.w.header(c.pos)
-	if err != nil || first > int64(r.MaxBytes) && !r.AtLeastOne {
+	if err != nil || (first > int64(r.MaxBytes) && !r.AtLeastOne) {
 		return Fetched{}, err
 	}
 	buf := r.Buffer(int(max(first, min(int64(r.MaxBytes), c.w.limit-c.pos))))

@@ -54,7 +54,7 @@ func (p *pass) planGC() ([]gcGroup, error) {
 	var groups []gcGroup
 	for _, s := range p.l.segments.Load().sealed() {
 		// Readers that are moving will soon have finished the segment that they are in.
-		if s.base >= p.end || s.next > p.end && !p.gc.Quiet {
+		if s.base >= p.end || (s.next > p.end && !p.gc.Quiet) {
 			break
 		}
 		g, ok, err := p.groupOf(s)
@@ -84,11 +84,11 @@ func (p *pass) planGC() ([]gcGroup, error) {
 func (p *pass) groupOf(s *segment) (g gcGroup, ok bool, err error) {
 	size := s.sealedSize.Load()
 	needed := p.gc.Needed.Count(s.base, s.next)
-	if p.skips(s) || needed == s.next-s.base && size > p.l.settings.Load().SegmentBytes/2 {
+	if p.skips(s) || (needed == s.next-s.base && size > p.l.settings.Load().SegmentBytes/2) {
 		return g, false, nil
 	}
 	exact := p.gc.Quiet && (p.gc.Thorough || size <= cheapBytes)
-	if s.garbage.outdated(needed) || exact && needed != s.garbage.needed {
+	if s.garbage.outdated(needed) || (exact && needed != s.garbage.needed) {
 		c, err := p.estimateGarbage(s, needed)
 		if err != nil {
 			return g, false, p.ignoreSegmentError(err)
@@ -96,7 +96,7 @@ func (p *pass) groupOf(s *segment) (g gcGroup, ok bool, err error) {
 		s.garbage = c
 	}
 	c := s.garbage
-	due := c.garbage*3 >= size || exact && c.garbage > 0
+	due := c.garbage*3 >= size || (exact && c.garbage > 0)
 	return gcGroup{[]*segment{s}, size, c.garbage, c.oldest, c.newest, due}, true, nil
 }
 
@@ -106,7 +106,7 @@ func (p *pass) worthMerging(a, b gcGroup) bool {
 	fits := a.next() == b.base() && a.live()+b.live() <= full && a.size+b.size <= math.MaxInt32 &&
 		b.next()-a.base() <= math.MaxInt32 && len(a.segments)+len(b.segments) <= p.l.o.Files.share()
 	oldest, newest := min(a.oldest, b.oldest), max(a.newest, b.newest)
-	if span := p.gc.MergeSpan; !fits || span > 0 && oldest < newest && newest-oldest > span.Milliseconds() {
+	if span := p.gc.MergeSpan; !fits || (span > 0 && oldest < newest && newest-oldest > span.Milliseconds()) {
 		return false
 	}
 
@@ -147,14 +147,14 @@ func (p *pass) estimateGarbage(s *segment, needed int64) (garbageEstimate, error
 	err := p.readSegment(s, func(b batch.Batch) error {
 		live := p.liveBytes(b, needsMarker)
 		onlyHeader := live == 0 && p.mayBeRepeated(b)
-		c.lingering = c.lingering || onlyHeader || live == 0 && b.Control()
+		c.lingering = c.lingering || onlyHeader || (live == 0 && b.Control())
 		if t := b.MaxTimestamp(); live > 0 && t >= 0 {
 			c.oldest = min(c.oldest, t)
 			c.newest = max(c.newest, t)
 		}
 
 		gone := live == 0 && !onlyHeader
-		if onlyHeader || gone && !inGap { // a gap takes a filler
+		if onlyHeader || (gone && !inGap) { // a gap takes a filler
 			live = batch.HeaderSize
 		}
 		inGap = gone

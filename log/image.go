@@ -243,7 +243,7 @@ func (m *Image) Files() ([]ImageFile, error) {
 		f := ImageFile{Name: i.Name, Path: path.Join(l.o.Dir, i.Name), Size: i.Size, Sealed: s != nil, Hint: true}
 		switch suffix {
 		case suffixSnapshot:
-			ok = s != nil || active.base < offset && offset <= m.end
+			ok = s != nil || (active.base < offset && offset <= m.end)
 		case suffixIndex, suffixTimeIndex, suffixTxnIndex:
 			ok = s != nil && s != active && !s.swapped
 			f.Segment = SegmentID{s}

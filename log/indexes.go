@@ -80,7 +80,7 @@ func (l *Log) rebuildIndexes(s *segment, f vfs.File, reason error) (*indexes, er
 	}
 	x := t.indexes.Load()
 	sealed := s.sealedSize.Load() >= 0
-	x.holes = missed || sealed && end != s.next
+	x.holes = missed || (sealed && end != s.next)
 	if sealed {
 		t.sealTimeIndex()
 	}

@@ -55,7 +55,7 @@ func (w *walker) span(pos, due, to int64, sparse bool) (Span, error) {
 		bad = fmt.Errorf("%w: offsets %d to %d where %d is due", batch.ErrHeader, base, last, due)
 		if base > due && last < to {
 			next, _, err := w.header(pos + size)
-			if err == nil && next.BaseOffset() == last+1 || sparse && !w.offsetTooHigh(pos, due) {
+			if (err == nil && next.BaseOffset() == last+1) || (sparse && !w.offsetTooHigh(pos, due)) {
 				return Span{Pos: pos, From: due, To: base, Err: errMissing}, nil
 			}
 		}

@@ -112,7 +112,7 @@ func (p *producer) skipsLostBatches(b batch.Batch, lostFrom int64) bool {
 		return false
 	}
 	distance := (b.BaseSequence() - p.last().lastSequence) & math.MaxInt32 // sequences wrap
-	return b.ProducerEpoch() > p.epoch || distance > 0 && distance < math.MaxInt32/2
+	return b.ProducerEpoch() > p.epoch || (distance > 0 && distance < math.MaxInt32/2)
 }
 
 // update updates the state with a batch that is in the log, also during recovery, and checks no sequences. p is its

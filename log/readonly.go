@@ -45,12 +45,12 @@ func (l *Log) Refresh() error {
 // r.
 func (l *Log) changedByWriter(err error, r *segmentList, s *segment) bool {
 	var d *kafka.CorruptError
-	if !l.o.ReadOnly || !errors.As(err, &d) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, fs.ErrNotExist) ||
+	if !l.o.ReadOnly || (!errors.As(err, &d) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, fs.ErrNotExist)) ||
 		l.Refresh() != nil {
 		return false
 	}
 	now := l.segments.Load()
-	return !r.same(now) || s != nil && !now.has(s)
+	return !r.same(now) || (s != nil && !now.has(s))
 }
 
 func (l *Log) reload() error {
@@ -58,7 +58,7 @@ func (l *Log) reload() error {
 	if errors.Is(err, ErrStray) && l.end.Load() == 0 {
 		return fmt.Errorf("%w: %w", kafka.ErrUnknownTopic, err)
 	}
-	if errors.Is(err, ErrStray) || err == nil && len(c.bases) == 0 && l.end.Load() > 0 {
+	if errors.Is(err, ErrStray) || (err == nil && len(c.bases) == 0 && l.end.Load() > 0) {
 		return fmt.Errorf("%s: %w: it was deleted", l.o.TopicPartition, kafka.ErrUnknownTopic)
 	}
 	if err != nil {
@@ -90,7 +90,7 @@ func (l *Log) loadReadOnly(c contents) error {
 	}
 	end := max(r.active.at, l.o.RecoveryPoint)
 	l.start.Store(max(l.start.Load(), l.o.LogStart, c.markedStart(end)))
-	if l.o.LogStart == UnknownStart || l.start.Load() < c.bases[0] && old.active != nil {
+	if l.o.LogStart == UnknownStart || (l.start.Load() < c.bases[0] && old.active != nil) {
 		l.start.Store(max(l.start.Load(), c.bases[0]))
 	}
 	l.segments.Store(r)
@@ -156,7 +156,7 @@ func (l *Log) readOnlySegment(old *segmentList, base, next int64, swapped bool) 
 	}
 	s.id = info.ID
 	if was := old.at(base); was != nil && was.swapped == swapped && was.id == s.id {
-		if size := was.sealedSize.Load(); size < 0 || size == info.Size && was.next == next {
+		if size := was.sealedSize.Load(); size < 0 || (size == info.Size && was.next == next) {
 			return was, nil
 		}
 	}
@@ -174,7 +174,7 @@ func (l *Log) checkSameFile(s *segment) error {
 	if err != nil {
 		return err
 	}
-	if id, ok := parseMetadata(string(have)); info.ID != s.id || ok && id != l.o.TopicID || !ok && l.hasTopicID.Load() {
+	if id, ok := parseMetadata(string(have)); info.ID != s.id || (ok && id != l.o.TopicID) || (!ok && l.hasTopicID.Load()) {
 		return fmt.Errorf("%s: %w: another file has taken its place", s.name(suffixLog), fs.ErrNotExist)
 	}
 	return nil
@@ -219,7 +219,7 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 			continue
 		}
 		end, err := l.wholeUpTo(fileName(l.o.Dir, base, suffix), base)
-		if isDamage(err) || err == nil && !followed(infos, base, end) {
+		if isDamage(err) || (err == nil && !followed(infos, base, end)) {
 			continue // as if it were not there
 		}
 		if err != nil {

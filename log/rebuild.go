@@ -45,7 +45,7 @@ func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStar
 				kafka.ErrCorrupt, name)
 		case !o.Dirty:
 			return logStart, max(end, o.RecoveryPoint), nil
-		case !last && (!valid || end != point) || end <= o.RecoveryPoint:
+		case (!last && (!valid || end != point)) || end <= o.RecoveryPoint:
 			return logStart, max(point, o.RecoveryPoint), nil
 		}
 		point = base // as early as is safe: a crash may have lost the index files of sealed segments

@@ -16,7 +16,7 @@ func (l *Log) completeSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	changed := false
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
-		if !ok || suffix != suffixCleaned && suffix != suffixSwap {
+		if !ok || (suffix != suffixCleaned && suffix != suffixSwap) {
 			continue
 		}
 		changed = true

@@ -41,7 +41,7 @@ func Remove(fsys vfs.FS, dir, topicID string) (left []string, err error) {
 		}
 	}
 	// A crash can leave the metadata torn, before there is another file.
-	if id, ok := parseMetadata(string(have)); ok && id != topicID || !ok && len(files) > 0 {
+	if id, ok := parseMetadata(string(have)); (ok && id != topicID) || (!ok && len(files) > 0) {
 		return left, fmt.Errorf("%s: %w", dir, ErrStray)
 	}
 	for _, name := range files {

@@ -343,7 +343,7 @@ func (l *Log) removeOrphans() error {
 		base, suffix, ok := parseName(i.Name)
 		// From the active segment on, the writer creates files before it publishes them.
 		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) ||
-			suffix == suffixSnapshot && base == extra || suffix == suffixStart {
+			(suffix == suffixSnapshot && base == extra) || suffix == suffixStart {
 			continue
 		}
 		if err := removeFile(l.o.FS, fileName(l.o.Dir, base, suffix)); err != nil {

@@ -283,7 +283,7 @@ func (sc *scanner) scanEnd() error {
 	rolled, err := sc.rolled()
 	copiedIn := !sc.l.o.Dirty && sc.next > sc.l.o.RecoveryPoint
 	switch {
-	case err != nil || !rolled && !copiedIn:
+	case err != nil || (!rolled && !copiedIn):
 		return err
 	case !sc.tail:
 		return sc.refuseGap(base)

@@ -123,7 +123,7 @@ func (l *Log) abortedOfMissing(s *segment, base int64) (*index.Aborted, error) {
 // abortedOf returns a segment's transaction index, nil if it is empty.
 func (l *Log) abortedOf(s *segment) (*index.Aborted, error) {
 	x := s.aborted.Load()
-	if t := s.txns.Load(); x != nil || s.sealedSize.Load() < 0 || t != nil && t.Entries == 0 {
+	if t := s.txns.Load(); x != nil || s.sealedSize.Load() < 0 || (t != nil && t.Entries == 0) {
 		return x, nil
 	}
 	if !s.acquire() {

@@ -73,7 +73,7 @@ func (v *verifier) reportPending(r *segmentList, s *segment) bool {
 		v.err = v.l.Refresh() // Verify ends with it
 	}
 	now := v.l.segments.Load()
-	if s != nil && !now.has(s) || s == nil && !r.same(now) {
+	if (s != nil && !now.has(s)) || (s == nil && !r.same(now)) {
 		return false
 	}
 	for _, d := range pending {
@@ -231,7 +231,7 @@ func (v *verifier) indexes(s *segment, f vfs.File) {
 func (v *verifier) snapshot(s *segment) {
 	name := s.name(suffixSnapshot)
 	b, err := readFile(v.l.o.FS, name)
-	if b == nil && err == nil || errors.Is(err, fs.ErrNotExist) {
+	if (b == nil && err == nil) || errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	if err == nil {

@@ -140,7 +140,7 @@ func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) b
 	w := walker{f: f, limit: limit}
 	for pos < limit {
 		b, err := w.whole(pos)
-		if isDamage(err) || err == nil && due >= 0 && b.BaseOffset() != due {
+		if isDamage(err) || (err == nil && due >= 0 && b.BaseOffset() != due) {
 			missed = true
 			if pos, due, err = w.resync(pos, due+1, math.MaxInt64); err != nil {
 				return missed, err

@@ -166,7 +166,7 @@ func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]i
 	if q != nil {
 		return queueOffsets(q)
 	}
-	if err != nil && (complete || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
+	if err != nil && (complete || (!errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt))) {
 		return nil, err
 	}
 	if len(d.Members) > 0 {

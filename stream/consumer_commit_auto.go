@@ -97,7 +97,7 @@ func (c *consumer) commitsResets() bool { return c.autoCommitEnabled() || c.forP
 // autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
 // commits run one at a time and never move an offset back. For Process they cover only the offsets in resetTo.
 func (c *consumer) autoCommit(ctx context.Context) error {
-	if !c.commitsResets() || c.forProcess && !c.hasUncommittedReset() {
+	if !c.commitsResets() || (c.forProcess && !c.hasUncommittedReset()) {
 		return nil
 	}
 	cs, err := c.commitAdvancedPositions(ctx)

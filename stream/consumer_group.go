@@ -253,7 +253,7 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 // all partitions, because the listener expects to lose all at each change and then to be given its whole assignment.
 func (c *consumer) toRevoke(want map[TopicPartition]*broker.Partition, gains bool) []TopicPartition {
 	revoked := slices.DeleteFunc(c.assigned(), func(tp TopicPartition) bool { return want[tp] != nil })
-	all := c.mu.member.revokeAll || c.eager && (gains || len(revoked) > 0)
+	all := c.mu.member.revokeAll || (c.eager && (gains || len(revoked) > 0))
 	c.mu.member.revokeAll = false
 	if !all || len(c.mu.partitions) == 0 {
 		return revoked

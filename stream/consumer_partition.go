@@ -209,7 +209,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 	}
 	dst := c.makeRoom(buf, max(unread, 1)) // a position beyond the end needs a read too, so that the cursor reports it
 	inRuns := false
-	for n < len(dst) && (*room > 0 || first && n == 0) {
+	for n < len(dst) && (*room > 0 || (first && n == 0)) {
 		if pc.batch == nil {
 			if c.c.Borrow && n > 0 {
 				return n, nil // the next batch would overwrite borrowed bytes

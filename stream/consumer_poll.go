@@ -182,7 +182,7 @@ func (c *consumer) poll(ctx context.Context, dst *pollBuffer, wait time.Duration
 	if dst.limit == 0 {
 		return 0, c.pollCoordinator(ctx)
 	}
-	if n, err := c.pollOnce(ctx, dst, wait < 0); n > 0 || err != nil && !isTransient(err) || wait < 0 {
+	if n, err := c.pollOnce(ctx, dst, wait < 0); n > 0 || (err != nil && !isTransient(err)) || wait < 0 {
 		return n, err
 	}
 	return c.waitForRecords(ctx, dst, wait)
@@ -269,7 +269,7 @@ func (c *consumer) readPartitions(dst *pollBuffer) (int, error) {
 		if err != nil && n == 0 {
 			return 0, err
 		}
-		if err != nil || dst.isFull() || c.room <= 0 || n > 0 && c.c.Borrow && partitions[k].handle.AtFileLimit() {
+		if err != nil || dst.isFull() || c.room <= 0 || (n > 0 && c.c.Borrow && partitions[k].handle.AtFileLimit()) {
 			// The next poll starts at the next partition, so that a busy one cannot starve the others. After an error it
 			// starts at the failed one, to report the error.
 			c.mu.nextPartition = k + 1
@@ -325,7 +325,7 @@ func (c *consumer) waitForRecords(ctx context.Context, dst *pollBuffer, wait tim
 			}
 		}
 		late := !time.Now().Before(deadline) || c.changing.Load() > 0
-		if n, err := c.pollOnce(ctx, dst, late); n > 0 || err != nil && !isTransient(err) || late {
+		if n, err := c.pollOnce(ctx, dst, late); n > 0 || (err != nil && !isTransient(err)) || late {
 			return n, err
 		}
 		if interval < wait {

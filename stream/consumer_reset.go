@@ -258,7 +258,7 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 		return err
 	}
 	wantsOldest := c.c.Reset == ResetEarliest || c.c.Reset == ResetNearest
-	if skipsNoRecords || from < start && wantsOldest {
+	if skipsNoRecords || (from < start && wantsOldest) {
 		pc.moveTo(start, -1)
 	} else if err := c.resetPosition(pc, cause); err != nil {
 		return err

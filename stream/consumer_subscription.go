@@ -171,7 +171,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 // subscription is read from its first record. c.mu is held.
 func (c *consumer) refreshAssignment(first bool) error {
 	changes := c.e.b.Catalog.Changes() // read before the topics, so that a concurrent change is seen next time
-	if c.mu.sub.empty() || !first && changes == c.mu.changes {
+	if c.mu.sub.empty() || (!first && changes == c.mu.changes) {
 		return nil
 	}
 	var ps []*broker.Partition
@@ -184,7 +184,7 @@ func (c *consumer) refreshAssignment(first bool) error {
 	c.setAssignment(ps)
 	c.mu.changes = changes
 	for tp, pc := range c.mu.byTP {
-		pc.fromStart = pc.fromStart || !first && old[tp] != pc
+		pc.fromStart = pc.fromStart || (!first && old[tp] != pc)
 	}
 	return nil
 }

@@ -268,7 +268,7 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 	switch {
 	case kafka.IsProcessorAssignor(x.d.Protocol):
 		return x.explainProcessor(p, m)
-	case m.Away || !here && m.Local:
+	case m.Away || (!here && m.Local):
 		return fmt.Sprintf("static member %s has closed and has not come back; %s",
 			id, x.backlog(p, x.committedOrZero(p)))
 	case !here:

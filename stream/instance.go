@@ -115,7 +115,7 @@ func (in *Instance) runTerm(ctx context.Context, o Options, serve func(context.C
 	}()
 	err = usercode.SafeError(serve(serving, eng))
 	isStopped := serving.Err() != nil && errors.Is(err, serving.Err())
-	if isStopped || eng.isReplaced() && errors.Is(err, kafka.ErrClosed) {
+	if isStopped || (eng.isReplaced() && errors.Is(err, kafka.ErrClosed)) {
 		err = nil
 	}
 	return false, err

@@ -134,7 +134,7 @@ func (p *producer) putFast(done <-chan struct{}, pp *partitionProducer, r *Recor
 	if len(b.plain) >= b.maxPlain || done != b.contexts.done || p.acks(r) != b.acks {
 		return false
 	}
-	if len(r.Headers) > 0 || !r.Timestamp.IsZero() || r.Sequence != 0 || r.Key == nil && topic.Compacted() {
+	if len(r.Headers) > 0 || !r.Timestamp.IsZero() || r.Sequence != 0 || (r.Key == nil && topic.Compacted()) {
 		return false
 	}
 	if p.closed.Load() || topic.Deleted() {

@@ -296,7 +296,7 @@ func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error
 
 // mayRetry reports whether a failed batch gets another attempt, if there is time.
 func (p *producer) mayRetry(b *producerBatch, err error) bool {
-	if p.c.Retries >= 0 && b.tries >= p.c.Retries || p.forceClose.Load() {
+	if (p.c.Retries >= 0 && b.tries >= p.c.Retries) || p.forceClose.Load() {
 		return false
 	}
 	return kafka.IsRetriable(err) && !errors.Is(err, kafka.ErrUnknownTopic)
@@ -394,7 +394,7 @@ const (
 // consist of small batches. So a batch also counts if many bytes are in flight and no caller waits for the batch.
 func (p *producer) inBulk(b *producerBatch) bool {
 	least := max(bulkInFlight, bulkPerPartition*int64(p.acking.Load()))
-	return b.bulk || !b.hasCall && p.unsynced.Load() >= least
+	return b.bulk || (!b.hasCall && p.unsynced.Load() >= least)
 }
 
 // waitsForOthers reports whether any partition other than a's is waiting for a sync. pp.mu is held.
@@ -485,7 +485,7 @@ func (p *producer) acknowledge(b *producerBatch) {
 // updateWatches keeps the delivery deadline and the context watches active while batches are waiting.
 func (p *producer) updateWatches(pp *partitionProducer) {
 	a := pp.mu.acc
-	waits := a.closed.len() > 0 || a.inflight.len() > 0 || (a.draining || a.backingOff) && a.open != nil
+	waits := a.closed.len() > 0 || a.inflight.len() > 0 || ((a.draining || a.backingOff) && a.open != nil)
 	if waits {
 		p.watchNewBatches(pp)
 	} else if len(a.watches) > 0 && a.open == nil {

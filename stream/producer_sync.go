@@ -43,7 +43,7 @@ func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error 
 		return p.rejectRecord(err)
 	}
 	pp.mu.Lock()
-	if a := pp.mu.acc; a != nil && !a.idle() || p.e.b.Injection.Faults != nil && p.mayDelay(pp) {
+	if a := pp.mu.acc; (a != nil && !a.idle()) || (p.e.b.Injection.Faults != nil && p.mayDelay(pp)) {
 		pp.mu.Unlock()
 		*rec, err = p.sendBuffered(ctx, pp, r)
 		return err

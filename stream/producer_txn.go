@@ -401,7 +401,7 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 		ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content, AlsoWrite: tx.alsoWrite,
 	})
 	wasCommitted := errors.Is(err, kafka.ErrInvalidTxnState) && !commit // by a call whose outcome was not known
-	isCommitted := wasCommitted || commit && err == nil
+	isCommitted := wasCommitted || (commit && err == nil)
 	if isCommitted && !tx.skipsRemote {
 		// After an error the transaction stays open, so that the caller can ask again.
 		if err := tx.p.e.b.Remote.Await(ctx); err != nil {
@@ -426,7 +426,7 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 // aborted, or another instance has the id.
 func (p *producer) explainTxnError(pp *partitionProducer, err error) error {
 	tx := p.txn.Load()
-	if tx == nil || !errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState) {
+	if tx == nil || (!errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState)) {
 		return err
 	}
 	if why := p.e.b.Transactions.AddToTxn(context.Background(), p.c.TransactionalID, tx.id, pp.p); why != nil {

@@ -45,7 +45,7 @@ func (t *txn) assertEpochIsNew(next meta.Txn, sync bool) {
 // assertDecisionsStay checks that the record neither reverses a decision nor forgets a marker that may not be durable.
 func (t *txn) assertDecisionsStay(next meta.Txn) {
 	from, to := State(t.record().State), State(next.State)
-	if from == PrepareCommit && to == CompleteAbort || from == PrepareAbort && to == CompleteCommit {
+	if (from == PrepareCommit && to == CompleteAbort) || (from == PrepareAbort && to == CompleteCommit) {
 		t.violated("%s is followed by %s", from, to)
 	}
 	for _, m := range t.markers {

@@ -78,7 +78,7 @@ func (a *app) execute(args []string) int {
 func isClosedPipe(err error) bool {
 	const brokenPipe, noData = syscall.Errno(109), syscall.Errno(232)
 	return errors.Is(err, syscall.EPIPE) ||
-		runtime.GOOS == "windows" && (errors.Is(err, brokenPipe) || errors.Is(err, noData))
+		(runtime.GOOS == "windows" && (errors.Is(err, brokenPipe) || errors.Is(err, noData)))
 }
 
 func (a *app) now() time.Time {

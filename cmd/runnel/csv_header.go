@@ -133,7 +133,7 @@ func usualWidth(rows []tableRow) int {
 	usual := 1
 	for _, row := range rows {
 		width := len(row.cells)
-		if count[width] > count[usual] || count[width] == count[usual] && (usual == 1 || 1 < width && width < usual) {
+		if count[width] > count[usual] || (count[width] == count[usual] && (usual == 1 || (1 < width && width < usual))) {
 			usual = width
 		}
 	}
@@ -194,7 +194,7 @@ func guessHeader(rows []tableRow, keyColumn string) (line int, err error) {
 // isTitle reports whether a row above the table is a title, and not the header. That is so if the row is too short, or if an empty row
 // separates it from a row with more cells.
 func isTitle(row, next tableRow, usualWidth int) bool {
-	return 2*len(row.cells) <= usualWidth || row.isApartFrom(next) && row.filled() < next.filled()
+	return 2*len(row.cells) <= usualWidth || (row.isApartFrom(next) && row.filled() < next.filled())
 }
 
 // checkNotTitle fails if the first of rows could be a title, with the header in the second row.

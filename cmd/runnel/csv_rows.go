@@ -74,7 +74,7 @@ func (r *rowReader) next() (*csvRow, error) {
 		case c == '"' && mayOpen:
 			inQuotes, row.quoted = true, true
 		default:
-			mayOpen = strings.IndexByte(r.delimiters, c) >= 0 || c == ' ' && mayOpen
+			mayOpen = strings.IndexByte(r.delimiters, c) >= 0 || (c == ' ' && mayOpen)
 			if c < utf8.RuneSelf {
 				row.outside[c]++
 			}

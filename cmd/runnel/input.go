@@ -250,7 +250,7 @@ var unmarkedUTF16 = regexp.MustCompile(`^\x00?([\t\r -~]\x00){3}`)
 
 func (l *lineReader) detectEncoding() error {
 	// Look further only where a mark can begin: a short first line must not wait for a second.
-	if b, err := l.r.Peek(1); err != nil || b[0] != 0 && b[0] < 0xfe {
+	if b, err := l.r.Peek(1); err != nil || (b[0] != 0 && b[0] < 0xfe) {
 		return err
 	}
 	b, err := l.r.Peek(4)

@@ -74,7 +74,7 @@ func (f *inputFormat) noteLine(notes *inputNotes, number int, line []byte, r *op
 	key, value, _ := bytes.Cut(line, []byte(f.separator))
 	if endsWithinQuotes(key, value) {
 		notes.once("line %d: the key %.40q ends within quotes; --format csv reads quoted cells", number, r.Key)
-	} else if isQuoted(key) || isQuoted(value) && suggestsCSV(f.separator) {
+	} else if isQuoted(key) || (isQuoted(value) && suggestsCSV(f.separator)) {
 		notes.once("line %d: quotes are stored as part of the key or value; --format csv removes them", number)
 	}
 	if bytes.Count(key, []byte("{")) > bytes.Count(key, []byte("}")) && bytes.HasPrefix(key, []byte("{")) {

@@ -59,7 +59,7 @@ func repeatPropertyFlags(args []string) (rewritten []string) {
 			continue
 		}
 		flag, _, hasValue := strings.Cut(word, "=")
-		followsProperty = hasValue && isPropertyFlag(flag) || i > 0 && isPropertyFlag(args[i-1])
+		followsProperty = (hasValue && isPropertyFlag(flag)) || (i > 0 && isPropertyFlag(args[i-1]))
 		rewritten = append(rewritten, word)
 	}
 	return rewritten

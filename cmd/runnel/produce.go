@@ -284,7 +284,7 @@ func (p *consoleProducer) send(t *ops.Target) error {
 	})
 	last := p.lines[len(p.lines)-1]
 	switch {
-	case err == nil || done != nil && done.Prefix >= len(p.lines):
+	case err == nil || (done != nil && done.Prefix >= len(p.lines)):
 		return err
 	case done == nil:
 		return fmt.Errorf("lines %d to %d: %w", p.lines[0], last, err)

@@ -213,7 +213,7 @@ func isBase64Object(object []byte) bool {
 	parts := 0
 	for part := range jsonParts(object) {
 		parts++
-		if parts > 2 || parts == 1 && string(part) != `"base64"` {
+		if parts > 2 || (parts == 1 && string(part) != `"base64"`) {
 			return false
 		}
 	}

@@ -33,7 +33,7 @@ func (c *cleaner) compact(topics []*Topic) bool {
 	any := c.forEachPartition(topics, func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
 		rolled := p.clean.rolled.Swap(false)
 		cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
-		if !cfg.Compact || !rolled && !cfg.hasCompactionLag() {
+		if !cfg.Compact || (!rolled && !cfg.hasCompactionLag()) {
 			return
 		}
 		f, err := p.Log()

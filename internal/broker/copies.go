@@ -44,7 +44,7 @@ func (p *Partition) hidesUncompacted() bool {
 	}
 	cleaned, err := p.CleanerPoint()
 	start, _, _ := f.Bounds()
-	return err != nil || start > 0 && cleaned <= start
+	return err != nil || (start > 0 && cleaned <= start)
 }
 
 // filesSetAside returns the paths in the data directory that may hold records of the topic outside its logs.
@@ -67,7 +67,7 @@ func (t *Topic) filesSetAside() (names []string) {
 	} {
 		entries, err := dir.FS.List(dir.Join(place.name))
 		isUnreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
-		if isUnreadable || place.selected == nil && len(entries) > 0 {
+		if isUnreadable || (place.selected == nil && len(entries) > 0) {
 			names = append(names, dir.Join(place.name))
 		}
 		for _, entry := range entries {

@@ -68,7 +68,7 @@ func (d *deletion) occupies(n int32) bool {
 func (d *deletion) covers(name string) bool {
 	if tp := parseDir(name); tp.Topic == d.topic.Name {
 		a := d.last.Load()
-		return d.occupies(tp.Partition) || a != nil && a.failed[tp.Partition] != nil
+		return d.occupies(tp.Partition) || (a != nil && a.failed[tp.Partition] != nil)
 	}
 	return strings.HasSuffix(name, d.suffix())
 }

@@ -54,7 +54,7 @@ func (cl *cleanup) setAsideStrays(retry bool) {
 	}
 	var failed []string
 	for _, i := range infos {
-		if !i.Dir || retry && !slices.Contains(cl.strays, i.Name) || !cl.isStray(i.Name, infos) {
+		if !i.Dir || (retry && !slices.Contains(cl.strays, i.Name)) || !cl.isStray(i.Name, infos) {
 			continue
 		}
 		err := cl.setAside(i.Name)
@@ -216,7 +216,7 @@ func (p *Partition) checkRenamed() error {
 	}
 	for _, i := range infos {
 		rest, ok := strings.CutPrefix(i.Name, name)
-		if !ok || rest == "" || '0' <= rest[0] && rest[0] <= '9' {
+		if !ok || rest == "" || ('0' <= rest[0] && rest[0] <= '9') {
 			continue
 		}
 		if id, err := log.ReadTopicID(b.o.FS, b.cleanup.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {

@@ -246,7 +246,7 @@ func (s *collector) ready() error {
 func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
 	for _, t := range b.Catalog.sortedTopics() {
 		lostOffsets := slices.ContainsFunc(loss.Offsets, func(tp kafka.TopicPartition) bool { return tp.Topic == t.Name() })
-		if !t.DeletesFinished() || !lostOffsets && !r.QueueSettings() {
+		if !t.DeletesFinished() || (!lostOffsets && !r.QueueSettings()) {
 			continue
 		}
 		if err := b.Catalog.alterTopic(t, nil, []string{DeleteFinished}); err != nil {

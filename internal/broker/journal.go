@@ -283,7 +283,7 @@ func (b *Broker) renewJournal(ctx context.Context) error {
 		for _, t := range b.Catalog.sortedTopics() {
 			for _, p := range t.loadedPartitions() {
 				f := p.handle.Load()
-				if f == nil || !f.l.NeedsJournal() && !p.awaitsFirstSync.Load() {
+				if f == nil || (!f.l.NeedsJournal() && !p.awaitsFirstSync.Load()) {
 					continue
 				}
 				err := f.WaitSynced(ctx, f.EndOffset())

@@ -61,7 +61,7 @@ func (ct *Catalog) FollowWriter() error {
 	for _, known := range ct.sortedTopics() {
 		onDisk, isFound := found[known.Name()]
 		hasLostFiles := dirs[known.Name()] == nil && slices.ContainsFunc(known.loadedPartitions(), (*Partition).hasFiles)
-		if hasLostFiles || isFound && onDisk.ID != known.ID() {
+		if hasLostFiles || (isFound && onDisk.ID != known.ID()) {
 			ct.withdraw(known)
 		}
 	}

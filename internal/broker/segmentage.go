@@ -58,7 +58,7 @@ func (c *Config) FittingSegmentAge() time.Duration {
 	if c.Compact {
 		age = min(age, compactedFittingAge)
 	}
-	if age == log.DefaultSegmentAge || c.Compact && c.MaxLag <= age {
+	if age == log.DefaultSegmentAge || (c.Compact && c.MaxLag <= age) {
 		return 0
 	}
 	return age

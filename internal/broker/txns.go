@@ -342,7 +342,7 @@ func (p *Partition) Producers() ([]log.ProducerState, error) {
 // expireTxns removes long-unused transactional ids. It reports whether a later round is needed.
 func (c *cleaner) expireTxns() bool {
 	now := time.Now()
-	if !c.txnsChecked.IsZero() && now.Sub(c.txnsChecked) < expiryInterval || c.b.beginWriteCall() != nil {
+	if (!c.txnsChecked.IsZero() && now.Sub(c.txnsChecked) < expiryInterval) || c.b.beginWriteCall() != nil {
 		return c.txnsLeft.Load()
 	}
 	defer c.b.endCall()

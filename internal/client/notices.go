@@ -49,7 +49,7 @@ type pastSkip struct {
 // ReportSkip logs and counts a skip, and calls event unless event is nil. It ignores a skip that has missed nothing, such as a
 // Seek to 0 that has ended at the oldest record.
 func (n *Notices) ReportSkip(s Skip, logger *slog.Logger, event func(string, kafka.TopicPartition, int64, int64, int64)) {
-	if s.Removed() <= 0 || s.IsSought && s.To <= s.LogStart {
+	if s.Removed() <= 0 || (s.IsSought && s.To <= s.LogStart) {
 		return
 	}
 	n.count(s.Group, s.To-s.From)

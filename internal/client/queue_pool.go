@@ -42,7 +42,7 @@ func (h *runningHandler) standAside() bool {
 	p := h.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if h.isOver || h.waits == 0 && p.mu.aside >= maxAside {
+	if h.isOver || (h.waits == 0 && p.mu.aside >= maxAside) {
 		return false
 	}
 	h.waits++

@@ -30,7 +30,7 @@ func needsQuotes(name string) bool {
 
 // IsControl reports whether r can command a terminal, break a line or reorder the text around it.
 func IsControl(r rune) bool {
-	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+	return unicode.IsControl(r) || (r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp))
 }
 
 // ClusterMetadata is the topic of Kafka's controllers.

@@ -127,7 +127,7 @@ func (c *committer) transact(ctx context.Context, b *batch) (offset int64, err e
 	if b.isRefused && errors.Is(err, stream.ErrUnknownTopic) {
 		err = fmt.Errorf("%w; Tx.Produce needs a topic that exists", err)
 	}
-	b.hasLostProducer = stream.IsFatal(err) || abortErr != nil && b.outcome != stream.TxnCommitted
+	b.hasLostProducer = stream.IsFatal(err) || (abortErr != nil && b.outcome != stream.TxnCommitted)
 	if b.hasLostProducer && abortErr != nil {
 		err = fmt.Errorf("%w; the abort has failed too: %w", err, abortErr)
 	}
@@ -202,7 +202,7 @@ func (c *committer) commitUntilKnown(ctx context.Context, txn stream.Txn) (outco
 	for tries := 1; ; tries++ {
 		err := txn.Commit(ctx)
 		outcome = client.AfterCommit(outcome, err)
-		mayPass := stream.IsRetriable(err) || errors.Is(err, stream.ErrOutcomeUnknown) && !stream.IsFatal(err) && !stream.NeedsAbort(err)
+		mayPass := stream.IsRetriable(err) || (errors.Is(err, stream.ErrOutcomeUnknown) && !stream.IsFatal(err) && !stream.NeedsAbort(err))
 		isOutOfTries := outcome == stream.TxnAborted && tries >= commitTries
 		if !mayPass || isOutOfTries {
 			return outcome, err

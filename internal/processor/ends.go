@@ -116,7 +116,7 @@ func (f *fetcher) endsInTime(ctx context.Context, partitions []*partition) ([]*p
 
 // isOutage reports whether an error of a partition passes by itself or after a repair, with the same records at the same offsets.
 func isOutage(err error) bool {
-	return stream.IsRetriable(err) && !errors.Is(err, stream.ErrUnknownTopic) || errors.Is(err, stream.ErrCorrupt)
+	return (stream.IsRetriable(err) && !errors.Is(err, stream.ErrUnknownTopic)) || errors.Is(err, stream.ErrCorrupt)
 }
 
 // withoutOffline fails the partitions that are offline, and returns the others.

@@ -157,7 +157,7 @@ func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 
 // logUnseenDeath tells package job of a death that none of its handlers has caused. The queue's own logger gets all deaths.
 func (p *partition) logUnseenDeath(job *jobtable.Job, e *rules.Event) {
-	isHandlers := e.Kind == rules.Rejected || e.Kind == rules.Released && !rules.WasSilent(job)
+	isHandlers := e.Kind == rules.Rejected || (e.Kind == rules.Released && !rules.WasSilent(job))
 	if q := p.queue; q.hasJobLogger && !isHandlers {
 		q.ledger.Drops.Error("job is dead", "queue", q.ledger.Name, "id", job.ID, "partition", p.TP, "offset", job.Offset,
 			"error", job.Reason)

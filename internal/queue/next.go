@@ -161,7 +161,7 @@ func (p *partition) firstWaiting(of *kinds.Set) (_ jobtable.Job, ok bool, err er
 	ready, hasReady, err := p.Table.First(jobtable.Ready.Index())
 	hasReady = hasReady && !p.parts.grouping.HoldsBack(&ready) && (of == nil || !rules.IsAside(&ready))
 	isFreshEarlier := fresh.Offset < ready.Offset && p.freshInARow < maxFreshInARow
-	if hasReady && (!hasFresh || !isFreshEarlier && !(p.waitedLast && ready.Is(jobtable.Waited))) {
+	if hasReady && (!hasFresh || (!isFreshEarlier && !(p.waitedLast && ready.Is(jobtable.Waited)))) {
 		return ready, true, nil
 	}
 	return fresh, hasFresh && err == nil, err

@@ -139,7 +139,7 @@ func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
 
 // addStats sums two partitions' figures. It keeps the earliest end of a delay and the greatest age.
 func addStats(s, o stream.QueueStats) stream.QueueStats {
-	if s.Waiting == 0 || o.Waiting > 0 && o.WaitingUntil.Before(s.WaitingUntil) {
+	if s.Waiting == 0 || (o.Waiting > 0 && o.WaitingUntil.Before(s.WaitingUntil)) {
 		s.WaitingUntil = o.WaitingUntil
 	}
 	s.Ready += o.Ready

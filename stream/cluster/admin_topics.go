@@ -274,7 +274,7 @@ func newValues(changes []stream.SettingChange) map[string]string {
 func sameSetting(a, b string) bool {
 	x, errX := strconv.ParseFloat(a, 64)
 	y, errY := strconv.ParseFloat(b, 64)
-	return errX == nil && errY == nil && x == y || strings.ReplaceAll(a, " ", "") == strings.ReplaceAll(b, " ", "")
+	return (errX == nil && errY == nil && x == y) || strings.ReplaceAll(a, " ", "") == strings.ReplaceAll(b, " ", "")
 }
 
 // withoutDefaults hides engineDefaults and a fitted segment.ms, so that a topic shows the same settings as on the engine.

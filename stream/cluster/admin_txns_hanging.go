@@ -35,7 +35,7 @@ func (a admin) hangingTxns(ctx context.Context, tps ...stream.TopicPartition) (h
 	}
 	for _, p := range open {
 		t, isKnown := txnOf(known, p.ProducerID)
-		if isKnown && !isUnderWay(t, p.TopicPartition) || !isKnown && a.checkSeesAllTxns(ctx) == nil {
+		if (isKnown && !isUnderWay(t, p.TopicPartition)) || (!isKnown && a.checkSeesAllTxns(ctx) == nil) {
 			hanging = append(hanging, elected.HangingTxn{ProducerInfo: p, TransactionalID: t.TransactionalID})
 		}
 	}
@@ -73,7 +73,7 @@ func txnOf(txns []stream.TxnInfo, producerID int64) (_ stream.TxnInfo, ok bool) 
 
 // isUnderWay reports whether the coordinator may still write a marker to a partition.
 func isUnderWay(t stream.TxnInfo, tp stream.TopicPartition) bool {
-	return strings.HasPrefix(t.State, "Prepare") || t.State == "Ongoing" && slices.Contains(t.Partitions, tp)
+	return strings.HasPrefix(t.State, "Prepare") || (t.State == "Ongoing" && slices.Contains(t.Partitions, tp))
 }
 
 // checkSeesAllTxns returns an error if a list of transactions may be incomplete. Kafka silently leaves out the transactions that

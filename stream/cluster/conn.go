@@ -142,7 +142,7 @@ func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, han
 	}
 
 	err := query(ctx, c, req, handle)
-	if isAny(err, kafka.ErrTimeout, kafka.ErrClosed) || err != nil && errors.Is(err, ctx.Err()) {
+	if isAny(err, kafka.ErrTimeout, kafka.ErrClosed) || (err != nil && errors.Is(err, ctx.Err())) {
 		return kafka.OutcomeUnknown(err)
 	}
 	return err

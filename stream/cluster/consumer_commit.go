@@ -210,7 +210,7 @@ func (c *consumer) dropBackwards(ctx context.Context, call commitCall) error {
 		end, isAhead := ends[tp]
 		staleEpoch := at.LeaderEpoch >= 0 && at.LeaderEpoch < o[tp].LeaderEpoch // each start would go back to its end
 		unchanged := at.Offset == o[tp].Offset && !staleEpoch
-		if at.Offset == unstable || unchanged || isAhead && at.Offset <= end.Offset {
+		if at.Offset == unstable || unchanged || (isAhead && at.Offset <= end.Offset) {
 			delete(o, tp)
 		}
 	}

@@ -119,7 +119,7 @@ func (c *consumer) followSubscription() {
 	// franz-go accepts a topic that was created again only after it has forgotten the old one.
 	var dropped, added []string
 	for name, old := range before {
-		if id, stays := m.topics[name]; !stays || id != old && old != noTopicID {
+		if id, stays := m.topics[name]; !stays || (id != old && old != noTopicID) {
 			dropped = append(dropped, name)
 		}
 	}
@@ -134,7 +134,7 @@ func (c *consumer) followSubscription() {
 		m.changed = true
 
 		// franz-go joins again only for a topic that exists.
-		rebalance = rebalance || m.classic && m.accepted && id == noTopicID
+		rebalance = rebalance || (m.classic && m.accepted && id == noTopicID)
 
 		// KIP-848 assigns partitions by topic id, but franz-go reports topic names. So a reported assignment may belong to the
 		// deleted topic, until franz-go has handled a heartbeat that was sent after this point.
@@ -256,7 +256,7 @@ func (c *consumer) hasJoined() bool {
 		return m.placeholder.settled
 	}
 	missing := without(c.mu.subscription.partitions(), partitionsOf(c.mu.partitions))
-	return len(missing) == 0 || m.settled && !m.changed
+	return len(missing) == 0 || (m.settled && !m.changed)
 }
 
 // revoke gives up partitions in order: commit, listener, removal. It returns the commit's error; turn is held.
@@ -312,7 +312,7 @@ func (c *consumer) leave(announce bool) {
 // those get their next owner only in a rebalance.
 func (c *consumer) announcesLeave() bool {
 	m := c.mu.member
-	return c.config.InstanceID == "" || m != nil && m.needsRejoin && c.mu.fenced == nil
+	return c.config.InstanceID == "" || (m != nil && m.needsRejoin && c.mu.fenced == nil)
 }
 
 // lose ends the membership without a chance to commit. The next poll joins again.

@@ -339,7 +339,7 @@ func (m *member) fallBack() {
 
 // OnBrokerE2E implements kgo.HookBrokerE2E. It notes the answers to heartbeats.
 func (m *member) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e2e kgo.BrokerE2E) {
-	if e2e.Err() != nil || key != kmsg.Heartbeat.Int16() && key != kmsg.ConsumerGroupHeartbeat.Int16() {
+	if e2e.Err() != nil || (key != kmsg.Heartbeat.Int16() && key != kmsg.ConsumerGroupHeartbeat.Int16()) {
 		return
 	}
 	c := m.consumer

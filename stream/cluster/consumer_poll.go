@@ -204,7 +204,7 @@ func (c *consumer) pollOnce(ctx context.Context, call *pollCall) error {
 	}
 
 	// Fetch ahead only when the buffers are empty or too short for a batch, which bounds their memory.
-	if len(c.mu.ready) == 0 || len(call.records) == 0 && call.max > 0 {
+	if len(c.mu.ready) == 0 || (len(call.records) == 0 && call.max > 0) {
 		c.startFetches()
 	}
 	if rs := call.records; len(rs) > 0 {

@@ -126,7 +126,7 @@ func (c *consumer) planReset(pc *partitionConsumer, search *positionSearch) {
 		c.fail(pc, kafka.ErrNoOffset)
 	case s.metadata.leader(tp) < 0:
 		s.expireIn(retryInterval)
-	case c.config.Reset == stream.ResetEarliest || wantsOldest || isFirst && (s.isNew(pc) || search.isAdded[tp]):
+	case c.config.Reset == stream.ResetEarliest || wantsOldest || (isFirst && (s.isNew(pc) || search.isAdded[tp])):
 		search.resets[atStart] = append(search.resets[atStart], tp)
 	case isFirst && m != nil && m.revoked[tp] != nil && m.revoked[tp].position >= 0:
 		c.moveTo(pc, m.revoked[tp].position, false)

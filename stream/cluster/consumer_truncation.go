@@ -176,7 +176,7 @@ func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetc
 	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, partitionsOf(refused))
 	for tp, f := range refused {
 		f.logStart = starts[tp].Offset
-		if err != nil || starts[tp].Offset <= f.offset && f.offset <= ends[tp].Offset {
+		if err != nil || (starts[tp].Offset <= f.offset && f.offset <= ends[tp].Offset) {
 			f.err = errNotYet
 		}
 	}

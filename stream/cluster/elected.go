@@ -58,7 +58,7 @@ func (c electedCluster) IsDeleted(ctx context.Context, name string, id meta.Topi
 	brokers, _ := c.conn.brokers(ctx)
 	for _, b := range brokers {
 		m, err := readMetadata(ctx, c.conn.Broker(int(b.NodeID)), []string{name})
-		if t, exists := m[name]; err != nil || exists && (t.id == id || id == meta.TopicID{}) {
+		if t, exists := m[name]; err != nil || (exists && (t.id == id || id == meta.TopicID{})) {
 			return false
 		}
 	}

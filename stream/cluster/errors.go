@@ -112,7 +112,7 @@ func requestError(err error) error {
 // isTransient reports whether the same request should be sent again.
 func isTransient(err error) bool {
 	return isAny(err, errConnect, errNoResponse, errNotYet, kerr.ConcurrentTransactions, kerr.BrokerNotAvailable) ||
-		kerr.IsRetriable(err) && !isAny(err, kafka.ErrUnknownTopic, kafka.ErrCorrupt)
+		(kerr.IsRetriable(err) && !isAny(err, kafka.ErrUnknownTopic, kafka.ErrCorrupt))
 }
 
 // isUnwritable reports whether a record can never be written.

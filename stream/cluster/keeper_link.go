@@ -145,7 +145,7 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 	for i, seed := range l.seeds {
 		all.Go(func() {
 			conns[i], errs[i] = l.connect(ctx, seed)
-			if left := untried.Add(-1); left == 0 || l.isProbing.Load() && errors.Is(errs[i], errNoQueueCalls) {
+			if left := untried.Add(-1); left == 0 || (l.isProbing.Load() && errors.Is(errs[i], errNoQueueCalls)) {
 				cancel()
 			}
 			for conns[i] == nil && ctx.Err() == nil { // a standby may take over while another seed is silent

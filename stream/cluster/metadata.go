@@ -86,7 +86,7 @@ func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (met
 		name := orEmpty(t.Topic)
 		err := codeError(t.ErrorCode, name, nil)
 		internal := t.IsInternal || name == sequencesTopic
-		if isAny(err, kafka.ErrUnknownTopic, kafka.ErrInvalidTopic) || names == nil && internal {
+		if isAny(err, kafka.ErrUnknownTopic, kafka.ErrInvalidTopic) || (names == nil && internal) {
 			continue
 		}
 		if err != nil {

@@ -174,7 +174,7 @@ func (c *conn) storedOffsets(
 					out[tp] = stream.OffsetMetadata{Offset: unstable}
 				case p.ErrorCode != 0:
 					return codeError(p.ErrorCode, tp, nil)
-				case p.Offset >= 0 || p.Offset == -1 && orEmpty(p.Metadata) != "":
+				case p.Offset >= 0 || (p.Offset == -1 && orEmpty(p.Metadata) != ""):
 					out[tp] = stream.OffsetMetadata{
 						Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 					}

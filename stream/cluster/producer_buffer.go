@@ -144,7 +144,7 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 		return err
 	case r.Acks < stream.AcksDefault || r.Acks > stream.AcksSynced:
 		return fmt.Errorf("%w: Acks is %v", kafka.ErrInvalidRecord, r.Acks)
-	case r.Sequence < 0 || r.Sequence > 0 && p.sequences == nil:
+	case r.Sequence < 0 || (r.Sequence > 0 && p.sequences == nil):
 		return fmt.Errorf("%w: Sequence %d is negative, or the producer has no Name", kafka.ErrInvalidRecord, r.Sequence)
 	case e.timestamp < 0 || e.timestamp == math.MaxInt64:
 		return fmt.Errorf("%w: timestamp %v is before 1970, or too late", kafka.ErrInvalidRecord, r.Timestamp)

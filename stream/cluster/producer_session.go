@@ -154,7 +154,7 @@ func (s *txnSession) requestEpoch(ctx context.Context) error {
 		// producer's.
 		t, unknown := c.readTxnState(ctx, s.name)
 		id = producerID{s.id.id, s.id.epoch + 1}
-		if unknown != nil && !errors.Is(unknown, kafka.ErrUnsupported) || t == (txnState{id, "Empty", timeout}) {
+		if (unknown != nil && !errors.Is(unknown, kafka.ErrUnsupported)) || t == (txnState{id, "Empty", timeout}) {
 			err = unknown
 		}
 	}

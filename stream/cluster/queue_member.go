@@ -102,7 +102,7 @@ func (m *shareMember) findLeaders(ctx context.Context) error {
 			}
 		}
 	}
-	if err != nil || len(m.assigned) == 0 && len(known) > 0 { // the group's state is not set up yet
+	if err != nil || (len(m.assigned) == 0 && len(known) > 0) { // the group's state is not set up yet
 		return err
 	}
 

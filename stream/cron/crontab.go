@@ -67,7 +67,7 @@ func crontabDifferences(text string, zone *time.Location, now int64) []crontabDi
 
 // differenceInDays applies a crontab's rule that a day must match both fields if one of them begins with a star.
 func (e expression) differenceInDays(c calendar) (d crontabDifference, differs bool) {
-	if !c.eitherDay || !e.beginsWithStar(dayField) && !e.beginsWithStar(weekdayField) {
+	if !c.eitherDay || (!e.beginsWithStar(dayField) && !e.beginsWithStar(weekdayField)) {
 		return d, false
 	}
 	crontab := c

@@ -90,7 +90,7 @@ func (s *Scheduler) enqueueDue(ctx context.Context) error {
 		}
 	}
 	if err := s.commitTicks(ctx, fresh); err != nil {
-		if s.producer == nil || len(fresh) > 1 && errors.Is(err, errTooLargeForLink) { // the next step takes fewer
+		if s.producer == nil || (len(fresh) > 1 && errors.Is(err, errTooLargeForLink)) { // the next step takes fewer
 			return err
 		}
 		retried = append(fresh, retried...)

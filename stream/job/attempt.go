@@ -134,7 +134,7 @@ func (a *attempt) fail(err error) error {
 	err = rejectIfFinal(err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.failure == nil || stream.IsRejection(err) && !stream.IsRejection(a.mu.failure) {
+	if a.mu.failure == nil || (stream.IsRejection(err) && !stream.IsRejection(a.mu.failure)) {
 		a.mu.failure = err
 	}
 	return err
@@ -155,7 +155,7 @@ func (a *attempt) wait(p pause) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := &a.mu.pause
-	if all.until.IsZero() || !p.until.IsZero() && p.until.Before(all.until) {
+	if all.until.IsZero() || (!p.until.IsZero() && p.until.Before(all.until)) {
 		all.until = p.until
 	}
 	if p.keepsSlot && (!all.keepsSlot || p.length < all.length) {

@@ -86,7 +86,7 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 				undos.isReported[placeOf(&job)] = true
 			}
 			isGone := errors.Is(err, stream.ErrUnknownJob)
-			if (finding.Err != nil || err != nil && !isGone) && !yield(finding, err) || ctx.Err() != nil && err != nil {
+			if ((finding.Err != nil || (err != nil && !isGone)) && !yield(finding, err)) || (ctx.Err() != nil && err != nil) {
 				return
 			}
 		}
@@ -171,7 +171,7 @@ func (r *rehearsal) listCalls(events []timeline.Entry) {
 	hasGap := false
 	for _, e := range timeline.PresentRound(events) {
 		call := timeline.NoteOf(&e.Event)
-		hasGap = hasGap || e.Kind == jobtable.EventGap && e.Name == ""
+		hasGap = hasGap || (e.Kind == jobtable.EventGap && e.Name == "")
 		if !isSaved[call] || e.Outcome == jobtable.OutcomeDropped {
 			continue
 		}
@@ -297,7 +297,7 @@ func (r *rehearsal) leave(c *call, err error) error {
 	switch {
 	case errors.Is(err, ErrWrongType):
 		r.find(c.note, err)
-	case c.note == r.last || r.last == "" && r.firstMissed() == "" || !isAnswer && isInOrder:
+	case c.note == r.last || (r.last == "" && r.firstMissed() == "") || (!isAnswer && isInOrder):
 		r.mu.isOver = true
 	case !isAnswer:
 		r.mu.hasWaited = true

@@ -101,7 +101,7 @@ func (q *Queue) exceedsMaxAttempts(attempts int) bool {
 
 // logOutcome logs a job's first failure and its death. What a handler returns after the queue has cut it short does not count.
 func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery, number int, err error) {
-	if err == nil || kafka.UsesNoAttempt(err) && !stream.IsRejection(err) || ctx.Err() == context.Canceled ||
+	if err == nil || (kafka.UsesNoAttempt(err) && !stream.IsRejection(err)) || ctx.Err() == context.Canceled ||
 		errors.Is(err, stream.ErrLeaseLost) {
 		return
 	}

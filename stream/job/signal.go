@@ -75,7 +75,7 @@ func (c *call) look(
 	switch {
 	case arrival.Value != nil && (isFirst || !hasDeadline || arrival.Time <= note.Until.UnixMilli()):
 		return arrival, nil
-	case arrival.Value != nil || isFirst && timeout < 0 || hasDeadline && !now.Before(note.Until):
+	case arrival.Value != nil || (isFirst && timeout < 0) || (hasDeadline && !now.Before(note.Until)):
 		note.Outcome = callnote.TimedOut
 	}
 	return client.Arrival{}, nil

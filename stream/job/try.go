@@ -249,9 +249,9 @@ func isTimeout(err error) bool {
 func (t *try) afterFailure(ctx context.Context, err error) error {
 	t.state.InDoubt = t.state.InDoubt || t.isCutShort
 	isLast := t.isLast(t.state.Attempts + 1)
-	hasContextEnded := ctx.Err() == context.DeadlineExceeded || ctx.Err() != nil && !t.retry.RunToEnd
+	hasContextEnded := ctx.Err() == context.DeadlineExceeded || (ctx.Err() != nil && !t.retry.RunToEnd)
 	hasInnerCallEnded := t.decisionInStep(t.outermost()) != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
-	isCutOff := t.ctx.Err() == context.Canceled || hasContextEnded && t.decision() != nil || hasInnerCallEnded
+	isCutOff := t.ctx.Err() == context.Canceled || (hasContextEnded && t.decision() != nil) || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step

@@ -155,7 +155,7 @@ func dropZeros(value any) (isZero bool) {
 }
 
 func checkShape[T any](data []byte, value *T, by writer) error {
-	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself || isScalar[T]() && !bytes.Contains(data, []byte("null")) {
+	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
 		return nil
 	}
 	again, err := json.Marshal(value)
@@ -175,7 +175,7 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 // isScalar reports whether json.Unmarshal refuses all that does not fit T, except null.
 func isScalar[T any]() bool {
 	kind := reflect.TypeFor[T]().Kind()
-	return reflect.Bool <= kind && kind <= reflect.Float64 || kind == reflect.String
+	return (reflect.Bool <= kind && kind <= reflect.Float64) || kind == reflect.String
 }
 
 // decodeStrictly refuses unknown fields. It keeps numbers as text, since they need not fit a float64.

@@ -69,7 +69,7 @@ func Sleep(ctx context.Context, name string, d time.Duration) (err error) {
 		note.Until = c.after(d)
 	}
 	// The end is saved too, or a clock that is set back would suspend a job again that has already continued.
-	if !c.now().Before(note.Until) || c.saved == nil && d <= 0 {
+	if !c.now().Before(note.Until) || (c.saved == nil && d <= 0) {
 		note.Outcome = callnote.TimedOut
 	}
 	if c.saved == nil || note.Outcome != "" {

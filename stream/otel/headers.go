@@ -72,7 +72,7 @@ func (p *propagator) inject(ctx context.Context, headers []stream.Header) []stre
 	all := make([]stream.Header, 0, len(headers)+len(added.headers))
 	for _, h := range headers {
 		// A tracestate belongs to the traceparent that it came with.
-		isStale := added.has(h.Key) || h.Key == "tracestate" && added.has("traceparent")
+		isStale := added.has(h.Key) || (h.Key == "tracestate" && added.has("traceparent"))
 		if !isStale {
 			all = append(all, h)
 		}

@@ -198,7 +198,7 @@ func (r *relay) refreshClaim(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", listTopic, err)
 	}
-	if holder := r.membership.peers[r.membership.holder]; holder != nil && holder.sharesEngine(self) || end == r.held.end && self.session == 0 {
+	if holder := r.membership.peers[r.membership.holder]; (holder != nil && holder.sharesEngine(self)) || (end == r.held.end && self.session == 0) {
 		return nil
 	}
 	if self.engine, err = r.ensureListTopic(ctx); err != nil {

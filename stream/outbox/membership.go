@@ -98,7 +98,7 @@ func (p *peer) giveUp() {
 
 // isPresent reports whether a peer lives, or may be restarting.
 func (r *membership) isPresent(p *peer) bool {
-	return p.isAlive() || p.isExpected && p.silence < r.grace
+	return p.isAlive() || (p.isExpected && p.silence < r.grace)
 }
 
 // vouches reports whether the claim of a peer counts. It does not count for a peer with this relay's engine, whose lists this relay reads

@@ -54,7 +54,7 @@ type commitFault struct {
 func (fs *faults) Commit(txnID string) (run bool, err error) {
 	for _, f := range fs.all() {
 		c := f.commit
-		if c == nil || c.fence && txnID == "" || c.used.Swap(true) {
+		if c == nil || (c.fence && txnID == "") || c.used.Swap(true) {
 			continue
 		}
 		if !c.fence {

@@ -156,7 +156,7 @@ func (s *failingStore) fail(op vfs.Op) error {
 func unknownStoreWrite(in *instance, kept bool) *fault {
 	var used atomic.Bool
 	return &fault{rule: func(op vfs.Op) error {
-		if !changesStore(op) || kept && op.Kind != vfs.OpSync || used.Swap(true) {
+		if !changesStore(op) || (kept && op.Kind != vfs.OpSync) || used.Swap(true) {
 			return nil
 		}
 		internals.Broker(in.eng).Injection.FailStore(errDisk)

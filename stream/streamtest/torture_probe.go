@@ -114,7 +114,7 @@ func (a *attemptProbe) Enter(call string, isInOrder bool, repairs int64) {
 		a.calls = append(a.calls, at)
 	}
 	// A handler may call a Step again that has failed.
-	if !isInOrder || len(a.inOrder) > 0 && a.inOrder[len(a.inOrder)-1] == call {
+	if !isInOrder || (len(a.inOrder) > 0 && a.inOrder[len(a.inOrder)-1] == call) {
 		return
 	}
 
@@ -259,7 +259,7 @@ func (s *stepProbe) replayLater() {
 			}
 			calls, hasEnded := kept.replay()
 			n := min(len(calls), len(kept.calls))
-			if !slices.Equal(calls[:n], kept.calls[:n]) || hasEnded && n < len(kept.calls) {
+			if !slices.Equal(calls[:n], kept.calls[:n]) || (hasEnded && n < len(kept.calls)) {
 				s.failReplay(fmt.Sprintf("a replay %v after %v", later, at), kept.job, kept.calls, calls)
 				return
 			}

@@ -79,7 +79,7 @@ func retryUntilNil(t testing.TB, try func(ctx context.Context) error) error {
 		if err == nil || errors.Is(err, stream.ErrClosed) {
 			return err
 		}
-		if waited >= waitLimit() || t.Failed() && waited >= waitLimit()/60 {
+		if waited >= waitLimit() || (t.Failed() && waited >= waitLimit()/60) {
 			return fmt.Errorf("after %v: %w", waited.Round(time.Millisecond), err)
 		}
 		time.Sleep(min(max(waited/16, time.Millisecond), waitLimit()-waited))

@@ -96,7 +96,7 @@ func (c *conn) describeTopicPartitions(
 	}
 	from := cmp.Or(req.Cursor, &kmsg.DescribeTopicPartitionsRequestCursor{})
 	var invalid error
-	if from.Partition < 0 || req.Cursor != nil && names != nil && !slices.Contains(names, from.Topic) {
+	if from.Partition < 0 || (req.Cursor != nil && names != nil && !slices.Contains(names, from.Topic)) {
 		invalid = kerr.InvalidRequest
 	}
 	if names == nil {

@@ -13,7 +13,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
 	resp.ClusterID, resp.ControllerID = new(c.b.ClusterID()), nodeID
 	resp.AuthorizedOperations = operationsIf(req.IncludeClusterAuthorizedOperations, allOnCluster)
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		topics, err := c.b.Catalog.Topics()
 		resp.ErrorCode = errorCode(err)
 		for _, t := range topics {

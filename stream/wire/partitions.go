@@ -62,7 +62,7 @@ func logAtEpoch(p *broker.Partition, epoch int32) (*broker.LogHandle, error) {
 // in its place.
 func partitionCode(err error, knowsStorageError bool) int16 {
 	code := errorCode(err)
-	if code == kerr.KafkaStorageError.Code && !knowsStorageError || errors.Is(err, kafka.ErrClosed) {
+	if (code == kerr.KafkaStorageError.Code && !knowsStorageError) || errors.Is(err, kafka.ErrClosed) {
 		return kerr.NotLeaderForPartition.Code
 	}
 	return code

@@ -87,7 +87,7 @@ func (q *queueCalls) showLife() {
 func (q *queueCalls) start(id int32, request []byte) {
 	// Calls that wait for a job may hold half of the budget for days, and the largest call must fit beside them.
 	memory := min(keeper.Memory(len(request)), q.callMemory.size/6)
-	if keeper.MayWaitLong(request) && q.callMemory.scarce() || q.callMemory.tryAcquire(memory) != nil {
+	if (keeper.MayWaitLong(request) && q.callMemory.scarce()) || q.callMemory.tryAcquire(memory) != nil {
 		q.responses <- callResponse{id: id, status: keeper.ResponseBusy}
 		return
 	}

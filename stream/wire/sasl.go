@@ -133,7 +133,7 @@ func (c *conn) answerToken(token []byte) []byte {
 // checkPlain is the exchange of PLAIN, which has one token: authorization id, user and password, separated by zero bytes.
 func (o *Options) checkPlain(token string) (reply string, isDone bool, err error) {
 	f := strings.SplitN(token, "\x00", 4)
-	if len(f) != 3 || f[1] == "" || f[2] == "" || f[0] != "" && f[0] != f[1] || !o.isPassword(f[1], f[2]) {
+	if len(f) != 3 || f[1] == "" || f[2] == "" || (f[0] != "" && f[0] != f[1]) || !o.isPassword(f[1], f[2]) {
 		return "", false, errCredentials
 	}
 	return "", true, nil

@@ -31,7 +31,7 @@ func (h heartbeat) isCurrent() bool { return time.Since(h.at) < h.timeout }
 // franz-go's own share consumer: both encode 16 bytes in base64, but only franz-go adds padding.
 func (c *conn) isClusterQueue(memberID string) bool {
 	const unpaddedLength = 22
-	return c.software == kafka.RunnelClient || c.software == franzGo && len(memberID) == unpaddedLength
+	return c.software == kafka.RunnelClient || (c.software == franzGo && len(memberID) == unpaddedLength)
 }
 
 // lastHeartbeat returns a member's latest heartbeat, or the zero value if there is no such member.

@@ -208,7 +208,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 		remote.Rack = m.rack
 	}
 	members.mu.Unlock()
-	if isUnchanged || err != nil && req.MemberEpoch != openingEpoch {
+	if isUnchanged || (err != nil && req.MemberEpoch != openingEpoch) {
 		return err
 	}
 

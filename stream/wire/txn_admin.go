@@ -96,7 +96,7 @@ func (c *conn) listTransactions(req *kmsg.ListTransactionsRequest, resp *kmsg.Li
 	ds, err := c.transactions()
 	resp.ErrorCode = coordinatorCode(err)
 	for _, d := range ds {
-		old := req.DurationFilterMillis < 0 || d.Started != 0 && c.b.NowMillis()-d.Started > req.DurationFilterMillis
+		old := req.DurationFilterMillis < 0 || (d.Started != 0 && c.b.NowMillis()-d.Started > req.DurationFilterMillis)
 		if old && hasState(string(d.State)) && hasProducer(d.Producer.ID) && storable(d.ID) && pattern.MatchString(d.ID) {
 			resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
 				TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: string(d.State),

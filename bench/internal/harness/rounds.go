@@ -30,7 +30,7 @@ func Rounds(ctx context.Context, count int, workload string, sides []Side) ([]Ou
 	for round := range count {
 		for turn := range sides {
 			i := (turn + round) % len(sides)
-			if outcomes[i].Err != nil || sides[i].Once && round > 0 {
+			if outcomes[i].Err != nil || (sides[i].Once && round > 0) {
 				continue
 			}
 			sample, err := sides[i].takeTurn(ctx, workload)

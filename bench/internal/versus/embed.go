@@ -70,7 +70,7 @@ func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sampl
 	}
 	linked := slices.DeleteFunc(info.Deps, func(m *debug.Module) bool {
 		// The adapters do not count, and another system links Runnel's module only for package store.
-		return m.Path == runnelModule+"/bench/peers" || m.Path == runnelModule && c.Role != Subject
+		return m.Path == runnelModule+"/bench/peers" || (m.Path == runnelModule && c.Role != Subject)
 	})
 	s := harness.Sample{harness.BinaryBytes: float64(file.Size()), harness.Modules: float64(len(linked))}
 	cmd := exec.CommandContext(ctx, program, data)

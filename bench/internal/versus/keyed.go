@@ -68,7 +68,7 @@ func (c *keyedChecker) add(key, value []byte, offset int64) error {
 	t := c.trial
 	// Markers of transactions have offsets. So have records that were numbered but not stored before a kill.
 	mayJump := t.Step == catalog.InTxn || t.Kind == catalog.Txn || t.Kind == catalog.Process || t.Kind == catalog.Crash
-	if offset < c.offset || offset > c.offset && !mayJump {
+	if offset < c.offset || (offset > c.offset && !mayJump) {
 		return fmt.Errorf("offset %d follows where %d has to", offset, c.offset)
 	}
 	shard, i, ok := dataset.Origin(key)

@@ -190,7 +190,7 @@ func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp)
 		if rowNames.String() != "" {
 			chosen = rowNames.MatchString(r.Name)
 		}
-		if r.Database == store.PostgreSQL && o.postgres == "" || r.Kind == catalog.Scripted && o.commits != nil {
+		if (r.Database == store.PostgreSQL && o.postgres == "") || (r.Kind == catalog.Scripted && o.commits != nil) {
 			chosen = false
 		}
 		if chosen && slices.ContainsFunc(o.systems, r.takes) {

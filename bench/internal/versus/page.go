@@ -135,7 +135,7 @@ func (rep *report) row(key string) result {
 // withCPU is an entry's figure, followed by its CPU time for each record. Beside a delay, that would mostly count the pauses.
 func (r result) withCPU(e entry) string {
 	cpu := e.Median.Show(harness.CPUPerRecord)
-	if cpu == "" || r.headline() != harness.Rate && r.headline() != harness.PerRecord {
+	if cpu == "" || (r.headline() != harness.Rate && r.headline() != harness.PerRecord) {
 		return r.figure(e)
 	}
 	return r.figure(e) + ", " + cpu

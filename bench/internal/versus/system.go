@@ -106,8 +106,8 @@ var ownSystems = []System{
 	{
 		Name: "machine", Role: Limit, Open: limit.Open,
 		Only: func(r catalog.Row) bool {
-			return r.Reads() || r.Kind == catalog.Calls && r.Partitions == 1 || r.Kind == catalog.IdleJob ||
-				r.Kind == catalog.Bulk && r.Partitions == r.Clients
+			return r.Reads() || (r.Kind == catalog.Calls && r.Partitions == 1) || r.Kind == catalog.IdleJob ||
+				(r.Kind == catalog.Bulk && r.Partitions == r.Clients)
 		},
 		How: "Not a usable log. It encodes and checksums batches into a mapped file, and in synced bulk syncs once. " +
 			"For synced callers it does group commit on blocks that were written before. " +

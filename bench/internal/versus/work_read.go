@@ -96,7 +96,7 @@ func (t *trial) random() error {
 	for range 2 {
 		n := 0
 		c := t.start()
-		for ; n == 0 || n < t.Records && !c.over.Load(); n++ {
+		for ; n == 0 || (n < t.Records && !c.over.Load()); n++ {
 			if err := get(r.IntN(t.Records)); err != nil {
 				return err
 			}

@@ -186,7 +186,7 @@ func (l *log) read(ctx context.Context, partition int, wait bool, visit store.Vi
 	}
 	defer c.Close(l.ctx)
 	for {
-		if n, err := poll(ctx, c, l.scanned, visit); err != nil || n == 0 && !wait {
+		if n, err := poll(ctx, c, l.scanned, visit); err != nil || (n == 0 && !wait) {
 			return err
 		}
 	}

@@ -34,7 +34,7 @@ func main() {
 	remote := flag.String("remote", "", "with -dir: the `URL` of its remote copy")
 	servers := flag.String("servers", "", "a Runnel and its standbys, or brokers of Kafka, as host:port,host:port")
 	flag.Parse()
-	if (*dir == "") == (*servers == "") || *remote != "" && *dir == "" {
+	if (*dir == "") == (*servers == "") || (*remote != "" && *dir == "") {
 		log.Fatal("give either -dir, with or without -remote, or -servers")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -67,7 +67,7 @@ func (g *Gauge) ExtraTime(bytes int) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	limit := cmp.Or(g.mu.limit, Unlimited)
-	if bytes/2 <= limit || !g.mu.isSlow && time.Since(g.mu.slowAt) > slowFor {
+	if bytes/2 <= limit || (!g.mu.isSlow && time.Since(g.mu.slowAt) > slowFor) {
 		return 0
 	}
 	return tolerated * time.Duration(bytes) / time.Duration(limit)

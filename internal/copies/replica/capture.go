@@ -331,7 +331,7 @@ func (c *capture) changes(p *packer, metadata *blob) *changes {
 	for dir, stored := range c.w.state.manifest.Logs {
 		l := c.present[stored.ID]
 		captured := c.changed[l]
-		isEmpty := captured != nil && captured.next == nil || captured == nil && c.w.shipped[stored.ID] == nil
+		isEmpty := (captured != nil && captured.next == nil) || (captured == nil && c.w.shipped[stored.ID] == nil)
 		if l == nil || isEmpty {
 			all.Removed = append(all.Removed, dir)
 		}

@@ -100,7 +100,7 @@ func (l *changeLog) restart() {
 func (l *changeLog) state() (valid, changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	changed = !l.mu.valid || l.mu.open != nil && l.mu.open.matters
+	changed = !l.mu.valid || (l.mu.open != nil && l.mu.open.matters)
 	for _, c := range l.mu.chunks {
 		changed = changed || c.matters
 	}

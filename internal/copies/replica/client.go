@@ -114,7 +114,7 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	var firstRefusal time.Time // of those since the last other failure; zero: none
 	for failures := 1; ctx.Err() == nil; failures++ {
 		err := c.attemptOnLink(ctx, p, call)
-		if err == nil || expected != nil && errors.Is(err, expected) {
+		if err == nil || (expected != nil && errors.Is(err, expected)) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -344,7 +344,7 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 	call := func(ctx context.Context) error {
 		c.lists.Add(1)
 		for o, err := range c.objects.List(ctx, prefix, position()) {
-			if err != nil || before != "" && o.Name >= before {
+			if err != nil || (before != "" && o.Name >= before) {
 				return err
 			}
 			if err := add(ctx, o); err != nil {

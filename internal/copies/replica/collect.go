@@ -28,7 +28,7 @@ func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
 	if err := w.addMissingPointer(ctx, bases); err != nil {
 		return 0, err
 	}
-	if len(bases) == 0 || len(bases) == 1 && !isInterrupted {
+	if len(bases) == 0 || (len(bases) == 1 && !isInterrupted) {
 		return maxCollectionPause, nil
 	}
 
@@ -47,13 +47,13 @@ func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
 	if oldest+1 < len(bases) {
 		pause = min(pause, bases[oldest+1].created.Sub(horizon)+maxHeadAge)
 	}
-	if bases[oldest].number == 1 || oldest == 0 && !isInterrupted {
+	if bases[oldest].number == 1 || (oldest == 0 && !isInterrupted) {
 		return pause, nil
 	}
 	older := slices.DeleteFunc(listed, func(o remote.Object) bool {
 		_, isPointer := parseBasePointer(o)
 		_, _, isNote := parseNoteName(o.Name)
-		return !isPointer && !isNote || o.Name >= beforeBase(bases[oldest].number)
+		return (!isPointer && !isNote) || o.Name >= beforeBase(bases[oldest].number)
 	})
 	err = w.collectBefore(ctx, bases[oldest], older, horizon)
 	if errors.Is(err, kafka.ErrCorrupt) && oldest+1 < len(bases) { // the base that has repaired the damage will be the oldest next

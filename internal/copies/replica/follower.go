@@ -85,7 +85,7 @@ func (f *follower) readListed(ctx context.Context) error {
 		})
 		// A restore to the last good time does without the increment after it.
 		hasArrived := f.until != 0 && f.head.AsOf == f.until && f.manifest != nil
-		if errors.Is(err, errLater) || hasArrived && errors.Is(err, kafka.ErrCorrupt) {
+		if errors.Is(err, errLater) || (hasArrived && errors.Is(err, kafka.ErrCorrupt)) {
 			f.stopped = true
 			return nil
 		}
@@ -153,11 +153,11 @@ var errLater = errors.New("the increment is too late")
 
 // accept makes the next increment the head.
 func (f *follower) accept(ctx context.Context, inc *increment) error {
-	if f.until != 0 && inc.AsOf > f.until || f.stopsAtStep && isStepBack(f.head.AsOf, inc.AsOf) {
+	if (f.until != 0 && inc.AsOf > f.until) || (f.stopsAtStep && isStepBack(f.head.AsOf, inc.AsOf)) {
 		return errLater
 	}
 	hasNewTerm := inc.Term != f.head.Term
-	if inc.Previous != f.digest || hasNewTerm != inc.isClaim() || f.head.Number > 0 && inc.Engine != f.head.Engine {
+	if inc.Previous != f.digest || hasNewTerm != inc.isClaim() || (f.head.Number > 0 && inc.Engine != f.head.Engine) {
 		return damaged(incrementName(inc.Number), "it does not follow the increment before it")
 	}
 	if err := f.load(ctx, inc); err != nil {

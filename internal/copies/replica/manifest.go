@@ -39,7 +39,7 @@ func adoptExtents(extents []extent, number int64) error {
 		if e.objectID == (objectID{}) {
 			e.Number = number
 		}
-		isLater := e.Term > number || e.Term == 0 && e.Number > number
+		isLater := e.Term > number || (e.Term == 0 && e.Number > number)
 		fits := e.Length > 0 && e.At >= 0 && e.At <= int64(maxBodyBytes)-e.Length
 		if e.Term < 0 || e.Number < 1 || isLater || !fits {
 			return errors.New("it has an extent that is not valid")

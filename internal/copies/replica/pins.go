@@ -164,7 +164,7 @@ func (c *capture) examine(f *capturedFile, isKnown bool) (isUnchanged bool, err 
 	switch {
 	case !f.isStored || f.stored.Size > f.Size:
 		f.kept = 0
-	case isUntouched || isKnown && f.IsSegment():
+	case isUntouched || (isKnown && f.IsSegment()):
 		f.kept = f.stored.Size
 	}
 	return isUntouched && info.ID == f.stored.ID, nil
@@ -174,7 +174,7 @@ func (c *capture) examine(f *capturedFile, isKnown bool) (isUnchanged bool, err 
 func (c *capture) secure(f *capturedFile) (err error) {
 	from := max(f.kept, 0)
 	size := f.Size - from
-	if f.Encode != nil || size == 0 && f.kept >= 0 {
+	if f.Encode != nil || (size == 0 && f.kept >= 0) {
 		return nil
 	}
 	if size <= maxTailBytes && c.pins.copied+size <= maxCopiedBytes {

@@ -53,7 +53,7 @@ func Points(ctx context.Context, store remote.Store, since time.Time, report fun
 			return f.reportPoints(ctx, inc, report)
 		}
 		damage := f.readFrom(ctx, base.number)
-		if !errors.Is(damage, kafka.ErrCorrupt) || f.head.Number == 0 && base == bases[len(bases)-1] {
+		if !errors.Is(damage, kafka.ErrCorrupt) || (f.head.Number == 0 && base == bases[len(bases)-1]) {
 			return damage
 		}
 		broken = max(f.head.Number+1, base.number)

@@ -31,7 +31,7 @@ func (s *standby) probationLease(roundTrip time.Duration) time.Duration {
 	head := &s.follower.head
 	hasAsked := head.Successor != nil && s.o.Rank > head.Rank
 	hasCrashed := head.Probation && !head.Released && s.o.Rank >= head.Rank
-	if !hasAsked && !hasCrashed || s.o.Rewinds {
+	if (!hasAsked && !hasCrashed) || s.o.Rewinds {
 		return 0
 	}
 	return min(max(probationLease, probationRoundTrips*roundTrip), s.o.Lease)

@@ -86,7 +86,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 			w := newWriter(s.o, s.follower.client, s.local)
 			w.health.set(storeFault, err)
 			return w, nil
-		case mayDoWithout || s.mayPass(err) && s.o.OutlastsOutages:
+		case mayDoWithout || (s.mayPass(err) && s.o.OutlastsOutages):
 			s.reportOutage(err)
 			chans.Sleep(ctx, s.pollInterval())
 		case !s.awaitRepair(ctx, err):
@@ -112,7 +112,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 			s.isLoaded = false
 		case s.awaitRepair(ctx, err):
 			s.isLoaded = false
-		case !s.mayPass(err) || s.hasTimedOut() && time.Since(answeredAt) >= s.o.Lease:
+		case !s.mayPass(err) || (s.hasTimedOut() && time.Since(answeredAt) >= s.o.Lease):
 			return nil, err
 		default:
 			// The writer has not reached the object store either, and must get its whole takeover delay once that is back.
@@ -126,7 +126,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 // mayPass reports whether an error may be transient, and so is worth waiting out. A refusal counts only if the settings have
 // worked before, or with OutlastsOutages.
 func (s *standby) mayPass(err error) bool {
-	return isOutage(err) || isRefusal(err) && (s.hasStoodBy || s.o.OutlastsOutages)
+	return isOutage(err) || (isRefusal(err) && (s.hasStoodBy || s.o.OutlastsOutages))
 }
 
 func (s *standby) report(result error) {

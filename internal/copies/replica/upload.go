@@ -117,7 +117,7 @@ func (c *capture) uploadFiles(p *packer) error {
 
 // uploadFile adds the bytes that the copy lacks of a file.
 func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err error) {
-	if f.isDropped || f.kept == f.Size && f.Encode == nil {
+	if f.isDropped || (f.kept == f.Size && f.Encode == nil) {
 		return nil
 	}
 	in, err := c.open(l, f)

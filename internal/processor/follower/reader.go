@@ -297,7 +297,7 @@ func (r *reader) pendingLimit() int {
 // be one transaction.
 func (r *reader) apply() (err error) {
 	count := r.whole
-	if r.hasSpilled || r.pendingBytes > r.pendingLimit() && r.records > 0 {
+	if r.hasSpilled || (r.pendingBytes > r.pendingLimit() && r.records > 0) {
 		count = len(r.pending)
 		r.hasSpilled = true
 		r.isExact = false

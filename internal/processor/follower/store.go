@@ -97,7 +97,7 @@ func (s *Store) open(ctx context.Context, topicID string) error {
 	if s.cache != nil && s.cache.Context().Err() != nil {
 		cause := context.Cause(s.cache.Context())
 		isUnreadable := errors.Is(cause, cache.ErrUnreadable)
-		if errors.Is(cause, cache.ErrDamaged) || isUnreadable && s.wasUnreadable {
+		if errors.Is(cause, cache.ErrDamaged) || (isUnreadable && s.wasUnreadable) {
 			s.wasUnreadable = false
 			return s.rebuild(topicID, cause)
 		}

@@ -23,7 +23,7 @@ func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
 		switch {
 		case err != nil && !p.IsDeleted:
 			return kafka.OutcomeUnknown(err)
-		case p.IsDeleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
+		case p.IsDeleted || (job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed):
 			jobs = jobs[1:]
 		case c.stepDone == nil || job.State == jobtable.CopyFailed:
 			return c.whyNoCopy(p)

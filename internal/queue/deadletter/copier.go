@@ -184,7 +184,7 @@ type copyBatch struct {
 }
 
 func (c *Copier) hasRoom(b *copyBatch) bool {
-	return len(b.jobs) == 0 || len(b.jobs) < maxCopyRecords && b.bytes < maxCopyBytes && !c.queue.Records.IsFull()
+	return len(b.jobs) == 0 || (len(b.jobs) < maxCopyRecords && b.bytes < maxCopyBytes && !c.queue.Records.IsFull())
 }
 
 // takeDueCopies reads the jobs whose copy is due. A partition that has more comes last in the next step.

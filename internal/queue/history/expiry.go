@@ -29,7 +29,7 @@ func ForgetTimeline(p *ledger.Partition) (worked bool, err error) {
 	if !ok || p.Queue.IsReadOnly {
 		return false, err
 	}
-	if oldest, hasAny, err := p.Table.OldestInHistory(); hasAny && oldest <= stored.Time || err != nil {
+	if oldest, hasAny, err := p.Table.OldestInHistory(); (hasAny && oldest <= stored.Time) || err != nil {
 		return false, err
 	}
 	if q := p.Queue; q.IsKept(stored.Time, q.Settings.KeepFinished) && q.Space() == ledger.SpaceAmple {

@@ -116,7 +116,7 @@ func (h *History) grow(bytes int) {
 // askForRoom reports whether the disk is short of room.
 func (h *History) askForRoom() (isShort bool) {
 	h.queue.OutdateSpace()
-	return h.onGrow != nil && h.onGrow() || h.queue.Space() == ledger.SpaceExhausted
+	return (h.onGrow != nil && h.onGrow()) || h.queue.Space() == ledger.SpaceExhausted
 }
 
 // NeedsGrant reports whether the history has gained all that it may while room is short.

@@ -139,7 +139,7 @@ func (all *All) dropFrom(h *History, p *ledger.Partition, limit int64) (dropped 
 	}
 	for dropped < limit && (dropped == 0 || q.HasBudget()) {
 		oldest, ok, _ := p.Table.OldestInHistory()
-		if !ok || len(all.parts) > 0 && oldest > all.parts[0].oldest {
+		if !ok || (len(all.parts) > 0 && oldest > all.parts[0].oldest) {
 			break
 		}
 		gone, err := forgetOldest(p)

@@ -135,7 +135,7 @@ func (r *Registry) noteArrival(p *ledger.Partition) {
 	if b.Uncopied > 0 {
 		mark.Epoch = math.MaxInt32 // those records may be of later leaders
 	}
-	if unread >= mark.End || mark.End == last.End && (mark.Epoch == last.Epoch || last.Epoch == math.MaxInt32) {
+	if unread >= mark.End || (mark.End == last.End && (mark.Epoch == last.Epoch || last.Epoch == math.MaxInt32)) {
 		return
 	}
 

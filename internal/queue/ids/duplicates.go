@@ -203,7 +203,7 @@ func (r *Registry) ForgetExpired(p *ledger.Partition) (worked bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if !ok || list == jobtable.AcceptedIDs && q.IsKept(first.At, q.Settings.DedupWindow) {
+		if !ok || (list == jobtable.AcceptedIDs && q.IsKept(first.At, q.Settings.DedupWindow)) {
 			continue
 		}
 

@@ -55,7 +55,7 @@ func (r *Registry) HasNextHolder(id string, orDead bool) (bool, error) {
 		return true, nil
 	}
 	t, err := r.queue.FindTopic(func(t *jobtable.Topic) (bool, error) {
-		if owner, found, err := t.Owner(id); found && owner.IsOpen() || !orDead || err != nil {
+		if owner, found, err := t.Owner(id); (found && owner.IsOpen()) || !orDead || err != nil {
 			return found && owner.IsOpen(), err
 		}
 		dead, err := t.DeadWithID(id)

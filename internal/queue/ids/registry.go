@@ -97,7 +97,7 @@ func boundOfAccepts(p *ledger.Partition, from int64) int64 {
 	for step := int64(1); ; step *= 2 {
 		later, err := p.Table.Entries(jobtable.AcceptedIDs, jobtable.Entry{At: from + 1}, 1)
 		switch {
-		case err != nil || len(later) > 0 && later[0].At >= rules.MaxDueMillis:
+		case err != nil || (len(later) > 0 && later[0].At >= rules.MaxDueMillis):
 			return rules.MaxDueMillis
 		case len(later) == 0:
 			return from

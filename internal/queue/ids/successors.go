@@ -39,7 +39,7 @@ func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
 	}
 	openTxns := p.Log.OpenTxns() // before the read, which leaves out a transaction that has been aborted by then
 	b, _, _ := p.BatchAt(s.Offset)
-	if b == nil || b.Transactional() && ledger.HasOpenTxn(openTxns, b.ProducerID(), s.Offset) {
+	if b == nil || (b.Transactional() && ledger.HasOpenTxn(openTxns, b.ProducerID(), s.Offset)) {
 		return false
 	}
 	rec := records.Record{TopicPartition: p.TP, Batch: b.Batch}

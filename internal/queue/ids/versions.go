@@ -120,7 +120,7 @@ func SupersedeEarlierVersions(
 	hasLaterReplacement, hasLaterSelected := false, false
 	for _, v := range slices.Backward(versions) {
 		isSelected := selects(v.partition, v.job)
-		if hasLaterReplacement || hasLaterSelected && isSelected {
+		if hasLaterReplacement || (hasLaterSelected && isSelected) {
 			if err := v.supersede(); err != nil {
 				return nil, err
 			}

@@ -57,7 +57,7 @@ func firstOverdue(p *ledger.Partition, key int64) (_ jobtable.Job, ok bool, _ er
 			return jobtable.Job{}, false, err
 		}
 		job, err := p.Table.GetSingle(entry.Offset)
-		if err != nil || isHeldAndOverdue(&job) && overdueEntry(&job) == entry {
+		if err != nil || (isHeldAndOverdue(&job) && overdueEntry(&job) == entry) {
 			return job, err == nil, err
 		}
 		p.Table.RemoveOverdue(entry)

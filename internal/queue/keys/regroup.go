@@ -95,7 +95,7 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	p := g.partition
 	q := p.Queue
 	g.at = max(g.at, span.Offset)
-	if rules.IsUnread(&span) || span.State == jobtable.InWork || span.Key == 0 && q.Slots() == 0 {
+	if rules.IsUnread(&span) || span.State == jobtable.InWork || (span.Key == 0 && q.Slots() == 0) {
 		q.Spend(ledger.RecordCost)
 		g.at = span.End()
 		return nil

@@ -109,7 +109,7 @@ const MaxScheduledBefore = 64
 func TurnOf(p *ledger.Partition, job *jobtable.Job) (Turn, error) {
 	r := p.Rules()
 	switch {
-	case !r.IsLimited(job) || job.Is(jobtable.HasSlot) && job.Is(jobtable.Started|jobtable.Overdue):
+	case !r.IsLimited(job) || (job.Is(jobtable.HasSlot) && job.Is(jobtable.Started|jobtable.Overdue)):
 		return MayStart, nil
 	case !job.Is(jobtable.HasSlot):
 		return MustRequeue, nil

@@ -35,7 +35,7 @@ func firstFrom(p *ledger.Partition, from jobtable.Entry) (_ jobtable.Job, ok boo
 // First returns the earliest span in the lines of a worker's kinds.
 func (r *Registry) First(p *ledger.Partition, s *Set) (first jobtable.Job, ok bool, err error) {
 	lines := r.of(p)
-	if s == nil || !lines.isSweeping && lines.nextSweep == ledger.Never || p.Table.Spans(jobtable.Ready.Index()) == 0 {
+	if s == nil || (!lines.isSweeping && lines.nextSweep == ledger.Never) || p.Table.Spans(jobtable.Ready.Index()) == 0 {
 		return first, false, nil
 	}
 	if lines.from == nil {
@@ -43,7 +43,7 @@ func (r *Registry) First(p *ledger.Partition, s *Set) (first jobtable.Job, ok bo
 	}
 	for _, line := range s.lines {
 		from := lines.from[line]
-		if from == ledger.Never || ok && from > first.Offset {
+		if from == ledger.Never || (ok && from > first.Offset) {
 			continue
 		}
 		span, isFound, err := firstFrom(p, jobtable.Entry{At: line, Offset: from})

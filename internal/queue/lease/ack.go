@@ -171,7 +171,7 @@ func (l *Lease) End(a Ack) {
 	l.set.core.NoteLeaseEnd(mayUnblock)
 	l.set.poison.IsAlone = false
 
-	a.isCommitted = a.isCommitted || a.Type == Accept && l.job.MayStillSucceed()
+	a.isCommitted = a.isCommitted || (a.Type == Accept && l.job.MayStillSucceed())
 	e := l.eventOf(l.withOverrun(a))
 	e.Doubt = l.doubtAfter(&a)
 	l.running.Store(nil)
@@ -217,7 +217,7 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 	switch {
 	case a.isContinued:
 		return rules.DoubtSettled
-	case l.hasLostStep || l.hasReadNotes && (a.Type == Return && !a.IsOrderly || a.isSilent):
+	case l.hasLostStep || (l.hasReadNotes && ((a.Type == Return && !a.IsOrderly) || a.isSilent)):
 		return rules.DoubtRaised
 	case l.hasSettledDoubt:
 		return rules.DoubtSettled
@@ -229,7 +229,7 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 // in front of its own reason. A Return, as when Run stops, becomes a Release, since otherwise a job that always hangs would never be
 // dead.
 func (l *Lease) withOverrun(a Ack) Ack {
-	isLate := l.overrun || l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline)
+	isLate := l.overrun || (l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline))
 	if !isLate || a.Type == Accept {
 		return a
 	}

@@ -38,7 +38,7 @@ func (l *Lease) NoteOrder(isStanding bool) {
 	if l.number == 0 { // a crash of this process must not count against the job
 		l.apply(rules.Event{Kind: rules.DrainBegan})
 	}
-	isSuspect := rules.WasSilentTwice(&l.job) || rules.WasSilent(&l.job) && !isStanding
+	isSuspect := rules.WasSilentTwice(&l.job) || (rules.WasSilent(&l.job) && !isStanding)
 	if isSuspect && l.partition.Rules().ForKind(l.kindAttempts()).IsExhausted(l.Attempt) {
 		l.holder.trial = l
 		l.isTrial = true
@@ -69,7 +69,7 @@ func (s *Set) check(l *Lease, now time.Time) error {
 	switch {
 	case l == nil || l.set != s:
 		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, s.queue.Name)
-	case l.ended || l.pendingAck != nil || l.limit == nil && l.pins == 0 && !now.Before(l.deadline):
+	case l.ended || l.pendingAck != nil || (l.limit == nil && l.pins == 0 && !now.Before(l.deadline)):
 		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
 	}
 	return nil

@@ -24,7 +24,7 @@ func (l *Lease) lock() error {
 	q.Begin()
 	err := l.set.check(l, q.Now.Time)
 	switch {
-	case l.holder.HasLeft && l.number == 0 || q.Stopped != nil:
+	case (l.holder.HasLeft && l.number == 0) || q.Stopped != nil:
 		err = kafka.ErrClosed
 	case err == nil && l.partition.IsDeleted:
 		err = fmt.Errorf("%w: %s has left the queue", kafka.ErrLeaseLost, l.TopicPartition)
@@ -81,7 +81,7 @@ func (l *Lease) Save(n client.Note, undos ...jobtable.Undo) (*ledger.Commit, err
 	err := l.save(&n, undos)
 	l.endStep(n.Name)
 	if n.Position > 0 {
-		l.hasSettledDoubt = l.hasSettledDoubt || n.SettlesDoubt && err == nil
+		l.hasSettledDoubt = l.hasSettledDoubt || (n.SettlesDoubt && err == nil)
 		l.hasLostStep = err != nil && n.Message == 0
 	}
 	if err != nil {
@@ -101,7 +101,7 @@ func (l *Lease) save(n *client.Note, undos []jobtable.Undo) error {
 	}
 
 	// A worker in another process repeats a call that has no reply.
-	if value, found, err := notes.Get(p, &job, jobtable.HandlerNote, n.Name); err != nil || found && bytes.Equal(value, n.Value) {
+	if value, found, err := notes.Get(p, &job, jobtable.HandlerNote, n.Name); err != nil || (found && bytes.Equal(value, n.Value)) {
 		return err
 	}
 	if n.Message == 0 {

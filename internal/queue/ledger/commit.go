@@ -96,7 +96,7 @@ func (q *Queue) TakeUnsaved() (topics []*Topic) {
 
 // IsCommitDue reports whether a round has to commit even if it has started no job.
 func (q *Queue) IsCommitDue(now time.Time) bool {
-	return !q.commitAt.IsZero() && !now.Before(q.commitAt) || q.StoreFailure.Err == nil && q.hasFullTopic()
+	return (!q.commitAt.IsZero() && !now.Before(q.commitAt)) || (q.StoreFailure.Err == nil && q.hasFullTopic())
 }
 
 // hasFullTopic reports whether so much is in memory that it should be stored at once.
@@ -121,7 +121,7 @@ func (q *Queue) CommitWithin(d time.Duration) *Commit {
 	case d == 0:
 		q.commitAt = time.Now()
 		q.Wake()
-	case q.commitAt.IsZero() || d < q.commitDelay && q.StoreFailure.Err == nil:
+	case q.commitAt.IsZero() || (d < q.commitDelay && q.StoreFailure.Err == nil):
 		q.commitAt = time.Now().Add(d)
 		q.Clock.Schedule(&q.commitTimer, d)
 	default:

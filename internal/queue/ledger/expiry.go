@@ -110,7 +110,7 @@ func (q *Queue) UpdateStoredClock() {
 	if s := &q.Settings; s.KeepDead > 0 || s.DedupWindow > 0 || s.KeepFinished > 0 {
 		q.observeClock()
 		isFirstJump := g.stored == nil && g.Ahead > 0
-		if isFirstJump || g.stored != nil && kafka.Elapsed(g.stored.Wall, g.Wall).Abs() > storedClockAge {
+		if isFirstJump || (g.stored != nil && kafka.Elapsed(g.stored.Wall, g.Wall).Abs() > storedClockAge) {
 			g.stored = new(g.State)
 			q.AreSettingsUnsaved = true
 		}

@@ -94,7 +94,7 @@ func keptMessages(p *ledger.Partition, job *jobtable.Job) (kept []jobtable.Messa
 		return nil, nil
 	}
 	totals, err := p.Table.NoteTotals(job.Offset) // notes.TotalsOf would cache those of a job that has just left work
-	if err != nil || !job.State.IsDead() && totals.RevivedAt == 0 {
+	if err != nil || (!job.State.IsDead() && totals.RevivedAt == 0) {
 		return nil, err
 	}
 	messages, err := p.Table.FatalMessages(job.Offset)

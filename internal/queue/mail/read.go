@@ -49,7 +49,7 @@ func peekInBox(q *ledger.Queue, id, box string, number int64) (*Unread, error) {
 	if ok && number > u.Number {
 		u.Message, ok, err = m.topic.Jobs.MessageFrom(&m.Mailbox, box, number)
 	}
-	if !ok || number != 0 && number != u.Number {
+	if !ok || (number != 0 && number != u.Number) {
 		return nil, err
 	}
 	if u.start, err = m.topic.Jobs.StartOf(&m.Mailbox, u.Number); err != nil {

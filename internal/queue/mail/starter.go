@@ -170,7 +170,7 @@ func (s *Starter) start(id string) (*Pin, error) {
 	if err := cmp.Or(openErr, deadErr, err); err != nil {
 		return nil, err
 	}
-	if open.Partition != nil || dead.Partition != nil && dead.Job.Time > due.Time || m.topic == nil {
+	if open.Partition != nil || (dead.Partition != nil && dead.Job.Time > due.Time) || m.topic == nil {
 		return nil, s.endDue(id)
 	}
 
@@ -211,7 +211,7 @@ func (s *Starter) Await(ctx context.Context, id string, message int64, pin *Pin)
 		switch {
 		case err != nil:
 			return kafka.OutcomeUnknown(err)
-		case pin == nil || pin.err == nil && pin.Start.Message >= message:
+		case pin == nil || (pin.err == nil && pin.Start.Message >= message):
 			return nil
 		case pin.err != nil && !pin.isRefused:
 			return kafka.OutcomeUnknown(pin.err)

@@ -143,7 +143,7 @@ func warnOfUnread(q *ledger.Queue, id string, messages int64) {
 // addToTimeline gives events to a job that has just ended, as far as that is possible.
 func addToTimeline(p *ledger.Partition, job *jobtable.Job, events []jobtable.Event) {
 	totals, err := notes.TotalsOf(p, job)
-	if err != nil || job.State != jobtable.Finished && !job.Is(jobtable.HasNotes) {
+	if err != nil || (job.State != jobtable.Finished && !job.Is(jobtable.HasNotes)) {
 		return
 	}
 	job.Set(jobtable.HasNotes)

@@ -68,7 +68,7 @@ func (r *Request) result() ([]*lease.Lease, error) {
 func (r *Request) submit() bool {
 	s := r.member.set
 	q := s.queue
-	if r.member.draining || r.pool != nil && r.pool.draining {
+	if r.member.draining || (r.pool != nil && r.pool.draining) {
 		q.Unlock()
 		return false
 	}
@@ -166,7 +166,7 @@ func (s *Set) cancelRequests(chosen func(*Request) bool) {
 // wantsMore reports whether the request can take another job now. If only the member's rate forbids that, it sets a timer that starts a
 // round when the rate allows the next job.
 func (r *Request) wantsMore() bool {
-	if len(r.leases) >= r.max || r.member.isFull() || r.ctx != nil && r.ctx.Err() != nil {
+	if len(r.leases) >= r.max || r.member.isFull() || (r.ctx != nil && r.ctx.Err() != nil) {
 		return false
 	}
 	m := r.member

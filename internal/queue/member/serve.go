@@ -81,7 +81,7 @@ func (r *Request) fill(choose Chooser) (isDrained bool) {
 	}
 	emptyTopics := 0 // in a row
 	for emptyTopics < len(m.topics) {
-		if !r.wantsMore() || len(r.leases) > 0 && m.set.queue.Records.IsFull() {
+		if !r.wantsMore() || (len(r.leases) > 0 && m.set.queue.Records.IsFull()) {
 			return false
 		}
 		before := len(r.leases)
@@ -135,7 +135,7 @@ func (s *Set) Settle(commitErr error) Served {
 		}
 		r.leases = slices.DeleteFunc(r.leases, func(l *lease.Lease) bool {
 			// An overdue job keeps its attempt, since its successor has begun a new burst.
-			if commitErr != nil || l.Job().Is(jobtable.Cancelled) && !l.Job().MayStillSucceed() {
+			if commitErr != nil || (l.Job().Is(jobtable.Cancelled) && !l.Job().MayStillSucceed()) {
 				l.End(lease.Ack{Type: lease.Return})
 			}
 			if l.HasEnded() {

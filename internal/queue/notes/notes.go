@@ -310,7 +310,7 @@ func (b *Book) Wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error)
 // Hurry records the time at which an operator ends a job's retry delay, or revives a dead job. Call it before that change. The steps of a
 // workflow have attempts and delays of their own, and the handler uses the recorded times to reset them.
 func Hurry(p *ledger.Partition, job *jobtable.Job) error {
-	if !job.Is(jobtable.HasNotes) || job.State != jobtable.Retrying && !job.State.IsDead() {
+	if !job.Is(jobtable.HasNotes) || (job.State != jobtable.Retrying && !job.State.IsDead()) {
 		return nil
 	}
 	totals, err := TotalsOf(p, job)

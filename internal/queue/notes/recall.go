@@ -40,7 +40,7 @@ func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes in
 		prefix = kafka.SignalPrefix
 	}
 	err = p.Table.ScanNotes(job.Offset, first, first.Kind, func(_ jobtable.NoteKind, name, value []byte) (more bool) {
-		if len(all) >= maxNotes || len(all) > 0 && len(names)+len(values) >= maxBytes {
+		if len(all) >= maxNotes || (len(all) > 0 && len(names)+len(values) >= maxBytes) {
 			m.Next = prefix + string(name)
 			return false
 		}

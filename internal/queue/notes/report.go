@@ -12,7 +12,7 @@ import (
 
 // ReportEnd leaves a report for a job that has just ended, if the job has a parent, or notes that are no longer needed. It reads nothing.
 func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
-	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died
+	isReported := job.Is(jobtable.IsChild) || (job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died)
 	if sabotage.On(sabotage.ChildUnreported) {
 		isReported = isReported && end.Outcome != jobtable.Died
 	}
@@ -56,7 +56,7 @@ func (b *Book) PassOnReport(p *ledger.Partition) (worked bool, err error) {
 	if !isDone && err == nil {
 		isDone, worked, err = b.depart(p, d)
 	}
-	if err != nil || !isDone && !worked {
+	if err != nil || (!isDone && !worked) {
 		return false, err
 	}
 	p.Queue.Spend(2 * ledger.JobCost)
@@ -101,7 +101,7 @@ func (b *Book) depart(p *ledger.Partition, d *departure) (isDone, worked bool, e
 			b.endings.Recheck(other.Key(d.link.Parent.Offset))
 		}
 	}
-	if !isFinished || d.link != nil && !d.hasNotes {
+	if !isFinished || (d.link != nil && !d.hasNotes) {
 		return true, true, nil
 	}
 	isDone, err = remove(p, d)
@@ -139,7 +139,7 @@ func (d *departure) mayLeaveUndos() bool {
 
 // keepTimeline does one step of copying the job's timeline to the history, and reports whether it is done.
 func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err error) {
-	if !d.hasNotes && d.link == nil || !b.history.KeepsTimelines() {
+	if (!d.hasNotes && d.link == nil) || !b.history.KeepsTimelines() {
 		return true, nil
 	}
 	// The history does not list a job that has been removed, but its timeline has to say what has become of its undos.

@@ -39,7 +39,7 @@ func (b *Book) tellParent(p *ledger.Partition, d *departure) (isTold, worked boo
 	}
 	// After a repair, the parent has its notes again only once its record has been read.
 	offset := d.link.Parent.Offset
-	if !other.IsUsable() || offset < other.Bounds.End && !other.HasRead(offset) { // the jobs of p must not wait for that
+	if !other.IsUsable() || (offset < other.Bounds.End && !other.HasRead(offset)) { // the jobs of p must not wait for that
 		p.WakeAt(q.Now.Elapsed + kafka.StorageBackoff.Longest.Milliseconds())
 		return false, false, nil
 	}
@@ -74,7 +74,7 @@ func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (may
 		o.HandsOver = to.note.HandsOverUndos()
 		o.Parent = to.job
 	}
-	if d.report.Outcome != jobtable.Succeeded || !d.mayLeaveUndos() || o.HandsOver && maySucceed(&o.Parent) {
+	if d.report.Outcome != jobtable.Succeeded || !d.mayLeaveUndos() || (o.HandsOver && maySucceed(&o.Parent)) {
 		return true, true, nil
 	}
 	isJudged, err := b.endings.JudgeOrphan(o)
@@ -87,7 +87,7 @@ func (b *Book) judgeIfOrphan(p *ledger.Partition, d *departure, to *parent) (may
 
 // maySucceed reports whether a job may still succeed. That includes a dead job that can be revived.
 func maySucceed(job *jobtable.Job) bool {
-	return job.IsOpen() || job.MayStillSucceed() || job.State.IsDead() && !job.Is(jobtable.Superseded)
+	return job.IsOpen() || job.MayStillSucceed() || (job.State.IsDead() && !job.Is(jobtable.Superseded))
 }
 
 // findParent returns the parent if it has a note for the job at a place.
@@ -146,7 +146,7 @@ func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 		to.note.Value = child.Encode()
 		p.Table.SetNote(to.job.Offset, to.note)
 		p.MarkUnsaved()
-	case child.Outcome == jobtable.NoOutcome || isRevived && to.job.State.IsDead():
+	case child.Outcome == jobtable.NoOutcome || (isRevived && to.job.State.IsDead()):
 		return b.endChild(p, to.job, to.note.Name, child, end)
 	case isRevived:
 		return keepSuccess(p, &to.job, to.note.Name, end)

@@ -65,7 +65,7 @@ func (o *Operator) Repair(ctx context.Context, r Repair) (repeated []string, _ e
 		switch {
 		case err != nil:
 			return err
-		case !job.IsOpen() && !job.State.IsDead() || q.HasExpired(&job) || r.ID != "" && r.ID != job.ID:
+		case (!job.IsOpen() && !job.State.IsDead()) || q.HasExpired(&job) || (r.ID != "" && r.ID != job.ID):
 			return fmt.Errorf("%w: it is finished", q.UnknownPlace(r.At))
 		case r.Kind == RemoveMessage:
 			return removeMessage(p, &job, &r)
@@ -98,7 +98,7 @@ func (o *Operator) changeNotes(p *ledger.Partition, job *jobtable.Job, r *Repair
 	default:
 		err = fmt.Errorf("%w: this release does not know the repair %d", kafka.ErrUnsupported, r.Kind)
 	}
-	isWaiting := job.Is(jobtable.Suspended) || job.State == jobtable.Retrying || job.State.IsDead() && r.Kind.revives()
+	isWaiting := job.Is(jobtable.Suspended) || job.State == jobtable.Retrying || (job.State.IsDead() && r.Kind.revives())
 	if err == nil && isWaiting && !r.IsDryRun {
 		_, err = o.endWait(p, *job, *job, rules.Event{Kind: rules.RanNow, IsRepair: true})
 	}

@@ -46,7 +46,7 @@ func (o *Operator) readEvents(p *ledger.Partition, r *timeline.Reader, id string
 		return nil, false, unknown
 	case unknown != nil && !hasNotes: // with notes, it may still be ending
 		keptID, isUnlisted, err := p.Table.UnlistedID(r.Offset)
-		if !isUnlisted || id != "" && keptID != "" && id != keptID {
+		if !isUnlisted || (id != "" && keptID != "" && id != keptID) {
 			return nil, false, cmp.Or(err, unknown)
 		}
 		kept, _, err := p.Table.KeptTimeline(r.Offset)

@@ -41,7 +41,7 @@ func (c *Candidates) IsExclusive() bool { return c.IsAlone || c.IsBlocked }
 func (c *Candidates) Track(p *ledger.Partition, job *jobtable.Job) (isNew bool) {
 	key := p.Key(job.Offset)
 	old, wasCandidate := c.jobs[key]
-	if job.State == jobtable.PoisonCandidate || job.State == jobtable.InWork && job.Crashes >= rules.CandidateAfter {
+	if job.State == jobtable.PoisonCandidate || (job.State == jobtable.InWork && job.Crashes >= rules.CandidateAfter) {
 		if c.jobs == nil {
 			c.jobs = map[ledger.Key]jobtable.Job{}
 			c.ranks = map[uint8]*rank{}

@@ -60,10 +60,10 @@ func (f *Filter) wantsStatus(job *jobtable.Job) bool {
 	if job.Is(jobtable.Cancelled) {
 		return false
 	}
-	if f.ErrorKind != "" && (job.Attempts == 0 && !job.State.IsDead() || rules.KindOf(job.Reason) != f.ErrorKind) {
+	if f.ErrorKind != "" && ((job.Attempts == 0 && !job.State.IsDead()) || rules.KindOf(job.Reason) != f.ErrorKind) {
 		return false
 	}
-	hasOffset := f.Offset == nil || job.Offset <= *f.Offset && *f.Offset < job.End()
+	hasOffset := f.Offset == nil || (job.Offset <= *f.Offset && *f.Offset < job.End())
 	hasID := (f.ID == "" || f.ID == job.ID) && strings.HasPrefix(job.ID, f.IDPrefix)
 	return f.Wants(job.State) && hasID && hasOffset && strings.Contains(job.Reason, f.Error)
 }
@@ -74,5 +74,5 @@ func (f *Filter) wantsRecord(rec *records.Record) bool {
 			return false
 		}
 	}
-	return f.Key == nil || rec.Key != nil && bytes.Equal(f.Key, rec.Key)
+	return f.Key == nil || (rec.Key != nil && bytes.Equal(f.Key, rec.Key))
 }

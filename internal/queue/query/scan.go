@@ -175,7 +175,7 @@ func (c *cursor) step() (selected []Job, err error) {
 		if end, err = c.coveredEnd(); err != nil {
 			return nil, err
 		}
-		if c.next >= end || len(f.States) > 0 || f.Offset != nil && *f.Offset >= end {
+		if c.next >= end || len(f.States) > 0 || (f.Offset != nil && *f.Offset >= end) {
 			c.catchUp.Step()
 			return nil, nil
 		}

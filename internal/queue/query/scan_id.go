@@ -245,8 +245,8 @@ func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err err
 // waiting for maintenance.
 func currentJob(p *ledger.Partition, offset int64) (jobtable.Job, error) {
 	job, err := p.Table.GetSingle(offset)
-	isDue := job.State == jobtable.Scheduled && !p.Rules().IsEarly(&job) ||
-		job.State == jobtable.Retrying && job.RetryAt <= p.Steady()
+	isDue := (job.State == jobtable.Scheduled && !p.Rules().IsEarly(&job)) ||
+		(job.State == jobtable.Retrying && job.RetryAt <= p.Steady())
 	if err != nil || !isDue {
 		return job, err
 	}

@@ -169,7 +169,7 @@ func (s *stateScan) firstSpans(ctx context.Context, n int) (first []listed, _ er
 // shiftOf returns by how much the times in a partition's index are ahead of the shared clock. Each partition orders its
 // retries by a clock of its own.
 func (s *stateScan) shiftOf(p *ledger.Partition) int64 {
-	if p == nil || s.state != jobtable.Retrying && s.state != jobtable.CopyFailed {
+	if p == nil || (s.state != jobtable.Retrying && s.state != jobtable.CopyFailed) {
 		return 0
 	}
 	return p.SteadyShift

@@ -49,7 +49,7 @@ func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to in
 	}
 	part := span.Cut(from, to)
 	knowsKey := f.Key == nil || span.Key != 0
-	if !f.wantsStatus(&part) || p.Queue.HasExpired(&part) || f.Key != nil && knowsKey && span.Key != s.keyHash {
+	if !f.wantsStatus(&part) || p.Queue.HasExpired(&part) || (f.Key != nil && knowsKey && span.Key != s.keyHash) {
 		return selected, end
 	}
 	if s.query.NoRecords && knowsKey && f.Kind == "" {

@@ -59,7 +59,7 @@ func (r *Reader) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 			return u, err
 		}
 		switch {
-		case p.IsDeleted || restarts >= 0 && restarts != p.Restarts:
+		case p.IsDeleted || (restarts >= 0 && restarts != p.Restarts):
 			err = fmt.Errorf("%w: %s has left queue %q, or its offset was set", kafka.ErrUnknownTopic, tp, q.Name)
 		case !p.IsUsable():
 			err = p.Failed()

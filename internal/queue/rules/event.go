@@ -136,7 +136,7 @@ type Event struct {
 
 // IsFailure reports whether an attempt has failed. A snooze with a reason is the failure of a step, which has attempts of its
 // own.
-func (e *Event) IsFailure() bool { return e.Kind == Released || e.Kind == Snoozed && e.Reason != "" }
+func (e *Event) IsFailure() bool { return e.Kind == Released || (e.Kind == Snoozed && e.Reason != "") }
 
 // Order says how far the cancelling of a job goes. The zero value leaves its descendants running, and runs its undos.
 type Order struct {

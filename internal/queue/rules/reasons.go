@@ -63,7 +63,7 @@ func KindOf(reason string) string {
 		afterWord := rest[len(word):]
 		rest = strings.TrimLeftFunc(afterWord, func(r rune) bool { return !isPartOfWord(r) })
 
-		if len(word) > maxCodeLength && strings.ContainsAny(word, "0123456789") || strings.Contains(word, "@") {
+		if (len(word) > maxCodeLength && strings.ContainsAny(word, "0123456789")) || strings.Contains(word, "@") {
 			word = "*"
 		}
 		kind.WriteString(word)

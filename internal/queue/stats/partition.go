@@ -78,7 +78,7 @@ func Read(p *ledger.Partition, source Source, holdEnds HoldEnds) (d Partition, e
 	if source == FromStore {
 		err = p.Load()
 	}
-	if p.IsRecovered || source == FromStore && err == nil {
+	if p.IsRecovered || (source == FromStore && err == nil) {
 		d.partition = p
 		d.next = p.Table.Next()
 		err = cmp.Or(countJobs(p, &d), findTimes(p, &d), findReadySince(p, &d, holdEnds))

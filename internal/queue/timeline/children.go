@@ -62,7 +62,7 @@ func (l *childList) endCalls(events []jobtable.Event) {
 	present := roundStart(events)
 	for i := range events {
 		e := &events[i]
-		if e.Kind != callnote.All || i >= present && l.openByCall[e.Name] > 0 {
+		if e.Kind != callnote.All || (i >= present && l.openByCall[e.Name] > 0) {
 			continue
 		}
 		e.Outcome = jobtable.OutcomeSucceeded

@@ -199,7 +199,7 @@ func addValues(p *ledger.Partition, offset int64, events []jobtable.Event) error
 func addValue(p *ledger.Partition, offset int64, e *jobtable.Event) (err error) {
 	var value []byte
 	switch {
-	case e.Kind == jobtable.EventSignal || e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded:
+	case e.Kind == jobtable.EventSignal || (e.Kind == callnote.Await && e.Outcome == jobtable.OutcomeSucceeded):
 		value, _, err = p.Table.Note(offset, jobtable.SignalNote, e.Name)
 	case e.Outcome != jobtable.OutcomeSucceeded:
 	case e.Kind == callnote.Step || e.Kind == jobtable.EventNote:

@@ -32,7 +32,7 @@ func WarnOfDoubt(p *ledger.Partition, old *jobtable.Job, e *rules.Event) {
 
 	q := p.Queue
 	attrs := []any{"queue", q.Name, "id", ending.ID, "partition", p.TP, "offset", old.Offset}
-	wasInterrupted := e.Doubt == rules.DoubtRaised || old.Is(jobtable.Interrupted) && e.Doubt != rules.DoubtSettled
+	wasInterrupted := e.Doubt == rules.DoubtRaised || (old.Is(jobtable.Interrupted) && e.Doubt != rules.DoubtSettled)
 	if step := stepInDoubt(p, old.Offset); step != "" {
 		q.Drops.Warn(client.WarnUndoAfterCut, append(attrs, "step", step)...)
 	} else if wasInterrupted {

@@ -80,7 +80,7 @@ func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (re
 	for _, n := range next {
 		u.queue.Spend(ledger.JobCost)
 		result, err = u.visit(p, e, n)
-		if err != nil || result != goesOn && e.Stage >= jobtable.AwaitChildren {
+		if err != nil || (result != goesOn && e.Stage >= jobtable.AwaitChildren) {
 			break
 		}
 		result = goesOn
@@ -95,7 +95,7 @@ func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (re
 // visit passes the order or the verdict of an ending on to a descendant, and returns whether the ending has to wait for that descendant.
 func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Note) (progress, error) {
 	at, mayBeOpen, err := notes.DescendantOf(n)
-	if !mayBeOpen || !e.IsTree && !n.HandsOverUndos() {
+	if !mayBeOpen || (!e.IsTree && !n.HandsOverUndos()) {
 		return goesOn, err
 	}
 	other, isLinked, err := u.findLinked(at, p.Key(e.Offset))

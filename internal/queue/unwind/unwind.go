@@ -97,7 +97,7 @@ func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *r
 	switch {
 	case e.Kind == rules.Aborted && !old.Is(jobtable.Cancelled):
 		order.IsTree = true
-	case e.Kind == rules.Cancelled || e.Kind == rules.Replaced && !e.IsNextRound:
+	case e.Kind == rules.Cancelled || (e.Kind == rules.Replaced && !e.IsNextRound):
 	case old.MayStillSucceed() && job.State == jobtable.Finished && !e.IsCommitted: // it may have got undos since it was replaced
 		if _, hasEnding, _ := p.Table.Ending(job.Offset); hasEnding {
 			return
@@ -329,7 +329,7 @@ func jobAt(p *ledger.Partition, offset int64) (job jobtable.Job, isRead bool, er
 }
 
 func isCancellable(job *jobtable.Job) bool {
-	return job.IsOpen() || job.State.IsDead() || job.State == jobtable.InWork && job.MayStillSucceed()
+	return job.IsOpen() || job.State.IsDead() || (job.State == jobtable.InWork && job.MayStillSucceed())
 }
 
 // complete removes an ending, adds the job's report again, and wakes the next job of its id. outcome is how the job has ended.

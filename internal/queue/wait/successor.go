@@ -100,7 +100,7 @@ func isEarlierVersion(job, replaced *query.Job) bool {
 	// The job may have been overdue, and so allowed to finish its attempt. The only other job that starts before the replaced job ends is
 	// one that has superseded a late record.
 	made, replacedMade := recordTime(job), recordTime(replaced)
-	return made < replacedMade || made == replacedMade && job.Started < replaced.Status.Time
+	return made < replacedMade || (made == replacedMade && job.Started < replaced.Status.Time)
 }
 
 // recordTime returns the timestamp of a job's record, or 0 if that is not known. It needs the lock.

@@ -63,7 +63,7 @@ func (ws *Waits) Wait(ctx context.Context, t Ticket) (query.Job, error) {
 func (w *call) awaitEnd(ctx context.Context) (job query.Job, hasEnded bool, err error) {
 	q := w.waits.queue
 	job, err = w.look(ctx)
-	if err != nil && !errors.Is(err, kafka.ErrUnknownJob) || errors.Is(err, errOtherRecord) {
+	if (err != nil && !errors.Is(err, kafka.ErrUnknownJob)) || errors.Is(err, errOtherRecord) {
 		return job, false, err
 	}
 

@@ -69,7 +69,7 @@ func (b Batch) Marker() (Marker, error) {
 	}
 	kind := int16(binary.BigEndian.Uint16(r.Key[2:]))
 	if int16(binary.BigEndian.Uint16(r.Key)) < 0 || int16(binary.BigEndian.Uint16(r.Value)) < 0 ||
-		kind != controlAbort && kind != controlCommit {
+		(kind != controlAbort && kind != controlCommit) {
 		return Marker{}, fmt.Errorf("%w: control record of type %d with key %x and value %x", ErrRecord, kind, r.Key, r.Value)
 	}
 	return Marker{Commit: kind == controlCommit, CoordinatorEpoch: int32(binary.BigEndian.Uint32(r.Value[2:]))}, nil

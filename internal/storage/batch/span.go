@@ -126,12 +126,12 @@ func (it *Iter) shortSpans(dst []Span, stop int) (n int) {
 		}
 		s.Offset = it.base + int64(delta)
 		u, _, pos = takeShort(w, pos)
-		if pos += int(u >> 1); u&negativeOrWide != 0 && u != null || pos+2 > end {
+		if pos += int(u >> 1); (u&negativeOrWide != 0 && u != null) || pos+2 > end {
 			break
 		}
 		s.key = extent{int32(pos), int32(unzigzag(u))}
 		u, _, pos = takeShort(uint64(b[pos])|uint64(b[pos+1])<<8, pos)
-		if pos += int(u >> 1); u&negativeOrWide != 0 && u != null || pos >= end {
+		if pos += int(u >> 1); (u&negativeOrWide != 0 && u != null) || pos >= end {
 			break
 		}
 		s.value, s.end = extent{int32(pos), int32(unzigzag(u))}, int32(end)

@@ -20,7 +20,7 @@ func (t *Table) Check() ([]Job, error) {
 	var unreadable int64
 	queues := map[int64]KeyQueue{}
 	for n, job := range jobs {
-		if job.Offset < t.floor || n > 0 && job.Offset < jobs[n-1].End() {
+		if job.Offset < t.floor || (n > 0 && job.Offset < jobs[n-1].End()) {
 			return nil, fmt.Errorf("%+v overlaps the floor, %d, or the span before it", job, t.floor)
 		}
 		if job.Followers > 0 && (job.ID != "" || job.Is(HasSlot)) {

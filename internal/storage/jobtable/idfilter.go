@@ -91,7 +91,7 @@ func (t *Topic) noteRead() {
 
 	if f.building == nil {
 		ids := t.countIDs()
-		if f.complete == nil && f.reads < ids/idsPerRead || f.complete != nil && ids > maxFilterBytes {
+		if (f.complete == nil && f.reads < ids/idsPerRead) || (f.complete != nil && ids > maxFilterBytes) {
 			return
 		}
 		f.building = newBloom(min(max(2*ids, minFilterBytes), maxFilterBytes))

@@ -61,7 +61,7 @@ var (
 func (e Entry) Next() Entry { return Entry{e.At, e.Offset + 1} }
 
 func (e Entry) before(other Entry) bool {
-	return e.At < other.At || e.At == other.At && e.Offset < other.Offset
+	return e.At < other.At || (e.At == other.At && e.Offset < other.Offset)
 }
 
 func compareEntries(a, b Entry) int {

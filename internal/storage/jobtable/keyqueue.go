@@ -115,7 +115,7 @@ func (q *loadedKeyQueue) updateHeld(old, job *Job) {
 	}
 	read := q.firstHeld
 	switch {
-	case len(read) == 0 || old.State != Held && job.State != Held:
+	case len(read) == 0 || (old.State != Held && job.State != Held):
 	case old.State == Held && old.last() == read[0].last() && job.State == Held:
 		read[0] = *job
 	case old.State == Held && old.last() == read[0].last():

@@ -99,7 +99,7 @@ func (t *Table) RemoveNote(offset int64, kind NoteKind, name string) {
 // after the notes of the kind last. Name and value are valid only during the visit, which must not change the table.
 func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kind NoteKind, name, value []byte) (more bool)) error {
 	var totals NoteTotals
-	if from.Kind <= SignalNote || from.Kind <= CallNote && CallNote <= last {
+	if from.Kind <= SignalNote || (from.Kind <= CallNote && CallNote <= last) {
 		var err error
 		if totals, err = t.NoteTotals(offset); err != nil {
 			return err

@@ -148,7 +148,7 @@ func (j *Journal) Suspend(on bool) {
 // groupWithRoom returns the open sync group if it can take n more bytes, and otherwise nil. mu is held.
 func (j *Journal) groupWithRoom(n int) *SyncGroup {
 	m := &j.mu
-	if m.refusal != nil || m.suspended || m.closed || !m.retryAt.IsZero() && time.Now().Before(m.retryAt) {
+	if m.refusal != nil || m.suspended || m.closed || (!m.retryAt.IsZero() && time.Now().Before(m.retryAt)) {
 		return nil
 	}
 	if m.open == nil {

@@ -78,7 +78,7 @@ func (r *Repair) markLostJobs() error {
 		if err != nil {
 			return err
 		}
-		if withJobs[qp] || floor.Jobs != nil || !isCurrent && isDamaged(jobs) {
+		if withJobs[qp] || floor.Jobs != nil || (!isCurrent && isDamaged(jobs)) {
 			// This bypasses propose, because the mark's key need not be lost. An earlier mark stays, and its offset is no higher.
 			r.values[string(append(jobs, kindLostJobs))] = putInt64(floor.Offset)
 		}

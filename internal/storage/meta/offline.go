@@ -29,7 +29,7 @@ func (s *Store) EngineState() (e EngineState, err error) {
 
 // MayIssue reports whether the store has handed out this producer id, or may do so later.
 func (e EngineState) MayIssue(id int64) bool {
-	return id >= firstProducerID || id >= 0 && e.NextProducerID < firstProducerID
+	return id >= firstProducerID || (id >= 0 && e.NextProducerID < firstProducerID)
 }
 
 // KeysLost reports whether the known damage may have taken any key.

@@ -221,7 +221,7 @@ func (r *Repair) Queues() (lost bool, err error) {
 		if err := r.s.scan(olderKey([]byte{space}), func(suffix, v []byte) error {
 			k := append([]byte{space}, suffix...)
 			e, err := decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
-			if space == spaceQueue || err == nil && (e.isFloor || e.run.State == Finished) {
+			if space == spaceQueue || (err == nil && (e.isFloor || e.run.State == Finished)) {
 				r.propose(k, v)
 			}
 			return nil

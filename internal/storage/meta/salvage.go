@@ -120,7 +120,7 @@ func (c Contents) NewerThan(old Contents) bool {
 		k := []byte(key)
 		was, ok := old[key]
 		rises := bytes.Equal(k, keyIncarnation) || bytes.Equal(k, keyProducerID) ||
-			ok && (partitionKind(k) == kindRecovery || partitionKind(k) == kindStart)
+			(ok && (partitionKind(k) == kindRecovery || partitionKind(k) == kindStart))
 		if rises && bytes.Compare(v, was) > 0 {
 			return true
 		}

@@ -152,7 +152,7 @@ func (s *Store) markAsCopy(taken time.Time) error {
 func Generation(fsys vfs.FS, dir string) (newest string, err error) {
 	names, err := fsys.Pebble().List(dir)
 	for _, n := range names {
-		if strings.HasPrefix(n, "OPTIONS-") && (len(n) > len(newest) || len(n) == len(newest) && n > newest) {
+		if strings.HasPrefix(n, "OPTIONS-") && (len(n) > len(newest) || (len(n) == len(newest) && n > newest)) {
 			newest = n
 		}
 	}

@@ -33,7 +33,7 @@ func (d *disk) CacheID(dir string) string {
 	mount := mountID(&st)
 	var failed [32]byte
 	n, err := unix.Getxattr(dir, failedSyncAttr, failed[:])
-	if mount == "" || err != nil && err != unix.ENODATA {
+	if mount == "" || (err != nil && err != unix.ENODATA) {
 		return ""
 	}
 	return fmt.Sprintf("%s %s %d.%d.%d %s",

@@ -138,7 +138,7 @@ func (f *diskFile) dropWriter() {
 
 func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 	end := off + int64(n)
-	if size := f.size.Load(); off < 0 || n < 0 || end < off || end > size && (f.write || end > f.refreshSize()) {
+	if size := f.size.Load(); off < 0 || n < 0 || end < off || (end > size && (f.write || end > f.refreshSize())) {
 		return nil, errOutOfRange(f.name, off, n, f.size.Load())
 	}
 	m := f.reader.Load()

@@ -56,7 +56,7 @@ func lockFile(f *os.File, name string) (bool, error) {
 		return false, err
 	}
 	there, err := os.Stat(name)
-	if os.IsNotExist(err) || err == nil && !os.SameFile(mine, there) {
+	if os.IsNotExist(err) || (err == nil && !os.SameFile(mine, there)) {
 		return false, nil
 	}
 	if err != nil {

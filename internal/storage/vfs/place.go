@@ -16,7 +16,7 @@ type Place struct {
 
 // Matches reports whether both are known to be the same file on the same machine.
 func (p Place) Matches(other Place) bool {
-	return p.Boot != "" && p.Boot == other.Boot || p.Machine != "" && p.Machine == other.Machine
+	return (p.Boot != "" && p.Boot == other.Boot) || (p.Machine != "" && p.Machine == other.Machine)
 }
 
 // PlaceOf returns the place of a file.

@@ -112,7 +112,7 @@ func (st *simState) remove(op, name string) error {
 	if err != nil {
 		return err
 	}
-	if n == st.root || n.dir && len(n.live) > 0 {
+	if n == st.root || (n.dir && len(n.live) > 0) {
 		return pathError(op, name, syscall.ENOTEMPTY)
 	}
 	if st.windows && n.opens > 0 {

@@ -112,7 +112,7 @@ func (im *image) cut(n *simNode) *simNode {
 		cc := im.cut(child)
 		c.live[name] = cc
 		cc.links++
-		if cc.links == 1 || name < cc.name && cc.parent == c || c.id < cc.parent.id { // one that does not depend on the order
+		if cc.links == 1 || (name < cc.name && cc.parent == c) || c.id < cc.parent.id { // one that does not depend on the order
 			cc.parent, cc.name = c, name
 		}
 	}

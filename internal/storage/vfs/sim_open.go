@@ -80,7 +80,7 @@ func mayRenameOnWindows(n, replaced *simNode) bool {
 // was opened through the directory counts, and the Sim does not know which name was used.
 func (n *simNode) holdsOpenFiles() bool {
 	for _, child := range n.live {
-		if child.opens > 0 && child.links == 1 || child.holdsOpenFiles() {
+		if (child.opens > 0 && child.links == 1) || child.holdsOpenFiles() {
 			return true
 		}
 	}

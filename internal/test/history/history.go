@@ -161,7 +161,7 @@ func contentOf(r *stream.Record) content {
 
 // comesFrom reports whether a reader may get c for a record of the log.
 func (c content) comesFrom(record content) bool {
-	return c == record || c.isRound && c.key == record.key && c.id == record.id
+	return c == record || (c.isRound && c.key == record.key && c.id == record.id)
 }
 
 func (c content) String() string {

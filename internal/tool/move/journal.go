@@ -206,7 +206,7 @@ func openJournal(ctx context.Context, c stream.Client, target Target) (*journal,
 // alone, since all services share the topic.
 func ensureJournal(ctx context.Context, c stream.Client, limits Limits) error {
 	ends, err := c.Admin().EndOffsets(ctx, journalPartition)
-	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) || ends[journalPartition].Offset > 0 {
+	if (err != nil && !errors.Is(err, stream.ErrUnknownTopic)) || ends[journalPartition].Offset > 0 {
 		return err
 	}
 	topic := owntopic.Topic{Name: JournalTopic, Needs: stream.TopicConfig{Config: limits.stagedSettings(nil, 0)}}

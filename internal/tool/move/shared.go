@@ -222,7 +222,7 @@ func (r *run) inspectOneShared(ctx context.Context, t *sharedTopic, startsOver b
 		}
 	}
 	needsCompaction := t.Config["cleanup.policy"] == "compact" && !t.isStaged
-	if policy := info.Config["cleanup.policy"]; info.Partitions != 1 || needsCompaction && policy != "compact" {
+	if policy := info.Config["cleanup.policy"]; info.Partitions != 1 || (needsCompaction && policy != "compact") {
 		return false, fmt.Errorf("%w: it has %d partitions and the cleanup.policy %q on the cluster, and the program needs 1 and %q; "+
 			"services share this topic, so a move does not change it; if another service is moving, let that finish first",
 			ErrConflict, info.Partitions, policy, t.Config["cleanup.policy"])

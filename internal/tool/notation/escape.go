@@ -36,7 +36,7 @@ func replaceUnsafe(s string, replace func(char string) string) string {
 			continue
 		}
 		r, n := utf8.DecodeRuneInString(s[i:])
-		if r == utf8.RuneError && n == 1 || kafka.IsControl(r) {
+		if (r == utf8.RuneError && n == 1) || kafka.IsControl(r) {
 			b.WriteString(s[copied:i])
 			b.WriteString(replace(s[i : i+n]))
 			copied = i + n

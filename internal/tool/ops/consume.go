@@ -108,7 +108,7 @@ func (r *topicReader) read(ctx context.Context) error {
 		return err
 	}
 	spans, err := r.spans(ctx, ps)
-	if err != nil || r.req.Max != nil && *r.req.Max <= 0 {
+	if err != nil || (r.req.Max != nil && *r.req.Max <= 0) {
 		return err
 	}
 	if r.req.Last != nil {
@@ -118,7 +118,7 @@ func (r *topicReader) read(ctx context.Context) error {
 			err = r.scan(ctx, spans[i], r.send)
 		}
 	}
-	if err != nil || !r.req.Follow || len(spans) == 0 && len(ps) > 0 {
+	if err != nil || !r.req.Follow || (len(spans) == 0 && len(ps) > 0) {
 		return err
 	}
 	return r.follow(ctx, t, ps, spans)

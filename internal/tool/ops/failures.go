@@ -19,7 +19,7 @@ func (f *failures) add(err error) {
 		return
 	}
 	f.n++
-	if f.worst == nil || errors.Is(err, stream.ErrCorrupt) && !errors.Is(f.worst, stream.ErrCorrupt) {
+	if f.worst == nil || (errors.Is(err, stream.ErrCorrupt) && !errors.Is(f.worst, stream.ErrCorrupt)) {
 		f.worst = err
 	}
 }

@@ -261,7 +261,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		if c.revives && new(jobOf(&job)).needsStepRetry() {
 			passedSteps++
 		}
-		mayGiveWay = mayGiveWay || job.State == stream.JobDead && job.ID != "" && job.HasNotes
+		mayGiveWay = mayGiveWay || (job.State == stream.JobDead && job.ID != "" && job.HasNotes)
 		sums.Jobs++
 		o.Progress(Progress{What: "jobs", Done: int64(sums.Jobs)})
 	}

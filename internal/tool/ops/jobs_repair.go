@@ -145,7 +145,7 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 }
 
 func (req RepairRequest) suitsOlderKeeper() bool {
-	return req.Action == ActionRun || req.Action == ActionRunTree || req.Action == ActionSignal || req.Action == ActionCancel && !req.SkipsUndo
+	return req.Action == ActionRun || req.Action == ActionRunTree || req.Action == ActionSignal || (req.Action == ActionCancel && !req.SkipsUndo)
 }
 
 func planRepairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[Repaired]) error {

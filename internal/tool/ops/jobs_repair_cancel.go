@@ -48,7 +48,7 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		r.warnOfLaterJob(ctx)
 	}
 	hasDeadChild := r.job.last(jobtable.EventChild, jobtable.OutcomeDead) != nil
-	if (leavesChildren || hasDeadChild && !isTree) && !r.hasNoEvents {
+	if (leavesChildren || (hasDeadChild && !isTree)) && !r.hasNoEvents {
 		r.describeLateUndos(ctx)
 	}
 

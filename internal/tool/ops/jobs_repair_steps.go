@@ -112,7 +112,7 @@ func (r *repair) rewind(ctx context.Context) (applyFunc, error) {
 func (j *tracedJob) signalsTakenSince(call Text) (names []Text) {
 	isReached := false
 	for _, e := range j.presentRound() {
-		isReached = isReached || e.isCall() && e.Name == call
+		isReached = isReached || (e.isCall() && e.Name == call)
 		if isReached && e.Kind == callnote.Await && e.isCall() && (e.Outcome == jobtable.OutcomeSucceeded || j.hasSignal(e.Name)) {
 			names = append(names, e.Name)
 		}

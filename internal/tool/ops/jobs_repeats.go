@@ -24,7 +24,7 @@ func isRepeat(ctx context.Context, jobs *stream.Jobs, dead *Job, dedupWindow tim
 			break
 		}
 		isEarlier := later.Topic == dead.Topic && later.Partition == dead.Record.Partition && later.Offset < dead.Record.Offset
-		if later.Outcome != stream.JobAccepted || isEarlier && later.Ended.UnixMilli() == *dead.Ended {
+		if later.Outcome != stream.JobAccepted || (isEarlier && later.Ended.UnixMilli() == *dead.Ended) {
 			continue
 		}
 		if now.Sub(later.Ended) < dedupWindow { // it still blocks the id

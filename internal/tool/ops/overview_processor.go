@@ -74,7 +74,7 @@ func (p ProcessorSummary) LateTopic() string { return p.Name + kafka.LateTopicSu
 
 // KnowsState reports whether the clock and the counts have been read.
 func (p ProcessorSummary) KnowsState() bool {
-	return !p.LacksState && (p.Keys > 0 || !p.IsLoading && p.Error == "")
+	return !p.LacksState && (p.Keys > 0 || (!p.IsLoading && p.Error == ""))
 }
 
 // TakesPart reports whether the program has an instance that is the owner, or could become it.

@@ -104,7 +104,7 @@ func (r *clusterReader) hasRecordsLeft(ctx context.Context) bool {
 
 func (r *clusterReader) pollUntilTimeout(ctx context.Context, dst []stream.Record) (int, error) {
 	for began := time.Now(); time.Since(began) < r.timeout; {
-		if err := r.dropFinished(); err != nil || r.stopsAtEnds && len(r.unfinished) == 0 {
+		if err := r.dropFinished(); err != nil || (r.stopsAtEnds && len(r.unfinished) == 0) {
 			return 0, err
 		}
 		if n, err := r.Consumer.PollInto(ctx, dst); n > 0 || err != nil {

@@ -29,7 +29,7 @@ func (req PerfRequest) CheckWrite() error {
 		problem = "--record-size and --batch-size must be between 0 and 16 MiB"
 	case req.largestValue() > maxPerfBytes:
 		problem = "a value of --payload-file is larger than 16 MiB; check --payload-delimiter"
-	case !(req.Throughput == -1 || req.Throughput >= 1e-3 && req.Throughput <= 1e12):
+	case !(req.Throughput == -1 || (req.Throughput >= 1e-3 && req.Throughput <= 1e12)):
 		problem = "--throughput must be between 0.001 and 1e12 records a second, or -1"
 	case req.Tuning.BufferMemory != 0 && req.Tuning.BufferMemory < int64(req.BatchSize):
 		problem = "buffer.memory must be at least batch.size"
@@ -119,7 +119,7 @@ func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Obs
 	check := func(key, value []byte, headers int) error {
 		isGenerated := len(bytes.TrimLeft(value, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")) == 0
 		isPayload := slices.ContainsFunc(req.Payloads, func(payload []byte) bool { return bytes.Equal(payload, value) })
-		if key != nil || headers > 0 || !isGenerated && !isPayload {
+		if key != nil || headers > 0 || (!isGenerated && !isPayload) {
 			return fmt.Errorf("topic %s holds records that perf did not write, or wrote from another file; name a new topic", req.Topic)
 		}
 		return nil

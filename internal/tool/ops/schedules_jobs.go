@@ -178,7 +178,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 		record = r.jobs[i].Record.toStream(r.Topic)
 		record.Timestamp = time.Time{}
 		record.Headers = slices.DeleteFunc(record.Headers, func(h stream.Header) bool {
-			return h.Key == tickHeader || h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value))
+			return h.Key == tickHeader || (h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value)))
 		})
 	}
 	record.Headers = append(record.Headers, stream.Header{Key: tickHeader, Value: strconv.AppendInt(nil, now.UnixMilli(), 10)})
@@ -190,7 +190,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 func (r *recurring) checkRuns(ctx context.Context, b backendClient, record Record) error {
 	// For a job of cron.Run, only the ids of its ticks show that it has SkipIfOpen.
 	blocks := func(job FoundJob) bool {
-		return job.Outcome == 0 && (r.SkipIfOpen || r.Scheduler == "" && r.isIDOfTick(string(job.ID)))
+		return job.Outcome == 0 && (r.SkipIfOpen || (r.Scheduler == "" && r.isIDOfTick(string(job.ID))))
 	}
 	if slices.ContainsFunc(r.jobs, blocks) {
 		return refusal("an earlier job of the schedule is still open, and the schedule has SkipIfOpen")

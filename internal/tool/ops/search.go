@@ -164,7 +164,7 @@ func (s *searcher) run(ctx context.Context, catalog *broker.Catalog) error {
 			if order == 0 && begin.Offset >= 0 {
 				part, _ = s.cut(part, begin.Offset)
 			}
-			if order < 0 || part.from >= part.to && left[i].from >= left[i].to {
+			if order < 0 || (part.from >= part.to && left[i].from >= left[i].to) {
 				continue
 			}
 			s.cursor.Stage, s.cursor.Partition = stage, n

@@ -251,7 +251,7 @@ func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChan
 		if err != nil {
 			return err
 		}
-		loss.Incomplete = loss.Incomplete || loss.Records > 0 && finished > 0 // the two may overlap
+		loss.Incomplete = loss.Incomplete || (loss.Records > 0 && finished > 0) // the two may overlap
 		loss.Records = max(loss.Records, finished)
 	}
 	noteStateAltered(ctx, e, out, req.Topic, after, req.Partitions)

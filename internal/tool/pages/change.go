@@ -193,7 +193,7 @@ func (v *visit) countJobs(
 	defer cancel()
 	sums, err := v.runOnVisible(ctx, plan, request)
 	v.takeNotes() // the question says the same
-	if err == nil || ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
+	if err == nil || (ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt)) {
 		return sums, true, err
 	}
 

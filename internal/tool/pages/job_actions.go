@@ -78,7 +78,7 @@ func (v *visit) eventActions(address string, t *ops.Timeline) [][]action {
 		}
 		hasEnded := e.Outcome != jobtable.OutcomeWaiting && e.Outcome != jobtable.OutcomeDropped
 		switch {
-		case e.Kind == callnote.All || e.Kind == callnote.Undo || e.Kind == callnote.Receive && e.Message != 0:
+		case e.Kind == callnote.All || e.Kind == callnote.Undo || (e.Kind == callnote.Receive && e.Message != 0):
 			mayRewind = false // a rewind cannot drop these
 		case e.Kind == jobtable.EventMessage && e.Outcome == jobtable.OutcomeUnread:
 			add("Remove", ops.ActionRemoveMessage, e.Box, "message", formatInt(e.Message))
@@ -101,7 +101,7 @@ func isTargetOfRewind(events []ops.Event, e ops.Event) bool {
 	isNamesake := func(other ops.Event) bool {
 		return other.Kind == callnote.Step && other.Name == e.Name && other.Outcome != jobtable.OutcomeDropped
 	}
-	return e.Kind == callnote.Step || e.Kind == callnote.Await && !slices.ContainsFunc(events, isNamesake)
+	return e.Kind == callnote.Step || (e.Kind == callnote.Await && !slices.ContainsFunc(events, isNamesake))
 }
 
 func followsUndo(events []ops.Event, i int) bool { return i > 0 && events[i-1].Kind == callnote.Undo }

@@ -54,7 +54,7 @@ func indentJSON(valid []byte, limit int) (tokens []token, isCut bool) {
 			written += plain.Len() + len(shown)
 			plain.Reset()
 		}
-		isCut = isCut || len(rest) > 0 && (written+plain.Len() >= limit || len(tokens) >= maxTokens)
+		isCut = isCut || (len(rest) > 0 && (written+plain.Len() >= limit || len(tokens) >= maxTokens))
 	}
 	return append(tokens, token{Text: plain.String()}), isCut
 }

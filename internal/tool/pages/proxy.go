@@ -55,7 +55,7 @@ func (s *Site) proxySign(r *http.Request) string {
 // default port and without a final slash.
 func ParseOrigin(text string) (string, error) {
 	u, err := url.Parse(strings.ToLower(text))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" {
 		return "", fmt.Errorf("%q is not an origin such as http://ops.example.com:8080", text)
 	}
 	if strings.ContainsFunc(u.Host, func(r rune) bool { return r == '*' || r > unicode.MaxASCII }) {
@@ -63,7 +63,7 @@ func ParseOrigin(text string) (string, error) {
 	}
 	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
 	origin := u.Scheme + "://" + strings.TrimSuffix(strings.TrimSuffix(u.Host, defaultPort), ":")
-	if u.User != nil || u.Path != "" && u.Path != "/" || u.RawQuery != "" || u.Fragment != "" {
+	if u.User != nil || (u.Path != "" && u.Path != "/") || u.RawQuery != "" || u.Fragment != "" {
 		return "", fmt.Errorf("an origin has only a scheme, a host and a port: write %s", origin)
 	}
 	return origin, nil

@@ -212,13 +212,13 @@ func (v *visit) hidesMatch(request ops.JobRequest, job ops.Job) bool {
 	}
 	shown := v.hidden(job.Topic, job.Record)
 	hides := func(header string) bool { return !bytes.Equal(shown.Header(header), job.Record.Header(header)) }
-	return request.Key != nil && !bytes.Equal(shown.Key, request.Key) || request.ID != "" && hides(stream.HeaderJobID) ||
-		request.Kind != "" && hides(stream.HeaderKind)
+	return (request.Key != nil && !bytes.Equal(shown.Key, request.Key)) || (request.ID != "" && hides(stream.HeaderJobID)) ||
+		(request.Kind != "" && hides(stream.HeaderKind))
 }
 
 // hidesAnyMatch reports whether hidesMatch holds for one of the selected jobs.
 func (v *visit) hidesAnyMatch(ctx context.Context, request ops.JobRequest) (hidesAny bool, _ error) {
-	if v.site.config.Hide == nil || request.Key == nil && request.ID == "" && request.Kind == "" {
+	if v.site.config.Hide == nil || (request.Key == nil && request.ID == "" && request.Kind == "") {
 		return false, nil
 	}
 	err := ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {

@@ -69,7 +69,7 @@ func (c *candidate) run() {
 		return
 	}
 	c.beginTermIfAlone()
-	for failures := 0; c.standing.Err() == nil || c.joins == 0 && c.term != nil; {
+	for failures := 0; c.standing.Err() == nil || (c.joins == 0 && c.term != nil); {
 		if err := c.runGeneration(); err == nil {
 			failures = 0
 		} else if c.standing.Err() == nil {

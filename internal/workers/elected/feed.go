@@ -122,7 +122,7 @@ func (f *feed) dropTopics(ctx context.Context, wanted []string, found map[string
 func (f *feed) extend(ctx context.Context, name string, topic Topic, predatesQueue bool, from stream.Offsets) error {
 	t := f.term
 	id, known := t.mirror.Topic(name)
-	if known >= len(topic.Leaders) || known > 0 && id != topic.ID {
+	if known >= len(topic.Leaders) || (known > 0 && id != topic.ID) {
 		return nil
 	}
 	starts := make([]int64, len(topic.Leaders)-known)

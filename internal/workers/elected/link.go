@@ -168,7 +168,7 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper
 		_ = chans.Await(ctx, changed) // the switch looks at ctx
 		l.mu.Lock()
 		switch failure := l.mu.failure; {
-		case failure != nil && (ctx.Err() != nil || l.mu.failures > seen && givesUp(failure)):
+		case failure != nil && (ctx.Err() != nil || (l.mu.failures > seen && givesUp(failure))):
 			return nil, failure
 		case ctx.Err() != nil:
 			return nil, errNoKeeper

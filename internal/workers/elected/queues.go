@@ -243,7 +243,7 @@ func queueNames(ctx context.Context, o *Options) (names []string, err error) {
 func (qs *Queues) MayWorkOn(ctx context.Context, queue, topic string) bool {
 	g, _ := qs.options.Cluster.Group(ctx, queue)
 	r := qs.site(queue).reportIn(g)
-	return r == "" && g.Members > 0 || r.lists(topic)
+	return (r == "" && g.Members > 0) || r.lists(topic)
 }
 
 // Delete removes a queue with its state. Errors: kafka.ErrGroupNotEmpty.

@@ -91,7 +91,7 @@ func (t *tail) findLeader(ctx context.Context) error {
 		return err
 	}
 	topic := found[c.Topic]
-	if int(c.Partition) >= len(topic.Leaders) || c.TopicID != topic.ID && c.TopicID != (meta.TopicID{}) {
+	if int(c.Partition) >= len(topic.Leaders) || (c.TopicID != topic.ID && c.TopicID != (meta.TopicID{})) {
 		return fmt.Errorf("%w: %s has been deleted", kafka.ErrUnknownTopic, c.Topic)
 	}
 	t.leader = topic.Leaders[c.Partition]

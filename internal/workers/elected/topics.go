@@ -46,7 +46,7 @@ func newSite(o *Options, queue string) *site {
 func escape(queue string) string {
 	var escaped []byte
 	for _, c := range []byte(queue) {
-		if c == '-' || '0' <= c && c <= '9' || 'A' <= c && c <= 'Z' || 'a' <= c && c <= 'z' {
+		if c == '-' || ('0' <= c && c <= '9') || ('A' <= c && c <= 'Z') || ('a' <= c && c <= 'z') {
 			escaped = append(escaped, c)
 		} else {
 			escaped = fmt.Appendf(escaped, "_%02x", c)

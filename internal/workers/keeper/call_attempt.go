@@ -134,7 +134,7 @@ func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) 
 			if _, err := in.settle(ctx, s.lease); err != nil {
 				return err
 			}
-			if value, ok, err := d.Saved(s.name); err != nil || ok && bytes.Equal(value, s.value) {
+			if value, ok, err := d.Saved(s.name); err != nil || (ok && bytes.Equal(value, s.value)) {
 				return err
 			}
 		}

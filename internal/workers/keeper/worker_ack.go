@@ -90,7 +90,7 @@ func refusalOf(reports []lease.Report, leases []*heldJob, mayHaveRun bool) error
 
 // looksApplied reports whether the keeper is in the state that an acknowledgement would have left.
 func looksApplied(r lease.Report) bool {
-	return r.Status == lease.Finished || r.Status == lease.Ended && r.Type != lease.Accept
+	return r.Status == lease.Finished || (r.Status == lease.Ended && r.Type != lease.Accept)
 }
 
 // ackLater has the worker's goroutine send an acknowledgement, unless the lease has one. It takes mu.
@@ -170,7 +170,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 // warning if not. It ignores other acknowledgements, and cancelled jobs.
 func (l *heldJob) reportAccept(status lease.Status) {
 	w := l.worker
-	isApplied := status == lease.Held || status == lease.Finished && l.isResent && l.isInTime()
+	isApplied := status == lease.Held || (status == lease.Finished && l.isResent && l.isInTime())
 	switch {
 	case l.ack.Type != lease.Accept || status == lease.Cancelled:
 	case !isApplied:

@@ -198,7 +198,7 @@ func (r *run) Acknowledge(l *heldJob, result client.Ack) {
 	ack := lease.AckOf(result)
 	ack.Reason = clip(ack.Reason)
 	r.worker.mu.Lock()
-	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || ack.Type != lease.Accept && !time.Now().Before(l.until)
+	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || (ack.Type != lease.Accept && !time.Now().Before(l.until))
 	r.worker.mu.Unlock()
 	if wasCutShort { // its result says nothing about the job
 		ack = lease.Ack{Type: lease.Return}

@@ -103,7 +103,7 @@ func (r *Reader) readToEnd(ctx context.Context, visibleTo stream.Isolation) erro
 	if err != nil {
 		return err
 	}
-	isTrimmed := start > r.next || r.scope == withoutHistory && start > r.at.extract.base // by the writer, after a rewrite
+	isTrimmed := start > r.next || (r.scope == withoutHistory && start > r.at.extract.base) // by the writer, after a rewrite
 	if !r.hasBegun || isTrimmed {
 		var hint extract
 		if r.maySkip && visibleTo == stream.ReadCommitted { // so no open transaction hides a part of the extract
@@ -245,7 +245,7 @@ func (r *Reader) add(record *stream.Record) error {
 			}
 		}
 	}
-	if h.term != r.term || h.kind != kindDecision && h.serial > r.at.serial+1 {
+	if h.term != r.term || (h.kind != kindDecision && h.serial > r.at.serial+1) {
 		return r.addOrphan(&h, record.Offset)
 	}
 	r.addPart(&h, record)

@@ -256,7 +256,7 @@ func (w *Writer) append(c *commit) error {
 	}
 	for i, offset := range offsets {
 		// A decision may have taken the place of a record that the log has lost.
-		if offset != w.nextOffset || i == 0 && len(w.deciding) > 0 {
+		if offset != w.nextOffset || (i == 0 && len(w.deciding) > 0) {
 			if err := w.checkUpTo(offset); err != nil {
 				return err
 			}
