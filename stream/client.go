@@ -16,7 +16,7 @@ import (
 //
 // In all calls of a client and of the values that it returns, a nil context counts as context.Background.
 //
-// [the differences on a cluster]: https://github.com/runnelmq/runnel/blob/main/docs/reference/cluster-differences.md
+// [the differences on a cluster]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/cluster-differences.md
 type Client interface {
 	// NewProducer returns a producer. It fences an older producer with the same Name or TransactionalID.
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
@@ -278,6 +278,9 @@ type Admin interface {
 	// So a consumer group is not moved in a partition in which it has never committed, such as one of a topic that was deleted and
 	// created again, unless tps names it. The logger gets a warning with the partitions that have records and are left without an
 	// offset.
+	//
+	// A cluster or a server forgets what a stopped group has subscribed to, so its client finds such partitions only in topics in
+	// which the group has an offset. It also warns of a reset that moves nothing.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed. For a queue, it
 	// removes each topic that tps names from the queue, with all its jobs, unless an open Queue value reads that topic.

@@ -146,7 +146,7 @@
 // within a partition. They may call Produce and Close, but not Flush or Txn.Commit. A Consumer's methods may
 // be called from any goroutine, but only one may poll at a time. Order is kept per partition.
 //
-// [The manual]: https://github.com/runnelmq/runnel#documentation
+// [The manual]: https://github.com/runnelmq/runnel/blob/main/docs/README.md
 // [the concepts]: https://github.com/runnelmq/runnel/blob/main/docs/concepts.md
 // [producing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/producing.md
 // [consuming]: https://github.com/runnelmq/runnel/blob/main/docs/guides/consuming.md

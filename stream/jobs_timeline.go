@@ -108,20 +108,32 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 // too, so a repeated Await gets its old signal at once.
 //
 // Rewind does not check the job's deadline (see NotAfter). It accepts a dead job whose deadline has passed, but the queue then
-// cancels the job and runs its undos.
+// cancels the job and runs its undos. The command and the web page refuse such a rewind.
 //
-// Rewind changes nothing and returns ErrInvalidConfig if:
+// Rewind changes nothing and returns ErrInvalidConfig in these cases:
 //
-//   - the job is running;
-//   - the job's current round has saved no call with this name;
-//   - the rewind would drop children, a received message, an Undo, or a step that belongs to an earlier Undo;
-//   - the job is dead, and RunNow would finish it as replaced or as a duplicate.
+//   - A worker is running the job. Wait until the attempt ends. Pause keeps the next attempt from starting.
+//   - The job has saved nothing. Call RunNow.
+//   - The current round has saved no call with that name, or the step dates from release 4 or earlier. Take a name from Timeline, or
+//     start over.
+//   - A dropped All has enqueued children. Rewind to a later call, repair the child itself, or start over.
+//   - A dropped Receive has taken a message. Rewind to a later call, or start over and send the message with a new key.
+//   - One of the dropped calls is an Undo. Rewind to a later call, or start over.
+//   - A dropped step belongs to an earlier Undo, which would not know the step's new token. If the job has died of that step, call
+//     RetryStep, which keeps the token. Otherwise rewind to a later step, or start over.
+//   - The job is dead, and another job with its id is open, has succeeded within DedupWindow, or has replaced it. Work with that
+//     other job.
 //
-// Other errors: ErrUnknownJob, also for a finished job; ErrUnsupported if the queue's keeper runs release 4 or earlier.
+// To start over, call CancelTree, which runs the undos, and enqueue the job again. A step belongs to an Undo if it is the first step
+// after the Undo, if it has the same name, or if the handler took the step's Token just before the Undo. So a saga that calls Undo before
+// each step cannot be rewound.
 //
-// [The guide to workflows] says what to do in each case.
+// Other errors:
 //
-// [The guide to workflows]: https://github.com/runnelmq/runnel/blob/main/docs/guides/workflows.md#when-rewind-is-refused
+//   - ErrUnknownJob: the job is finished, or has been dead for KeepDead; or its topic was deleted. Enqueue a new job.
+//   - ErrUnsupported: the client is connected to a cluster without FullQueues, or the queue's keeper runs release 4 or earlier. Set
+//     FullQueues, or upgrade the keeper.
+//   - ErrReadOnly: the engine is read-only. Open it for writing.
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 	return j.repair(ctx, &job, operator.Rewind, step)
 }

@@ -164,6 +164,32 @@ const (
 )
 
 // TopicConfig configures a topic. The zero value is valid.
+//
+// # When a segment ends
+//
+// By default, a new segment begins after 7 days, or at SegmentBytes. A topic that is created with a retention or with compaction
+// begins new segments sooner. If you later change such a topic's retention, its segments adapt to the new value.
+//
+//   - With Retention, a segment ends after a quarter of Retention, but at least a minute, once it has 5 records. On Kafka, it ends
+//     after Retention, but at least 15 minutes.
+//   - With compaction, a segment ends after an hour, once it has 1000 records and half of the partition's bytes. On Kafka, it ends
+//     after a day.
+//
+// The minimum of 5 records keeps a slow topic from getting a file for each record. In return, such a topic can keep a record for up
+// to five times its Retention.
+//
+//   - Your own segment.ms in Config replaces these times.
+//   - They do not apply to a topic with DeleteFinished, or with the jobs or dead letters of a queue.
+//   - If you add a retention or compaction to an existing topic, its segments stay as large as before, and the log says what to set.
+//     If you then lower SegmentBytes, the large old segment is deleted once the later segments together have reached RetentionBytes.
+//   - A Runnel server, and so streamtest.Kafka, uses an engine's times for all its clients.
+//
+// On Kafka, the client sets the topic's segment.bytes and segment.ms. If the cluster refuses, the client only logs that.
+//
+//   - The client updates both when you change the topic with Admin. But once a topic's Retention has been a week or more, the client
+//     no longer adapts segment.ms, even if you shorten the retention again.
+//   - Kafka does not know which topics belong to a queue, so opening a queue removes the segment.ms that the client has set. If the
+//     workers may not read or alter the topic's settings, create the topic with a segment.ms of your own, such as 604800000 (7 days).
 type TopicConfig struct {
 	// Partitions is the number of partitions (num.partitions). The default is 1.
 	Partitions int
@@ -180,7 +206,7 @@ type TopicConfig struct {
 	// a warning if a segment is larger than the limit, as can happen when you add the limit to an existing topic.
 	RetentionBytes int64
 	// Retention is the age at which a segment is deleted (retention.ms). By default there is no limit; the minimum is 1 ms. A
-	// topic that is created with a Retention also starts new segments sooner: see segment.ms under Config.
+	// topic that is created with a Retention also starts new segments sooner: see "When a segment ends" at TopicConfig.
 	//
 	// The age counts from the highest Record.Timestamp in the segment. If that timestamp is missing or over an hour ahead, the
 	// file's modification time counts, so preserve those times when you copy files. If the clock is set back, earlier records
@@ -217,11 +243,7 @@ type TopicConfig struct {
 	// setting both as a field and here. These decide when records are removed:
 	//
 	//   - segment.ms is the age at which a new segment is started; the default is 7 days. If you do not set it, a topic that is
-	//     created with a Retention or compaction starts segments sooner, unless it has DeleteFinished or serves a queue. With
-	//     Retention, an engine starts a segment after a quarter of Retention, once the current segment has 5 records. With
-	//     compaction, it does so after an hour, once the segment has 1000 records. On Kafka, the client sets segment.ms to
-	//     Retention but at least 15 minutes, or for compaction to a day. If you add these settings to an existing topic, its
-	//     segments stay as large as before, and the logger gets a warning.
+	//     created with a Retention or compaction starts segments sooner; see "When a segment ends" at TopicConfig.
 	//   - min.cleanable.dirty.ratio is the share of new bytes that starts a compaction; the default is 0.5.
 	//   - min.compaction.lag.ms is the age below which a record is not compacted; the default is 0.
 	Config map[string]string

@@ -46,6 +46,18 @@ import (
 //
 // The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
 // each with its own TransactionalID.
+//
+// # Edge cases of timeouts
+//
+//   - At 200 ms for each record, for example, a batch of 500 times out after a minute, and the next batches have 125 records. Once
+//     the function is fast again, they have 250 and then 500. While batches are reduced, an occasional batch has a different size, to
+//     measure whether larger batches would fit. On a cluster, the time that the output needs to cross the network counts too.
+//   - If a call with a context of 15 minutes returns no permanent error, Process keeps retrying, and makes such long calls less and
+//     less often.
+//   - If the call that opened a connection for later calls times out, open the connection again.
+//   - Go's profile goroutineleak lists a goroutine that waits for nothing but the context of a finished call, although that goroutine
+//     ends with the context. To keep it out of the profile, wait for a derived context: call ctx, cancel := context.WithCancel(ctx)
+//     before you start the goroutine, and defer cancel() in it. Or use context.AfterFunc(ctx, f), which needs no goroutine.
 func (e *Engine) Process(
 	ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error,
 ) (err error) {

@@ -35,6 +35,19 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 //
 // During a storage error, Run and Receive wait instead of failing. They leave damaged records undelivered, and continue with the
 // others, until Engine.SkipCorrupt gives the damaged records up. Admin.Explain and the log name the cause.
+//
+// # Backlogs
+//
+// Lists and counts can be inexact while the queue has not read its backlog; see Jobs.List. Groups, Explain, Page and the web page
+// read a backlog with ids if it has up to 100 000 records, and spend at most 3 s on it. Beyond that, their counts are estimates,
+// which include duplicates and replaced jobs.
+//
+// A burst of jobs with ids or due times slows its producer to the pace at which an open queue can read them:
+//
+//   - Each record waits up to 100 ms. It does not wait if the producer's MaxBlock is shorter, or if its context has less than 30 s
+//     left.
+//   - A transaction waits at the end of Commit, when it is already committed. The more such jobs it has, the longer it waits.
+//   - A Kafka client's request waits up to 1 s.
 type Queue interface {
 	// Run calls fn for each record, on QueueConfig.Workers goroutines. fn's context has the values of ctx. What fn returns
 	// decides what happens to the record:

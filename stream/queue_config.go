@@ -119,6 +119,9 @@ type QueueConfig struct {
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
 	// the filter has its Offset, its ErrorKind or that text as Error, so retrying all dead jobs does not.
 	// Jobs.Cancel and KeepDead dismiss it.
+	//
+	// If the queue cannot tell what became of a cancelled parent's id, the child's undos count as late. That is so if the parent has
+	// left the history, or was a child itself.
 	HoldLateUndos bool
 }
 

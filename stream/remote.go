@@ -24,6 +24,31 @@ import (
 // Remote configures a continuous copy of an engine in an object store. The copy is always consistent: its records, offsets,
 // transactions and jobs are from the same instant. Open restores it into an empty directory, and only one instance at a time can
 // write to it. See OpenContext.
+//
+// # When the store refuses requests
+//
+// If the store starts to refuse a setting, as when a KMS key is disabled, the writer sets runnel_remote_failing at its next upload.
+// It keeps retrying, and catches up when the cause is gone. Google's KMS keys are an exception; see bucket.Open.
+//
+// A standby also keeps retrying, and sets runnel_standby_failing. But it stops with an error if it loses a permission, if the bucket
+// is gone or in another region, or if it no longer trusts the store's certificate.
+//
+// Throttling, timeouts, uploads that are damaged in transit, and a proxy's status 400 without an error code do not count as refusals.
+// Runnel treats them as an outage of the store.
+//
+// # When objects are lost
+//
+// The writer checks its copy while it runs, and uploads the contents of lost objects again.
+//
+//   - If the prefix was emptied, the writer notices that within a Lease.
+//   - If an object is missing, or a lifecycle rule has archived it, the writer notices that within an hour.
+//   - If an object has damaged bytes, the writer notices that when the object is in a sample that the writer reads, or when a standby
+//     reads it.
+//   - If Intelligent-Tiering has moved an object to an archive tier, the writer notices that within a day of running.
+//
+// The last case takes longer because a listing does not show those tiers. The writer has to send a HEAD request for each object in
+// Intelligent-Tiering that is large and old enough to be archived. With up to 100 such objects, it checks all of them each hour. With
+// more, it spreads the checks over up to a day. As soon as it finds one archived object, it checks all the others.
 type Remote struct {
 	// Store holds the copy. It is required, and must not be shared with another engine. See package remote/bucket for S3.
 	Store remote.Store
@@ -57,6 +82,9 @@ type Remote struct {
 	// For a minute after a handover, the new writer is on probation: if it dies, a standby of lower rank takes over after 5 s.
 	// Instances with the failed rank then wait 2 minutes before they ask again, and four times as long after each further
 	// failure.
+	//
+	// So a release that crashes at its start costs only seconds. Even if it restarts at once, it waits, so that the old release can
+	// take over. The wait before it asks again is at most 8 hours, and a fix with a new rank takes over without it.
 	Rank int64
 	// AutoRank sets Rank to the time at which the directory was first opened with AutoRank, in seconds since 1970. Use it where
 	// each deploy starts with an empty directory, and a restart keeps the directory, as in a Kubernetes pod. The newest instance

@@ -1,4 +1,4 @@
-// Figures measures every figure of docs/reference/benchmarks.md and of the README's table, and writes them into those
+// Figures measures the marked tables of docs/reference/benchmarks.md, bench/results and the README, and writes them into those
 // files, together with the charts. It needs Linux, root, and a machine that does nothing else. Run it in the root of the
 // repository.
 //
@@ -34,9 +34,12 @@ import (
 )
 
 // The files that are rewritten, from the root of the repository.
-var pages = []string{"docs/reference/benchmarks.md", "README.md"}
+var pages = []string{
+	"docs/reference/benchmarks.md", "README.md",
+	"bench/results/jobs.md", "bench/results/network.md", "bench/results/processors.md", "bench/results/records.md",
+}
 
-const chartsDir = "docs/reference/charts"
+const chartsDir = "bench/results/charts"
 
 func main() {
 	p := plan{only: map[string]*bool{}}

@@ -48,6 +48,7 @@ A missing directory or topic is created. The records stay, so a topic that ends 
 
 With --servers, each partition has one batch in flight, whatever max.in.flight.requests.per.connection says.
 For a distant broker, use --batch-size 1000000, the client's own default. At most about 15 s of records are buffered.
+The check of an existing topic needs the right to read it.
 
 --producer-props and --command-property are --property, and each takes several settings. These are known:
 `+wrapNames(producerProperties),

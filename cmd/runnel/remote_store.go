@@ -29,6 +29,7 @@ const (
 
 const storeHelp = `URL is s3://name/prefix or file:///path. For another service than Amazon's, add ?endpoint=https://host:port.
 Credentials come from $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY, from ~/.aws, or from the machine's role.
+On a system without root certificates, runnel uses a built-in copy of Mozilla's.
 Keys for encryption come from --remote-key-file or $` + keyVariable + `: 64 hexadecimal digits each, the newest first.
 White space or commas separate them. The first encrypts, and all decrypt. An empty file or variable is an error.`
 

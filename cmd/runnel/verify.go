@@ -27,6 +27,8 @@ func verifyCommand(a *app) *cobra.Command {
 
 It changes nothing. What a crash can leave is a note, not damage.
 A processor's lost state is damage, also after a repair, until it is restored.
+A state is loaded only if its topic has lost offsets to a repair, SkipCorrupt, DeleteRecords or retention.
+The load needs room for the state in TMPDIR.
 Beside a running program it checks less, and needs inspect.Serve for the metadata.
 Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
 		"runnel verify ./data",

@@ -2,6 +2,14 @@
 #
 # A series has a gap while its program restarts. last_over_time bridges a gap of up to 3 minutes, which would otherwise
 # end an alert and begin its "for" again.
+#
+# These rules are imprecise in rare cases:
+# - RunnelJobsRemoved can fire again for an old loss if the scrapes were interrupted for over 5 minutes.
+# - RunnelProcessorDeadLetters misses dead letters that were made just before an instance's first scrape. It does catch them if
+#   the processor itself is new, or if the instance has the same labels as an earlier instance. RunnelProcessorLateRecords is the
+#   same. With shards, both miss only what comes around a split, up to a minute after the next scrape.
+# - While one shard waits within MaxDelay, RunnelGroupLagging judges the others by their clocks. So it fires for a busy shard
+#   whose events are over 5 minutes old when they arrive.
 groups:
   - name: runnel
     rules:

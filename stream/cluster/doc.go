@@ -62,6 +62,10 @@
 //   - If one write of a named producer fails, all records of its transaction fail. Its sequences never expire, but deleting the
 //     topic _runnel_sequences resets them. NewProducer fails unless that topic's cleanup.policy is compact.
 //
+// A transactional or named producer ends its own hanging transactions. Without the right to Read a topic, the producer cannot see
+// whose transaction is open there, and warns. As a precaution it repeats the marker of its last transaction. Processors and named
+// producers do that in all their partitions, and other producers only in the partition that a transaction writes to first.
+//
 // # Edge cases of consumers
 //
 //   - In a classic group, a rebalance waits until a busy member polls again. Assignors run on a background goroutine. With the
@@ -73,6 +77,23 @@
 //   - Kafka lets a member commit any offset in any partition, so the client checks commits itself. SendOffsets can check that the
 //     member owns a partition only if the consumer belongs to the same client as the producer. For such a consumer, SendOffsets
 //     accepts a GroupMetadata from before a rebalance if the member has kept the partitions.
+//
+// A partition that is added while its group is down is read from its first record only if the consumer can infer that it is new. Say
+// that a topic grows from 4 partitions to 6. Partitions 4 and 5 are read from their first records if all of this holds, and otherwise
+// from their ends:
+//
+//   - The group has committed offsets in all of the partitions 0 to 3, and in no other partition of the topic.
+//   - The first record of the added partition is no older than any record that the group has read in the topic.
+//   - The consumer has subscribed to the topic. A consumer that picks its partitions with Assign starts a partition without an offset
+//     at its end, because the offsets in the other partitions may come from consumers that have only just started.
+//
+// Kafka deletes the offsets of a classic group 7 days after its last member left, even if a consumer with Assign still commits there:
+//
+//   - If the consumer is not polling when Kafka deletes the offsets, they are lost.
+//   - If it is polling, it commits the offsets of its partitions again within seconds. It can miss what another client has committed
+//     in the last 5 s. This happens only once, since Kafka has then forgotten that the group had members.
+//   - Stop the consumer before another client calls DeleteGroup. The consumer cannot tell the deletion from an expiry, and would
+//     restore the offsets. If the group's offsets are committed in transactions, also stop it before DeleteOffsets.
 //
 // # Group protocols
 //
@@ -135,6 +156,32 @@
 //   - A full queue cannot have the name of an existing share group. To switch from a share group, drain it, and give the full queue
 //     a new name and a new topic.
 //
+// # Takeovers on Kafka
+//
+// A new keeper starts jobs first, and reads the history of finished jobs in the background. Until it logs "the history of the queue
+// has been read", these calls block:
+//
+//   - a call that needs a job that finished before the takeover;
+//   - a lookup of an id that no job has;
+//   - Signal and Send, but only if the job that they address is dead.
+//
+// # Queues that a keeper cannot see
+//
+// Without Describe on the prefix "_runnel.", Kafka hides the topics of other queues, and the keeper can find such a queue only by its
+// group. Because groups expire, the keeper remembers which queues it has seen reading the topic. Say that the keeper of "mail" wants to
+// delete old records of the topic "orders", and may not see the topics of the queue "audit":
+//
+//   - If "audit" reads "orders", the old records stay until "audit" has copied them, even after its group has expired.
+//   - If "audit" read "orders", and was deleted within 23 hours of its last run, the old records are deleted from then on.
+//   - If "audit" read "orders", and was deleted later than that, the old records stay, because the keeper cannot tell this deletion from
+//     an expiry. To release them, run a queue named "audit" for a few minutes and delete it, or grant Describe on the prefix.
+//   - If "audit" reads only other topics, the old records stay until the keeper has seen "audit" running once, or its group is gone. The
+//     keeper checks each minute.
+//   - If "audit" runs release 4 or 5, which do not publish their topics to this keeper, the old records stay until "audit" runs a later
+//     version, or its group is gone.
+//   - If "audit" has no group, and was never seen reading "orders", the old records are deleted, even if "audit" needs them. It may have
+//     been down for a week, or have been moved to the cluster and not run yet.
+//
 // # Edge cases of share groups
 //
 //   - NewQueue returns ErrUnsupported if the brokers cannot renew leases. The first job can take several seconds to
@@ -169,6 +216,29 @@
 //   - Transactions lists the transactions of the whole cluster. Groups omits a classic group's leader and generation.
 //   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
 //
+// # Slow links
+//
+//   - If your wrapper of the client also wraps its consumers, a processor cannot tell that an input is only slow, and continues
+//     without it.
+//   - Limit a poll by MaxWait. A context that ends within a few round trips cancels the requests that the poll needs.
+//   - A lag is measured by reading a batch. If that takes over 10 s, or most of the caller's time, the lag counts all offsets and its
+//     Time is 0.
+//   - A connection counts as dead after 10 s without a byte of a response, or 20 s after a produce request. Only a request that
+//     cannot be cut, such as one large record, gets more time, and only once the link has proved slow.
+//
+// Queues work down to 128 kbit/s. Any instance that runs jobs can become the keeper, which needs more of its link than a worker. It
+// reads the state at a takeover, reads each job, writes it to the state topic, and sends it to its worker.
+//
+//   - A worker behind the link reads the replies to all instances that share its partition, one of eight. If they fill its link, it
+//     connects again. Give such workers a queue of their own.
+//   - A keeper behind the link answers no call while it copies one large job, or while the first write after a drop in speed lasts.
+//     Renewals also wait behind the large calls of other instances. After two thirds of Lease, running jobs are stopped, and can lose
+//     an attempt. Raise Lease. 1 MB takes over a minute at 128 kbit/s.
+//
+// The records of a Finish or Save share a transaction with a timeout of 10 s. If they are too slow for that, the keeper repeats it
+// with 55 s, plus 30 s for each 120 kB. If the keeper dies meanwhile, readers of those partitions wait for its successor or for that
+// timeout.
+//
 // # Older brokers
 //
 // Brokers before Kafka 3.5, and other implementations of the protocol, are tested only with a fake broker.
@@ -178,6 +248,6 @@
 //   - Without topic ids, a topic that is deleted and created again can be taken for the old one.
 //   - Without leader epochs, a consumer notices lost records only if its position is out of range.
 //
-// [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/reference/cluster-differences.md
-// [the guide to clusters]: https://github.com/runnelmq/runnel/blob/main/docs/guides/cluster.md
+// [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/cluster-differences.md
+// [the guide to clusters]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/cluster.md
 package cluster

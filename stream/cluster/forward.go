@@ -83,7 +83,17 @@ func (o *ForwardOptions) validate(seeds []string) error {
 // return before you close the engine. Its other errors are stream.ErrClosed, stream.ErrReadOnly, and stream.ErrInvalidConfig, which
 // it also returns if a forwarder of the same name is running.
 //
-// [the guide to forwarding]: https://github.com/runnelmq/runnel/blob/main/docs/guides/forward.md
+// # Edge cases
+//
+//   - A record that passes two forwarders has two headers. ForwardedFrom reads the last, so drop the first link's repeats in between.
+//   - HeaderForwarded adds about 40 bytes before compression, which count towards the cluster's max.message.bytes.
+//   - A partition of the cluster that has no leader holds up all topics of the forwarder. So does a record above the brokers'
+//     socket.request.max.bytes. If that is below 100 MiB, set MaxRequestBytes.
+//   - A forwarder sends at most 1 MiB or 5000 records in a round trip, before compression.
+//   - An engine that has run a forwarder starts again in a new leader epoch. So a Kafka client's transaction that is open across even
+//     a clean restart may be aborted.
+//
+// [the guide to forwarding]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/forward.md
 func Forward(ctx context.Context, from *stream.Engine, seeds []string, o ForwardOptions) error {
 	ctx = usercode.OrBackground(ctx)
 	o.Name = cmp.Or(o.Name, "runnel-forward")

@@ -21,6 +21,18 @@ import (
 // reads the queue's state and keeps reading the queue's topics, but does not write to them. That requires the right Read on those
 // topics, and as much room in Options.CacheDir as a keeper needs. The client removes the copy when the queue has a keeper again, or
 // ten minutes after the last call.
+//
+// Which of a queue's metrics you get depends on the process that you scrape:
+//
+//   - A program with an embedded engine, or the keeper, reports all metrics. On Kafka, the counters restart when another instance
+//     becomes the keeper.
+//   - A monitor reports the gauges. runnel_queue_oldest_ready_seconds needs a keeper newer than release 4.
+//   - Any other instance that has opened the queue with FullQueues reports the gauges, except runnel_queue_oldest_ready_seconds.
+//   - A monitor of a plain Kafka share group reports runnel_queue_ready_records, which then counts all unfinished jobs,
+//     runnel_queue_oldest_seconds and runnel_queue_clients.
+//   - A member of a plain share group reports the same three gauges, and the metrics of the member's own attempts.
+//
+// A client of a cluster reports no metrics for topics, disks, syncs or the lag of consumer groups.
 type Monitor struct {
 	cluster internals.Cluster // nil if the client is none of this package
 	queues  []string

@@ -58,7 +58,7 @@ type MoveOptions struct {
 	// succeeded. After the switch, rename the outbox's tables as [the guide to moving] shows, and start the program with the new
 	// name. No row is sent again.
 	//
-	// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/operating/move.md#rename-an-outbox
+	// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/move.md#rename-an-outbox
 	RenameOutboxes map[string]string
 }
 
@@ -134,7 +134,7 @@ type MoveInfo struct {
 //     settings.
 //   - stream.ErrInvalidConfig, and the errors of the engine and the client.
 //
-// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/operating/move.md
+// [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/move.md
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	if eng == nil || client == nil {

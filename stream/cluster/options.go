@@ -48,6 +48,18 @@ type Options struct {
 	// CacheDir is the directory in which an instance keeps a local copy of a full queue's jobs while it is that queue's keeper on
 	// Kafka. The copy is removed afterwards, and it is safe to lose it at any time. Processes can share the directory. Default:
 	// os.TempDir.
+	//
+	// Plan for four times the size of the state. If CacheDir has less space:
+	//
+	//   - The keeper drops the oldest finished jobs from the history, and logs that.
+	//   - If the backlog does not fit, the keeper leaves the rest in its topic, and copies more as jobs finish. Those records count
+	//     as ready. Lookups of jobs return ErrTimeout meanwhile.
+	//   - With less than twice the state, an instance declines to become the keeper, because a new keeper must read the whole history
+	//     before it can drop any. The instance logs "too little room for the queue's history", and leaves the queue to the others for
+	//     10 minutes. If no better instance is left, it takes the queue anyway, and fails if the state does not fit at all.
+	//
+	// A tool that reads a closed queue needs as much space. It loads the history only when a call needs it. That call returns
+	// ErrStorage if the history does not fit into CacheDir. A monitor never needs the history.
 	CacheDir string
 
 	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.

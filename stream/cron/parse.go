@@ -35,6 +35,23 @@ import (
 // @yearly (or @annually), @monthly, @weekly, @daily (or @midnight) and @hourly tick when that period begins; a week
 // begins on Sunday. "@every 1h30m" ticks at the multiples of a duration since 1970 UTC, whatever the zone, so restarts
 // do not shift it. The duration is in whole seconds.
+//
+// # Differences from a crontab
+//
+// A few schedules tick differently here than in Vixie cron or cronie, even in the same zone. For example, "0 0 */2 * MON" ticks here
+// on odd days and on Mondays, but in a crontab only on Mondays with an odd date. The log warns of such a schedule. The warning gives
+// both readings, what to write instead, and a spelling that keeps the present ticks without a warning. Run and Open warn at each
+// start, and Set warns when a job is new or has changed.
+//
+// These differences cause no warning:
+//
+//   - "0 3 * * *" ticks at 3:00 UTC, unless the job has a Location. In Vixie cron it ticks at 3:00 in the host's zone.
+//   - Of the ticks while the program is down, the latest one is enqueued at the next start. In Vixie cron they are lost.
+//   - "*/90 * * * *", "0 0 30 2 *" and "@reboot" are errors. In Vixie cron they tick every hour, never, and at the start.
+//
+// As in a crontab, "0 0 31 * *" leaves out the short months, and "*/7" in the minutes begins again each hour. If you come from
+// Quartz, note that there is no field for seconds or years, that 1 is Monday, and that W is an error. "@every 24h" ticks at midnight
+// UTC in any zone.
 func Parse(expression string, zone *time.Location) (*Schedule, error) {
 	s, err := parse(strings.Fields(strings.ToLower(expression)))
 	if err != nil {

@@ -54,6 +54,15 @@ type Config struct {
 	StatementTimeout time.Duration
 	// Grace is how long an instance with an engine of its own may be away, as for a restart; 0: 1 minute. After that, the relay of
 	// another instance sends again all kept rows that only the absent engine had. Only those rows wait meanwhile.
+	//
+	// Suppose that instance A has been the leader, and has sent rows to its own engine within Keep:
+	//
+	//   - If A restarts with its data directory, within Grace, A's rows are not sent again.
+	//   - If A is removed, or stays down for longer than Grace, while another instance runs, A's rows are sent again, to the leader's
+	//     engine.
+	//   - If a deploy discards A's data directory, A's rows are sent again.
+	//   - If A is the only instance, and B starts for the first time while A is down, A's rows are sent again without a wait for
+	//     Grace, because B assumes that it replaces A.
 	Grace time.Duration
 }
 

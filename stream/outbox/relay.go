@@ -52,10 +52,26 @@ func isAny(err error, kinds []error) bool {
 // stream.ErrFenced if the relay of another database has sent rows under the same Config.Name, as soon as this relay has rows to send. Its
 // other errors are stream.ErrClosed, stream.ErrReadOnly, stream.ErrInvalidConfig and stream.ErrUnsupported.
 //
-// Run reads only from the primary of PostgreSQL, also behind a proxy. An answer of a standby counts as an error of the database.
-//
 // In the virtual time of testing/synctest, an idle relay looks less and less often, until the process calls Add, Statement or Notify.
 // Call Notify there after you have changed rows with SQL of your own.
+//
+// Behind a slow link, the relay sends fewer rows at a time. A single row must cross the link within Producer.TransactionTimeout
+// (10 s), which at 128 kbit/s is less than 160 kB. A larger row holds up the later ones until you raise that setting, and the log
+// names it.
+//
+// # Behind a proxy
+//
+// Run reads only from the primary of PostgreSQL. The outbox ends each read with a FOR UPDATE that locks no row, and Pgpool-II sends
+// such statements to the primary. Other proxies may ignore the FOR UPDATE. When a standby answers a read, the outbox repeats the read
+// inside a transaction, and logs a warning the first time. If the proxy sends the transaction to a standby too, you have to act:
+// connect to the primary directly, or make the proxy send SELECT ... FOR UPDATE there. Until you do:
+//
+//   - The relay sends nothing and logs the cause, and the alert RunnelOutboxFailing fires.
+//   - Waiting for a ticket still returns the job's result. If the ticket is less than an hour old and the standby lacks its row, the
+//     call waits up to StatementTimeout (10 s) for the row. It then returns ErrUnknownJob, with a message that names the standby as
+//     the cause.
+//
+// The outbox recognizes a standby from PostgreSQL 14 on. It cannot tell a subscriber of logical replication from a primary.
 func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	ctx = usercode.OrBackground(ctx)
 	if o.invalid != nil {

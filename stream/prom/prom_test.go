@@ -152,6 +152,7 @@ func TestRegisterRefusesBadArguments(t *testing.T) {
 // The manual lists every metric, and neither it nor the alert rules name one that does not exist.
 func TestManualNamesTheMetrics(t *testing.T) {
 	page := string(kit.Must(os.ReadFile("../../docs/operating/monitoring.md"))(t))
+	page += string(kit.Must(os.ReadFile("../../docs/reference/metrics.md"))(t))
 	rules := string(kit.Must(os.ReadFile("../../docs/operating/alerts.yml"))(t))
 	exists := map[string]bool{}
 	for _, f := range (stream.Metrics{}).Families() {

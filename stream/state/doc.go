@@ -17,6 +17,10 @@
 //   - After any other error or panic, the call's changes are dropped, and it runs again after a backoff. The input waits meanwhile.
 //   - A record that comes after its window has closed is copied to the topic <Name>.late. The handler's other changes are committed.
 //
+// If a record was too large to copy, its dead letter has only the headers __dlq.errors.topic, .partition, .offset, .timestamp,
+// .message and .omitted. The dead letter of a window has the headers .window, .start and .end, and the dead letter of a timer has
+// .timer and .due.
+//
 // # Time
 //
 // A processor has one clock, which its records advance and which never goes back. A record moves the clock to the earliest of three
@@ -26,11 +30,53 @@
 //
 // [Input.MaxDelay] holds the clock for a source that lags, and [Processor.Drain] closes the last windows of a file. See [the guide to time].
 //
+// The rows of a sorted file may arrive in any number of partitions. Before a record that is over 5 s old makes something due, the
+// processor gives the batches of the empty partitions half a second, and up to 5 s while they keep coming. A call of Wait cuts that
+// short, so flush first. Live traffic with a steady delay does not wait. With Strict, a backlog can take up to half a second longer
+// after a start, in case an import is under way.
+//
 // # Where the state is
 //
 // The state is in the compacted topic _runnel_state.<Name>, so backups, the remote copy and the move to Kafka cover it. [Config.Dir] is
 // only a cache. Instances with one Name elect an owner, which runs the handlers. The others are standbys, which keep their caches warm,
 // and serve View. [NewShards] divides a processor by key, so that it runs on many cores and machines.
+//
+// # Speed
+//
+// Keep values small, and their types plain: booleans, integers, float64, strings and time.Time, in structs, slices, arrays, maps and
+// pointers. A faster JSON library handles those, with the results of encoding/json, and decodes a backlog of them on a second core.
+// encoding/json handles all other types, such as those with a marshaler, an embedded or unexported field, an interface, a float32, a
+// []byte or the tag option string, and those that contain themselves. Your codecs, marshalers and Time functions never run on that
+// second core.
+//
+// # Edge cases on a cluster
+//
+//   - The processor notices a new partition only after up to MetadataMaxAge (5 s) and a rebalance. So the partition's first records
+//     can be late for a window without Grace.
+//   - Loading the state waits for each open transaction in the state topic. The owner ends those that a broker's crash has left
+//     hanging, there and in its outputs.
+//   - A broker that was away for longer than the state topic keeps tombstones still has keys that were deleted meanwhile. While it
+//     leads the topic, a start without a cache fails with ErrCorrupt, and a standby reports that error. Make another replica the
+//     leader.
+//   - Behind a slow link to a cluster, transactions shrink after one has timed out, and grow again with the link. Handlers and
+//     imports repeat that transaction by themselves, while Update and Erase return its error. The writes of a single call must cross
+//     the link within Producer.TransactionTimeout (1 minute).
+//
+// # Differences from Kafka Streams
+//
+// Tumbling, hopping and session windows give the same final results as in Kafka Streams 4.4, and the same records are late. Inner,
+// left and outer joins give the same results too. These differences are on purpose:
+//
+//   - Two records that are exactly Gap apart are two sessions. In Kafka Streams they are one session; a Gap here must be 1 ms longer
+//     for the same result.
+//   - A session's end is Gap after its last record, and is exclusive. In Kafka Streams it is the time of its last record.
+//   - Windows that begin before 1970 exist. In Kafka Streams they are left out.
+//   - The last window of a quiet input closes after Idle. In Kafka Streams it stays open.
+//   - A late record is copied to a topic. In Kafka Streams it is dropped.
+//   - A join's value that is more than Within behind, but within Grace, waits for a partner. In Kafka Streams it may be reported as
+//     unpaired at once, and paired later.
+//   - A late partner of a value that was reported as unpaired makes no pair. In Kafka Streams it may still make one.
+//   - The clock is one for all partitions. In Kafka Streams it is one for each task.
 //
 // [the guide to processors]: https://github.com/runnelmq/runnel/blob/main/docs/guides/state.md
 // [the guide to time]: https://github.com/runnelmq/runnel/blob/main/docs/guides/time.md

@@ -28,6 +28,15 @@ type Config struct {
 	// state may be larger than the memory. The cache may be deleted while the processor is stopped. Processors with different names can
 	// share a directory, but instances of one name cannot. Keep it outside an engine's directory, where it could be mistaken for data.
 	// If the state topic has lost what the cache has, the cache is kept aside as <Name>.kept, and the log says how to get it back.
+	//
+	// After a second loss, the earlier cache becomes <Name>.kept-earlier, unless a larger one is there. An instance deletes a kept
+	// cache once all of it has been imported, or when another instance calls Erase. While the topic cannot be loaded, the cache waits
+	// as <Name>.previous. If the disk has no room for two caches, one is kept only while the topic is empty.
+	//
+	// A cache on the engine's disk leaves three eighths of the engine's reserve free (stream.Options.MinFree). A cache that keeps
+	// running out of space is rebuilt without its old values, and View and Update can fail meanwhile. On a cluster, the rebuild may
+	// have to wait for the topic's compaction. So give a cache room for several times the state. After such a rebuild, the reserve
+	// grows by the size of the cache, up to 256 MiB, until Run returns.
 	Dir string
 	// Idle is how long the input must be quiet before the clock advances by itself; 0: 1 minute; negative: it never does. The clock then
 	// advances by the real time since the last record, but not past the wall clock. While timers are pending, it jumps straight to the

@@ -33,6 +33,8 @@ const (
 // The instances of a Name spread the shards evenly, and keep a standby for each. The shards of an instance share the memory of one
 // processor, and one copy of each Lookup. With the context of a handler or of an Update, no shard can be called.
 //
+// On Kafka, a shard that has fallen idle writes two more checkpoints, six hours apart, so that its last changes can be compacted.
+//
 // [the guide to growing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/shards.md
 type Shards struct {
 	inner *processor.Shards

@@ -37,6 +37,19 @@ import (
 //
 // A goroutine that ignores its context stays blocked after its run. If one spins, Torture prints the seed after a minute,
 // but cannot end the run.
+//
+// # Processors
+//
+// For a processor of package state:
+//
+//   - Waiting for a window or a timer counts as idle time. Call SetIdleTimeout if the workload should run until it fires.
+//   - The workload runs twice, before the crash and in Resume. So send its input through a named producer, or let the handler drop
+//     repeats.
+//   - View needs a running processor. In the check, call Resume, and then start a processor with streamtest.Go.
+//   - A Do in a handler is an effect outside the handler's Tx, so a crash can repeat it. The report of a failed run points that out.
+//   - Config.Dir is on the real disk, which the simulated crashes do not touch. Leave it empty, or keep the path in your state so
+//     that the resumed workload uses the same directory.
+//   - Set Config.Logger to a logger that writes to t.Output(), so that only a failed run prints its log.
 func Torture[S any](
 	t *testing.T, runs int,
 	workload func(t *Trial[S], c stream.Client) error, check func(t *Trial[S], c stream.Client, s *S), opts ...Option,

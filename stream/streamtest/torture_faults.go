@@ -20,6 +20,18 @@ import (
 //   - A call runs out of time, before its effect or after it. That hits only a call whose context has a deadline within a minute, and
 //     a producer whose DeliveryTimeout is that short. No context is cancelled.
 //
+// Calls then fail as follows. A failed store is the engine's metadata store, and an unknown outcome is ErrOutcomeUnknown.
+//
+//   - Sending or enqueuing a record has no effect after a full disk or a failed partition. Its outcome is unknown after
+//     DeliveryTimeout, or a failed write or sync. Its deadline can cause either.
+//   - Committing offsets or a transaction has no effect after an eviction or an abort. After its deadline or a failed store, it has
+//     no effect or an unknown outcome.
+//   - Acknowledging a job has an unknown outcome after a failed store. After its deadline, it has no effect or an unknown outcome.
+//   - Changing topics, groups or jobs has an unknown outcome after its deadline. After a failed store, it has no effect or an
+//     unknown outcome.
+//
+// To test a caller that gives up by a timer of its own, call SlowNextSync on t.Engine().
+//
 // A call that runs out of time returns the error that it would return at its deadline. If the program has other goroutines, the call
 // returns at once, and its context has not ended yet: virtual time could not pass while one of them waits for a mutex of the caller.
 // If a timer starts such a goroutine during the wait, that run is given up after 30 s of real time, and the later ones do not wait.

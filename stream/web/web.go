@@ -5,6 +5,25 @@
 // The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a directory without
 // changing a program, run "runnel web DIR". ClientHandler shows the queues of a cluster. See [the guide to the web page].
 //
+// # Limits of the screens
+//
+//   - A screen shows the first 256 KiB of a record's value, and the first 4 KiB of a job's value.
+//   - A job's exact id is found at once. To match a prefix or a key, the search reads all jobs, for at most Options.SearchTime.
+//   - A screen reads at most 256 related jobs, so in a larger tree the sentence on what a job waits for may miss a failure.
+//   - The page reads the last commit of each shard that the program has no copy of. It cannot tell whether such a shard is stuck, so
+//     open its owner's page if its lag grows. The sums are left out while a shard is loading or cannot be read within 2 s. The card
+//     on the overview has them only if the program has all shards.
+//   - The screen of a processor that is stopped, or runs in another program, opens from its last commit and its consumer group. For
+//     the entries, the page loads the state into a copy in TMPDIR, shows the progress, and keeps the copy until a minute after its
+//     last use. A state of over 50 000 keys is loaded only when you press "Load the state" or search in that processor. Beside a
+//     program without inspect.Serve, the lag is also taken from that copy.
+//   - A search for a processor's key also finds the keys that have further parts. It does not cover lookups, which are not part of
+//     the state. Of late records and dead letters, it finds the committed ones that mention the key in their key, value or headers:
+//     in JSON as a whole string or number, in other text as a word, and in binary data anywhere. So "ann" finds the late event
+//     {"Customer":"ann"} whatever its record's key is. It does not find a record from which the handler computes the key in another
+//     way, such as by lowering its case. The search goes from the newest record back. At Options.SearchBytes or SearchTime it says
+//     how far it has come, and offers to continue. It shows the first 4 KiB of a value; runnel state get prints all.
+//
 // [the guide to the web page]: https://github.com/runnelmq/runnel/blob/main/docs/operating/web.md
 package web
 

@@ -16,7 +16,7 @@ import (
 
 // The manual lists exactly the APIs and versions that are advertised, and every setting that has no effect.
 func TestDocumentedAPIs(t *testing.T) {
-	page := string(kit.Must(os.ReadFile("../../docs/reference/wire-differences.md"))(t))
+	page := string(kit.Must(os.ReadFile("../../docs/kafka/wire-differences.md"))(t))
 	var want []string
 	for _, a := range call[*kmsg.ApiVersionsResponse](connect(t, newServer(t, nil)), &kmsg.ApiVersionsRequest{}).ApiKeys {
 		versions := strings.TrimSuffix(fmt.Sprintf("%d-%d", a.MinVersion, a.MaxVersion), "-0")

@@ -85,6 +85,43 @@
 //   - A queue of stream/cluster renews its locks and waits out its backoff by itself. The server recognizes such a
 //     client, and treats its releases, heartbeats and connections as Kafka does.
 //
+// # Types of groups
+//
+// The members decide the type of the group, and how its partitions are assigned:
+//
+//   - With only classic clients, the type is "classic", and the assignor is the clients' own.
+//   - With at least one KIP-848 client, and none of the program's own consumers, the type is "consumer", and the assignor is uniform,
+//     or range if most members ask for it.
+//   - With at least one of the program's own consumers, the type is "consumer", and the assignor is one from the Assignors of the
+//     program's consumer.
+//
+// # Headers and leases of jobs
+//
+// To catch a wrong unit, the queue treats the header runnel.due as invalid if it looks like a time near the record's timestamp in
+// seconds, microseconds or nanoseconds, or like a date such as 202703010900. If you do mean such a number as milliseconds, write +
+// before it: +1803891600. In Go, NotBefore adds the sign where it is needed.
+//
+// A Kafka client can work on a job that is a workflow's child, but it cannot save steps or return a result. It cannot create a child
+// either: the header runnel.child has an effect only in records that a Go handler passes to Delivery.Save.
+//
+// When heartbeats renew the leases, a worker loses its jobs in these cases:
+//
+//   - If it loses its connection and sends no further heartbeat, as when it is killed: after 3 s.
+//   - If it stops sending heartbeats while it is connected: after the Lease, but at least 3 s.
+//   - If it closes its idle connection, continues to send heartbeats, and later stops sending them: as in the case above, but after
+//     the session timeout (45 s) at the latest.
+//   - If it hangs, while its client continues to send heartbeats: after MaxRunTime (1 h), unless it renews the lease itself.
+//
+// A job's MaxRunTime counts from its fetch. It restarts whenever the worker acknowledges a job from the same fetch or from an earlier
+// fetch.
+//
+// A released job waits for the Backoff that the program set last, even if the program has since closed the queue. There are two
+// exceptions:
+//
+//   - After a restart, the default backoff applies until the program opens the queue, because Backoff is a function and cannot be
+//     stored.
+//   - Jobs that a client releases as it closes are ready at once.
+//
 // # Invariants
 //
 //   - The requests of a connection take effect in order, and get their responses in order.
@@ -107,6 +144,6 @@
 //
 // share_members.go says how share groups are served.
 //
-// [The guide to Kafka clients]: https://github.com/runnelmq/runnel/blob/main/docs/guides/wire.md
-// [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/reference/wire-differences.md
+// [The guide to Kafka clients]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/wire.md
+// [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/wire-differences.md
 package wire

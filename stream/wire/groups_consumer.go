@@ -28,7 +28,7 @@ func (o *Options) heartbeatInterval() time.Duration {
 // waitingInterval is the heartbeat interval of a member that has partitions to give up or to take.
 const waitingInterval = 100 * time.Millisecond
 
-// consumerGroupHeartbeat serves the members that speak KIP-848. docs/reference/wire-differences.md lists the main
+// consumerGroupHeartbeat serves the members that speak KIP-848. docs/kafka/wire-differences.md lists the main
 // differences from Kafka 4.4. These are the others:
 //
 //   - A commit in a partition that another member owns or is about to get fails with STALE_MEMBER_EPOCH or

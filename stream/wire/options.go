@@ -55,6 +55,14 @@ type Options struct {
 	// RequestMemory limits the total bytes of all large requests in progress (queued.max.request.bytes). Further large requests
 	// wait. Three more budgets each have the same size: one for decoded requests, one for records that are copied for fetches, and
 	// one for the calls of clients with cluster.Options.FullQueues. Default: 256 MiB, or MaxRequestBytes if that is more.
+	//
+	// Requests up to 16 KiB need no budget. A call of a worker with FullQueues takes about 10 KiB while it is in flight, and its
+	// large requests and replies use the budgets of requests and of fetches. An idle server reserves none of this memory.
+	//
+	// When a budget runs low, large requests wait and responses get smaller. If a call of a worker with FullQueues does not fit into
+	// a budget, the worker repeats the call.
+	//
+	// The server also decompresses up to four batches at a time, in memory outside the budgets.
 	RequestMemory int
 	// MaxConnections limits the open connections (max.connections). At the limit, a new connection replaces the oldest connection
 	// that has been open for at least a second and has not yet sent a request or has not authenticated. If there is no such

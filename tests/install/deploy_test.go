@@ -12,8 +12,10 @@ import (
 )
 
 const (
-	deployPage = "docs/operating/deploy.md"
-	remotePage = "docs/operating/remote.md"
+	unitFile        = "examples/deploy/mailer.service"
+	dockerfile      = "examples/deploy/Dockerfile"
+	statefulSetFile = "examples/deploy/statefulset.yaml"
+	standbyFile     = "examples/deploy/standby.yaml"
 )
 
 type labels map[string]string
@@ -75,20 +77,10 @@ type podSpec struct {
 	}
 }
 
-// blocks returns the code of a page that is in one language.
-func blocks(t *testing.T, page, language string) (all []string) {
-	for _, m := range codeBlock.FindAllStringSubmatch(readFile(t, page), -1) {
-		if m[1] == language {
-			all = append(all, m[2])
-		}
-	}
-	return all
-}
-
-// manifest decodes the object of a page that has this kind and name.
-func manifest[T any](t *testing.T, page, kind, name string) (object T) {
+// manifest decodes the object of a file that has this kind and name.
+func manifest[T any](t *testing.T, file, kind, name string) (object T) {
 	t.Helper()
-	for document := range strings.SplitSeq(strings.Join(blocks(t, page, "yaml"), "---\n"), "---\n") {
+	for document := range strings.SplitSeq(readFile(t, file), "---\n") {
 		var head struct {
 			Kind     string
 			Metadata struct{ Name string }
@@ -99,16 +91,16 @@ func manifest[T any](t *testing.T, page, kind, name string) (object T) {
 			return object
 		}
 	}
-	t.Fatalf("%s has no %s %s", page, kind, name)
+	t.Fatalf("%s has no %s %s", file, kind, name)
 	return object
 }
 
-// setting returns what the pattern's group matches in the code of the page on deploying.
-func setting(t *testing.T, language, pattern string) string {
+// setting returns what the pattern's group matches in a file.
+func setting(t *testing.T, file, pattern string) string {
 	t.Helper()
-	m := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(strings.Join(blocks(t, deployPage, language), ""))
+	m := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(readFile(t, file))
 	if m == nil {
-		t.Fatalf("%s has no %s in its %s", deployPage, pattern, language)
+		t.Fatalf("%s has no %s", file, pattern)
 	}
 	return m[1]
 }
@@ -117,29 +109,29 @@ func setting(t *testing.T, language, pattern string) string {
 func TestManifestsLetAFixThrough(t *testing.T) {
 	// Of two old pods, the Deployment controller at once deletes the older one unless that is available, whatever maxSurge is. A pod
 	// that has taken the engine back is unavailable for minReadySeconds.
-	writer := manifest[workload](t, remotePage, "Deployment", "mailer").Spec
+	writer := manifest[workload](t, standbyFile, "Deployment", "mailer").Spec
 	kit.Eq(t, "minReadySeconds", writer.MinReadySeconds, 0)
 	kit.Eq(t, "maxUnavailable", writer.Strategy.RollingUpdate.MaxUnavailable, 0)
 
 	// So the old pod goes once the new one is ready, and the fallback must be a pod that the deploy does not touch.
-	standby := manifest[workload](t, remotePage, "Deployment", "mailer-standby").Spec
+	standby := manifest[workload](t, standbyFile, "Deployment", "mailer-standby").Spec
 	kit.Eq(t, "the writer's Deployment selects the standby", writer.Selector.MatchLabels.selects(standby.Template.Metadata.Labels), false)
 	kit.Eq(t, "maxUnavailable of the standby", standby.Strategy.RollingUpdate.MaxUnavailable, 1)
 	kit.Eq(t, "variables of the standby", standby.Template.Spec.Containers[0].Env, []struct{ Name string }{{"STANDBY"}})
-	kit.Contains(t, strings.Join(blocks(t, remotePage, "go"), ""), `AutoRank: os.Getenv("STANDBY") == ""`)
+	kit.Contains(t, readFile(t, "docs/operating/remote.md"), `AutoRank: os.Getenv("STANDBY") == ""`)
 
-	service := manifest[struct{ Spec struct{ Selector labels } }](t, remotePage, "Service", "mailer").Spec
+	service := manifest[struct{ Spec struct{ Selector labels } }](t, standbyFile, "Service", "mailer").Spec
 	kit.Eq(t, "the Service selects the writer", service.Selector.selects(writer.Template.Metadata.Labels), true)
 	kit.Eq(t, "the Service selects the standby", service.Selector.selects(standby.Template.Metadata.Labels), true)
 
 	// Under the default policy, a StatefulSet updates nothing while its pod is not ready.
-	kit.Eq(t, "podManagementPolicy", manifest[workload](t, deployPage, "StatefulSet", "mailer").Spec.PodManagementPolicy, "Parallel")
+	kit.Eq(t, "podManagementPolicy", manifest[workload](t, statefulSetFile, "StatefulSet", "mailer").Spec.PodManagementPolicy, "Parallel")
 }
 
 // A lost node takes only one of the two pods, and that is replaced soon.
 func TestManifestsOutlastALostNode(t *testing.T) {
-	writer := manifest[workload](t, remotePage, "Deployment", "mailer").Spec.Template
-	standby := manifest[workload](t, remotePage, "Deployment", "mailer-standby").Spec.Template
+	writer := manifest[workload](t, standbyFile, "Deployment", "mailer").Spec.Template
+	standby := manifest[workload](t, standbyFile, "Deployment", "mailer-standby").Spec.Template
 	for _, pod := range []podSpec{writer.Spec, standby.Spec} {
 		var short []string
 		for _, toleration := range pod.Tolerations {
@@ -161,15 +153,15 @@ func TestManifestsOutlastALostNode(t *testing.T) {
 
 // The unit, the container and each pod have a temporary directory that exists, is writable and is on a disk.
 func TestDeploymentsHaveATemporaryDirectory(t *testing.T) {
-	kit.Eq(t, "TMPDIR of the unit", setting(t, "ini", `^Environment=TMPDIR=(.+)`), "/var/cache/"+setting(t, "ini", `^CacheDirectory=(.+)`))
+	kit.Eq(t, "TMPDIR of the unit", setting(t, unitFile, `^Environment=TMPDIR=(.+)`), "/var/cache/"+setting(t, unitFile, `^CacheDirectory=(.+)`))
 
-	temp := setting(t, "dockerfile", `^ENV TMPDIR=(.+)`)
-	kit.Eq(t, "the volume of docker run", setting(t, "sh", ` -v \S+?:(\S+)`), temp)
-	kit.Eq(t, "TMPDIR is the engine's directory", setting(t, "dockerfile", `"-dir", "(.+?)"`) == temp, false)
+	temp := setting(t, dockerfile, `^ENV TMPDIR=(.+)`)
+	kit.Eq(t, "the volume of docker run", setting(t, "examples/deploy/README.md", ` -v \S+?:(\S+)`), temp)
+	kit.Eq(t, "TMPDIR is the engine's directory", setting(t, dockerfile, `"-dir", "(.+?)"`) == temp, false)
 	for _, w := range []workload{
-		manifest[workload](t, deployPage, "StatefulSet", "mailer"),
-		manifest[workload](t, remotePage, "Deployment", "mailer"),
-		manifest[workload](t, remotePage, "Deployment", "mailer-standby"),
+		manifest[workload](t, statefulSetFile, "StatefulSet", "mailer"),
+		manifest[workload](t, standbyFile, "Deployment", "mailer"),
+		manifest[workload](t, standbyFile, "Deployment", "mailer-standby"),
 	} {
 		pod := w.Spec.Template.Spec
 		var writable []string

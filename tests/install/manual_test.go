@@ -100,6 +100,17 @@ func TestManualLinksResolve(t *testing.T) {
 	}
 }
 
+// The index leads to every page of the manual.
+func TestIndexHasEveryPage(t *testing.T) {
+	const indexPage = "docs/README.md"
+	index := readFile(t, indexPage)
+	for _, page := range findFiles(t, "docs", ".md") {
+		if page != indexPage && !strings.Contains(index, "]("+strings.TrimPrefix(page, "docs/")+")") {
+			t.Errorf("%s has no link to %s", indexPage, page)
+		}
+	}
+}
+
 // Every page that code, a help text or an error names exists.
 func TestPagesNamedInCodeExist(t *testing.T) {
 	for _, file := range findFiles(t, ".", ".go") {
@@ -140,7 +151,8 @@ func withoutTabs(code string) string { return strings.ReplaceAll(code, "\t", "")
 
 // pages lists the manual's files, relative to the module's root.
 func pages(t *testing.T) []string {
-	return append(findFiles(t, "docs", ".md"), "README.md", "CHANGELOG.md", "CONTRIBUTING.md")
+	atRoot := []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md"}
+	return slices.Concat(atRoot, findFiles(t, "docs", ".md"), findFiles(t, "bench", ".md"), findFiles(t, "examples", ".md"))
 }
 
 // findFiles lists the files under dir whose names end in suffix. It skips hidden directories.

@@ -1,4 +1,4 @@
-// Jobs is one job service in each size that docs/guides/cluster.md describes. It sends a mail for each line of its input: once
+// Jobs is one job service in each size that docs/kafka/cluster.md describes. It sends a mail for each line of its input: once
 // for each text, and in order for each first word. Then it works on until it is interrupted.
 //
 //	go run ./examples/outgrow/jobs -dir data                             # one process

@@ -43,7 +43,7 @@ var (
 		owner: func(key string) string { name, _, _ := strings.Cut(key, "/"); return name },
 		trait: func(key string, _ []byte) string { _, session, _ := strings.Cut(key, "/"); return session },
 		clash: "another service on the cluster seems to have an outbox named %s too, and two relays of one name fence each other; " +
-			"give this one another name with MoveOptions.RenameOutboxes, and rename its tables as docs/operating/move.md shows",
+			"give this one another name with MoveOptions.RenameOutboxes, and rename its tables as docs/kafka/move.md shows",
 		loss: "the relay would send its kept rows again",
 	}
 	cronSharing = &sharing{

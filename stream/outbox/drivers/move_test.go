@@ -83,7 +83,7 @@ func TestMoveRenamesAnOutbox(t *testing.T) {
 		o.RenameOutboxes = map[string]string{"runnel_outbox": "shop"}
 		kit.Must(cluster.Move(ctx, w.eng, first.client, o))(w.t)
 
-		_, statements, _ := strings.Cut(string(kit.Must(os.ReadFile("../../../docs/operating/move.md"))(w.t)), "```sql")
+		_, statements, _ := strings.Cut(string(kit.Must(os.ReadFile("../../../docs/kafka/move.md"))(w.t)), "```sql")
 		statements, _, _ = strings.Cut(statements, "```")
 		w.exec(statements)
 		w.config.Name = "shop"

@@ -58,8 +58,23 @@ const (
 // setting that the service refuses, such as the bucket, the region or the KMS key. They quote the service. For an archived object, the
 // error matches stream.ErrCorrupt. The store does not retry requests, and needs no closing.
 //
-// If Google refuses the kms-key for a remote copy that already exists, the engine continues without that key; see
-// stream.RemoteMetrics.Err.
+// # A KMS key on Google
+//
+// To have Google encrypt each upload with a key in Cloud KMS, add kms-key=projects/P/locations/L/keyRings/R/cryptoKeys/K to the URL.
+// Allow the project's service agent for Cloud Storage to encrypt and decrypt with that key. Without kms-key, objects get the bucket's
+// default encryption. The parameter sse has no effect on Google.
+//
+// If Google refuses the key, a new copy does not start. But an existing copy continues, and uploads without the key:
+//
+//   - The instance logs an error, and tries the key again each minute.
+//   - Until the key works, the writer sets the metric runnel_remote_failing, and runnel remote status DIR shows Google's error
+//     message. If the key had worked before, both report the refusal for at least 15 minutes, so that even a short one fires the
+//     alert.
+//   - Objects that were uploaded without the key are not encrypted with it later. To have all objects under the key, move to a new
+//     copy.
+//
+// Once a copy has objects under the key, every start and every restore must be able to decrypt them. So while the key is disabled, or
+// the permission to use it is revoked, running instances continue, but no instance can start.
 func Open(ctx context.Context, url string) (remote.Store, error) {
 	at, err := parseURL(url)
 	if err != nil {
