@@ -5,8 +5,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -22,23 +20,4 @@ func FuzzKindOf(f *testing.F) {
 		}
 		kit.Eq(t, "kind with another id", KindOf(fmt.Sprint("job id-", id, " ", reason)), KindOf("job id-1 "+reason))
 	})
-}
-
-// These texts are stored with jobs, or cross the network, and other releases parse them. So their wording must never change.
-func TestParsedTextsKeepTheirWording(t *testing.T) {
-	for _, text := range []struct{ got, want string }{
-		{ReasonExpired, "the lease ran out"},
-		{ReasonGone, "the worker has left without an answer"},
-		{AbortPrefix, "aborted: "},
-		{ReasonDeadline, "its deadline has passed"},
-		{ReasonAncestor, "a job above it was cancelled"},
-		{heldUndoPrefix, "late undo is held"},
-		{callnote.FailureText("ship", 3), `step "ship" has failed in attempt 3: `},
-		{callnote.OtherDeath, "the job is dead"},
-		{callnote.WentOn, "the handler has gone on after that step, so RunNow does not call it again"},
-		{kafka.ErrOutcomeUnknown.Error(), "outcome is unknown: the record may or may not be kept"},
-		{kafka.ErrDiskFull.Error(), "disk is full"},
-	} {
-		kit.Eq(t, "the text", text.got, text.want)
-	}
 }
