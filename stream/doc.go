@@ -6,13 +6,14 @@
 //		"context"
 //		"fmt"
 //		"log"
+//		"log/slog"
 //
 //		"github.com/runnelmq/runnel/stream"
 //	)
 //
 //	func main() {
 //		ctx := context.Background()
-//		eng, err := stream.Open("data", nil) // a directory: there is no server to start
+//		eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()}) // a directory, and no server
 //		check(err)
 //		defer eng.Close()
 //		_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})

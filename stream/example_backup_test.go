@@ -3,6 +3,7 @@ package stream_test
 import (
 	"context"
 	"log"
+	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -29,7 +30,7 @@ func ExampleEngine_Backup() {
 	if _, err := stream.Restore(ctx, backup, restored, stream.BackupOptions{}); err != nil {
 		log.Fatal(err)
 	}
-	again, err := stream.Open(restored, nil)
+	again, err := stream.Open(restored, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -15,7 +16,7 @@ import (
 // Create a topic, and store a record durably.
 func ExampleProducer_produceSync() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -46,7 +47,7 @@ func ExampleJobs() {
 		}
 	}
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
@@ -109,7 +110,7 @@ func ExampleTypedHandler() {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
@@ -169,7 +170,7 @@ func ExampleHandlerInterceptor() {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -21,7 +22,7 @@ func ExampleOpen() {
 
 	// Records written before Close or a crash are available after the next Open.
 	for range 2 {
-		eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{Partitions: 1}})
+		eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{Partitions: 1}, Logger: slog.Default()})
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -45,7 +46,7 @@ func ExampleOpen() {
 
 // memory returns an engine for the other examples, with the topic "orders".
 func memory() *stream.Engine {
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -56,7 +57,7 @@ func memory() *stream.Engine {
 }
 
 func ExampleOpenMemory() {
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -426,7 +427,7 @@ func ExampleMetrics_WritePrometheus() {
 // In a real program each member polls on its own goroutine; here they take turns.
 func ExampleConsumer_group() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -21,7 +21,8 @@ type Options struct {
 	//
 	// Deprecated: Leave it nil. For an engine without a disk, use OpenMemory or package streamtest.
 	FS vfs.FS
-	// Logger receives state transitions, and a queue's dead records and panics. If it is nil, nothing is logged. Its handler is
+	// Logger receives state transitions, warnings such as of records that a consumer has skipped, and a queue's dead records and
+	// panics. If it is nil, nothing is logged, so set it in every program, for example to slog.Default(). Its handler is
 	// called in the same way as the functions of Events, so a handler that blocks or calls the engine delays the engine by a
 	// second.
 	Logger *slog.Logger

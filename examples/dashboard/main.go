@@ -13,6 +13,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -39,7 +40,7 @@ func run(address string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	eng, err := stream.Open(dir, nil)
+	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"flag"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -43,16 +44,16 @@ func main() {
 }
 
 func runDevice(ctx context.Context, seeds []string) error {
-	eng, err := stream.Open(*dir, nil)
+	eng, err := stream.Open(*dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}
-	err = turnstile.Device(ctx, eng, *name, time.Tick(time.Second), seeds, nil)
+	err = turnstile.Device(ctx, eng, *name, time.Tick(time.Second), seeds, &cluster.Options{Logger: slog.Default()})
 	return errors.Join(err, eng.Close())
 }
 
 func runOffice(ctx context.Context, seeds []string) error {
-	c, err := cluster.Connect(ctx, seeds, nil)
+	c, err := cluster.Connect(ctx, seeds, &cluster.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}

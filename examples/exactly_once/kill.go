@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -86,7 +87,7 @@ func (c *config) runChild(ctx context.Context, life time.Duration, seed uint64) 
 
 // auditAfterKill audits the bank after a kill.
 func (c *config) auditAfterKill(ctx context.Context) (r report, err error) {
-	eng, err := stream.Open(c.dir, nil)
+	eng, err := stream.Open(c.dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return report{}, err
 	}

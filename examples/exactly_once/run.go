@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 
 // runOnce runs the bank until all transfers are decided on, audits it, and says how long the first took.
 func (c *config) runOnce(ctx context.Context) (r report, took time.Duration, err error) {
-	eng, err := stream.Open(c.dir, nil)
+	eng, err := stream.Open(c.dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return report{}, 0, err
 	}

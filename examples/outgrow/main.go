@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -43,9 +44,9 @@ func main() {
 // open is the only function that knows the backend.
 func open(ctx context.Context, dir, brokers string) (stream.Client, error) {
 	if brokers != "" {
-		return cluster.Connect(ctx, strings.Split(brokers, ","), nil)
+		return cluster.Connect(ctx, strings.Split(brokers, ","), &cluster.Options{Logger: slog.Default()})
 	}
-	return stream.Open(dir, nil)
+	return stream.Open(dir, &stream.Options{Logger: slog.Default()})
 }
 
 func run(ctx context.Context, c stream.Client, orders int, out io.Writer) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -18,7 +19,7 @@ const (
 // run produces and counts lines. At its end, and when ctx ends, it writes to stdout how many lines have been counted in
 // dir.
 func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdout, stderr io.Writer) (err error) {
-	eng, err := stream.Open(dir, nil)
+	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -100,7 +101,7 @@ func killWhileShipping(ctx context.Context, dir string, out io.Writer) error {
 
 // work enqueues the order unless it is there, and runs it to its end. In the victim, shipping takes a minute.
 func work(ctx context.Context, dir string, out io.Writer, isVictim bool) (err error) {
-	eng, err := stream.Open(dir, nil)
+	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}

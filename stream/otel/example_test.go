@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"log/slog"
 
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
@@ -23,7 +24,7 @@ var Mail = job.Kind[string]{Name: "mail"}
 
 func Example() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 	provider := sdktrace.NewTracerProvider() // give it an exporter
@@ -52,7 +53,7 @@ func Example() {
 // This example is compiled but not run.
 func ExampleClient_Context() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	check(err)
 	client := runnelotel.Wrap(eng, nil)
 	defer client.Close()

@@ -2,6 +2,7 @@ package prom_test
 
 import (
 	"log"
+	"log/slog"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,7 +13,7 @@ import (
 )
 
 func ExampleNewCollector() {
-	eng, err := stream.Open("data", nil)
+	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package watermill_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -12,7 +13,7 @@ import (
 )
 
 func Example() {
-	eng, err := stream.OpenMemory(nil)
+	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 	ctx, stop := context.WithCancel(context.Background())

@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"log"
+	"log/slog"
 	"net/http"
 	"os"
 
@@ -10,7 +11,7 @@ import (
 )
 
 func ExampleHandler() {
-	eng, err := stream.Open("data", nil)
+	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func Example_encrypted() {
 	check(err)
 	store, err := remote.Encrypt(remote.Dir("/mnt/copy/mailer"), key) // or the result of bucket.Open
 	check(err)
-	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}})
+	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}, Logger: slog.Default()})
 	check(err)
 	defer eng.Close()
 }
