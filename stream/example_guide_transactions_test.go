@@ -7,9 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"strconv"
+	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // memoryWith returns an engine with the topic "orders" and these topics.
@@ -144,4 +148,57 @@ func ExampleEngine_Process_deadLetter() {
 	// 4 cups of 250 ml
 	// many
 	// 0
+}
+
+// storeThroughOutages wraps store as the guide advises.
+func storeThroughOutages(store func(context.Context, []stream.Record) error) func(context.Context, []stream.Record) error {
+	return func(ctx context.Context, records []stream.Record) error {
+		if err := store(ctx, records); err != nil { // your database
+			if _, isOutage := errors.AsType[*net.OpError](err); isOutage || ctx.Err() != nil {
+				return fmt.Errorf("%w: %v", stream.ErrTimeout, err) // Process tries again
+			}
+			return err
+		}
+		return nil
+	}
+}
+
+// For three hours, each connect fails after two minutes. Only a retriable error carries Process through that.
+func TestGuideCarriesProcessThroughAnOutage(t *testing.T) {
+	errConnect := &net.OpError{Op: "dial", Err: errors.New("connection timed out")}
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		backAt := time.Now().Add(3 * time.Hour)
+		store := func(ctx context.Context, _ []stream.Record) error {
+			if time.Now().After(backAt) {
+				return nil
+			}
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(2 * time.Minute):
+				return errConnect
+			}
+		}
+		config := stream.ProcessConfig{
+			Producer: stream.ProducerConfig{TransactionalID: "biller"},
+			Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		}
+		process := func(ctx context.Context, store func(context.Context, []stream.Record) error) error {
+			return eng.Process(ctx, config, func(ctx context.Context, tx stream.Txn, records []stream.Record) error {
+				tx.Produce(ctx, &stream.Record{Topic: "bills", Value: records[0].Value}, nil) // starts TransactionTimeout
+				return store(ctx, records)
+			})
+		}
+		streamtest.Produce(t, eng, "orders", "tea")
+		streamtest.Produce(t, eng, "bills", "earlier")
+
+		if err := process(t.Context(), store); !errors.Is(err, errConnect) {
+			t.Fatalf("with ctx.Err() alone, Process has returned %v", err)
+		}
+
+		streamtest.Go(t, func(ctx context.Context) error { return process(ctx, storeThroughOutages(store)) })
+		time.Sleep(time.Until(backAt))
+		streamtest.WaitCaughtUp(t, eng, "billing")
+		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "bills"), "earlier", "tea")
+	})
 }

@@ -80,6 +80,9 @@ func newJobEvent(e *timeline.Entry) JobEvent {
 // finds the job by its Topic, Partition and Offset. A long timeline is cut to the first 100 and the last 400 events, and to 200
 // children. Failed children have priority among those, but there is room for 20 open ones.
 //
+// Besides the calls of its current round, a job keeps only 250 events: the first 50 and the last 200 of its attempts, signals,
+// changes and earlier calls. To have the error of every attempt, log it in the handler.
+//
 // A finished job keeps its timeline for QueueConfig.KeepFinished, as does a removed job whose undos have been dropped. The values
 // in it are kept only with QueueConfig.KeepValues. While the disk is short of space, only the calls of a workflow are recorded.
 //

@@ -36,7 +36,8 @@ import (
 // time for more. An error that fn returns after its timeout may be caused by the timeout. So Process treats it as fn's own error
 // only if the call had a single record, and the error does not say that a context has ended. After three timeouts on one record,
 // the next call's context lasts for at least 15 minutes, so that fn can report a fault that takes long to show. If fn returns a
-// permanent error within that time, Process returns it.
+// permanent error within that time, Process returns it. So to wait out an outage, return its errors as retriable ones, as in
+// fmt.Errorf("%w: %v", ErrTimeout, err). Returning ctx.Err() alone does not cover a connect that fails after two minutes.
 //
 // With ResetLatest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
 // it also commits past the markers and aborted records after its last input, so that their removal causes no reset.

@@ -2,6 +2,7 @@ package reminders
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,5 +31,36 @@ func TestReminderComesAfterAnHour(t *testing.T) {
 		if len(got) != 1 || string(got[0].Value) != "ada" || time.Since(start).Round(time.Minute) != time.Hour {
 			t.Fatalf("got %v after %v", got, time.Since(start))
 		}
+	})
+}
+
+// A signup fails while the broker is down, and the same client works again once the broker is back.
+func TestBrokerIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := streamtest.Kafka(t)
+		streamtest.Produce(t, k.Engine, "signups", "eve")
+		client, err := kgo.NewClient(kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		signUp := func(name string) error {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			return client.ProduceSync(ctx, &kgo.Record{Topic: "signups", Value: []byte(name)}).FirstErr()
+		}
+
+		if err := k.Engine.Close(); err != nil { // the broker is down
+			t.Fatal(err)
+		}
+		if err := signUp("ada"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("during the outage: %v", err)
+		}
+
+		k.Engine = streamtest.Restart(t, k.Engine) // it is back, with its address and its data
+		if err := signUp("bob"); err != nil {
+			t.Fatalf("after the outage: %v", err)
+		}
+		streamtest.RequireValues(t, streamtest.ReadAll(t, k.Engine, "signups"), "eve", "bob")
 	})
 }

@@ -29,7 +29,7 @@ type KafkaBroker struct {
 // A client may log in by SASL PLAIN with any credentials, or not at all. One that uses SCRAM needs WithUser. There is no TLS.
 //
 // After k.Engine = Restart(t, k.Engine), PowerCut or LoseDisk, clients lose their connections, and Addr and Dial lead to
-// the new engine.
+// the new engine. To keep the broker down for a while, call k.Engine.Close first.
 //
 // franz-go and kafka-go work in virtual time, and sarama does not. If a bubble stands still for 30 real seconds, as described at Run,
 // the test binary ends with the cause. In a bubble of Run, only the test fails.
