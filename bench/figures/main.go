@@ -142,7 +142,7 @@ func (p plan) tables(results string) (map[string]string, error) {
 	}
 	tables, err := versus.ManualTables(versus.ManualRuns{
 		Disk: file(diskFile), Memory: file(memoryFile), Clients: file(clientFile), Servers: file(serverFile),
-	})
+	}, file(flinkFile))
 	if err != nil {
 		return nil, err
 	}

@@ -30,8 +30,9 @@ var (
 )
 
 const (
-	idleKey  = "idle/service"
-	quotaKey = "jobs/4/half" // it is left out on a host where no quota can be set
+	readmeStateKey = "state/sum"
+	idleKey        = "idle/service"
+	quotaKey       = "jobs/4/half" // it is left out on a host where no quota can be set
 )
 
 // clientLines are the lines of the manual's table of Kafka clients. Each has a row on pipes and one on TCP.
@@ -79,15 +80,16 @@ func diskKeys() []string {
 }
 
 // ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads the files that the runs have written
-// with -json. It fails if a system has failed, or if a row is missing that needs no server.
-func ManualTables(files ManualRuns) (map[string]string, error) {
-	var disk, memory, clients, servers report
-	err := errors.Join(disk.load(files.Disk), memory.load(files.Memory), clients.load(files.Clients), servers.load(files.Servers))
+// with -json, and that of FlinkTables. It fails if a system has failed, or if a row is missing that needs no server.
+func ManualTables(files ManualRuns, flinkFile string) (map[string]string, error) {
+	var disk, memory, clients, servers, flink report
+	err := errors.Join(disk.load(files.Disk), memory.load(files.Memory), clients.load(files.Clients), servers.load(files.Servers),
+		flink.load(flinkFile))
 	if err != nil {
 		return nil, err
 	}
 	err = errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys),
-		clients.checkComplete(clientKeys()), servers.checkComplete(workerKeys))
+		clients.checkComplete(clientKeys()), servers.checkComplete(workerKeys), flink.checkComplete([]string{readmeStateKey}))
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +111,7 @@ func ManualTables(files ManualRuns) (map[string]string, error) {
 		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.P999, harness.CPUPerRecord, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
 		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
-		"speed":     readmeTable(&disk, &memory),
+		"speed":     readmeTable(&disk, &memory, &flink),
 	}, nil
 }
 
@@ -281,13 +283,16 @@ func quickTable(disk, memory *report) string {
 }
 
 // readmeTable has the medians on the disk. Its ratios range over all rounds, including those on the quick disk if the row ran there.
-func readmeTable(disk, memory *report) string {
+// The row for state is from the run beside Flink, which has the fastest alternatives.
+func readmeTable(disk, memory, flink *report) string {
 	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative", "Ratio"}}
 	for _, key := range readmeKeys {
 		r := disk.row(key)
 		ratios := slices.Concat(r.roundRatios(), memory.row(key).roundRatios())
 		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios))
 	}
+	r := flink.row(readmeStateKey)
+	table.Add("state: "+r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(r.roundRatios()))
 	e := disk.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
 }

@@ -29,5 +29,8 @@ func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
 	quick := reportOf(measured("Runnel", Subject, 70, 90, 80), measured("best", Peer, 100, 100, 100))
 
 	kit.Eq(t, "on the disk", disk.row("P5/1").ratio(), "1.10 (1.00 to 1.20)")
-	kit.Contains(t, readmeTable(disk, quick), "| 0.70 to 1.20 |")
+
+	flink := reportOf(measured("Runnel", Subject, 40, 50), measured(FlinkOnRocksDB, Peer, 20, 20), measured(FlinkOnHeap, Peer, 100, 100))
+	flink.Results[0].Name = readmeStateKey
+	kit.Contains(t, readmeTable(disk, quick, flink), "| 0.70 to 1.20 |", "(Flink, heap) | 0.40 to 0.50 |")
 }
