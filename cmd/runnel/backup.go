@@ -22,7 +22,7 @@ func (a *app) backupCommand() *cobra.Command {
 BACKUP must be missing, empty, or an older backup of DIR. An interrupted update keeps the older one.
 An update reads only what has changed. Use --reread now and then, to notice a disk that has gone bad.
 A running program writes the backup itself, with its own permissions, at 128 MiB/s by default.
-On the same file system, full segments are hard links, which do not protect against a bad disk.
+On the same file system, finished segments are hard links, which do not protect against a bad disk.
 On a file system without hard links, each update copies everything again.
 
 Any tool may copy a backup while no update runs. Keep the modification times, which retention may use.

@@ -50,7 +50,7 @@ func (w *utf8Watcher) add(c byte) {
 func (w *utf8Watcher) endLine() {
 	w.lines++
 	if w.beyondASCII && !w.invalid && len(w.pending) == 0 {
-		w.notes.once("line %d is valid UTF-8, which --encoding would corrupt; leave the flag out for such a file", w.lines)
+		w.notes.once("line %d is valid UTF-8, which --encoding corrupts; leave the flag out for such a file", w.lines)
 		w.done = true
 	}
 	w.begun = true

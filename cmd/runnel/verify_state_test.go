@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-const canBeMended = "a cache from before the loss can still restore it"
+const canBeMended = "a cache from before the loss can still mend it"
 
 // bank is a closed directory with the processor "ledger", whose cache is in $TMP/cache. Account number i has the balance i.
 type bank struct {

@@ -203,7 +203,7 @@ func (qa *QueueAdmin) copyOffsetsToQueue(
 	batch *meta.Batch, name string, d group.Description, queue string,
 ) ([]GroupOffset, error) {
 	if len(d.Members) > 0 || qa.b.Transactions.coordinator.HasPending(name) {
-		return nil, fmt.Errorf("%w: %s still has consumers, so a queue cannot start at its offsets", kafka.ErrGroupNotEmpty,
+		return nil, fmt.Errorf("%w: %s still has consumers or an open transaction, so a queue cannot start at its offsets", kafka.ErrGroupNotEmpty,
 			kafka.Printable(name))
 	}
 	if err := cmp.Or(qa.CheckNotQueue(name), qa.b.GroupAdmin.checkOffsets(name)); err != nil {

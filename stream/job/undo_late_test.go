@@ -607,7 +607,7 @@ func TestQueueThatForgetsJobsWithUndosSaysSo(t *testing.T) {
 				kit.Check(r, r.q.Close(r.Context()))
 				kit.Check(r, forget(r))
 				_, _ = r.q.Jobs().Get(r.Context(), "a") // a closed queue learns of a deleted topic at its next call
-				r.wantLog(1, "their undos do not run", "partition=jobs-0")
+				r.wantLog(1, "their undos, if any, do not run", "partition=jobs-0")
 			})
 		})
 	}

@@ -321,7 +321,7 @@ func TestImportOfBadFiles(t *testing.T) {
 			{`{"table":"t","key":"a","value":1}{}`, `"{}" follows`},
 			{`{"table":"t","key":"a","value":1`, "it ends in the middle"},
 			{"{\"table\":\"t\",\"key\":\"\xe9\",\"value\":1}", "it is not UTF-8"},
-			{`{"table":"t","key":"a","due":1700000000,"value":1}`, "1700000000 is no time"},
+			{`{"table":"t","key":"a","due":1700000000,"value":1}`, "1700000000 is not a time"},
 			{`{"timer":"t","key":"a","value":1}`, `it has no "due"`},
 			{`{"timer":"t","key":"a","due":` + at + `,"wall_clock":true,"value":1}`, "only a table"},
 			{`{"window":"t","key":"a","due":` + at + `,"value":1}`, `each window has a "start"`},

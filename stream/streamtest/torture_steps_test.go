@@ -268,7 +268,7 @@ func TestTortureStepFaultsNeedAStep(t *testing.T) {
 
 func TestTortureRefusesAStepFaultThatNeverComes(t *testing.T) {
 	t.Setenv("RUNNEL_TORTURE_FAULT", "cancel/order/step/typo")
-	kit.Contains(t, streamtest.TortureReport(t, 1, 0, runShop(""), checkShop, streamtest.WithStepFaults()), `has not come to step "typo"`)
+	kit.Contains(t, streamtest.TortureReport(t, 1, 0, runShop(""), checkShop, streamtest.WithStepFaults()), `has not reached step "typo"`)
 }
 
 // Each round of a cart notes an undo, and begins the next with Finish. That passes, since a subscription looks the same.

@@ -72,7 +72,7 @@ func TestTrustedOrigins(t *testing.T) {
 		{"http://ops.example.com:8080", "http://ops.example.com", http.StatusForbidden, "pass on the header Host"},
 		{"https://ops.example.com", "http://ops.example.com", http.StatusForbidden, "TrustedOrigins"},
 		{"http://ops.example.com", "null", http.StatusForbidden, "only from the page itself"},
-		{"", "", http.StatusForbidden, `"" is no origin`},
+		{"", "", http.StatusForbidden, `"" is not an origin`},
 		{"ops.example.com:8080", "", http.StatusForbidden, "is not an origin"},
 		{"http://*.example.com", "", http.StatusForbidden, "must name one host"},
 		{"http://ops.example.com/runnel/", "", http.StatusForbidden, "write http://ops.example.com\n"},

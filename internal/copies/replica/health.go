@@ -29,7 +29,7 @@ var faultMessages = [faults]struct{ begins, ends string }{
 	copyFault:    {"the remote copy cannot be restored; sending what it lacks again", "the remote copy is repaired"},
 	captureFault: {"cannot read the engine's changes for the remote copy; will retry", "the engine's changes can be read again"},
 	stallFault:   {"the remote copy waits for the disk", "the disk answers again"},
-	baseFault:    {"cannot pack or delete old objects of the remote copy; will retry", "old objects of the remote copy can be packed and deleted again"},
+	baseFault:    {"cannot check, pack or delete old objects of the remote copy; will retry", "old objects of the remote copy can be checked, packed and deleted again"},
 }
 
 // health is how well a writer keeps up. It logs changes.

@@ -175,7 +175,7 @@ func readListings(w *workspace, span cache.Span, limit int) (items []listed, res
 }
 
 func errNoListing(key string) error {
-	return fmt.Errorf("%w: the state has the key %.100q, which is no listing", stream.ErrCorrupt, key)
+	return fmt.Errorf("%w: the state has the key %.100q, which is not a listing", stream.ErrCorrupt, key)
 }
 
 // last returns the time of the latest listing, or form.None.

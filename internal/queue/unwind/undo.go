@@ -138,7 +138,7 @@ func WarnOfForgottenUndos(p *ledger.Partition) {
 		return
 	}
 	if _, hasNotes, _ := p.Table.FirstJobWithNotes(0); hasNotes || p.Table.Spans(jobtable.ByOffset) > 0 {
-		p.Queue.Drops.Warn("queue forgets the jobs of a partition, and their undos do not run", "queue", p.Queue.Name, "partition", p.TP)
+		p.Queue.Drops.Warn("queue forgets the jobs of a partition, and their undos, if any, do not run", "queue", p.Queue.Name, "partition", p.TP)
 	}
 }
 

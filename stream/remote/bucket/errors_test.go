@@ -182,8 +182,8 @@ func TestBadListings(t *testing.T) {
 	}
 	const truncated = "<IsTruncated>true</IsTruncated>"
 	for _, c := range []struct{ response, text string }{
-		{"<html>Welcome</html>", "no listing"},
-		{"", "no listing"},
+		{"<html>Welcome</html>", "not a listing"},
+		{"", "not a listing"},
 		{listing("", "p/b", "p/a"), "order of names"},
 		{listing("", "q/a"), "lacks the prefix"},
 		{listing(truncated, "p/a"), "no way to continue"},

@@ -82,7 +82,7 @@ func TestCollectionPassesADamagedBase(t *testing.T) {
 		time.Sleep(10 * time.Hour)
 		store.Damage(increment(kit.Must(replica.List(ctx, store))(t).Bases[1].Increment), memstore.FlipBit)
 		time.Sleep(2 * day)
-		kit.Eq(t, "errors", []int{m.log.Count("cannot be restored"), m.log.Count("cannot pack or delete")}, []int{1, 0})
+		kit.Eq(t, "errors", []int{m.log.Count("cannot be restored"), m.log.Count("cannot check, pack or delete")}, []int{1, 0})
 		kit.Eq(t, "damage", damageIn(t, store), nil)
 	})
 }
