@@ -198,7 +198,7 @@ type TopicConfig struct {
 	// cluster returns ErrInvalidConfig below 1 MiB. The default is 1 GiB. Since space is freed a segment at a time, the default
 	// is smaller in these cases:
 	//
-	//   - With DeleteFinished it is 64 MiB, or a 32nd of the disk if the disk is smaller than 2 GiB.
+	//   - With DeleteFinished it is 64 MiB, or a 32nd of the disk if the disk is smaller than 2 GiB, but at least 1 MiB.
 	//   - In a topic that was created with RetentionBytes, it is at most a quarter of RetentionBytes, but at least 1 MiB and at
 	//     least max.message.bytes.
 	SegmentBytes int64

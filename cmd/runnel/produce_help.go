@@ -6,7 +6,7 @@ const produceHelp = `Append records from standard input
 The topic must exist. The command stops at the first bad line, and the records before it are stored and synced.
 It prints a note if it stores input that looks like a mistake, such as JSON that spans lines.
 A record must fit the topic's max.message.bytes, 1 MiB by default. A line can never exceed 64 MiB, and a record
-that goes to a running program must be below 24 MiB.
+that goes to a running program must be below 24 MiB. On a slow link, it buffers only what crosses it in about 15 s.
 
 Lines (the default):
   Each line is a value, or with --parse-key a key, a tab and a value. Text is taken literally, with two exceptions:

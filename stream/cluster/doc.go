@@ -218,8 +218,6 @@
 //
 // # Slow links
 //
-//   - If your wrapper of the client also wraps its consumers, a processor cannot tell that an input is only slow, and continues
-//     without it.
 //   - Limit a poll by MaxWait. A context that ends within a few round trips cancels the requests that the poll needs.
 //   - A lag is measured by reading a batch. If that takes over 10 s, or most of the caller's time, the lag counts all offsets and its
 //     Time is 0.

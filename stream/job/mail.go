@@ -42,7 +42,7 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // message starts no job when its job is cancelled or dies. If the job that a message has started does not read it either, the message is
 // logged as for Send.
 //
-// Abort is a cancel too. So if one message makes the handler abort, the messages behind it are dropped and logged, and start no job until
+// Abort is a cancel too. So if one message makes the handler abort, the messages behind it are dropped, and start no job until
 // they are sent again with new keys. Let the handler skip such a message, or handle each message in a child, which can abort alone.
 //
 // A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, the repeat is accepted. If the

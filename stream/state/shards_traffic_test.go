@@ -84,7 +84,7 @@ func busiest(all []traffic, fn func()) (requests, bytes int64) {
 }
 
 // With four shards for each instance, an instance has as many requests in a large group as in a small one. With -long -v, this prints
-// the rows of the table in docs/guides/shards.md.
+// the rows of the table in bench/results/processors.md.
 func TestTrafficOfShards(t *testing.T) {
 	t.Parallel()
 	for _, instances := range kit.Size([]int{2}, []int{4, 16, 64}) {

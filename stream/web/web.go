@@ -2,7 +2,7 @@
 //
 //	http.Handle("/runnel/", web.Handler(eng, web.WithPassword(os.Getenv("PAGE_PASSWORD"))))
 //
-// The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a directory without
+// The page is read-only by default. It loads nothing from elsewhere, and starts no work while it is not open. To see a directory without
 // changing a program, run "runnel web DIR". ClientHandler shows the queues of a cluster. See [the guide to the web page].
 //
 // # Limits of the screens

@@ -165,7 +165,7 @@ func TestJoinsAsInKafkaStreams(t *testing.T) {
 	t.Logf("%+v", byKind)
 }
 
-// The systems differ as the guide says: Kafka Streams can pair a record that it has reported as unpaired.
+// The systems differ as the doc of package state says: Kafka Streams can pair a record that it has reported as unpaired.
 func TestJoinsDifferFromKafkaStreams(t *testing.T) {
 	k := startKafkaStreams(t, "Joins.java")
 	for _, c := range []struct {

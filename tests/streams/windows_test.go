@@ -100,7 +100,7 @@ func TestWindowsAsInKafkaStreams(t *testing.T) {
 	}
 }
 
-// Without the mapping, the systems differ as the guide says. They agree on the two cases that surprise most.
+// Without the mapping, the systems differ as the doc of package state says. They agree on the two cases that surprise most.
 func TestDifferencesFromKafkaStreams(t *testing.T) {
 	k := startKafkaStreams(t, "Windows.java")
 	at := func(times ...int64) (records []record) {

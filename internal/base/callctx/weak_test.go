@@ -64,7 +64,7 @@ func TestLeakProfileWhileParentsEnd(t *testing.T) {
 	programs.Wait()
 }
 
-// The profile does not list a goroutine that waits as the guide to transactions shows.
+// The profile does not list a goroutine that waits as the doc of Engine.Process shows.
 func TestLeakProfileOmitsADerivedContext(t *testing.T) {
 	parent, cancelParent := context.WithCancel(t.Context())
 	defer cancelParent()

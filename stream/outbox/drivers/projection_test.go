@@ -25,7 +25,7 @@ const projectionSchema = `
 CREATE TABLE offsets (part int PRIMARY KEY, next bigint);
 CREATE TABLE sales (value text)`
 
-// project is the projection of docs/guides/consuming.md. It is tested in this module, which has the drivers.
+// project is the projection of examples/offsets.md. It is tested in this module, which has the drivers.
 func project(ctx context.Context, client stream.Client, db *sql.DB) error {
 	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{
 		Topics: []string{"orders"}, Visibility: stream.Durable, Isolation: stream.ReadCommitted, Reset: stream.ResetNone,

@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// serveFeed is the feed of docs/guides/consuming.md. It sends a partition as server-sent events.
+// serveFeed is the feed of examples/offsets.md. It sends a partition as server-sent events.
 func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, tp stream.TopicPartition) error {
 	ctx := req.Context()
 	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{
