@@ -145,7 +145,7 @@ func TestExplainOfAProcessor(t *testing.T) {
 		stop()
 		kit.Check(t, e.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{{Topic: "events"}: 1}))
 		kit.Is(t, newCounter(t, c).Run(t.Context()), state.ErrPosition)
-		kit.Contains(t, explain(c), "so the processor refuses to run", "in this program has stopped: the processor cannot tell")
+		kit.Contains(t, explain(c), "so the processor refuses to run", "in this program has stopped: the processor cannot resume")
 	})
 }
 

@@ -32,5 +32,5 @@ func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
 
 	flink := reportOf(measured("Runnel", Subject, 40, 50), measured(FlinkOnRocksDB, Peer, 20, 20), measured(FlinkOnHeap, Peer, 100, 100))
 	flink.Results[0].Name = readmeStateKey
-	kit.Contains(t, readmeTable(disk, quick, flink), "| 0.70 to 1.20 |", "(Flink, heap) | 0.40 to 0.50 |")
+	kit.Contains(t, readmeTable(disk, quick, flink), "| 0.70 to 1.20 |", FlinkOnHeap, "| 0.40 to 0.50 |")
 }
