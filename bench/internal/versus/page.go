@@ -292,7 +292,7 @@ func readmeTable(disk, memory, flink *report) string {
 		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios))
 	}
 	r := flink.row(readmeStateKey)
-	table.Add("state: "+r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(r.roundRatios()))
+	table.Add("state: "+r.Title, "synced", r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(r.roundRatios()))
 	e := disk.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
 }
