@@ -4,6 +4,7 @@ package stream_test
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log"
@@ -154,7 +155,8 @@ func ExampleEngine_Process_deadLetter() {
 func storeThroughOutages(store func(context.Context, []stream.Record) error) func(context.Context, []stream.Record) error {
 	return func(ctx context.Context, records []stream.Record) error {
 		if err := store(ctx, records); err != nil { // your database
-			if _, isOutage := errors.AsType[*net.OpError](err); isOutage || ctx.Err() != nil {
+			_, isNetwork := errors.AsType[net.Error](err) // includes the timeout of a request
+			if isNetwork || errors.Is(err, driver.ErrBadConn) || ctx.Err() != nil {
 				return fmt.Errorf("%w: %v", stream.ErrTimeout, err) // Process tries again
 			}
 			return err
@@ -163,9 +165,18 @@ func storeThroughOutages(store func(context.Context, []stream.Record) error) fun
 	}
 }
 
-// For three hours, each connect fails after two minutes. Only a retriable error carries Process through that.
 func TestGuideCarriesProcessThroughAnOutage(t *testing.T) {
-	errConnect := &net.OpError{Op: "dial", Err: errors.New("connection timed out")}
+	for name, errOutage := range map[string]error{
+		"connect":         &net.OpError{Op: "dial", Err: errors.New("connection timed out")},
+		"own timeout":     context.DeadlineExceeded,
+		"lost connection": driver.ErrBadConn,
+	} {
+		t.Run(name, func(t *testing.T) { testOutage(t, errOutage) })
+	}
+}
+
+// For three hours, each request fails with errOutage after two minutes. Only a retriable error carries Process through that.
+func testOutage(t *testing.T, errOutage error) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		backAt := time.Now().Add(3 * time.Hour)
 		store := func(ctx context.Context, _ []stream.Record) error {
@@ -176,7 +187,7 @@ func TestGuideCarriesProcessThroughAnOutage(t *testing.T) {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-time.After(2 * time.Minute):
-				return errConnect
+				return errOutage
 			}
 		}
 		config := stream.ProcessConfig{
@@ -192,7 +203,7 @@ func TestGuideCarriesProcessThroughAnOutage(t *testing.T) {
 		streamtest.Produce(t, eng, "orders", "tea")
 		streamtest.Produce(t, eng, "bills", "earlier")
 
-		if err := process(t.Context(), store); !errors.Is(err, errConnect) {
+		if err := process(t.Context(), store); !errors.Is(err, errOutage) {
 			t.Fatalf("with ctx.Err() alone, Process has returned %v", err)
 		}
 
