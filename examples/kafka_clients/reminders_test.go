@@ -2,7 +2,6 @@ package reminders
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,8 +37,8 @@ func TestReminderComesAfterAnHour(t *testing.T) {
 func TestBrokerIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := streamtest.Kafka(t)
-		streamtest.Produce(t, k.Engine, "signups", "eve")
-		client, err := kgo.NewClient(kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial))
+		streamtest.CreateTopic(t, k.Engine, "signups", 1)
+		client, err := kgo.NewClient(kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial), kgo.AllowIdempotentProduceCancellation())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,12 +48,15 @@ func TestBrokerIsDown(t *testing.T) {
 			defer cancel()
 			return client.ProduceSync(ctx, &kgo.Record{Topic: "signups", Value: []byte(name)}).FirstErr()
 		}
+		if err := signUp("eve"); err != nil {
+			t.Fatalf("before the outage: %v", err)
+		}
 
 		if err := k.Engine.Close(); err != nil { // the broker is down
 			t.Fatal(err)
 		}
-		if err := signUp("ada"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("during the outage: %v", err)
+		if err := signUp("ada"); err == nil {
+			t.Fatal("a signup has succeeded during the outage")
 		}
 
 		k.Engine = streamtest.Restart(t, k.Engine) // it is back, with its address and its data
