@@ -237,7 +237,7 @@ groups:
         annotations:
           summary: 'The remote copy is up to {{ $value | humanizeDuration }} behind'
 
-      # This also covers a copy that advances, but cannot remove its old objects, or goes on without its KMS key.
+      # This also covers a copy that advances, but cannot remove its old objects, or continues without its KMS key.
       - alert: RunnelRemoteFailing
         expr: max_over_time(runnel_remote_failing[5m]) == 1
         for: 15m
