@@ -205,7 +205,7 @@ func (q *Queue) rehearse(r *rehearsal) Finding {
 	switch {
 	case finding.Err != nil || r.mu.isOver || r.mu.hasWaited || missed == "":
 	case r.hasSucceeded:
-		finding = Finding{r.job, missed, fmt.Errorf("the handler succeeds without reaching %q, which the job has saved", missed)}
+		finding = Finding{r.job, missed, fmt.Errorf("the handler succeeds without coming to %q, which the job has saved", missed)}
 	case !errors.Is(err, context.Canceled) && !kafka.UsesNoAttempt(err):
 		finding = Finding{r.job, missed, fmt.Errorf("the handler fails before %q, which the job has saved: %v", missed, err)}
 	case q.isFirstWarning(string(kind), "rehearsal"):
@@ -273,7 +273,7 @@ func (r *rehearsal) enter(c *call) error {
 	case !isInOrder:
 		r.mu.hasWaited = true
 	case !r.mu.isOver && !r.mu.hasWaited:
-		r.find(c.note, fmt.Errorf("%q is new, and would run although the job has already reached %q", c.note, cmp.Or(r.last, r.firstMissed())))
+		r.find(c.note, fmt.Errorf("%q is new, and would run although the job has got as far as %q", c.note, cmp.Or(r.last, r.firstMissed())))
 	}
 	return errRehearsed
 }

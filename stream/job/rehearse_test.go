@@ -78,7 +78,7 @@ func TestRehearsalFindsWhatAReleaseBreaks(t *testing.T) {
 		"step:pay outer:pack both:b all:c step:ship sleep:rest": {
 			{script: "step:pay outer:pack both:b all:c step:ship sleep:rest effect:late step:new"},
 			{script: "step:pay both:b all:c sleep:rest effect:late"},
-			{"step:pay outer:pack both:b all:c step:reserve step:ship sleep:rest", "step:reserve", `reached "sleep:rest"`},
+			{"step:pay outer:pack both:b all:c step:reserve step:ship sleep:rest", "step:reserve", `as far as "sleep:rest"`},
 			{"step:pay outer:pack both:b all:c step:ship sleep:renamed", "sleep:renamed", "is new"},
 			{"int:pay outer:pack both:b all:c step:ship sleep:rest", "step:pay", "wrong type"},
 			{"step:pay outer:pack both:b texts:c step:ship sleep:rest", "all:c", "wrong type"},
