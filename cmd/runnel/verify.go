@@ -53,7 +53,7 @@ type checkSummary struct {
 // withDamage gives repairAdvice unless only states are lost.
 func (s checkSummary) withDamage(err error, repairAdvice string) error {
 	if s.Damage == s.lostStates {
-		return withDamage(err, s.Damage, "a repair cannot bring back a processor's state, so restore it as described above")
+		return withDamage(err, s.Damage, "a repair cannot bring back a processor's state, so follow the steps above")
 	}
 	return withDamage(err, s.Damage, repairAdvice)
 }

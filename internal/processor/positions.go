@@ -109,8 +109,8 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.stored != nil && s.committed.Metadata == s.stored.Metadata(): // a move has translated the offset
 		return s.committed.Offset, nil
 	case strings.HasPrefix(s.committed.Metadata, form.MetadataPrefix):
-		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or to go " +
-			"on at offset N, " + s.host.resetAdvice(s.tp, "--to-offset N"))
+		return 0, s.refuse("has an offset that was not committed together with the state; restore both from one backup, or to " +
+			"continue at offset N, " + s.host.resetAdvice(s.tp, "--to-offset N"))
 	}
 	return s.adoptCommitted(), nil
 }

@@ -113,7 +113,8 @@ func (a admin) startAtGroup(ctx context.Context, cfg stream.QueueConfig) error {
 		stillReads = stillReads || o.Offset == unstable
 	}
 	if stillReads {
-		return fmt.Errorf("%w: %q still has consumers, so a queue cannot start at its offsets", kafka.ErrGroupNotEmpty, cfg.FromGroup)
+		return fmt.Errorf("%w: %q still has consumers or an open transaction, so a queue cannot start at its offsets",
+			kafka.ErrGroupNotEmpty, cfg.FromGroup)
 	}
 
 	maps.DeleteFunc(offsets, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool {

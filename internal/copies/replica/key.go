@@ -90,7 +90,7 @@ func (k *kmsKey) noteSuccess() {
 	k.mu.hasWorked = true
 	k.mu.Unlock()
 	if wasRefused {
-		k.logger.Info("the object store accepts the KMS key again; the objects that were stored without it are not encrypted again")
+		k.logger.Info("the object store accepts the KMS key again; the objects that were stored meanwhile remain without it")
 	}
 }
 
