@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -79,7 +80,7 @@ func (c *config) runChild(ctx context.Context, life time.Duration, seed uint64) 
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case over.Load() && said.Len() == 0:
+	case over.Load() && !strings.Contains(said.String(), "exactly_once:"): // its errors begin so, and its log lines do not
 		return nil
 	}
 	return fmt.Errorf("a run has ended by itself: %v: %s", cmd.ProcessState, said.Bytes())
@@ -87,7 +88,9 @@ func (c *config) runChild(ctx context.Context, life time.Duration, seed uint64) 
 
 // auditAfterKill audits the bank after a kill.
 func (c *config) auditAfterKill(ctx context.Context) (r report, err error) {
-	eng, err := stream.Open(c.dir, &stream.Options{Logger: slog.Default()})
+	// Each kill is followed by a recovery, so only warnings are worth a line.
+	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	eng, err := stream.Open(c.dir, &stream.Options{Logger: logger})
 	if err != nil {
 		return report{}, err
 	}

@@ -64,6 +64,18 @@ func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 	}
 }
 
+// The second run logs that it recovers the directory, which is not a failure.
+func TestKilledRunMayLog(t *testing.T) {
+	longOnly(t, "runs for two seconds of real time")
+	t.Setenv(childEnv, "1")
+	c := config{dir: filepath.Join(t.TempDir(), "bank"), accounts: 20}
+	for range 2 {
+		if err := c.runChild(t.Context(), time.Second, 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // An interrupted run exits and leaves the bank consistent.
 func TestInterrupt(t *testing.T) {
 	longOnly(t, "runs for a second of real time")
