@@ -273,10 +273,11 @@ step_race() {
   fi
 }
 
-# The packages outside stream. internal/storage/batch and internal/kafka start no goroutines, and are left out.
+# The packages outside stream. internal/storage/batch and internal/kafka start no goroutines, and are left out. The step race_tools
+# of -long has the command and internal/tool.
 step_race_library() {
   local packages failed=0
-  packages=$(go list ./{cmd,internal,index,log,group,txn}/... | grep -Ev '/internal/(storage/vfs|storage/batch|kafka|test/.*)$')
+  packages=$(go list ./{internal,index,log,group,txn}/... | grep -Ev '/internal/(storage/vfs|storage/batch|kafka|test/.*|tool/.*)$')
   # shellcheck disable=SC2086 # several packages
   race -skip "$exhaustive" $packages ./internal/test/small ./stream/state || failed=1
   race ./internal/storage/vfs -long -skip "$machine_tests" || failed=1 # mounts are used only with -long
