@@ -349,6 +349,10 @@ step_fuzz() {
   return "$failed"
 }
 
+# The largest tests of stream/state. The step largestates of -long has their long form.
+large_states='^(TestManySmallProcessors|TestTrafficOfShards|TestQuietStateTopicIsCompacted|TestIdleProcessorWritesNothing'
+large_states+='|TestAYearByHourDayAndMonth|TestJSONOfRandomTypes|TestGuideFromAMapToKeys)$'
+
 # long_forms takes a pattern of directories, and runs those of their tests that do more with -long. It leaves out the packages that
 # have a step of their own: stream/cluster runs in the steps race_stream and kafka. The steps programs and invariants of
 # -long have what is left out of the command, and the full number of random rounds.
@@ -359,6 +363,7 @@ long_forms() {
     case $dir in
       stream/cluster | internal/test/*) ;;
       log) test_only ./log -run "$tests" -long -scale 0.25 </dev/null || failed=1 ;;
+      stream/state) test_only -timeout 20m "./$dir" -run "$tests" -skip "$large_states" -long </dev/null || failed=1 ;;
       stream | stream/tests/* | group | txn) test_only -timeout 20m "./$dir" -run "$tests" -long -scale 0.5 </dev/null || failed=1 ;;
       *) test_only -timeout 20m -tags benchtests "./$dir" -run "$tests" -skip "$machine_tests" -long </dev/null || failed=1 ;;
     esac
