@@ -275,7 +275,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
 	}
 	if passedSteps > 0 {
-		o.Notef("%s made further calls after its failed step, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
+		o.Notef("%s had gone on after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
 	}
 	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
 		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)
@@ -286,7 +286,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	mayHaveUndos := mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
 	sums.MayRunUndos = c.revives && mayHaveUndos
 	if sums.MayRunUndos {
-		o.Notef("a dead job that is replaced by a later job with its id is finished instead, and its undos may run")
+		o.Notef("a dead job that gives way to a later job of its id is finished instead, and its undos may run")
 	}
 	if mayHaveUndos {
 		sums.LateUndos = lateUndosWarning(ctx, b, req.Group, f)

@@ -305,7 +305,7 @@ func TestRunNowSaysThatItDoesNotRetryAPassedStep(t *testing.T) {
 		var notes noteList
 		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), ops.InProgram(s.client, &notes), ops.JobRequest{Group: "q", ID: "payroll"},
 			func(ops.JobsChanged) error { return nil }))
-		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job made further calls after its failed step", "retry-step")
+		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job had gone on after the step", "retry-step")
 	})
 }
 
