@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -62,6 +63,7 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 			var buf []byte
 			for at := int64(0); at < pieces*piece && !t.Failed(); {
 				if at >= ends[i].Load() {
+					runtime.Gosched()
 					continue
 				}
 				if err := checkPiece(f, at, piece, &buf); err != nil {

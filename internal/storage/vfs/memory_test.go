@@ -3,6 +3,7 @@ package vfs
 import (
 	"bytes"
 	"encoding/binary"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -42,6 +43,7 @@ func appendAndRead(t *testing.T, v FS, name string) {
 					}
 				}
 				last = n
+				runtime.Gosched() // without this, each write may wait for a whole time slice
 			}
 		})
 	}
@@ -51,6 +53,7 @@ func appendAndRead(t *testing.T, v FS, name string) {
 				t.Error(err)
 				return
 			}
+			runtime.Gosched()
 		}
 	})
 	p := make([]byte, size)
