@@ -353,9 +353,12 @@ step_fuzz() {
 large_states='^(TestManySmallProcessors|TestTrafficOfShards|TestQuietStateTopicIsCompacted|TestIdleProcessorWritesNothing'
 large_states+='|TestAYearByHourDayAndMonth|TestJSONOfRandomTypes|TestGuideFromAMapToKeys)$'
 
+# Two tests of stream/job fill a disk with each of six loads. The gate keeps one load, and the step largejobs of -long has these too.
+further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyProducer)$/^(plain|ids|large_.*|two_queues)$'
+
 # long_forms takes a pattern of directories, and runs those of their tests that do more with -long. It leaves out the packages that
-# have a step of their own: stream/cluster runs in the steps race_stream and kafka. The steps programs and invariants of
-# -long have what is left out of the command, and the full number of random rounds.
+# have a step of their own: stream/cluster runs in the steps race_stream and kafka. The steps programs, invariants and
+# largejobs of -long have what is left out of the command, and the full number of random rounds.
 long_forms() {
   local list dir tests failed=0
   list=$(in_tests -v ./lint -run TestLongForms -listlong | grep -E "^long ($1)[ /]") || return
@@ -363,6 +366,9 @@ long_forms() {
     case $dir in
       stream/cluster | internal/test/*) ;;
       log) test_only ./log -run "$tests" -long -scale 0.25 </dev/null || failed=1 ;;
+      stream/job | stream/cron)
+        test_only -timeout 20m "./$dir" -run "$tests" -skip "$further_loads" -long -scale 0.25 </dev/null || failed=1
+        ;;
       stream/state) test_only -timeout 20m "./$dir" -run "$tests" -skip "$large_states" -long </dev/null || failed=1 ;;
       stream | stream/tests/* | group | txn) test_only -timeout 20m "./$dir" -run "$tests" -long -scale 0.5 </dev/null || failed=1 ;;
       *) test_only -timeout 20m -tags benchtests "./$dir" -run "$tests" -skip "$machine_tests" -long </dev/null || failed=1 ;;

@@ -3,7 +3,7 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors links forwarders race_tools largestates
+  fleet leaders keepers deploys upgrade windows processors links forwarders race_tools largejobs largestates
   wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
 
 is_trial=false
@@ -163,6 +163,7 @@ step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fl
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestBesideTheRelease 1 -upgrade; }
 
+step_largejobs() { RUNNEL_TEST_FORM=short verbose ./stream/{job,cron} -long="$(size true false)"; }
 step_largestates() { RUNNEL_TEST_FORM=short verbose ./stream/state -run "$large_states" -long="$(size true false)"; }
 step_windows() { long tests/streams . 1:0.1 -streams; }
 
