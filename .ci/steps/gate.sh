@@ -246,11 +246,13 @@ link_tests='^Test(Far.*|Forward.*|.*SlowLink|.*BehindALink.*|.*ShrinkAndGrow)$'
 # The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
 step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"; }
 
-# Tests that count costs, or try each fault in turn. The steps suites and suites_stream run them in their long form. Under the race
-# detector they would repeat the same few paths for minutes.
+# Tests that count costs, or try each fault in turn. Under the race detector they would repeat the same few paths for minutes, so
+# they run only in the steps without it.
 exhaustive='^(TestCreatingIsLinear|TestBackupStreamsTheStore|TestQueueCostFollowsOpenRecords|TestProducingKeepsMemoryFlat'
 exhaustive+='|TestLargeGroupsTakeLinearWork|TestDecodingIsBounded|TestCutAtEveryOperation.*|TestDamageInEveryByteOfATable'
-exhaustive+='|TestCostOfChildrenAndHistory'
+exhaustive+='|TestCostOfChildrenAndHistory|TestCostOfARoundDoesNotGrow|TestJournalOfAKillSurvivesEachFailure'
+exhaustive+='|TestIdleProcessorWritesNothing|TestQuietStateTopicIsCompacted|TestNothingGrowsWithTheHistory'
+exhaustive+='|TestImportIsAllOrNothing|TestImportOfBadFiles|TestFaultsAroundThePreviousCache'
 exhaustive+='|TestZerosInTheWriteAheadLog|TestFiresAtEveryDelay.*|TestOracle|TestStickyIsBestOfAll|TestAssignHoldsItsPromises)$'
 
 # The assertions look at every job in every round, so each of these would take a minute. Their other subtests still run.
