@@ -145,6 +145,7 @@ func ownSettings(t *testing.T, c stream.Client, topic string) map[string]string 
 
 // Each feature starts again on a cluster on which it has started once, and its topics have the settings that the policy allows.
 func TestEachFeatureStartsTwiceUnderEachPolicy(t *testing.T) {
+	kit.Sample(t, 3)
 	isTooLow := func(name, value string) bool {
 		n, _ := strconv.ParseInt(value, 10, 64)
 		least, isLimited := map[string]int64{"segment.bytes": 50 << 20, "segment.ms": 14_400_000, "max.compaction.lag.ms": 604_800_000}[name]

@@ -350,6 +350,7 @@ func onSecureFake(t *testing.T, fn func(t *testing.T, b *secureBroker)) {
 
 // The manual's rights are enough on a fake cluster too. It has no rights of share groups.
 func TestRightsSuffice(t *testing.T) {
+	kit.Sample(t, 3)
 	onSecureFake(t, func(t *testing.T, b *secureBroker) {
 		for _, task := range tasks {
 			if task.queue || task.needsKafka {

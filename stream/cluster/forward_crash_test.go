@@ -127,6 +127,7 @@ func requireEachOnce(t *testing.T, hub *stream.Engine, devices ...*device) (repe
 }
 
 func TestForwardUnderFaults(t *testing.T) {
+	kit.Sample(t, 3)
 	kit.EachSeed(t, kit.Rounds(3, 100), func(t *testing.T, r *rand.Rand) {
 		synctest.Test(t, func(t *testing.T) {
 			hub := streamtest.Kafka(t)

@@ -184,6 +184,7 @@ func withEachQueue(t *testing.T, config slowlink.Config, fn func(t *testing.T, k
 }
 
 func TestQueuesWorkOffABacklogBehindALink(t *testing.T) {
+	kit.Sample(t, 3)
 	links := []slowlink.Config{
 		slowestLink, {Rate: slowest, RoundTrip: 600 * time.Millisecond, Buffer: 4 << 20},
 		{Rate: slowlink.Mbit, RoundTrip: roundTrip}, {Rate: 10 * slowlink.Mbit, RoundTrip: roundTrip},
@@ -201,6 +202,7 @@ func TestQueuesWorkOffABacklogBehindALink(t *testing.T) {
 }
 
 func TestQueuesBehindALinkThatTurnsSlow(t *testing.T) {
+	kit.Sample(t, 3)
 	withEachQueue(t, slowlink.Config{Rate: fast, RoundTrip: roundTrip}, func(t *testing.T, kind string, f *farQueue, c stream.Client) {
 		b := backlog{jobs: 200, bytes: 10_000, workers: 100, runTime: time.Second}
 		if kind == "alone" || kind == "farKeeper" { // the first slow append to the state holds up all renewals

@@ -74,11 +74,15 @@ type rig struct {
 	log    kit.Log
 }
 
-// everywhere runs a scenario on an engine, and on a cluster's client in front of one.
+// everywhere runs a scenario on an engine, and on a cluster's client in front of one. The short form skips two in three of the
+// runs with that client: see kit.Sample.
 func everywhere(t *testing.T, scenario func(r *rig)) {
 	t.Parallel()
 	t.Run("engine", func(t *testing.T) { inBubble(t, false, scenario) })
-	t.Run("cluster", func(t *testing.T) { inBubble(t, true, scenario) })
+	t.Run("cluster", func(t *testing.T) {
+		kit.Sample(t, 3)
+		inBubble(t, true, scenario)
+	})
 }
 
 func onEngine(t *testing.T, scenario func(r *rig)) {
