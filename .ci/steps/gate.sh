@@ -294,7 +294,7 @@ step_race_stream() {
   race -skip "$exhaustive|$backlogs|^TestFranzGo" $packages || failed=1
   race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1     # see "Timers in virtual time" in docs/dev/testing.md
   race ./stream/cluster -long -skip "$link_tests" || failed=1 # the fake cluster is used only with -long
-  race ./stream/cluster -run "$link_tests" || failed=1
+  race ./stream/cluster -run ^TestForward || failed=1         # the step race_links of -long has all tests of links
   return "$failed"
 }
 
