@@ -54,6 +54,8 @@ func newFixture(t *testing.T, m mode, fill func(*testing.T, *stream.Engine)) *fi
 	f := &fixture{t: t, tmp: t.TempDir()}
 	f.dir = filepath.Join(f.tmp, "data")
 	f.mask(`process \d+`, "process PID")
+	// A queue reads the clock once in a turn, and adds the real time since then to the start of an attempt.
+	f.mask(`(?m)^(\S+T03:00):\d\d\.\d{3}(Z +- +attempt )`, "${1}:00.000${2}")
 	e := kit.Must(stream.Open(f.dir, &stream.Options{WallClock: testClock}))(t)
 	t.Cleanup(func() { kit.Check(t, e.Close()) })
 	if fill != nil {
