@@ -256,7 +256,7 @@ exhaustive+='|TestImportIsAllOrNothing|TestImportOfBadFiles|TestFaultsAroundTheP
 exhaustive+='|TestZerosInTheWriteAheadLog|TestFiresAtEveryDelay.*|TestOracle|TestStickyIsBestOfAll|TestAssignHoldsItsPromises)$'
 
 # The assertions look at every job in every round, so each of these would take a minute. Their other subtests still run.
-# The steps test and suites_stream run these.
+# The step suites_stream runs these.
 backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^engine$'
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see

@@ -156,6 +156,7 @@ func randomLine(rng *rand.Rand) string {
 
 // There is a warning exactly if a crontab has other ticks, and what it says to write does what it says.
 func TestWarningsAgainstACrontab(t *testing.T) {
+	kit.Slow(t)
 	rng := kit.Rand(t)
 	var zones []*time.Location
 	for _, name := range []string{"UTC", "Europe/Berlin", "America/New_York", "America/Havana", "Australia/Lord_Howe"} {

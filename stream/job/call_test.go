@@ -49,6 +49,7 @@ func TestStopsRepeatNoStep(t *testing.T) {
 }
 
 func TestStepIsRefusedBeforeItRunsAtTheLimitOfNotes(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct {
 		steps int
 		value string

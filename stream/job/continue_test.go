@@ -330,6 +330,7 @@ func TestUndosOfAllRoundsHaveALimit(t *testing.T) {
 
 // Each round notes an undo, and has a child. All that it leaves behind would show in the allocations of later ones.
 func TestCostOfARoundDoesNotGrow(t *testing.T) {
+	kit.Slow(t)
 	const stretch = 100
 	last := kit.Size(8, 100) * stretch
 	counter := job.Kind[int]{Name: "counter"}
@@ -445,6 +446,7 @@ func TestRoundBeginsWithoutTheCountsOfTheLast(t *testing.T) {
 }
 
 func TestRoundsHaveMoreNotesThanOneJobMay(t *testing.T) {
+	kit.Slow(t)
 	counter := job.Kind[int]{Name: "counter"}
 	runRig(t, backendtest.Engine, stream.Options{}, job.Config{}, func(r *rig) {
 		counter.Handle(r.q, func(ctx ctxType, j *job.Job[int]) (err error) {

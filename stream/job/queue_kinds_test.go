@@ -181,6 +181,7 @@ func TestJobThatIsSetAsideCanBeChanged(t *testing.T) {
 
 // Each worker gets its jobs in the order of the log, however many of the other's lie between them.
 func TestBacklogOfAnotherKind(t *testing.T) {
+	kit.Slow(t)
 	for _, config := range []stream.QueueConfig{{}, {RatePerKey: 1e6}} {
 		withRig(t, job.Config{Queue: config}, func(r *rig) {
 			backlog := sized(r, 100, kit.Size(2000, 100_000))

@@ -60,6 +60,7 @@ func (r *rig) enqueueFor(name string, jobs int) {
 }
 
 func TestRatePerKeyHoldsAcrossInstancesHoweverLongAJobTakes(t *testing.T) {
+	kit.Slow(t)
 	for _, c := range []struct {
 		rate         float64
 		perKey, want int

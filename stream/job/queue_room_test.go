@@ -164,6 +164,7 @@ func eachLoad(t *testing.T, fn func(d *smallDisk)) {
 }
 
 func TestBacklogThatFillsTheDiskDrains(t *testing.T) {
+	kit.Slow(t)
 	eachLoad(t, func(d *smallDisk) {
 		for errOf(d.enqueue()) == nil {
 		}
@@ -274,6 +275,7 @@ func TestHistoryOnADiskThatOthersHaveFilled(t *testing.T) {
 
 // The jobs that wait for room come first in the line, and only the backlog behind them can make it.
 func TestLargeNextRecordsOnAFullDisk(t *testing.T) {
+	kit.Slow(t)
 	size, jobs := kit.Size[int64](32<<20, 128<<20), kit.Size(20, 200)
 	withSmallDisk(t, size, load{argBytes: 20_000}, func(d *smallDisk) {
 		q := d.open[0]

@@ -119,6 +119,7 @@ func TestWaitForAJobThatHasLeftTheHistory(t *testing.T) {
 }
 
 func TestSleepWarnsOfTheLimitOfNotes(t *testing.T) {
+	kit.Slow(t)
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, _ *textJob) error {
 			for i := range 9 { // the last one takes the job past the half

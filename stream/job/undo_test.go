@@ -379,6 +379,7 @@ func TestDeadlineHoldsBackAChildAtOnce(t *testing.T) {
 }
 
 func TestManyJobsAreUndoneAtOnce(t *testing.T) {
+	kit.Slow(t)
 	withDaysRig(t, job.Config{Workers: 64}, func(r *rig) {
 		jobs := 600
 		if r.client == r.eng {

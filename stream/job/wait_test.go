@@ -215,6 +215,7 @@ func TestResultOfAChildWithAnotherTypeIsKept(t *testing.T) {
 }
 
 func TestTenThousandChildren(t *testing.T) {
+	kit.Slow(t)
 	withRig(t, job.Config{Workers: 64, Topic: stream.TopicConfig{Partitions: 2}}, func(r *rig) {
 		var children []stream.Record
 		for i := range sized(r, 300, 10_000) {

@@ -302,6 +302,7 @@ func TestImportOfFilesAsPeopleSaveThem(t *testing.T) {
 }
 
 func TestImportOfBadFiles(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.countThree()
 		file := r.export()
@@ -406,6 +407,7 @@ func largeRows() string {
 
 // An import that is killed at any commit shows no part of itself, and the next one leaves nothing of it.
 func TestImportIsAllOrNothing(t *testing.T) {
+	kit.Slow(t)
 	large := largeRows() + `{"key":"half","value":1}`
 	for commits := range 4 {
 		t.Run(fmt.Sprint(commits), func(t *testing.T) {

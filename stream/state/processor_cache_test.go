@@ -309,6 +309,7 @@ func TestEraseOnACluster(t *testing.T) {
 
 // With steady traffic, the state topic and the cache stay within a few times the live state.
 func TestNothingGrowsWithTheHistory(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		seen := state.Table[string]{Name: "seen", Keep: time.Hour}
 		r.config.Dir = r.TempDir()

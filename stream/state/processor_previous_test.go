@@ -100,6 +100,7 @@ func (r *rig) eachFault(before *vfs.Sim, want string, check func(fault string, d
 
 // No fault of the disk loses the cache of a deleted topic, or keeps one without a loss.
 func TestFaultsAroundThePreviousCache(t *testing.T) {
+	kit.Slow(t)
 	t.Run("a deletion", func(t *testing.T) {
 		onEngine(t, func(r *rig) {
 			disk := vfs.NewSim(1)

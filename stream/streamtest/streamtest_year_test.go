@@ -45,6 +45,7 @@ func TestRealTimeIsNotTakenForVirtual(t *testing.T) {
 
 // In a year of virtual time, each scheduled job and each tick starts once and on time.
 func TestAYearOfSchedules(t *testing.T) {
+	kit.Slow(t)
 	withAndWithoutVirtualTime(t, func(t *testing.T, eng *stream.Engine, told bool) {
 		days := 365
 		if !told {
@@ -82,6 +83,7 @@ func TestAYearOfSchedules(t *testing.T) {
 // The cleaner leaves out rounds while an engine is idle, and still acts on time: when a record expires, when one comes
 // that has expired already, and when a job is finished.
 func TestCleanerOfAnIdleEngineIsOnTime(t *testing.T) {
+	kit.Slow(t)
 	withAndWithoutVirtualTime(t, func(t *testing.T, eng *stream.Engine, _ bool) {
 		f := &fixture{t, t.Context(), eng}
 		const retention = 3*day + 20*time.Minute

@@ -220,6 +220,7 @@ func checkShop(t *orderTrial, _ stream.Client, l *ledger) {
 }
 
 func TestTortureStepFaultsFindMistakes(t *testing.T) {
+	kit.Slow(t)
 	for mistake, want := range map[string][]string{
 		"a branch on a failed Step":       {`fault: one failure of step "charge"`, `"undo:card"`, "asks for other calls"},
 		"a missing Undo":                  {`fault: a cancel of the workflow during step "charge"`, "1 payments, 0 reservations"},
@@ -252,6 +253,7 @@ func TestTortureStepFaultsFindMistakes(t *testing.T) {
 
 // A round has 82 runs: for each program five at each step, one at each wait, and five with crashes.
 func TestTortureStepFaultsRaiseNoAlarm(t *testing.T) {
+	kit.Slow(t)
 	for _, program := range []string{withFallback, withGoroutines, withClockInAStep} {
 		t.Run(program, func(t *testing.T) {
 			for range kit.Rounds(1, 5) {

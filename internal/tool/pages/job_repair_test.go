@@ -50,6 +50,7 @@ func TestSignalButtons(t *testing.T) {
 
 // A signal or a message goes by the id, so the screen of a job that has lost that must not send one.
 func TestNothingIsSentToAnotherJobOfTheID(t *testing.T) {
+	kit.Slow(t)
 	eachShop(t, stream.QueueConfig{}, func(s *shop) {
 		dead := s.start("order", "step:broken")
 		next := s.start("order", "await:approval")

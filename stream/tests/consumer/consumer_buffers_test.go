@@ -29,6 +29,7 @@ func fillBacklog(t *testing.T, eng *stream.Engine, compression stream.Compressio
 
 // An idle consumer has no buffers, whether it waits or not, and whatever it has read or asked for.
 func TestIdleConsumersHoldLittleMemory(t *testing.T) {
+	kit.Slow(t)
 	kit.CountsCosts(t)
 	batches := func(ctx context.Context, c stream.Consumer) {
 		for range c.Batches(ctx, backlogRecords, 0) {

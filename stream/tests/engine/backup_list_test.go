@@ -106,6 +106,7 @@ func TestBackupCopiedOverAnOlderOne(t *testing.T) {
 
 // A copy that was interrupted after any file, in either order of files, is one of the two backups or is refused. (H5)
 func TestInterruptedCopyOfABackup(t *testing.T) {
+	kit.Slow(t)
 	twoNights(t)
 	names := namesUnder(t, "second")
 	for _, order := range []string{"forward", "backward"} {

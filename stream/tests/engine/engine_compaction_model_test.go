@@ -177,6 +177,7 @@ func newCompactedTopic(g *rig.TimedDir, r *rand.Rand, name string, partitions in
 // A compacted topic keeps the last value of every key through any puts, deletes and shutdowns, and it shrinks. Readers
 // cross its gaps from any offset. The named producer's last sequence is kept (A12, C1).
 func TestCompactedTopicAsAModel(t *testing.T) {
+	kit.Slow(t)
 	r := kit.Rand(t)
 	rounds := kit.Size(2, 6)
 	for range rounds {

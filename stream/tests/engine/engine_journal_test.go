@@ -339,6 +339,7 @@ func TestOpenAfterAKillLeavesTheSyncsToTheBackground(t *testing.T) {
 // Whichever operation fails while Open and the background syncs deal with the journal of a killed engine, no journalled
 // record or commit is lost, and the journal goes in the end. (J1, J6)
 func TestJournalOfAKillSurvivesEachFailure(t *testing.T) {
+	kit.Slow(t)
 	withKilledJournal(t, func(t *testing.T, killed *vfs.Sim) {
 		for fail, failed := 1, true; failed; fail++ {
 			disk := killed.Crash()

@@ -23,6 +23,7 @@ func (r *queueRig) debounce(key, value string) {
 
 // Each edit would put the job at the end of a line that never gets shorter (G25).
 func TestDebouncedJobRunsBehindAStandingBacklog(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct {
 		perKey int
 		keyOf  func(n int) string

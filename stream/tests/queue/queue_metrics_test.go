@@ -233,6 +233,7 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 
 // Behind a large backlog, the gauge tracks the next job as the workers advance, within the error of lag.
 func TestOldestReadyOfALargeBacklog(t *testing.T) {
+	kit.Slow(t)
 	const minutes, perMinute = 40, 2500
 	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		scrape := r.watch(r.sim)

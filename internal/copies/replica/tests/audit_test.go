@@ -167,6 +167,7 @@ func TestRunningWriterMendsEachObject(t *testing.T) {
 
 // No one object keeps a writer whose directory is whole from starting. It sends little again. (R9)
 func TestWriterStartsOnEachDamage(t *testing.T) {
+	kit.Slow(t)
 	eachHarm(t, func(t *testing.T, m *machine, store *memstore.Store, harm func()) {
 		m.close()
 		harm()

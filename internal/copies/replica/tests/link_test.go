@@ -77,6 +77,7 @@ func (m *machine) shipWithin(limit time.Duration) {
 
 // The copy and its restore take little more than the link needs for the data. On the slowest link, the first transfers are lost. (R8)
 func TestSlowLinks(t *testing.T) {
+	kit.Slow(t)
 	size := kit.Size(25<<20, 48<<20)
 	for bitsPerSecond, lost := range map[int64]int64{3e6: 0, 5e5: 0, 3e4: int64(size)} {
 		runWithStore(t, fmt.Sprint(bitsPerSecond), func(t *testing.T, store *memstore.Store) {

@@ -20,6 +20,7 @@ var lastGoodTime = regexp.MustCompile(`the last good time is (\S+Z)`)
 // With any one object damaged or missing, a restore gives the newest state or an error. The error names the object, and a time
 // that can be restored. Verify finds the damage in either case. (R6, R7)
 func TestEachObjectDamagedOrMissing(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).open()
 		var l timeline

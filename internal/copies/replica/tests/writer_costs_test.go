@@ -51,6 +51,7 @@ func TestCostWhenIdle(t *testing.T) {
 
 // The requests of ten minutes with Sync, for the manual's table. (R8)
 func TestCostWithSync(t *testing.T) {
+	kit.Slow(t)
 	for hasJobs, most := range map[bool]int64{false: 730, true: 7700} {
 		withStore(t, func(t *testing.T, store *memstore.Store) {
 			m := newMachine(t, store).withRemote(stream.Remote{Sync: true}).open().write("a")
@@ -132,6 +133,7 @@ func TestCostOfBulk(t *testing.T) {
 // Many partitions that grow slowly cost the same on each day of a week. With -long -scale 100, there are 1000 partitions, a
 // record each second, and an increment every 20 seconds. (R8)
 func TestCostOfATrickle(t *testing.T) {
+	kit.Slow(t)
 	kit.CountsCosts(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		random := kit.Rand(t)
@@ -174,6 +176,7 @@ func TestCostOfATrickle(t *testing.T) {
 
 // During an outage of six hours no append waits, and changes do not pile up in memory. The copy then catches up. (R8)
 func TestLongOutage(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		view := store.View()
 		m := newMachine(t, view).open().write("first").ship()

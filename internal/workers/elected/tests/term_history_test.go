@@ -232,6 +232,7 @@ func TestViewBeforeTheHistoryIsRead(t *testing.T) {
 
 // A keeper that lacks the history neither rewrites the state nor lets jobs expire. Both happen once it has arrived.
 func TestHistoryOutlastsKeepersThatLackIt(t *testing.T) {
+	kit.Slow(t)
 	withSlowHistory(t, func(r *rig, keeper, other *instance, arrive func()) {
 		r.ok(keeper.Close())
 		for range 40 {

@@ -109,6 +109,7 @@ func TestNothingLeavesBeforeTheState(t *testing.T) {
 
 // The keeper dies before each of its requests for a step with a child, and for a Finish. All records count once (G14).
 func TestKillAtEveryRequestOfATransaction(t *testing.T) {
+	kit.Slow(t)
 	step := int64(kit.Size(4, 1))
 	for at, wasKilled := 1+int64(kit.Seed(t)%uint64(step)), true; wasKilled && !t.Failed(); at += step {
 		withRig(t, func(r *rig) {
