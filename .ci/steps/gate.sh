@@ -246,14 +246,16 @@ link_tests='^Test(Far.*|Forward.*|.*SlowLink|.*BehindALink.*|.*ShrinkAndGrow)$'
 # The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
 step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"; }
 
-# Tests that count costs, or try each fault in turn. Under the race detector they would repeat the same few paths for minutes, so
-# they run only in the steps without it.
+# Tests that count costs, reach a limit, or try each fault in turn. Under the race detector they would repeat the same few paths for
+# minutes, so they run only in the steps without it.
 exhaustive='^(TestCreatingIsLinear|TestBackupStreamsTheStore|TestQueueCostFollowsOpenRecords|TestProducingKeepsMemoryFlat'
 exhaustive+='|TestLargeGroupsTakeLinearWork|TestDecodingIsBounded|TestCutAtEveryOperation.*|TestDamageInEveryByteOfATable'
 exhaustive+='|TestCostOfChildrenAndHistory|TestCostOfARoundDoesNotGrow|TestJournalOfAKillSurvivesEachFailure'
 exhaustive+='|TestIdleProcessorWritesNothing|TestQuietStateTopicIsCompacted|TestNothingGrowsWithTheHistory'
 exhaustive+='|TestImportIsAllOrNothing|TestImportOfBadFiles|TestFaultsAroundThePreviousCache'
-exhaustive+='|TestZerosInTheWriteAheadLog|TestFiresAtEveryDelay.*|TestOracle|TestStickyIsBestOfAll|TestAssignHoldsItsPromises)$'
+exhaustive+='|TestZerosInTheWriteAheadLog|TestFiresAtEveryDelay.*|TestOracle|TestStickyIsBestOfAll|TestAssignHoldsItsPromises'
+exhaustive+='|TestRoundsHaveMoreNotesThanOneJobMay|Test.*TheLimitOfNotes|TestBacklogThatFillsTheDiskDrains'
+exhaustive+='|TestLargeNextRecordsOnAFullDisk|TestBacklogOfAnotherKind|TestIdleProcessorLetsKafkaCompact)$'
 
 # The assertions look at every job in every round, so each of these would take a minute. Their other subtests still run.
 # The step suites_stream runs these.
@@ -286,15 +288,19 @@ step_race_library() {
   return "$failed"
 }
 
-# The packages in stream that the step race leaves out.
+# The subtests in which an elected instance keeps the queue.
+elected_tests='/^elected$'
+
+# The packages in stream that the step race leaves out. The steps race_jobs and race_links of -long have further tests of them.
 step_race_stream() {
   local packages failed=0
-  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/cluster ./stream/state)")
+  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/{cluster,job,state})")
   # shellcheck disable=SC2086 # several packages
-  race -skip "$exhaustive|$backlogs|^TestFranzGo" $packages || failed=1
-  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1     # see "Timers in virtual time" in docs/dev/testing.md
-  race ./stream/cluster -long -skip "$link_tests" || failed=1 # the fake cluster is used only with -long
-  race ./stream/cluster -run ^TestForward || failed=1         # the step race_links of -long has all tests of links
+  race -skip "$exhaustive|^TestFranzGo" $packages || failed=1
+  race ./stream/job -skip "$exhaustive|$backlogs|$elected_tests" || failed=1
+  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1                 # see "Timers in virtual time" in docs/dev/testing.md
+  race ./stream/cluster -long -skip "$exhaustive|$link_tests" || failed=1 # the fake cluster is used only with -long
+  race ./stream/cluster -run ^TestForward || failed=1
   return "$failed"
 }
 
@@ -394,6 +400,7 @@ step_suites_stream() {
   local failed=0
   export RUNNEL_TEST_FORM=short CGO_ENABLED=1
   long_forms stream || failed=1
+  test_only ./stream/job -run . || failed=1 # with -run, the scenarios use all backends
   test_only ./stream/tests/queue -run '^TestCancelOfReadyJobsSparesHeldOnes$' || failed=1
   return "$failed"
 }

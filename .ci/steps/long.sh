@@ -3,8 +3,8 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors links forwarders race_links race_tools largejobs largestates
-  wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
+  fleet leaders keepers deploys upgrade windows processors links forwarders race_jobs race_links race_tools largejobs
+  largestates wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
 
 is_trial=false
 
@@ -64,6 +64,7 @@ step_torture() {
   .ci/jitter -v -timeout 0 ./stream/streamtest -run TestTortureRaisesNoFalseAlarm -long -scale "$(size 5000 5)" | require_tests
 }
 
+step_race_jobs() { race ./stream/job -skip "$exhaustive|$backlogs"; }
 step_race_links() { race ./stream/cluster -run "$link_tests"; }
 step_race_tools() { race -skip "$exhaustive" ./cmd/... ./internal/tool/...; }
 
