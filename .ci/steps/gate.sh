@@ -244,7 +244,10 @@ step_browser() {
 link_tests='^Test(Far.*|Forward.*|.*SlowLink|.*BehindALink.*|.*ShrinkAndGrow)$'
 
 # The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
-step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"; }
+step_kafka() {
+  test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"
+  test_only ./stream/cluster -run "$link_tests" # the step test runs only a sample of them
+}
 
 # Tests that count costs, reach a limit, or try each fault in turn. Under the race detector they would repeat the same few paths for
 # minutes, so they run only in the steps without it.
