@@ -41,6 +41,7 @@ type diskFile struct {
 	ahead     aheadState
 
 	// unmapping keeps Close from freeing a mapping whose pages are being dropped. mu would make readers wait for the writer's disk.
+	// On Windows it also keeps Close from freeing the handle during a read or a write.
 	unmapping  sync.RWMutex
 	isUnmapped bool
 
@@ -62,8 +63,6 @@ func (d *disk) newFile(osf *os.File, name string, limit int64, write bool) *disk
 }
 
 func (f *diskFile) Name() string { return f.name }
-
-func (f *diskFile) ReadAt(p []byte, off int64) (int, error) { return f.osf.ReadAt(p, off) }
 
 // WriteAt is the hot path of every append.
 func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
@@ -104,7 +103,7 @@ func (f *diskFile) store(p []byte, off int64) (n int, err error) {
 
 // pwrite writes with a system call. It goes to the same page cache as a store into the mapping, so the two may be mixed.
 func (f *diskFile) pwrite(p []byte, off int64) (int, error) {
-	n, err := f.osf.WriteAt(p, off)
+	n, err := f.writePlain(p, off)
 	if end := off + int64(n); n > 0 && end > f.size.Load() {
 		f.size.Store(end)
 	}

@@ -144,7 +144,7 @@ func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 	m := f.reader.Load()
 	if !m.covers(end) {
 		if m = f.mapReader(end); !m.covers(end) {
-			return readWindow(f.osf, f.name, off, n, buf)
+			return readWindow(f, f.name, off, n, buf)
 		}
 	}
 	f.fs.resident.use(m.residency, off, end)
