@@ -110,8 +110,12 @@ func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 func TestLockInThisProcess(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "link")
-	if err := os.Symlink(dir, link); err != nil {
-		t.Skip(err)
+	err := os.Symlink(dir, link)
+	if err == nil {
+		_, err = os.Lstat(link) // Wine reports success, and makes no link
+	}
+	if err != nil {
+		t.Skip("a symbolic link could not be made:", err)
 	}
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{})

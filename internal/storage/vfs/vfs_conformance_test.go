@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"path"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -171,7 +172,11 @@ func testRename(t *testing.T, v FS, dir string) {
 	}
 	kit.Check(t, v.Mkdir(sub))
 	put(t, v, a, "a")
-	kit.Is(t, v.Rename(a, sub), fs.ErrExist)
+	refusal := fs.ErrExist
+	if runtime.GOOS == "windows" && IsDisk(v) {
+		refusal = fs.ErrPermission // Windows has no error of its own for a directory in the way
+	}
+	kit.Is(t, v.Rename(a, sub), refusal)
 	if err := v.Rename(sub, path.Join(sub, "self")); err == nil {
 		t.Fatal("a directory was moved into itself")
 	}

@@ -48,6 +48,8 @@ func twoNights(t *testing.T) {
 	kit.Check(t, errors.Join(eng.Admin().DeleteTopic(ctx, "a"), eng.Admin().DeleteTopic(ctx, "gone")))
 	fillSealedSegments(t, eng, recordsOfSuccessor)
 	kit.Check(t, eng.Backup(ctx, "second"))
+	// Backups link to the engine's segments, and Wine removes no link to a file while another one is open.
+	kit.Check(t, eng.Close())
 }
 
 // recordsIn opens a directory, and returns the values in a-0 or the first error.

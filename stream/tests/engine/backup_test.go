@@ -91,7 +91,8 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 		"x/other": "another engine", "x/used": "opened for writing",
 		"data": "in one another", "data/new/backup": "in one another", ".": "in one another",
 	}
-	if os.Symlink("data/topics", "link") == nil {
+	linkErr := os.Symlink("data/topics", "link")
+	if _, err := os.Lstat("link"); linkErr == nil && err == nil { // Wine reports success, and makes no link
 		reasons["link/backup"] = "in one another"
 	}
 	before := filesUnder(t, "x")

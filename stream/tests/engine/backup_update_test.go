@@ -185,7 +185,7 @@ func TestBackupUpdateAppendsSafely(t *testing.T) {
 }
 
 // A backup, and the read-only engine that a restore uses, hold neither the keys of the store nor its files in
-// memory. (H6)
+// memory. On Windows they hold its files once. (H6)
 func TestBackupStreamsTheStore(t *testing.T) {
 	kit.Slow(t)
 	t.Chdir(t.TempDir())
@@ -215,6 +215,11 @@ func TestBackupStreamsTheStore(t *testing.T) {
 	kit.Check(t, eng.Backup(t.Context(), "backup"))
 	// In half of the runs with the race detector, 8 MiB of pebble's cache are on Go's heap even with cgo.
 	most := (6+8)<<20 + kit.StoreOnHeap()
+	if vfs.HasWindowsRules(disk) { // an open table could not be removed by a writer, so it is copied
+		for _, file := range kit.Must(disk.List("data/meta"))(t) {
+			most += file.Size
+		}
+	}
 	if peak-before > most {
 		t.Errorf("%d more bytes are in use for a store of %d", peak-before, groups*partitions*valueBytes)
 	}
