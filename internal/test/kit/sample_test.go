@@ -5,23 +5,15 @@ import (
 	"testing"
 )
 
-// Three seeds in a row run each test once, and each of them runs about a third of the tests.
-func TestSamplesAddUp(t *testing.T) {
-	const tests = 900
-	first, sizes := Seed(t), [3]int{}
-	for i := range tests {
-		name, runs := fmt.Sprintf("Test%d/worker", i), 0
-		for j := range sizes {
-			if isInSample(name, first+uint64(j), 3) {
-				runs++
-				sizes[j]++
+// The sample has about a third of the scenarios of each backend, and always the same ones.
+func TestSampleCoversEachBackend(t *testing.T) {
+	sizes := map[string]int{}
+	for _, backend := range []string{"worker", "elected", "cluster"} {
+		for i := range 300 {
+			if isInSample(fmt.Sprintf("Test%d/%s", i, backend), 3) {
+				sizes[backend]++
 			}
 		}
-		Eq(t, "runs of "+name, runs, 1)
 	}
-	for _, size := range sizes {
-		if size < tests/4 {
-			t.Errorf("the samples have %v tests", sizes)
-		}
-	}
+	Eq(t, "scenarios in the sample", sizes, map[string]int{"worker": 83, "elected": 103, "cluster": 85})
 }
