@@ -1,5 +1,5 @@
 // Package meta is the metadata store: typed keys in a pebble database, for everything that is not a record. Nothing
-// else in the module knows pebble's keys, and only internal/storage imports pebble.
+// else in the module knows the keys of this database. The cache of a processor is another pebble database, with keys of its own.
 //
 // Invariants
 //
