@@ -1,6 +1,7 @@
 package install
 
 import (
+	"bufio"
 	"crypto/rand"
 	"fmt"
 	"os"
@@ -88,4 +89,50 @@ func try(t *testing.T, dir string, command ...string) (string, error) {
 		return "", fmt.Errorf("%s: %w\n%s%s", strings.Join(command, " "), err, out, &stderr)
 	}
 	return strings.TrimSpace(string(out)), nil
+}
+
+// process is a running program.
+type process struct {
+	t      *testing.T
+	cmd    *exec.Cmd
+	output *bufio.Scanner // both its standard output and its standard error
+}
+
+// start starts a program, which is killed at the end of the test.
+func start(t *testing.T, dir, binary string, args ...string) *process {
+	cmd := exec.Command(binary, args...)
+	cmd.Dir = dir
+	p := &process{t, cmd, bufio.NewScanner(kit.Must(cmd.StdoutPipe())(t))}
+	cmd.Stderr = cmd.Stdout
+	kit.Check(t, cmd.Start())
+	t.Cleanup(p.kill)
+	return p
+}
+
+func (p *process) kill() {
+	_ = p.cmd.Process.Kill() // it may have ended before
+	_ = p.cmd.Wait()
+}
+
+// await reads the output up to a line with text, and returns the rest of that line.
+func (p *process) await(text string) string {
+	p.t.Helper()
+	for p.output.Scan() {
+		p.t.Log(p.output.Text())
+		if _, rest, found := strings.Cut(p.output.Text(), text); found {
+			return rest
+		}
+	}
+	p.t.Fatalf("%s has ended without printing %q", p.cmd, text)
+	return ""
+}
+
+// interrupt stops the program as Ctrl-C does, and ends the test unless it exits with status 0.
+func (p *process) interrupt() {
+	p.t.Helper()
+	kit.Check(p.t, p.cmd.Process.Signal(os.Interrupt))
+	for p.output.Scan() {
+		p.t.Log(p.output.Text())
+	}
+	kit.Check(p.t, p.cmd.Wait())
 }

@@ -1,11 +1,9 @@
 package install
 
 import (
-	"bufio"
 	"io"
 	"net/http"
 	"net/url"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -65,37 +63,14 @@ func TestTutorial(t *testing.T) {
 
 // mailerProcess is the tutorial's running service.
 type mailerProcess struct {
-	t       *testing.T
-	cmd     *exec.Cmd
-	log     *bufio.Scanner
+	*process
 	address string
 }
 
 func startMailer(t *testing.T, dir, binary string) *mailerProcess {
-	cmd := exec.Command(binary)
-	cmd.Dir, cmd.Env = dir, append(cmd.Environ(), "ADDR=127.0.0.1:0")
-	s := &mailerProcess{t: t, cmd: cmd, log: bufio.NewScanner(kit.Must(cmd.StderrPipe())(t))}
-	kit.Check(t, cmd.Start())
-	t.Cleanup(s.kill)
-	s.address = s.await("listening on ")
-	return s
-}
-
-func (s *mailerProcess) kill() {
-	_ = s.cmd.Process.Kill() // it may have been killed before
-	_ = s.cmd.Wait()
-}
-
-// await reads the log up to a line with text, and returns the rest of that line.
-func (s *mailerProcess) await(text string) string {
-	s.t.Helper()
-	for s.log.Scan() {
-		if _, rest, found := strings.Cut(s.log.Text(), text); found {
-			return rest
-		}
-	}
-	s.t.Fatalf("the service has ended without logging %q", text)
-	return ""
+	t.Setenv("ADDR", "127.0.0.1:0")
+	p := start(t, dir, binary)
+	return &mailerProcess{p, p.await("listening on ")}
 }
 
 func (s *mailerProcess) post(to string) string {
