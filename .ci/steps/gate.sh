@@ -1,47 +1,5 @@
-# The steps of the gate, and which of them a run takes. "The gate" in docs/dev/testing.md describes each.
+# The steps of the gate. choice.sh says when each runs, and "The gate" in docs/dev/testing.md describes them.
 # shellcheck shell=bash
-
-# Every run has the common steps, and one of the groups, whose steps run between the early and the late ones. The late ones are
-# short, so that both lanes end together.
-early_steps=(test race staticcheck)
-late_steps=(vet short model fmt)
-groups=(
-  'machine crash sabotage systems'
-  'race_library race_crash'
-  'race_stream'
-  'suites fuzz'
-  'suites_stream'
-  'outbox modules kafka clients browser remote proxy alerts'
-)
-
-# A step also runs if a file in one of its own folders has changed.
-declare -A folders=(
-  [alerts]='docs/operating/alerts.yml stream/prom'
-  [browser]='stream/web internal/tool/pages'
-  [clients]='stream/wire'
-  [crash]='tests/crash'
-  [kafka]='stream/cluster'
-  [machine]='internal/storage/vfs'
-  [modules]='stream/otel stream/watermill examples/outbox bench/peers bench/nexmark :!*/go.mod'
-  [outbox]='stream/outbox'
-  [proxy]='stream/web'
-  [remote]='stream/remote'
-  [sabotage]='internal/base/sabotage'
-  [systems]='bench/peers'
-)
-
-# The CPU time that a step may take with an empty build cache, and the time that a run without -all may last on two cores.
-# The unit is the fixed compile of .ci/unit.
-declare -A budgets=(
-  [test]=650 [race]=600 [staticcheck]=480 [vet]=150 [short]=120 [model]=45 [fmt]=5
-  [machine]=30 [crash]=850 [sabotage]=400 [systems]=50
-  [race_library]=800 [race_crash]=400
-  [race_stream]=800
-  [suites]=350 [fuzz]=420
-  [suites_stream]=850
-  [outbox]=120 [modules]=80 [kafka]=100 [clients]=100 [browser]=80 [remote]=40 [proxy]=15 [alerts]=15
-)
-run_budget=1400
 
 # test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
 # It fails if a pattern selects no test of a package.
@@ -62,22 +20,14 @@ in_tests() (cd tests && test_only "$@")
 # The README's command. The step vet includes the checks that it would add.
 step_test() { go test -vet=off ./...; }
 
-# The short form of the suites that the README's command leaves out. The step model has the models of programs and of processors.
+# The short form of the suites that the README's command leaves out, and a check of the types for other systems, which needs no build.
 step_short() {
   local failed=0
-  in_tests ./... -skip '^Test(Programs|Processors|EventTime|Shards)AsAModel$' || failed=1
+  in_tests ./... || failed=1
   test_only -tags benchtests ./bench/... || failed=1
   in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippets|TestTutorial' -long || failed=1
+  in_tests ./lint -run 'TestOtherSystems|TestPeers' -long || failed=1
   return "$failed"
-}
-
-# The models of programs and of processors, with fixed seeds and with as many that follow from the commit.
-step_model() {
-  local seed
-  for seed in 1 "$commit_number"; do
-    echo "the seeds from $seed on"
-    in_tests -count=1 ./crash -run '^Test(Programs|Processors|EventTime|Shards)AsAModel$' -scale 2 -seed "$seed"
-  done
 }
 
 # These tests disturb others: one lowers the kernel's limit on mappings, and one keeps all mounts alive in a namespace.
@@ -88,14 +38,8 @@ step_machine() {
   test_only ./internal/storage/vfs -run "$machine_tests" -long
 }
 
-step_fmt() {
-  local bad
-  bad=$(gofmt -l .)
-  [ -z "$bad" ] || { printf 'not formatted:\n%s\n' "$bad"; return 1; }
-}
-
 # The directories of the modules that the gate checks. The module tools has no packages. All of bench/peers would
-# compile SQLite and NATS, so the step systems checks its types, and the step programs of -long does the rest.
+# compile SQLite and NATS, so the step short checks its types, and the step peers does the rest.
 modules=$(find . \( -name testdata -o -name '[._]?*' \) -prune -o -name go.mod -print | xargs -n 1 dirname | sort |
   grep -Fvx -e ./tools -e ./bench/peers)
 
@@ -125,13 +69,10 @@ check_module() (
 # see what they depend on.
 build_staticcheck() { go tool -modfile=tools/go.mod -n staticcheck; }
 
-lint_module() {
-  check_module "$1" go vet
-  check_module "$1" "$(build_staticcheck)"
-}
-
 step_vet() {
-  local dir
+  local dir unformatted
+  unformatted=$(gofmt -l .)
+  [ -z "$unformatted" ] || { printf 'not formatted:\n%s\n' "$unformatted"; return 1; }
   for dir in $modules; do
     check_module "$dir" go vet
   done
@@ -145,14 +86,15 @@ step_staticcheck() {
   done
 }
 
-# The tests of the nested modules. The steps short and outbox have those of tests and stream/outbox/drivers.
-step_modules() {
-  local dir
-  for dir in $(grep -Fvx -e . -e ./tests -e ./stream/outbox/drivers <<<"$modules"); do
-    go test -C "$dir" -vet=off ./...
-  done
-  (cd bench/peers && test_only ./systems/runnelwire ./nexmarksql)
+# The benchmark with its alternatives. The step flink of -long has the rows that need Java.
+step_peers() {
+  check_module bench/peers go vet
+  check_module bench/peers "$(build_staticcheck)"
+  go test -C bench/peers -vet=off ./...
 }
+
+# The examples that are servers, with the race detector.
+step_demos() { in_tests -count=1 ./install -run '^TestDemos$' -long; }
 
 # Kafka clients of other languages, against stream/wire.
 step_clients() {
@@ -240,14 +182,11 @@ step_browser() {
   test_only -count=1 -failfast -timeout 20m ./stream/web -run '^TestBrowser$' -browser
 }
 
-# The tests of stream/cluster behind simulated links. The gate has their short form, and the step links of -long the long one.
+# The tests of stream/cluster behind simulated links. The step links of -long has all their rounds.
 link_tests='^Test(Far.*|Forward.*|.*SlowLink|.*BehindALink.*|.*ShrinkAndGrow)$'
 
-# The scenarios of stream/cluster, with one real broker. The step race_stream has their other backends.
-step_kafka() {
-  test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"
-  test_only ./stream/cluster -run "$link_tests" # the step test runs only a sample of them
-}
+# The scenarios of stream/cluster, with one real broker. The step long:stream/cluster has their other backends.
+step_kafka() { test_only -count=1 ./stream/cluster -long -kafka 1 -skip "$link_tests|/^(memory|disk|wire|kfake)$"; }
 
 # Tests that count costs, reach a limit, or try each fault in turn. Under the race detector they would repeat the same few paths for
 # minutes, so they run only in the steps without it.
@@ -261,58 +200,60 @@ exhaustive+='|TestRoundsHaveMoreNotesThanOneJobMay|Test.*TheLimitOfNotes|TestBac
 exhaustive+='|TestLargeNextRecordsOnAFullDisk|TestBacklogOfAnotherKind|TestIdleProcessorLetsKafkaCompact)$'
 
 # The assertions look at every job in every round, so each of these would take a minute. Their other subtests still run.
-# The step suites_stream runs these.
 backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^engine$'
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see
 # mapped memory, so the tests run on heap memory. With it, the scenarios of queues run on all backends.
-race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd -timeout 45m "$@"; }
+race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd,benchtests -timeout 40m "$@"; }
 
-# The scenarios that reach most of the engine, from the public API down to the disk.
-far_reaching=(./stream/tests/{producer,consumer,queue})
-
+# The short form of a package, with the race detector. Within a package's directory, go test shows each failure at once.
 step_race() {
-  if [ -n "${RACE:-}" ]; then
-    # shellcheck disable=SC2086 # several patterns
-    race $RACE
-  else
-    race -skip "$exhaustive|$backlogs" "${far_reaching[@]}"
+  local skip="$exhaustive|$backlogs|$machine_tests"
+  cd "$1"
+  case $1 in
+    internal/storage/vfs) race -skip "$skip" -long ;; # mounts are used only with -long
+    stream/cluster)
+      race -skip "$skip|$link_tests" -long # the fake cluster is used only with -long
+      race -skip "$skip" -run "$link_tests"
+      ;;
+    stream/wire)
+      race -skip "$skip|^TestFranzGo"
+      race -run ^TestFranzGo -cpu 1 # see "Timers in virtual time" in docs/dev/testing.md
+      ;;
+    *) race -skip "$skip" ;;
+  esac
+}
+
+# Two tests of stream/job fill a disk with each of six loads. The gate keeps one load, and the step largejobs of -long has these too.
+further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyProducer)$/^(plain|ids|large_.*|two_queues)$'
+
+# The long form of a package. Where that would take most of the gate's time, it has fewer rounds, and a step of -long has all.
+step_long() {
+  local run=(test_only -tags benchtests -timeout 40m -long -skip "$machine_tests")
+  export RUNNEL_TEST_FORM=short # no real syncs, since only simulated disks lose power here: see kit.ShortForm
+  if [[ $1 == stream* ]]; then
+    export CGO_ENABLED=1 # with cgo, the limits of the tests on Go's heap leave no room for pebble's caches
   fi
-}
-
-# The packages outside stream. internal/storage/batch and internal/kafka start no goroutines, and are left out. The step race_tools
-# of -long has the command and internal/tool.
-step_race_library() {
-  local packages failed=0
-  packages=$(go list ./{internal,index,log,group,txn}/... | grep -Ev '/internal/(storage/vfs|storage/batch|kafka|test/.*|tool/.*)$')
-  # shellcheck disable=SC2086 # several packages
-  race -skip "$exhaustive" $packages ./internal/test/small ./stream/state || failed=1
-  race ./internal/storage/vfs -long -skip "$machine_tests" || failed=1 # mounts are used only with -long
-  return "$failed"
-}
-
-# The subtests in which an elected instance keeps the queue.
-elected_tests='/^elected$'
-
-# The packages in stream that the step race leaves out. The steps race_jobs and race_links of -long have further tests of them.
-step_race_stream() {
-  local packages failed=0
-  packages=$(go list ./stream/... | grep -Fvx "$(go list "${far_reaching[@]}" ./stream/{cluster,job,state})")
-  # shellcheck disable=SC2086 # several packages
-  race -skip "$exhaustive|^TestFranzGo" $packages || failed=1
-  race ./stream/job -skip "$exhaustive|$backlogs|$elected_tests" || failed=1
-  race ./stream/wire -run ^TestFranzGo -cpu 1 || failed=1                 # see "Timers in virtual time" in docs/dev/testing.md
-  race ./stream/cluster -long -skip "$exhaustive|$link_tests" || failed=1 # the fake cluster is used only with -long
-  race ./stream/cluster -run ^TestForward || failed=1
-  return "$failed"
+  cd "$1"
+  case $1 in
+    cmd/runnel) "${run[@]}" -scale 0.1 ;;
+    log) "${run[@]}" -scale 0.25 ;;
+    stream/job | stream/cron) "${run[@]}" -scale 0.25 -skip "$further_loads" ;;
+    stream | stream/tests/* | group | txn) "${run[@]}" -scale 0.5 ;;
+    stream/cluster)
+      "${run[@]}" -skip "$link_tests"
+      "${run[@]}" -run "$link_tests" -scale 0.1
+      ;;
+    *) "${run[@]}" ;;
+  esac
 }
 
 # The crash tests need several scales, and one link serves them all.
-step_race_crash() {
-  local binary=$results/race_crash/crash.test failed=0
+step_crash_race() {
+  local binary=$results/crash.test failed=0
   cd tests/crash
   race -c -o "$binary" .
-  run() { "$binary" -test.timeout 45m -test.run "$@" 2>&1 | require_tests || failed=1; }
+  run() { "$binary" -test.timeout 40m -test.run "$@" 2>&1 | require_tests || failed=1; }
   run 'UnderLoad|TestTransactionsSurviveF' -scale 3
   run 'Linearizable$|TestQueueAsAModel|TestWorkflowsAsAModel' -scale 5
   run LinearizableAcrossStops -scale 10
@@ -321,9 +262,6 @@ step_race_crash() {
   run 'TestRemoteRestores|TestRemoteSurvivesEveryPause|TestRemoteWriter|TestRemoteStoreThat'
   return "$failed"
 }
-
-# Only types are checked, which needs no build. The step allsystems of -long runs vet and staticcheck.
-step_systems() { in_tests -count=1 ./lint -run 'TestOtherSystems|TestPeers' -long; }
 
 # fuzz takes a test binary and one of its targets.
 # Go sometimes reports the end of the time as a failure, with no input that fails.
@@ -341,70 +279,18 @@ fuzz() {
   echo "$2: $(grep '^fuzz: ' <<<"$out" | tail -n 1)"
 }
 
-# Every fuzz target of the module, one after the other. One build makes all binaries. Unlike go test -fuzz, it
-# instruments only this module, so the dependencies are not compiled again.
+# The fuzz targets of a package, one after the other. Unlike go test -fuzz, the build instruments only this module, so the
+# dependencies are not compiled again.
 step_fuzz() {
-  local packages binaries dir target failed=0
+  local binary target failed=0
+  binary=$(mktemp -p "$results")
   export CGO_ENABLED=0 # no target needs it, and each link would take longer
-  packages=$(grep -rl --include '*_test.go' '^func Fuzz' . | xargs dirname | sort -u)
-  binaries=$(mktemp -d)
-  # shellcheck disable=SC2086 # several packages
-  test_only -c -o "$binaries/" -tags benchtests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" $packages
-  for dir in $packages; do
-    echo "$dir"
-    for target in $(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' "$dir"/*_test.go); do
-      (cd "$dir" && fuzz "$binaries/${dir##*/}.test" "$target") || failed=1
-    done
+  cd "$1"
+  test_only -c -o "$binary" -tags benchtests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" .
+  for target in $(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' ./*_test.go); do
+    fuzz "$binary" "$target" || failed=1
   done
-  rm -r "$binaries"
-  return "$failed"
-}
-
-# The largest tests of stream/state. The step largestates of -long has their long form.
-large_states='^(TestManySmallProcessors|TestTrafficOfShards|TestQuietStateTopicIsCompacted|TestIdleProcessorWritesNothing'
-large_states+='|TestAYearByHourDayAndMonth|TestJSONOfRandomTypes|TestGuideFromAMapToKeys)$'
-
-# Two tests of stream/job fill a disk with each of six loads. The gate keeps one load, and the step largejobs of -long has these too.
-further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyProducer)$/^(plain|ids|large_.*|two_queues)$'
-
-# long_forms takes a pattern of directories, and runs those of their tests that do more with -long. It leaves out the packages that
-# have a step of their own: stream/cluster runs in the steps race_stream and kafka. The steps programs, invariants and
-# largejobs of -long have what is left out of the command, and the full number of random rounds.
-long_forms() {
-  local list dir tests failed=0
-  list=$(in_tests -v ./lint -run TestLongForms -listlong | grep -E "^long ($1)[ /]") || return
-  while read -r _ dir tests; do
-    case $dir in
-      stream/cluster | internal/test/*) ;;
-      log) test_only ./log -run "$tests" -long -scale 0.25 </dev/null || failed=1 ;;
-      stream/job | stream/cron)
-        test_only -timeout 20m "./$dir" -run "$tests" -skip "$further_loads" -long -scale 0.25 </dev/null || failed=1
-        ;;
-      stream/state) test_only -timeout 20m "./$dir" -run "$tests" -skip "$large_states" -long </dev/null || failed=1 ;;
-      stream | stream/tests/* | group | txn) test_only -timeout 20m "./$dir" -run "$tests" -long -scale 0.5 </dev/null || failed=1 ;;
-      *) test_only -timeout 20m -tags benchtests "./$dir" -run "$tests" -skip "$machine_tests" -long </dev/null || failed=1 ;;
-    esac
-  done <<<"$list"
-  return "$failed"
-}
-
-# The next two steps make no real syncs, since only simulated disks lose power in them: see kit.ShortForm.
-step_suites() {
-  local failed=0
-  export RUNNEL_TEST_FORM=short
-  long_forms 'bench|group|index|internal|log|txn' || failed=1
-  test_only ./cmd/runnel -run '^TestServersActAsADirectory$' -long || failed=1
-  test_only ./examples/{quickstart,exactly_once} -long || failed=1
-  return "$failed"
-}
-
-# With cgo, the limits of the tests on Go's heap leave no room for pebble's caches.
-step_suites_stream() {
-  local failed=0
-  export RUNNEL_TEST_FORM=short CGO_ENABLED=1
-  long_forms stream || failed=1
-  test_only ./stream/job -run . || failed=1 # with -run, the scenarios use all backends
-  test_only ./stream/tests/queue -run '^TestCancelOfReadyJobsSparesHeldOnes$' || failed=1
+  rm "$binary"
   return "$failed"
 }
 
@@ -412,7 +298,13 @@ step_suites_stream() {
 # directories have no longer form than that of the step short. Unlike the README's command, they have cgo, as the programs of most
 # users do: pebble's memory then lies outside Go's heap.
 step_crash() {
-  CGO_ENABLED=1 in_tests -v -timeout 40m ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" | grep -v '^ *=== '
+  local seed
+  CGO_ENABLED=1 in_tests -v -timeout 40m ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" |
+    grep --line-buffered -v '^ *=== '
+  # The models of programs and of processors have had their fixed seeds. These follow from the commit, or are 1 without git.
+  seed=$((1 + 16#$(git rev-parse HEAD 2>/dev/null | cut -c 1-8 | grep . || echo 0)))
+  echo "the seeds from $seed on"
+  in_tests -count=1 ./crash -run '^Test(Programs|Processors|EventTime|Shards)AsAModel$' -scale 2 -seed "$seed"
   # Segments are taken away under their readers, and what was mapped faults when it is touched.
   in_tests -count=1 -tags sabotage ./crash -run Readers -long
 }

@@ -1,12 +1,19 @@
-# The steps of .ci/run -long and -trial. They also use the functions of gate.sh.
+# The steps of .ci/run -long, and their trials. They also use the functions of gate.sh.
 # shellcheck shell=bash
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors links forwarders race_jobs race_links race_tools largejobs
-  largestates wipes handovers trickle soak databases programs jitter torture leakprofile install allsystems architectures packaging fuzz)
+  fleet leaders keepers deploys upgrade windows processors links forwarders largejobs wipes handovers trickle soak databases
+  command flink jitter torture leakprofile install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
+
+# step_trial runs one of these steps with its small sizes. It undoes the gate's settings, which -long does not have.
+step_trial() {
+  is_trial=true
+  unset CGO_ENABLED GORACE GOGC MALLOC_MMAP_THRESHOLD_ MALLOC_TRIM_THRESHOLD_
+  "step_$1"
+}
 
 # size prints its first argument. In a trial it prints the second one, or else a hundredth of the first.
 size() {
@@ -17,7 +24,7 @@ size() {
   fi
 }
 
-# verbose takes flags for go test, and prints what the tests log. A trial runs two steps at a time, so it leaves out the
+# verbose takes flags for go test, and prints what the tests log. A trial may run beside other steps, so it leaves out the
 # tests that disturb others.
 verbose() {
   test_only -v -timeout 0 -skip "$(size '^$' "$machine_tests")" "$@" | grep --line-buffered -Ev '^ *=== |^ +--- PASS'
@@ -64,20 +71,21 @@ step_torture() {
   .ci/jitter -v -timeout 0 ./stream/streamtest -run TestTortureRaisesNoFalseAlarm -long -scale "$(size 5000 5)" | require_tests
 }
 
-step_race_jobs() { race ./stream/job -skip "$exhaustive|$backlogs"; }
-step_race_links() { race ./stream/cluster -run "$link_tests"; }
-step_race_tools() { race -skip "$exhaustive" ./cmd/... ./internal/tool/...; }
+step_fuzzing() {
+  local dir failed=0
+  for dir in $(with_fuzz_targets); do
+    echo "$dir"
+    (step_fuzz "$dir") || failed=1
+  done
+  return "$failed"
+}
 
 step_leakprofile() { GOEXPERIMENT=goroutineleakprofile test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 
-step_programs() {
-  test_only -timeout 0 ./cmd/runnel -long -scale "$(size 1)"
-  lint_module bench/peers
-  go test -C bench/peers -vet=off ./...
-  (cd bench/peers && test_only -timeout 0 . -run TestFlinkRows -flink)
-}
+step_command() { test_only -timeout 0 ./cmd/runnel -long -scale "$(size 1)"; }
+step_flink() { (cd bench/peers && test_only -timeout 0 . -run TestFlinkRows -flink); }
 
 # At this scale, every operation of a history is followed by an image.
 step_journal() {
@@ -166,7 +174,6 @@ step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestBesideTheRelease 1 -upgrade; }
 
 step_largejobs() { RUNNEL_TEST_FORM=short verbose ./stream/{job,cron} -long="$(size true false)"; }
-step_largestates() { RUNNEL_TEST_FORM=short verbose ./stream/state -run "$large_states" -long="$(size true false)"; }
 step_windows() { long tests/streams . 1:0.1 -streams; }
 
 # The third round is the first that kills a broker.
@@ -250,6 +257,16 @@ step_architectures() {
   export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
   GOARCH=386 "${run[@]}"
   GOARCH=arm64 "${run[@]}" -exec qemu-aarch64
+}
+
+# The Windows build, under Wine: the short form of the storage, then the long tests on real files, and kills.
+step_wine() {
+  .ci/wine -timeout 1h ./internal/storage/vfs ./index ./log ./stream ./stream/tests/engine
+  .ci/wine -timeout 1h ./stream/tests/engine -long -scale 0.1 -skip Finished \
+    -run 'Backup|Retention|Compact|Delete[dRT]|Topic|Reopen|Close|Locked|Verify.*Healthy' | require_tests
+  cd tests
+  ../.ci/wine -timeout 1h ./crash -long -scale 0.1 \
+    -run 'TestKill$|TestBankKill$|TestQueueKill|TestQueuePoisonKills|TestLock' | require_tests
 }
 
 # The test uses no network, so the module cache has to be complete first.

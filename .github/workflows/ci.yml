@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    # Each night, the gate runs all its groups. Go and the runners also change without a commit.
+    # Each night, the gate runs all its steps. Go and the runners also change without a commit.
     - cron: "17 4 * * *"
   workflow_dispatch:
 
@@ -23,7 +23,7 @@ env:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 360 # for -all; the gate has its own deadline
     # The gate needs Debian's packages and root. Its crash tests mount file systems on loop devices, and its tests of
     # kills leave orphaned processes, which --init collects.
     container:

@@ -5,6 +5,6 @@
 // the working tree. That needs git, and no network: dependencies come from the module cache, which "go mod tidy" fills.
 //
 // The short form checks the pages under docs/: their Go examples compile, their relative links resolve, and the
-// tests that they cite exist. It checks the manual's unit, image and manifests, and runs the scripts that keep the nested
-// modules in step with the engine.
+// tests that they cite exist. It checks the manual's unit, image and manifests. It runs the scripts that keep the nested
+// modules in step with the engine, and the gate with made-up steps.
 package install

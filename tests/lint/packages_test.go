@@ -154,10 +154,10 @@ func (p *pkg) importedNames(function token.Pos, bodies map[token.Pos]ast.Node) m
 func TestRulesFollowTheRig(t *testing.T) {
 	sources := map[string]string{
 		rigDir + "/rig.go": `package rig
-			import ("testing/synctest"; "time"; "` + kitPath + `")
+			import ("testing/synctest"; "time")
 			type Dir struct{}
 			func (Dir) Wait() { time.Sleep(1) }
-			func InBubble(fn func()) { kit.Slow(nil); synctest.Test(nil, fn) }`,
+			func InBubble(fn func()) { synctest.Test(nil, fn) }`,
 		"stream/tests/engine/a_test.go": `package engine_test
 			import "` + module + "/" + rigDir + `"
 			func TestA() { rig.InBubble(func() { rig.Dir{}.Wait() }) }
@@ -166,7 +166,6 @@ func TestRulesFollowTheRig(t *testing.T) {
 	findings := checkPackages(t, sources)
 	kit.Eq(t, "findings", len(findings), 1)
 	kit.Contains(t, findings[0], "TestB sleeps")
-	kit.Eq(t, "tests with a long form", longForms(t, sources), map[string][]string{"stream/tests/engine": {"TestA"}})
 }
 
 // The rules that span files find what they are for, and nothing else.

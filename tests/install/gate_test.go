@@ -1,0 +1,124 @@
+//go:build linux
+
+package install
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// madeUpSteps stands for gate.sh. A test appends the steps that do more than pass.
+const madeUpSteps = `
+for name in test short vet staticcheck machine crash crash_race sabotage race long fuzz; do
+  eval "step_$name() { :; }"
+done
+`
+
+// newGate returns a project with the gate's own scripts, and with a last commit that changes the processor.
+func newGate(t *testing.T, steps string) project {
+	p := newProject(t)
+	t.Setenv("BASE", "")
+	for _, script := range []string{".ci/run", ".ci/steps/choice.sh", ".ci/steps/long.sh"} {
+		p.write(script, readFile(t, script))
+	}
+	kit.Check(t, os.Chmod(filepath.Join(p.dir, ".ci/run"), 0o755))
+	p.write(".ci/steps/gate.sh", madeUpSteps+steps)
+	for _, top := range strings.Fields("log index txn group internal stream cmd examples bench") {
+		p.write(top+"/x/x_test.go", "")
+	}
+	p.commit()
+	p.write("internal/processor/loop.go", "")
+	p.commit()
+	return p
+}
+
+// gate runs the gate, and returns its output with single spaces, and whether it has passed.
+func (p project) gate(args ...string) (output string, hasPassed bool) {
+	cmd := exec.CommandContext(p.t.Context(), ".ci/run", args...)
+	cmd.Dir = p.dir
+	out, err := cmd.CombinedOutput()
+	p.t.Logf("%s", out)
+	return strings.Join(strings.Fields(string(out)), " "), err == nil
+}
+
+func (p project) wantSteps(want string) {
+	p.t.Helper()
+	got, _ := p.gate("-l")
+	kit.Eq(p.t, "steps", got, strings.TrimSpace("test short vet staticcheck "+want))
+}
+
+const processorSteps = "crash race:stream/state long:stream/state crash_race sabotage"
+
+// The changed packages alone choose the steps, whether they are committed, edited, new or moved away.
+func TestGateFollowsTheChange(t *testing.T) {
+	p := newGate(t, "")
+	p.wantSteps(processorSteps)
+
+	p.write("docs/page.md", "")
+	p.write("internal/processor/README.md", "")
+	p.commit()
+	p.wantSteps("")
+	t.Setenv("BASE", "HEAD~2")
+	p.wantSteps(processorSteps)
+
+	t.Setenv("BASE", "HEAD")
+	p.write("examples/x/testdata/program/main.go", "")
+	p.wantSteps("race:examples/x")
+	p.commit()
+	p.git("mv", "internal/processor/loop.go", "docs/loop.txt")
+	p.write("internal/processor/doc.go", "")
+	p.wantSteps(processorSteps)
+
+	t.Setenv("BASE", "")
+	kit.Check(t, os.RemoveAll(filepath.Join(p.dir, ".git")))
+	all, _ := p.gate("-all", "-l")
+	p.wantSteps(strings.TrimPrefix(all, "test short vet staticcheck "))
+}
+
+// A step fails at its first error, and that fails the gate without stopping the other steps.
+func TestGateReportsAFailure(t *testing.T) {
+	output, hasPassed := newGate(t, `step_race() { echo "racing $1"; false; true; }`).gate()
+	kit.Eq(t, "passed", hasPassed, false)
+	kit.Contains(t, output, "racing stream/state", "race:stream/state FAILED", "sabotage ok", "total FAILED", "Nothing is owed.")
+}
+
+// Steps for which no time is left do not fail the gate. It ends with the command that runs them, which has no limit.
+func TestGateNamesWhatIsOwed(t *testing.T) {
+	p := newGate(t, "last_start=0")
+	output, hasPassed := p.gate()
+	kit.Eq(t, "passed", hasPassed, true)
+	_, owed, _ := strings.Cut(output, "To run them: .ci/run ")
+	kit.Eq(t, "owed", owed, "short vet staticcheck "+processorSteps)
+
+	output, hasPassed = p.gate(strings.Fields(owed)...)
+	kit.Eq(t, "passed", hasPassed, true)
+	kit.Contains(t, output, "short ok", "sabotage ok", "Nothing is owed.")
+}
+
+// At the deadline, a step is stopped with its processes. It is owed, unless it has shown a failure or is the README's command.
+func TestGateStopsAtItsDeadline(t *testing.T) {
+	// Time is virtual: the deadline comes when a step hangs. That step keeps the gate's output open, so the test ends only if it is stopped.
+	const hanging = `
+		mkfifo pipe; exec 3>&1
+		sleep() { read -r <pipe; }
+		wait() { builtin wait "$@"; SECONDS=$deadline; }
+		hang() { echo >pipe; tail -f /dev/null; }
+	`
+	for _, c := range []struct {
+		step, line string
+		passes     bool
+	}{
+		{"step_race() { hang; }", "race:stream/state owed stopped", true},
+		{"step_race() { echo 'WARNING: DATA RACE'; hang; }", "race:stream/state FAILED stopped", false},
+		{"step_test() { hang; }", "test owed stopped", false},
+	} {
+		output, hasPassed := newGate(t, hanging+c.step).gate()
+		kit.Contains(t, output, c.line)
+		kit.Eq(t, "passed with "+c.step, hasPassed, c.passes)
+	}
+}
