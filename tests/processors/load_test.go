@@ -199,7 +199,7 @@ func (l *load) probeAt(in *instance, at time.Time) {
 // awaitProbes waits until an instance shows all probes so far.
 func (l *load) awaitProbes(in *instance) {
 	for shard, customer := range l.site.probers() {
-		kit.Await(l.site, hangTime, fmt.Sprint(in.name, " shows a new event of shard ", shard), func() bool {
+		l.site.awaitProgress(fmt.Sprint(in.name, " shows a new event of shard ", shard), func() bool {
 			in.requireAlive()
 			total, err := in.total(customer)
 			return err == nil && total >= l.probes
