@@ -14,24 +14,28 @@ always=(test short vet staticcheck)
 engine='go.mod log index txn group stream internal/storage/... internal/base/... internal/kafka internal/client internal/backend
   internal/broker internal/internals internal/owntopic'
 queues='internal/queue/... internal/workers/...'
-crash_tested="$engine $queues internal/copies/... internal/tool/offline internal/processor/... stream/job stream/state tests/crash"
+processors='internal/processor/... stream/state'
+crash_tested="$engine $queues $processors internal/copies/... internal/tool/offline stream/job stream/cron stream/remote stream/wire
+  stream/cluster stream/streamtest tests/crash"
 
 # Pairs of a package, and the further packages that its race detector and its long form cover.
 exercised=(
-  stream/state 'internal/processor/... internal/owntopic'
+  stream/state 'internal/processor/... internal/owntopic internal/client stream'
   internal/queue 'internal/queue/...'
   stream/tests/producer "$engine internal/test/rig"
   stream/tests/consumer "$engine internal/test/rig"
   stream/tests/queue "$engine $queues internal/test/rig internal/test/backendtest"
   stream/tests/engine "$engine internal/copies/... internal/test/rig internal/test/livedir"
-  stream/job "$queues internal/test/backendtest internal/test/storedflows"
-  stream/cluster 'internal/client internal/base/gauge internal/owntopic internal/workers/... internal/test/slowlink'
-  internal/workers/keeper/tests 'internal/workers/...'
-  internal/workers/elected/tests 'internal/workers/...'
+  stream/job "$queues internal/client stream internal/test/backendtest internal/test/storedflows"
+  stream/cron "$queues internal/owntopic"
+  stream/wire 'go.mod internal/broker internal/kafka group txn'
+  stream/cluster 'go.mod stream internal/client internal/base/gauge internal/owntopic internal/workers/... internal/test/slowlink'
+  internal/workers/keeper/tests "$queues"
+  internal/workers/elected/tests "$queues"
   internal/copies/replica/tests 'internal/copies/... stream/remote'
   internal/tool/move/tests 'internal/tool/move'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile'
-  stream/streamtest 'internal/test/history'
+  stream/streamtest "$processors stream stream/job internal/test/history"
   stream/web 'internal/tool/pages'
   cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair'
   bench/internal/versus 'bench bench/internal/... bench/nexmark bench/store bench/systems/...'
@@ -40,20 +44,20 @@ exercised=(
 # Pairs of a suite, and the packages that it covers.
 suites=(
   crash_race "$crash_tested"
-  sabotage "$crash_tested stream/cron stream/streamtest"
-  kafka 'stream/cluster internal/client internal/workers/... internal/tool/move internal/test/realkafka'
-  clients 'stream/wire/... group txn'
+  sabotage "$crash_tested"
+  kafka 'go.mod stream/cluster internal/client internal/workers/... internal/tool/move internal/test/realkafka'
+  clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement'
   outbox 'stream/outbox/...'
-  remote 'stream/remote/... internal/copies/... internal/test/realminio'
+  remote 'go.mod stream/remote/... internal/copies/... cmd/runnel internal/test/realminio'
   browser 'stream/web internal/tool/pages'
-  proxy 'stream/web'
+  proxy 'stream/web internal/tool/pages'
   alerts 'stream/prom docs/operating/alerts.yml'
   demos 'examples/broker examples/dashboard examples/device'
   peers 'bench/peers/... bench/nexmark'
-  trial:processors 'tests/processors'
-  trial:windows 'tests/streams'
-  trial:fleet 'tests/fleet'
-  trial:upgrade 'tests/upgrade'
+  trial:processors "$processors examples/meter tests/processors"
+  trial:streams "$processors tests/streams"
+  trial:fleet 'internal/workers/... tests/fleet'
+  trial:upgrade 'internal/workers/... tests/upgrade'
 )
 
 # with_tests prints the packages that have steps of their own, the lower layers first. The others have a suite.
@@ -126,20 +130,18 @@ steps_for() {
   covering | awk '!seen[$1]++ { print $1 }'
 }
 
-# base prints the commit since which a package counts as changed. It fails if there is none, as in a copy without git.
+# base prints the commit since which a package counts as changed. It fails if there is none, as in a copy without git, or
+# when GitHub names a commit from before a forced push.
 base() {
-  local upstream
+  local fork
   if [ -n "${BASE:-}" ]; then
-    git rev-parse --verify --quiet "$BASE^{commit}" 2>/dev/null && return
-    # This is no error, because GitHub names a missing commit for a new branch and after a forced push.
-    echo "WARNING: BASE=$BASE is no commit of this clone, so the default is used" >&2
-  fi
-  if upstream=$(git merge-base HEAD '@{upstream}' 2>/dev/null) && [ "$upstream" != "$(git rev-parse HEAD)" ]; then
-    echo "$upstream"
+    git rev-parse --verify --quiet "$BASE^{commit}"
+  elif fork=$(.ci/last-on-main) && [ "$fork" != "$(git rev-parse HEAD)" ]; then
+    echo "$fork"
   else
-    git rev-parse --verify --quiet HEAD^ 2>/dev/null
+    git rev-parse --verify --quiet HEAD^
   fi
-}
+} 2>/dev/null
 
 # package_of prints the nearest package above a file, which thus includes its test data and its templates.
 # For a file outside all packages, it prints that file.
@@ -159,8 +161,8 @@ package_of() {
 changes_since() {
   local file
   {
-    git diff -z --name-only --no-renames --relative "$1" -- . ':!*.md'
-    git ls-files -z --others --exclude-standard -- . ':!*.md'
+    git diff -z --name-only --no-renames --relative "$1" -- . ':!*.md' &&
+      git ls-files -z --others --exclude-standard -- . ':!*.md'
   } | while IFS= read -rd '' file; do
     package_of "$file"
   done | sort -u

@@ -286,7 +286,7 @@ step_fuzz() {
   binary=$(mktemp -p "$results")
   export CGO_ENABLED=0 # no target needs it, and each link would take longer
   cd "$1"
-  test_only -c -o "$binary" -tags benchtests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" .
+  test_only -c -o "$binary" -tags benchtests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" . || return
   for target in $(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' ./*_test.go); do
     fuzz "$binary" "$target" || failed=1
   done
@@ -311,6 +311,6 @@ step_crash() {
 
 # The tests bite: each promise that can be broken on purpose is noticed.
 step_sabotage() {
-  in_tests -count=1 -v -tags sabotage ./crash -run TestSabotage | grep -v '^=== '
-  test_only -count=1 -v -tags sabotage ./stream/streamtest -run TestSabotage | grep -v '^=== '
+  in_tests -count=1 -v -tags sabotage ./crash -run TestSabotage | grep --line-buffered -v '^=== '
+  test_only -count=1 -v -tags sabotage ./stream/streamtest -run TestSabotage | grep --line-buffered -v '^=== '
 }

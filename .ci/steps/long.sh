@@ -3,7 +3,7 @@
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
-  fleet leaders keepers deploys upgrade windows processors links forwarders largejobs wipes handovers trickle soak databases
+  fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
   command flink jitter torture leakprofile install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
@@ -174,7 +174,7 @@ step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestBesideTheRelease 1 -upgrade; }
 
 step_largejobs() { RUNNEL_TEST_FORM=short verbose ./stream/{job,cron} -long="$(size true false)"; }
-step_windows() { long tests/streams . 1:0.1 -streams; }
+step_streams() { long tests/streams . 1:0.1 -streams; }
 
 # The third round is the first that kills a broker.
 step_processors() {

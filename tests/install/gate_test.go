@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// madeUpSteps stands for gate.sh. A test appends the steps that do more than pass.
+// madeUpSteps stands for gate.sh and long.sh. A test appends the steps that do more than pass.
 const madeUpSteps = `
-for name in test short vet staticcheck machine crash crash_race sabotage race long fuzz; do
+for name in test short vet staticcheck machine crash crash_race sabotage race long fuzz trial; do
   eval "step_$name() { :; }"
 done
 `
@@ -23,11 +23,12 @@ done
 func newGate(t *testing.T, steps string) project {
 	p := newProject(t)
 	t.Setenv("BASE", "")
-	for _, script := range []string{".ci/run", ".ci/steps/choice.sh", ".ci/steps/long.sh"} {
+	for _, script := range []string{".ci/run", ".ci/steps/choice.sh"} {
 		p.write(script, readFile(t, script))
 	}
 	kit.Check(t, os.Chmod(filepath.Join(p.dir, ".ci/run"), 0o755))
-	p.write(".ci/steps/gate.sh", madeUpSteps+steps)
+	p.write(".ci/steps/gate.sh", "")
+	p.write(".ci/steps/long.sh", madeUpSteps+steps)
 	for _, top := range strings.Fields("log index txn group internal stream cmd examples bench") {
 		p.write(top+"/x/x_test.go", "")
 	}
@@ -48,11 +49,12 @@ func (p project) gate(args ...string) (output string, hasPassed bool) {
 
 func (p project) wantSteps(want string) {
 	p.t.Helper()
-	got, _ := p.gate("-l")
+	got := strings.Join(strings.Fields(run(p.t, p.dir, ".ci/run", "-l")), " ")
 	kit.Eq(p.t, "steps", got, strings.TrimSpace("test short vet staticcheck "+want))
 }
 
-const processorSteps = "crash race:stream/state long:stream/state crash_race sabotage"
+const processorSteps = "crash race:stream/state long:stream/state race:stream/streamtest long:stream/streamtest " +
+	"crash_race sabotage trial:processors trial:streams"
 
 // The changed packages alone choose the steps, whether they are committed, edited, new or moved away.
 func TestGateFollowsTheChange(t *testing.T) {
@@ -74,10 +76,20 @@ func TestGateFollowsTheChange(t *testing.T) {
 	p.write("internal/processor/doc.go", "")
 	p.wantSteps(processorSteps)
 
-	t.Setenv("BASE", "")
-	kit.Check(t, os.RemoveAll(filepath.Join(p.dir, ".git")))
-	all, _ := p.gate("-all", "-l")
-	p.wantSteps(strings.TrimPrefix(all, "test short vet staticcheck "))
+	t.Setenv("BASE", "misspelt")
+	kit.Eq(t, "steps without a base", run(t, p.dir, ".ci/run", "-l"), run(t, p.dir, ".ci/run", "-l", "-all"))
+}
+
+// On a branch, all its commits count, even if it has no upstream.
+func TestGateSeesAWholeBranch(t *testing.T) {
+	p := newGate(t, "")
+	p.git("switch", "--create", "work")
+	for _, file := range []string{"examples/x/x.go", "README.md"} {
+		p.write(file, "")
+		p.commit()
+	}
+	p.wantSteps("race:examples/x")
+	p.wantRefusal("there is no step 'short vet'", ".ci/run", "short vet")
 }
 
 // A step fails at its first error, and that fails the gate without stopping the other steps.
