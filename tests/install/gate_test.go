@@ -61,7 +61,7 @@ func TestGateFollowsTheChange(t *testing.T) {
 	p := newGate(t, "")
 	p.wantSteps(processorSteps)
 
-	p.write("docs/page.md", "")
+	p.write("docs/README.md", "")
 	p.write("internal/processor/README.md", "")
 	p.commit()
 	p.wantSteps("")
