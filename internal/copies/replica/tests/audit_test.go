@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -131,12 +133,11 @@ var harms = map[string]func(store *memstore.Store, name string){
 	"missing": func(store *memstore.Store, name string) { store.Remove(name) },
 }
 
-// eachHarm runs a test for each object of a copy and each harm to it. The machine is open.
+// eachHarm runs a test for each object of a copy and each harm to it. The short form has a fixed quarter of them. The machine is open.
 func eachHarm(t *testing.T, test func(t *testing.T, m *machine, store *memstore.Store, harm func())) {
-	random := kit.Rand(t)
 	for i, count := 0, 1; i < count; i++ {
-		for kind, harm := range harms {
-			if i > 0 && random.IntN(kit.OneIn(4, 1)) > 0 {
+		for j, kind := range slices.Sorted(maps.Keys(harms)) {
+			if i > 0 && (i+j)%kit.OneIn(4, 1) > 0 {
 				continue
 			}
 			runWithStore(t, fmt.Sprint(i, " ", kind), func(t *testing.T, store *memstore.Store) {
@@ -146,7 +147,7 @@ func eachHarm(t *testing.T, test func(t *testing.T, m *machine, store *memstore.
 					objects := store.Objects("")
 					name := objects[min(i, len(objects)-1)].Name
 					t.Log(name)
-					harm(store, name)
+					harms[kind](store, name)
 				})
 			})
 		}
