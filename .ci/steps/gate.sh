@@ -2,8 +2,8 @@
 # shellcheck shell=bash
 
 # test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
-# It fails if a pattern selects no test of a package.
-test_only() { go test -vet=off "$@" | require_tests; }
+# It fails if a pattern selects no test of a package. Beside two other steps, a sound test can exceed the usual timeout of 10 minutes.
+test_only() { go test -vet=off -timeout 40m "$@" | require_tests; }
 
 require_tests() {
   local line status=0
@@ -204,7 +204,7 @@ backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see
 # mapped memory, so the tests run on heap memory. With it, the scenarios of queues run on all backends.
-race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd,benchtests -timeout 40m "$@"; }
+race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd,benchtests "$@"; }
 
 # The short form of a package, with the race detector. Within a package's directory, go test shows each failure at once.
 step_race() {
@@ -229,7 +229,7 @@ further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyP
 
 # The long form of a package. Where that would take most of the gate's time, it has fewer rounds, and a step of -long has all.
 step_long() {
-  local run=(test_only -tags benchtests -timeout 40m -long -skip "$machine_tests")
+  local run=(test_only -tags benchtests -long -skip "$machine_tests")
   export RUNNEL_TEST_FORM=short # no real syncs, since only simulated disks lose power here: see kit.ShortForm
   if [[ $1 == stream* ]]; then
     export CGO_ENABLED=1 # with cgo, the limits of the tests on Go's heap leave no room for pebble's caches
@@ -299,7 +299,7 @@ step_fuzz() {
 # users do: pebble's memory then lies outside Go's heap.
 step_crash() {
   local seed
-  CGO_ENABLED=1 in_tests -v -timeout 40m ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" |
+  CGO_ENABLED=1 in_tests -v ./crash -long -scale 0.5 -skip "$machine_tests|^TestOldDirectories$" |
     grep --line-buffered -v '^ *=== '
   # The models of programs and of processors have had their fixed seeds. These follow from the commit, or are 1 without git.
   seed=$((1 + 16#$(git rev-parse HEAD 2>/dev/null | cut -c 1-8 | grep . || echo 0)))
