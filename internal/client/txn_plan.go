@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -15,6 +17,37 @@ type TxnPlan struct {
 	Topics []string
 	// Group is the group whose offsets the transaction commits, or "".
 	Group string
+	// Unconfirmed is nil unless the writer keeps an account of its commits.
+	Unconfirmed *Unconfirmed
+}
+
+// Unconfirmed is a writer's account of the commits whose markers Kafka may have skipped. The writer stores it in each transaction, and
+// so knows the outcome of a hanging one after Kafka has forgotten it.
+type Unconfirmed struct {
+	// Starts has the offset at which such a commit begins in a partition. Any other transaction that hangs was aborted. If Starts is
+	// nil, nothing is known. Begin deletes the partitions in which no transaction hangs.
+	Starts map[kafka.TopicPartition]int64
+	// IsNeeded is set by Begin if the server can skip markers.
+	IsNeeded bool
+}
+
+// Drop deletes partitions from the account, which may be nil.
+func (u *Unconfirmed) Drop(isSettled func(kafka.TopicPartition) bool) {
+	if u != nil {
+		maps.DeleteFunc(u.Starts, func(tp kafka.TopicPartition, _ int64) bool { return isSettled(tp) })
+	}
+}
+
+// AllTopics returns Topics and those of Unconfirmed, each once.
+func (p TxnPlan) AllTopics() []string {
+	topics := slices.Clone(p.Topics)
+	if p.Unconfirmed != nil {
+		for tp := range p.Unconfirmed.Starts {
+			topics = append(topics, tp.Topic)
+		}
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
 }
 
 type txnPlanKey struct{}

@@ -91,6 +91,9 @@ var (
 // ErrAccessDenied is exported as cluster.ErrAccessDenied. It is a plain error and not an Error, because only a cluster returns it.
 var ErrAccessDenied = errors.New("access denied")
 
+// ErrForgottenTxn is exported as cluster.ErrForgottenTxn. Only a cluster returns it.
+var ErrForgottenTxn = errors.New("a transaction hangs, and Kafka has forgotten its outcome")
+
 // has reports whether any kind in err's tree is of the class.
 func has(err error, c class) bool {
 	switch e := err.(type) {

@@ -109,12 +109,13 @@ func (c *committer) transact(ctx context.Context, b *batch) (offset int64, err e
 		b.isRefused = c.isRefusal(ctx, b, err)
 		return 0, err
 	}
-	txn, err := c.producer.Begin(c.planOf(b).Mark(ctx))
+	plan := c.planOf(b)
+	txn, err := c.producer.Begin(plan.Mark(ctx))
 	if err != nil {
 		b.hasLostProducer = true
 		return 0, err
 	}
-	if offset, err = c.send(ctx, txn, b); err == nil {
+	if offset, err = c.send(ctx, txn, b, plan.Unconfirmed); err == nil {
 		b.outcome, err = c.commitUntilKnown(ctx, txn)
 	}
 	if err == nil {
@@ -158,12 +159,16 @@ func (c *committer) createTopics(ctx context.Context, b *batch) error {
 }
 
 // send puts a batch into a transaction, and returns the offset of its checkpoint. A record that fails also fails the commit.
-func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, error) {
+func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfirmed *client.Unconfirmed) (int64, error) {
 	var output stream.Sender = txn
 	if sabotage.On(sabotage.OutputOutsideTxn) {
 		output = c.host.sender()
 	}
 	callback := b.outputCallback()
+	var starts outputStarts
+	if unconfirmed.IsNeeded {
+		callback = starts.callback(callback)
+	}
 	for i := range b.output {
 		output.Produce(ctx, &b.output[i], callback)
 	}
@@ -175,6 +180,14 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch) (int64, 
 		if err := txn.SendOffsets(c.term.reader.Mark(ctx), c.member.Group(), b.offsets); err != nil {
 			return 0, err
 		}
+	}
+	if unconfirmed.IsNeeded {
+		if len(b.output) > 0 {
+			if err := c.producer.Flush(ctx); err != nil {
+				return 0, err
+			}
+		}
+		b.checkpoint.Unconfirmed = starts.after(unconfirmed)
 	}
 
 	record.Key = []byte(form.CheckpointKey)

@@ -2,6 +2,8 @@ package processor
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -9,11 +11,25 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // A Kafka broker's crash can leave a transaction hanging: open in a partition, although its coordinator has ended it. In the state topic
 // or the group's offsets it would block the start of a term, and in an output the next commit would publish its records.
+//
+// Kafka tells only the next producer how a transaction has ended. So each checkpoint says where the committed output begins. Nothing can
+// vouch for a transaction in the state topic itself, so an owner leaves Kafka's memory alone while that topic is away.
+
+// takeOver creates the owner's producer, which fences the last owner.
+func (o *owner) takeOver(ctx context.Context) (stream.Producer, error) {
+	if !o.host.isEmbedded {
+		if _, err := o.host.source.End(ctx); err != nil && !errors.Is(err, stream.ErrUnknownTopic) { // the load explains that error
+			return nil, err
+		}
+	}
+	return o.host.client.NewProducer(ctx, o.transactionalConfig())
+}
 
 // loadPastHangingTxns ends the hanging transactions of earlier terms, and loads the state.
 func (o *owner) loadPastHangingTxns(ctx context.Context) error {
@@ -50,11 +66,47 @@ func (o *owner) abortAbandonedTxns(ctx context.Context) {
 	}
 }
 
-// planOf names the topics in which the producer ends its hanging transactions before a batch. A term's first batch also covers the
-// earlier outputs, because Kafka tells only the next owner how a transaction has ended.
+// planOf says where the producer ends its hanging transactions before a batch. A term's first batch also covers the earlier outputs.
 func (c *committer) planOf(b *batch) client.TxnPlan {
-	if c.hasCommitted {
-		return client.TxnPlan{Topics: b.outputTopics}
+	plan := client.TxnPlan{
+		Partitions:  []stream.TopicPartition{c.host.source.Partition()},
+		Topics:      b.outputTopics,
+		Unconfirmed: &client.Unconfirmed{Starts: c.store.Mark().Checkpoint.Unconfirmed.ByPartition()},
 	}
-	return client.TxnPlan{Topics: slices.Concat(b.outputTopics, b.checkpoint.Outputs)}
+	if !c.hasCommitted {
+		plan.Topics = slices.Concat(b.outputTopics, b.checkpoint.Outputs)
+	}
+	return plan
+}
+
+// outputStarts collects the offset at which a transaction's output begins in each partition. It is safe for concurrent use.
+type outputStarts struct {
+	mu      sync.Mutex
+	offsets map[stream.TopicPartition]int64
+}
+
+// callback returns a producer's callback that also calls next, which may be nil.
+func (s *outputStarts) callback(next func(stream.Receipt, error)) func(stream.Receipt, error) {
+	s.offsets = map[stream.TopicPartition]int64{}
+	return func(r stream.Receipt, err error) {
+		if next != nil {
+			next(r, err)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
+		if _, isKnown := s.offsets[tp]; !isKnown && err == nil {
+			s.offsets[tp] = r.Offset
+		}
+	}
+}
+
+// after returns the Unconfirmed of a checkpoint, given what is left of the last. All callbacks must have run.
+func (s *outputStarts) after(left *client.Unconfirmed) form.Starts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[stream.TopicPartition]int64{}
+	maps.Copy(all, left.Starts)
+	maps.Copy(all, s.offsets)
+	return form.StartsOf(all)
 }

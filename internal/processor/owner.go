@@ -40,7 +40,7 @@ type owner struct {
 
 // runTerms runs terms until the instance should leave the election.
 func (o *owner) runTerms(ctx context.Context) (err error) {
-	o.producer, err = o.host.client.NewProducer(ctx, o.transactionalConfig())
+	o.producer, err = o.takeOver(ctx)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,10 @@ import (
 // ErrAccessDenied means that the cluster refused the credentials, or that its ACLs forbid the operation.
 var ErrAccessDenied = keeper.ErrAccessDenied
 
+// ErrForgottenTxn means that a transaction of the producer hangs in a partition, and Kafka no longer knows whether it was committed.
+// Only a client with Options.StopAtForgottenTxn returns it. Its text says what an operator must do.
+var ErrForgottenTxn = kafka.ErrForgottenTxn
+
 var (
 	errConnect    = errors.New("cannot connect")
 	errNoResponse = errors.New("no response from the broker")

@@ -25,6 +25,7 @@ type topicMetadata struct {
 	id      [16]byte
 	leaders []int32 // by partition; -1: there is none
 	epochs  []int32 // of the leaders; -1: unknown
+	inSync  []int   // how many replicas are in sync
 }
 
 // metadata holds existing topics by name.
@@ -51,6 +52,11 @@ func (m metadata) leader(tp stream.TopicPartition) int32 {
 }
 
 func (m metadata) lacksLeader(tp stream.TopicPartition) bool { return m.leader(tp) < 0 }
+
+// hasSpareReplica reports whether another replica could take over from a partition's leader.
+func (m metadata) hasSpareReplica(tp stream.TopicPartition) bool {
+	return m.check(tp) == nil && m[tp.Topic].inSync[tp.Partition] > 1
+}
 
 // partitions returns all partitions, by topic and number.
 func (m metadata) partitions() (tps []stream.TopicPartition) {
@@ -96,13 +102,15 @@ func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (met
 		// A partition with an error counts as one without a leader, so that the others stay usable.
 		leaders := slices.Repeat([]int32{-1}, len(t.Partitions))
 		epochs := slices.Clone(leaders)
+		inSync := make([]int, len(leaders))
 		for _, p := range t.Partitions {
 			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(leaders) {
 				leaders[p.Partition] = p.Leader
 				epochs[p.Partition] = p.LeaderEpoch
+				inSync[p.Partition] = len(p.ISR)
 			}
 		}
-		m[name] = topicMetadata{t.TopicID, leaders, epochs}
+		m[name] = topicMetadata{t.TopicID, leaders, epochs, inSync}
 	}
 	return m, nil
 }

@@ -80,6 +80,14 @@ type Options struct {
 	// On a slow link, requests are smaller than either limit.
 	MaxRequestBytes int
 
+	// StopAtForgottenTxn leaves a hanging transaction to an operator if Kafka has forgotten its outcome. A transactional or named
+	// producer then fails with ErrForgottenTxn when it writes to that partition, and Process returns the error. The producer also
+	// starts no transaction while one of its commits may lack a marker. It needs Read on the topics that it writes to.
+	//
+	// By default the producer aborts such a transaction and logs an error, so ReadCommitted consumers may miss committed records. A
+	// processor knows the outcome in its outputs from its own state, and stops only at a transaction in its state topic.
+	StopAtForgottenTxn bool
+
 	// SkipVersionCheck has no effect, since Connect accepts brokers of every version.
 	SkipVersionCheck bool
 

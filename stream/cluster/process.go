@@ -43,7 +43,7 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 
 	loop := client.Process{
 		Driver: driver, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
-		Permanent:   []error{ErrAccessDenied, kafka.ErrUnsupported},
+		Permanent:   []error{ErrAccessDenied, ErrForgottenTxn, kafka.ErrUnsupported},
 		IsOnCluster: true,
 		Logger:      c.options.Logger, Notices: &c.notices, Group: cfg.Consumer.Group, ID: kafka.Printable(cfg.Producer.TransactionalID),
 		MaxRecords: client.PollLimit(cfg.MaxRecords), TxnTimeout: driver.producer.config.TransactionTimeout,

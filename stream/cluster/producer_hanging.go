@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -17,9 +18,6 @@ import (
 // marker ends it too, so a commit would publish aborted records. Therefore a producer looks for such a transaction before it first
 // writes to a partition after a takeover, an abort or an outage. It supplies the missing marker by an empty transaction, which takes
 // no right beyond its own. The marker is a commit if the transaction is known to be committed, and otherwise an abort.
-
-// slowCommit is how long a commit may take before it counts as having met an outage.
-const slowCommit = time.Second
 
 // topicPatience is how long a transaction waits for the answers of partitions that it may not need.
 const topicPatience = 3 * time.Second
@@ -41,6 +39,9 @@ func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
 	}
 	defer s.busy.Unlock()
 
+	if plan.Unconfirmed != nil {
+		s.outcomes.stored = maps.Clone(plan.Unconfirmed.Starts)
+	}
 	targets := targetsOf(plan.Partitions...)
 	if plan.Group != "" {
 		targets = append(targets, txnTarget{group: plan.Group})
@@ -48,22 +49,29 @@ func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
 	if err := s.endHanging(ctx, targets); err != nil {
 		return err
 	}
-	for _, topic := range plan.Topics {
-		s.prepareTopic(ctx, topic)
+	for _, topic := range plan.AllTopics() {
+		if err := s.prepareTopic(ctx, topic); isAny(err, kafka.ErrUnknownTopic, ErrAccessDenied) {
+			plan.Unconfirmed.Drop(func(tp stream.TopicPartition) bool { return tp.Topic == topic })
+		}
 	}
+	if plan.Unconfirmed == nil {
+		return nil
+	}
+	plan.Unconfirmed.Drop(func(tp stream.TopicPartition) bool { return !s.outcomes.mayHang(txnTarget{tp: tp}, s.id) })
+	plan.Unconfirmed.IsNeeded, _ = s.maySkipMarkers(ctx)
 	return nil
 }
 
-// prepareTopic ends the hanging transactions in the partitions of a topic that have a leader. It ignores errors, since the transaction
-// may need only other partitions, and checks each one again that it does need.
-func (s *txnSession) prepareTopic(ctx context.Context, topic string) {
+// prepareTopic ends the hanging transactions in the partitions of a topic that have a leader. Its error need not stop the transaction,
+// which may need only other partitions, and checks each one again that it does need.
+func (s *txnSession) prepareTopic(ctx context.Context, topic string) error {
 	cached, err := s.producer.client.topicAfter(ctx, topic, nil)
 	if err != nil {
-		return
+		return err
 	}
 	m := metadata{topic: cached.topicMetadata}
 	led := slices.DeleteFunc(m.partitions(), m.lacksLeader)
-	_ = s.endHangingWithin(ctx, topicPatience, targetsOf(led...))
+	return s.endHangingWithin(ctx, topicPatience, targetsOf(led...))
 }
 
 // endHanging ends the producer's hanging transactions in the targets. busy is held, and the coordinator has no open transaction.
@@ -150,7 +158,19 @@ func (s *txnSession) findSuspects(ctx context.Context, targets []txnTarget) (sus
 		}
 		suspects = append(suspects, found...)
 	}
-	return suspects, nil
+	return suspects, s.checkNotForgotten(suspects)
+}
+
+// checkNotForgotten asks the operator about a transaction with an unknown outcome, if the options say so.
+func (s *txnSession) checkNotForgotten(suspects []suspect) error {
+	i := slices.IndexFunc(suspects, func(h suspect) bool { return h.isForgotten })
+	if i < 0 || !s.producer.client.options.StopAtForgottenTxn {
+		return nil
+	}
+	h := suspects[i]
+	return fmt.Errorf("%w: that of id %s at offset %d of %s; read its records with ReadUncommitted, and if it had been committed, "+
+		"send them again with another producer; then call Admin.AbortTransaction for producer %d, or %s",
+		ErrForgottenTxn, kafka.Printable(s.name), h.start, h.tp, s.id.id, hangingAdvice(h.tp))
 }
 
 func (s *txnSession) unseenSuspect(target txnTarget) suspect {
@@ -165,7 +185,8 @@ func (s *txnSession) findByProducers(ctx context.Context, tps []stream.TopicPart
 			target := txnTarget{tp: p.TopicPartition}
 			suspects = append(suspects, suspect{
 				txnTarget: target, isSeen: true, start: p.TxnStart,
-				wasCommitted: s.outcomes.wasCommitted(target, p.Epoch), isForgotten: s.outcomes.isForgotten(target, p.Epoch),
+				wasCommitted: s.outcomes.wasCommitted(target, p.Epoch) || s.outcomes.hasStored(target.tp, p.TxnStart),
+				isForgotten:  s.outcomes.isForgotten(target, p.Epoch),
 			})
 		}
 	}
@@ -186,7 +207,9 @@ func (s *txnSession) findByOffsets(ctx context.Context, tps []stream.TopicPartit
 		if stable[tp].Offset >= ends[tp].Offset {
 			continue
 		}
-		suspects = append(suspects, s.unseenSuspect(txnTarget{tp: tp}))
+		h := s.unseenSuspect(txnTarget{tp: tp})
+		h.wasCommitted = h.wasCommitted || s.outcomes.hasStored(tp, stable[tp].Offset)
+		suspects = append(suspects, h)
 		s.warnOfRights(tp)
 	}
 	return suspects, nil
@@ -258,15 +281,26 @@ func (s *txnSession) confirmEnded(ctx context.Context, h suspect) error {
 	return nil
 }
 
-// guardPartitions keeps the transaction from committing aborted records in the partitions that it is about to add. Once it has
-// started, the only marker to be had is its own, so it must then be aborted. The session's lock is held.
-func (t *transaction) guardPartitions(ctx context.Context, tps []stream.TopicPartition) error {
+// guardStart ends the hanging transactions in the targets, unless the transaction has started. With Options.StopAtForgottenTxn it also
+// insists on the markers of all earlier commits, since Kafka would take the outcome of this transaction for theirs. The session's lock is
+// held.
+func (t *transaction) guardStart(ctx context.Context, targets ...txnTarget) error {
 	s := t.producer.session
-	if err := cmp.Or(t.lost, s.checkFenced()); err != nil {
+	if err := cmp.Or(t.lost, s.checkFenced()); err != nil || t.started {
 		return err
 	}
-	if !t.started {
-		return s.endHanging(ctx, targetsOf(tps...))
+	if t.producer.client.options.StopAtForgottenTxn {
+		targets = append(targets, s.outcomes.unconfirmedCommits()...)
+	}
+	return s.endHanging(ctx, targets)
+}
+
+// guardPartitions keeps the transaction from deciding an earlier one in the partitions that it is about to add. Once it has started, the
+// only marker to be had is its own. So it must then be aborted, and the abort ends the earlier one. The session's lock is held.
+func (t *transaction) guardPartitions(ctx context.Context, tps []stream.TopicPartition) error {
+	s := t.producer.session
+	if err := t.guardStart(ctx, targetsOf(tps...)...); err != nil || !t.started {
+		return err
 	}
 
 	targets, err := s.unchecked(ctx, targetsOf(tps...))
@@ -277,34 +311,16 @@ func (t *transaction) guardPartitions(ctx context.Context, tps []stream.TopicPar
 	if err != nil {
 		return err
 	}
-	var aborted []stream.TopicPartition
+	var hanging []stream.TopicPartition
 	for _, h := range suspects {
-		if h.isSeen && !h.wasCommitted {
-			aborted = append(aborted, h.tp)
+		if h.isSeen {
+			hanging = append(hanging, h.tp)
 		}
 	}
-	if len(aborted) == 0 {
+	if len(hanging) == 0 {
 		return nil
 	}
-	refusal := t.fail(fmt.Errorf("%w: Kafka has left an aborted transaction of this producer hanging in %v, which a commit would "+
-		"publish; abort, and try again", kafka.ErrTxnAborted, aborted))
-	_ = t.extend(ctx, func() error { return t.requestPartitions(ctx, aborted) }) // or else the next transaction finds it again
-	return refusal
-}
-
-// checkMarkers follows a commit. If that has met an outage, it supplies the missing markers now, since a later instance may not learn
-// the outcome. The session's lock is held.
-func (t *transaction) checkMarkers(ctx context.Context) {
-	if time.Since(t.commitBegan) < slowCommit {
-		t.outcome.hasMarkers = true
-		return
-	}
-	s := t.producer.session
-	var targets []txnTarget
-	for target, outcome := range s.outcomes.byTarget {
-		if outcome == t.outcome {
-			targets = append(targets, target)
-		}
-	}
-	_ = s.endHanging(ctx, targets) // the next write to each target tries again
+	t.obstacles = append(t.obstacles, targetsOf(hanging...)...)
+	return t.fail(fmt.Errorf("%w: Kafka has left an earlier transaction of this producer hanging in %v, which would share the "+
+		"outcome of this one; abort, and try again", kafka.ErrTxnAborted, hanging))
 }

@@ -28,21 +28,24 @@ type skipper struct {
 	client stream.Client
 	log    kit.Log
 
-	mu        sync.Mutex
-	id        int64
-	epoch     int16
-	state     string
-	added     []string         // to the open transaction
-	written   []string         // by it
-	hanging   map[string]int16 // the epochs, by topic
-	skipped   []string         // by the next end of a transaction
-	endings   []string         // how the hanging transactions have ended
-	isDenied  bool             // DescribeProducers
-	isSlow    bool             // the next end of a transaction
-	questions int
+	mu         sync.Mutex
+	id         int64
+	epoch      int16
+	state      string
+	added      []string         // to the open transaction
+	written    []string         // by it
+	hanging    map[string]int16 // the epochs, by topic
+	skipped    []string         // by the next end of a transaction
+	endings    []string         // how the hanging transactions have ended
+	isDenied   bool             // DescribeProducers
+	isSlow     bool             // the next end of a transaction
+	away       string           // a topic whose leader cannot be asked
+	start      int64            // of the hanging transactions
+	questions  int
+	offsetAsks int // requests for a stable offset
 }
 
-func withSkipper(t *testing.T, test func(s *skipper)) {
+func withSkipper(t *testing.T, o cluster.Options, test func(s *skipper)) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		s := &skipper{T: t, hanging: map[string]int16{}}
 		k.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -51,7 +54,8 @@ func withSkipper(t *testing.T, test func(s *skipper)) {
 			time.Sleep(delay)
 			return resp, nil, resp != nil
 		})
-		s.client = connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, Logger: s.log.Logger()})
+		o.Dial, o.Logger = dial, s.log.Logger()
+		s.client = connect(t, k.ListenAddrs(), o)
 		for _, topic := range []string{"in", "a", "b"} {
 			create(t, s.client, topic, 1)
 		}
@@ -93,7 +97,13 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 		}
 	case *kmsg.DescribeProducersRequest:
 		return s.describeProducers(r.Topics[0].Topic), 0
+	case *kmsg.OffsetFetchRequest:
+		if _, hangs := s.hanging["offsets"]; hangs && r.RequireStable {
+			pending := []kmsg.OffsetFetchResponseTopicPartition{{ErrorCode: kerr.UnstableOffsetCommit.Code}}
+			return &kmsg.OffsetFetchResponse{Version: r.Version, Topics: []kmsg.OffsetFetchResponseTopic{{Topic: "in", Partitions: pending}}}, 0
+		}
 	case *kmsg.ListOffsetsRequest:
+		s.offsetAsks += int(r.IsolationLevel)
 		if _, hangs := s.hanging[r.Topics[0].Topic]; hangs && r.IsolationLevel == 1 {
 			return &kmsg.ListOffsetsResponse{Version: r.Version, Topics: []kmsg.ListOffsetsResponseTopic{
 				{Topic: r.Topics[0].Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, 1)},
@@ -132,7 +142,12 @@ func (s *skipper) describeProducers(topic string) kmsg.Response {
 	s.questions++
 	var p kmsg.DescribeProducersResponseTopicPartition
 	if epoch, hangs := s.hanging[topic]; hangs {
-		p.ActiveProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{{ProducerID: s.id, ProducerEpoch: int32(epoch)}}
+		p.ActiveProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
+			{ProducerID: s.id, ProducerEpoch: int32(epoch), CurrentTxnStartOffset: s.start},
+		}
+	}
+	if topic == s.away {
+		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.NotLeaderForPartition.Code}
 	}
 	if s.isDenied {
 		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code}
@@ -235,6 +250,15 @@ func TestSkippedMarker(t *testing.T) {
 			kit.Check(s, beginIn(s, p, "a", "b").Commit(s.Context()))
 			s.wantEndings("b Abort")
 		},
+		"of a commit, found by an open transaction": func(s *skipper) {
+			s.skip("b")
+			kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
+			tx := beginIn(s, s.producer("id"), "a")
+			_, err := tx.ProduceSync(s.Context(), &stream.Record{Topic: "b", Key: []byte("k")})
+			kit.Is(s, err, stream.ErrTxnAborted)
+			kit.Check(s, tx.Abort(s.Context()))
+			s.wantEndings("b Commit")
+		},
 		"of a named producer": func(s *skipper) {
 			s.leaveAborted("runnel.name.n", "a", "_runnel_sequences")
 			p := newProducer(s, s.client, stream.ProducerConfig{Name: "n"})
@@ -272,17 +296,121 @@ func TestSkippedMarker(t *testing.T) {
 			kit.Advance(time.Minute)
 			s.wantEndings("a Commit")
 		},
+		"of a processor's output, after a crash loop": func(s *skipper) {
+			s.crashLoop(0)
+			s.wantEndings("a Commit")
+		},
+		"of a processor's aborted output, after a crash loop": func(s *skipper) {
+			s.crashLoop(1)
+			s.wantEndings("a Abort")
+			kit.Eq(s, "errors", s.log.Count("forgotten"), 0)
+		},
 		"is looked for once": func(s *skipper) {
 			for instance := range 2 {
 				p := s.producer("id")
 				for range 3 {
 					kit.Check(s, beginIn(s, p, "a", "b").Commit(s.Context()))
 				}
-				s.locked(func() { kit.Eq(s, "questions", s.questions, 2*instance) })
+				s.locked(func() { kit.Eq(s, "questions", s.questions+s.offsetAsks, 2*instance) })
 			}
 		},
 	} {
-		t.Run(name, func(t *testing.T) { withSkipper(t, test) })
+		t.Run(name, func(t *testing.T) { withSkipper(t, cluster.Options{ReplicationFactor: 3}, test) })
+	}
+}
+
+// crashLoop leaves a processor's transaction hanging in "a", where its committed output has offset 0. It then starts the processor twice
+// while that topic is away, and once after it is back.
+func (s *skipper) crashLoop(start int64) {
+	copyByProcessor(s.T, s.client, "g")
+	s.locked(func() { s.hanging["a"], s.start = s.epoch, start })
+	for _, away := range []string{"a", "a", ""} {
+		s.locked(func() { s.away = away })
+		p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
+		stop := streamtest.Go(s, p.Run)
+		kit.Advance(time.Minute)
+		stop()
+	}
+}
+
+// With one replica, even a quick commit may lack a marker, which the next abort would replace. (D1)
+func TestSkippedMarkerOfAQuickCommit(t *testing.T) {
+	for _, skipped := range []string{"a", "offsets", "none"} {
+		t.Run(skipped, func(t *testing.T) {
+			withSkipper(t, cluster.Options{ReplicationFactor: 1}, func(s *skipper) {
+				tx := beginIn(s, s.producer("id"), "a")
+				kit.Check(s, tx.SendOffsets(s.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {}}))
+				s.skip(skipped)
+				kit.Check(s, tx.Commit(s.Context()))
+				if skipped != "none" {
+					s.wantEndings(skipped + " Commit")
+					return
+				}
+				s.locked(func() { kit.Eq(s, "questions, and those for offsets", fmt.Sprint(s.questions, s.offsetAsks), "0 1") })
+			})
+		})
+	}
+}
+
+func TestStopAtForgottenTxn(t *testing.T) {
+	forget := func(s *skipper) {
+		s.leaveAborted("id", "a")
+		kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
+	}
+	for name, test := range map[string]func(s *skipper){
+		"stops a producer until the operator has acted": func(s *skipper) {
+			forget(s)
+			p := s.producer("id")
+			for _, earlier := range [][]string{nil, {"b"}} {
+				tx := beginIn(s, p, earlier...)
+				_, err := tx.ProduceSync(s.Context(), &stream.Record{Topic: "a", Key: []byte("k")})
+				kit.Says(s, err, cluster.ErrForgottenTxn, "Admin.AbortTransaction")
+				kit.Check(s, tx.Abort(s.Context()))
+			}
+			s.wantEndings()
+			s.locked(func() { delete(s.hanging, "a") })
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+		},
+		"stops Process": func(s *skipper) {
+			forget(s)
+			fill(s, s.client, tp("in", 0), 0, 1)
+			config := stream.ProcessConfig{
+				Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest},
+				Producer: stream.ProducerConfig{TransactionalID: "id"},
+			}
+			ctx, cancel := context.WithTimeout(s.Context(), hang)
+			defer cancel()
+			kit.Is(s, s.client.Process(ctx, config, func(ctx context.Context, tx stream.Txn, _ []stream.Record) error {
+				tx.Produce(ctx, &stream.Record{Topic: "a", Key: []byte("k")}, nil)
+				return nil
+			}), cluster.ErrForgottenTxn)
+		},
+		"does not stop at a known abort": func(s *skipper) {
+			s.leaveAborted("id", "a")
+			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
+			s.wantEndings("a Abort")
+		},
+		"does not stop a processor": func(s *skipper) {
+			s.crashLoop(1)
+			s.wantEndings("a Abort")
+		},
+		"lets no abort follow a commit without its marker": func(s *skipper) {
+			p := s.producer("id")
+			s.skip("a")
+			s.locked(func() { s.isSlow, s.away = true, "a" })
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+			tx := beginIn(s, p)
+			_, err := tx.ProduceSync(s.Context(), &stream.Record{Topic: "b"})
+			kit.Is(s, err, stream.ErrTimeout)
+			kit.Check(s, tx.Abort(s.Context()))
+			s.locked(func() { s.away = "" })
+			kit.Check(s, beginIn(s, p, "b").Abort(s.Context()))
+			s.wantEndings("a Commit")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSkipper(t, cluster.Options{ReplicationFactor: 3, StopAtForgottenTxn: true}, test)
+		})
 	}
 }
 
@@ -367,4 +495,37 @@ func TestHangingRecordsStayAborted(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A partition's only broker dies inside a transaction. The commit keeps its record, although an abort follows. (D1)
+func TestCommitWithoutALeader(t *testing.T) {
+	onThreeBrokers(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, id, raw := t.Context(), rand.Text(), franz(t)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: id})
+		find := &kmsg.FindCoordinatorRequest{CoordinatorKey: id, CoordinatorType: 1}
+		victim := 1 + kit.Must(find.RequestWith(ctx, raw))(t).NodeID%2 // not the coordinator
+		creation := kmsg.NewPtrCreateTopicsRequest()
+		creation.Topics = []kmsg.CreateTopicsRequestTopic{{
+			Topic: "lone", NumPartitions: -1, ReplicationFactor: -1,
+			ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{victim}}},
+			Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: new("1")}},
+		}}
+		kit.Must(creation.RequestWith(ctx, raw))(t)
+		awaitLeader := func(want int32) {
+			kit.Await(t, hang, "the leader", func() bool {
+				m, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("lone")}}}).RequestWith(ctx, raw)
+				return err == nil && len(m.Topics[0].Partitions) == 1 && m.Topics[0].Partitions[0].Leader == want
+			})
+		}
+		awaitLeader(victim)
+
+		tx := beginIn(t, p, "lone")
+		kafka.Kill(int(victim))
+		awaitLeader(-1)
+		kit.Check(t, tx.Commit(ctx))
+		kit.Check(t, kafka.Revive(ctx))
+		awaitLeader(victim)
+		kit.Check(t, beginIn(t, p, "lone").Abort(ctx))
+		kit.Eq(t, "records", values(drain(t, c, stream.ReadCommitted, tp("lone", 0))), []string{"new"})
+	})
 }

@@ -21,11 +21,7 @@ func targetsOf(tps ...stream.TopicPartition) []txnTarget {
 }
 
 // txnOutcome is what a session remembers of one of its transactions.
-type txnOutcome struct {
-	isCommitted bool
-	// hasMarkers says that the commit has met no outage, so Kafka had no reason to skip a marker.
-	hasMarkers bool
-}
+type txnOutcome struct{ isCommitted bool }
 
 // txnOutcomes knows where a transaction of a session's id may hang, and how its coordinator has ended it. The session's lock guards it.
 type txnOutcomes struct {
@@ -34,6 +30,8 @@ type txnOutcomes struct {
 	// byTarget has the last transaction of this session in each target. The value is nil once nothing is known to hang there.
 	byTarget map[txnTarget]*txnOutcome
 	latest   *txnOutcome // of the last transaction that the coordinator has learned of
+	// stored is what the writer itself remembers; see client.Unconfirmed.Starts.
+	stored map[stream.TopicPartition]int64
 }
 
 // noteAdded notes that the coordinator has added a target to a transaction.
@@ -58,7 +56,7 @@ func (o *txnOutcomes) noteState(state txnState, id producerID) {
 // mayHang reports whether the producer with this id may have a hanging transaction in a target.
 func (o *txnOutcomes) mayHang(target txnTarget, id producerID) bool {
 	if last, isKnown := o.byTarget[target]; isKnown {
-		return last != nil && !last.hasMarkers
+		return last != nil
 	}
 	return o.predecessor.state != "" && o.predecessor.id == id.id
 }
@@ -71,10 +69,26 @@ func (o *txnOutcomes) wasCommitted(target txnTarget, epoch int16) bool {
 	return o.predecessor.isCommitted() && o.predecessor.epoch == epoch
 }
 
+// hasStored reports whether the writer remembers that it has committed the transaction that begins at an offset.
+func (o *txnOutcomes) hasStored(tp stream.TopicPartition, start int64) bool {
+	stored, ok := o.stored[tp]
+	return ok && stored == start
+}
+
+// unconfirmedCommits returns the targets in which a commit of this session may lack its marker.
+func (o *txnOutcomes) unconfirmedCommits() (targets []txnTarget) {
+	for target, last := range o.byTarget {
+		if last != nil && last.isCommitted {
+			targets = append(targets, target)
+		}
+	}
+	return targets
+}
+
 // isForgotten reports whether the transaction that hangs in a target, with an epoch, is older than the last one that the coordinator
-// could tell of. The abort after a timeout raises the epoch by one.
+// could tell of, and the writer keeps no account of its own. The abort after a timeout raises the epoch by one.
 func (o *txnOutcomes) isForgotten(target txnTarget, epoch int16) bool {
-	if o.byTarget[target] != nil || o.predecessor.epoch == epoch {
+	if o.stored != nil || o.byTarget[target] != nil || o.predecessor.epoch == epoch {
 		return false
 	}
 	return o.predecessor.epoch != epoch+1 || !strings.HasSuffix(o.predecessor.state, "Abort")

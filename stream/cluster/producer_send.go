@@ -136,6 +136,9 @@ func (d *delivery) advance() {
 	b.partition.topicID = d.topic.id
 	b.partition.sequence = (b.partition.sequence + int32(n)) & math.MaxInt32
 	d.noteProgress()
+	if b.txn != nil {
+		b.txn.noteWritten(b.topicPartition(), d.offset)
+	}
 
 	// The broker has accepted this sequence now. So an earlier attempt that had the same sequence and other records was not
 	// written, and never will be.

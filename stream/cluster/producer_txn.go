@@ -29,10 +29,14 @@ type transaction struct {
 	ending bool  // Commit has begun, so it accepts nothing more
 	done   bool  // it is committed or aborted
 	failed error // why it cannot commit
+	// starts has the offset of its first record in each partition.
+	starts map[stream.TopicPartition]int64
 
 	// The session's lock guards these.
 	started     bool // the coordinator may know of it
 	partitions  map[stream.TopicPartition]bool
+	groups      map[string][]stream.TopicPartition // with the partitions of its offsets
+	obstacles   []txnTarget                        // see guardPartitions
 	lost        error       // the coordinator has ended it
 	inDoubt     bool        // a commit got no response
 	outcome     *txnOutcome // which the session keeps
@@ -42,7 +46,10 @@ type transaction struct {
 }
 
 func (p *producer) newTransaction() *transaction {
-	t := &transaction{onSend: func() {}, partitions: map[stream.TopicPartition]bool{}, assigned: map[string]stream.Offsets{}}
+	t := &transaction{
+		onSend: func() {}, starts: map[stream.TopicPartition]int64{}, partitions: map[stream.TopicPartition]bool{},
+		groups: map[string][]stream.TopicPartition{}, assigned: map[string]stream.Offsets{},
+	}
 	t.sender = sender{p, t}
 	t.outcome = new(txnOutcome)
 	t.ctx, t.cancel = context.WithCancelCause(p.ctx)
@@ -294,13 +301,17 @@ func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o
 
 		// Offsets take two requests: one tells the transaction's coordinator of the group, and one gives the group's
 		// coordinator the offsets.
-		err := t.extend(ctx, func() error { return t.requestGroup(ctx, g.Group) })
+		err := t.guardStart(ctx)
+		if err == nil {
+			err = t.extend(ctx, func() error { return t.requestGroup(ctx, g.Group) })
+		}
 		if err == nil {
 			err = t.extend(ctx, func() error { return t.commitOffsets(ctx, g, o) })
 		}
 		if err != nil {
 			return t.fail(err)
 		}
+		t.groups[g.Group] = append(t.groups[g.Group], partitionsOf(o)...)
 		if g.MemberID == "" {
 			all := stream.Offsets{}
 			maps.Copy(all, t.assigned[g.Group])
@@ -495,6 +506,7 @@ func (t *transaction) abort(ctx context.Context) error {
 		if maySkip, _ := s.maySkipMarkers(ctx); maySkip && t.lost == nil {
 			s.stale.Store(true)
 		}
+		_ = s.endHanging(ctx, t.obstacles) // or else the next transaction finds them again
 	}
 	t.close()
 	if t.outcome.isCommitted {

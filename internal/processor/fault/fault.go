@@ -52,7 +52,7 @@ func IsPermanent(err error) bool {
 	return IsAny(err,
 		ErrPosition, stream.ErrClosed, stream.ErrReadOnly, stream.ErrCorrupt, stream.ErrUnsupported, stream.ErrInvalidConfig,
 		stream.ErrInvalidTopic, stream.ErrInvalidPartitions, stream.ErrTopicExists, stream.ErrInconsistentProtocol,
-		kafka.ErrAccessDenied, kafka.ErrTxnTimeout, ErrNoLookup, ErrImporting)
+		kafka.ErrAccessDenied, kafka.ErrForgottenTxn, kafka.ErrTxnTimeout, ErrNoLookup, ErrImporting)
 }
 
 // ShortestPause is the least time between two tries of one call.

@@ -53,6 +53,9 @@ type Checkpoint struct {
 	ErasedAt int64 `json:"erased_at,omitzero"`
 	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
 	Outputs []string `json:"outputs,omitempty"`
+	// Unconfirmed has the output of this transaction, and that of earlier ones whose markers Kafka may have skipped. It is nil except
+	// on Kafka, and release 7 drops it.
+	Unconfirmed Starts `json:"unconfirmed,omitzero"`
 
 	// Shards is the number of the processor's shards, or 0 if it has none.
 	Shards int `json:"shards,omitzero"`
@@ -67,6 +70,35 @@ type Checkpoint struct {
 	Imported uint64 `json:"imported,omitzero"`
 	// Origin is the ID of the checkpoint whose export was last imported without leaving anything out, or 0.
 	Origin uint64 `json:"origin,omitzero"`
+}
+
+// Starts has the offsets at which transactions begin, by topic and partition.
+type Starts map[string]map[int32]int64
+
+// StartsOf is the reverse of ByPartition.
+func StartsOf(offsets map[kafka.TopicPartition]int64) Starts {
+	starts := Starts{}
+	for tp, offset := range offsets {
+		if starts[tp.Topic] == nil {
+			starts[tp.Topic] = map[int32]int64{}
+		}
+		starts[tp.Topic][tp.Partition] = offset
+	}
+	return starts
+}
+
+// ByPartition returns the offsets in a new map, or nil for nil.
+func (s Starts) ByPartition() map[kafka.TopicPartition]int64 {
+	if s == nil {
+		return nil
+	}
+	offsets := map[kafka.TopicPartition]int64{}
+	for topic, partitions := range s {
+		for partition, offset := range partitions {
+			offsets[kafka.TopicPartition{Topic: topic, Partition: partition}] = offset
+		}
+	}
+	return offsets
 }
 
 // Parent has the History and the Number of an exported checkpoint.

@@ -122,7 +122,7 @@ func (s *stage) firstCheckpoint() form.Checkpoint {
 	return form.Checkpoint{
 		Format: form.FirstFormat, Number: last.Number, ID: s.begun, Previous: form.NewID(), Digest: form.Digest{Keys: -1},
 		Clock: form.Empty().Clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, IsImporting: true,
-		History: last.History, Parent: last.Parent,
+		History: last.History, Parent: last.Parent, Unconfirmed: last.Unconfirmed,
 	}
 }
 
@@ -132,6 +132,7 @@ func (s *stage) finalCheckpoint() form.Checkpoint {
 	c := form.Checkpoint{
 		Format: form.FirstFormat, Number: last.Number + 1, ID: form.NewID(), Previous: s.begun, RuledOut: s.ruledOut,
 		Digest: s.digest, Clock: s.clock, Erasures: last.Erasures, ErasedAt: last.ErasedAt, Outputs: last.Outputs, Imported: s.fileID(),
+		Unconfirmed: last.Unconfirmed,
 	}
 	c.History, c.Parent = s.historyAfter(name, last)
 	if s.usesWall || s.clock.Drain != "" {
