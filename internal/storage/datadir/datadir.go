@@ -21,7 +21,7 @@ import (
 const (
 	FileRunnel    = "RUNNEL"
 	FileRunnelNew = "RUNNEL.new"
-	FileLock      = "LOCK"
+	FileLock      = vfs.DirLock
 	FileBallast   = "BALLAST"
 	FileBackup    = "BACKUP"
 	FileRank      = "RANK" // see stream.Remote.AutoRank

@@ -134,3 +134,27 @@ func TestDiskLockOfARemovedFile(t *testing.T) {
 	kit.Check(t, l.Close())
 	kit.Must(io.ReadAll(g))(t)
 }
+
+// The lock of a directory outlasts its file, and does not meet a script's flock of that directory (F6).
+func TestDiskLockOutlastsItsFile(t *testing.T) {
+	d, dir := testDisk(t), t.TempDir()
+	name := filepath.Join(dir, DirLock)
+	script := kit.Must(os.Open(dir))(t)
+	defer script.Close()
+	kit.Eq(t, "the script has its lock", kit.Must(flock(script, true))(t), true)
+	first := kit.Must(d.Lock(name))(t)
+
+	for range 2 { // a refused Lock leaves a new file
+		kit.Check(t, os.Remove(name))
+		if held, _, err := d.Locked(name); !held || err != nil {
+			t.Fatalf("held %v (%v) without its file", held, err)
+		}
+		_, err := d.Lock(name)
+		if _, isRefused := errors.AsType[*LockedError](err); !isRefused {
+			t.Fatalf("the second Lock returns %v", err)
+		}
+		kit.Contains(t, err.Error(), "stop the other process")
+	}
+	kit.Check(t, first.Close())
+	kit.Check(t, kit.Must(d.Lock(name))(t).Close())
+}

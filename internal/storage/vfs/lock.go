@@ -18,6 +18,9 @@ const (
 	lockPause = time.Millisecond
 )
 
+// DirLock is the name of a lock file that stands for its directory. On Linux such a lock holds even if someone deletes the file.
+const DirLock = "LOCK"
+
 func (d *disk) Lock(name string) (io.Closer, error) {
 	for range lockTries {
 		f, err := openFile(name, os.O_RDWR|os.O_CREATE)
@@ -26,7 +29,7 @@ func (d *disk) Lock(name string) (io.Closer, error) {
 		}
 		ok, err := lockFile(f, name)
 		if ok {
-			return diskLock{f}, nil
+			return withDirLock(f, name)
 		}
 		f.Close()
 		if err != nil {
@@ -66,17 +69,43 @@ func lockFile(f *os.File, name string) (bool, error) {
 	return true, nil
 }
 
-// diskLock is a lock that is held.
-type diskLock struct{ f *os.File }
+// withDirLock completes the lock of a file. It closes the file if that has been replaced while another opener holds the lock.
+func withDirLock(f *os.File, name string) (io.Closer, error) {
+	l := diskLock{f: f, dir: openLockedDir(name)}
+	if l.dir != nil && !shareDir(l.dir) {
+		_ = l.Close() // the refusal says more
+		return nil, &LockedError{Name: name}
+	}
+	return l, nil
+}
+
+// diskLock is a lock that is held. dir may be nil.
+type diskLock struct{ f, dir *os.File }
 
 // Close unlocks before it closes the file: a child process that is being started shares the file until its exec.
 func (l diskLock) Close() error {
+	if l.dir != nil {
+		unshareDir(l.dir)
+		_ = l.dir.Close() // nothing was written
+	}
 	err := funlock(l.f)
 	return errors.Join(err, l.f.Close())
 }
 
-// Locked implements FS.Locked by trying to take a shared lock, which is refused while the exclusive lock is held.
 func (d *disk) Locked(name string) (held bool, pid int, err error) {
+	if held, pid, err = isFileLocked(name); held || err != nil {
+		return held, pid, err
+	}
+	dir := openLockedDir(name)
+	if dir == nil {
+		return false, 0, nil
+	}
+	defer dir.Close()
+	return isDirShared(dir), 0, nil
+}
+
+// isFileLocked tries to take a shared lock, which is refused while the exclusive lock is held.
+func isFileLocked(name string) (held bool, pid int, err error) {
 	f, err := openFile(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, 0, nil

@@ -135,9 +135,9 @@ type LockedError struct {
 
 func (e *LockedError) Error() string {
 	if e.PID == 0 {
-		return fmt.Sprintf("%s is locked by another opener", e.Name)
+		return fmt.Sprintf("%s is locked by another opener; stop the other process, and do not delete the file", e.Name)
 	}
-	return fmt.Sprintf("%s is locked by process %d", e.Name, e.PID)
+	return fmt.Sprintf("%s is locked by process %d; stop that process, and do not delete the file", e.Name, e.PID)
 }
 
 // FaultError is an I/O error on mapped bytes: the disk could not supply a page, or the file was truncated.
