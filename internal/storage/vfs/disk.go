@@ -81,11 +81,13 @@ func (d *disk) open(name string, limit int64, write bool) (File, error) {
 	return f, nil
 }
 
-func (d *disk) Mkdir(name string) error  { return spaceError(os.Mkdir(name, 0o755)) }
-func (d *disk) Remove(name string) error { return os.Remove(name) }
+func (d *disk) Mkdir(name string) error { return spaceError(os.Mkdir(name, 0o755)) }
+func (d *disk) Remove(name string) error {
+	return whileBusy(func() error { return os.Remove(name) })
+}
 
 func (d *disk) Rename(oldname, newname string) error {
-	return spaceError(os.Rename(oldname, newname))
+	return spaceError(whileBusy(func() error { return os.Rename(oldname, newname) }))
 }
 
 func (d *disk) SetModTime(name string, t time.Time) error { return spaceError(os.Chtimes(name, t, t)) }

@@ -8,7 +8,8 @@ import (
 
 func mayMap(*os.File) (read, write bool) { return is64, false }
 
-// allocate preallocates space, contiguous if possible, and then sets the file's size, which F_PREALLOCATE does not do.
+// allocate preallocates space, contiguous if possible, and then sets the file's size, which F_PREALLOCATE does not do. Without
+// F_ALLOCATEALL, the call may succeed with less than was asked for.
 func allocate(f *os.File, from, to int64) error {
 	st, err := f.Stat()
 	if err != nil {
@@ -17,7 +18,7 @@ func allocate(f *os.File, from, to int64) error {
 	if to <= st.Size() {
 		return nil
 	}
-	store := unix.Fstore_t{Flags: unix.F_ALLOCATECONTIG, Posmode: unix.F_PEOFPOSMODE, Length: to - st.Size()}
+	store := unix.Fstore_t{Flags: unix.F_ALLOCATECONTIG | unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: to - st.Size()}
 	if unix.FcntlFstore(f.Fd(), unix.F_PREALLOCATE, &store) != nil {
 		store.Flags = unix.F_ALLOCATEALL
 		if err := unix.FcntlFstore(f.Fd(), unix.F_PREALLOCATE, &store); err == unix.ENOSPC {

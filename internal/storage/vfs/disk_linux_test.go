@@ -430,3 +430,14 @@ func TestDropCacheInsideALargeFolio(t *testing.T) {
 	}
 	kit.Eq(t, "the page has stayed", stayed, false)
 }
+
+// Like some shared folders, /proc cannot sync a directory.
+func TestDiskExplainsAMissingSync(t *testing.T) {
+	defer SkipSyncs(SkipSyncs(false))
+	d := testDisk(t)
+	dir := kit.Must(d.Pebble().OpenDir("/proc"))(t)
+	defer dir.Close()
+	for _, err := range []error{d.SyncDir("/proc"), dir.Sync()} {
+		kit.Says(t, err, unix.EINVAL, "this file system cannot sync")
+	}
+}

@@ -27,8 +27,24 @@ func (p pebbleDisk) OpenReadWrite(
 }
 
 func (p pebbleDisk) ReuseForWrite(oldname, newname string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	f, err := p.FS.ReuseForWrite(oldname, newname, c)
+	var f pebblevfs.File
+	err := whileBusy(func() (err error) {
+		f, err = p.FS.ReuseForWrite(oldname, newname, c)
+		return err
+	})
 	return wrapPebbleFile(newname, f, err)
+}
+
+func (p pebbleDisk) Rename(oldname, newname string) error {
+	return whileBusy(func() error { return p.FS.Rename(oldname, newname) })
+}
+
+func (p pebbleDisk) Remove(name string) error {
+	return whileBusy(func() error { return p.FS.Remove(name) })
+}
+
+func (p pebbleDisk) RemoveAll(name string) error {
+	return whileBusy(func() error { return p.FS.RemoveAll(name) })
 }
 
 func wrapPebbleFile(name string, f pebblevfs.File, err error) (pebblevfs.File, error) {
@@ -62,5 +78,5 @@ func (f pebbleDiskFile) sync(systemCall func() error) error {
 	if err != nil {
 		noteFailedSync(f.name)
 	}
-	return err
+	return explainSync(err)
 }

@@ -20,5 +20,5 @@ func (d *disk) SyncDir(dir string) error {
 		_, err := os.Stat(dir)
 		return err
 	}
-	return syncDir(dir)
+	return explainSync(syncDir(dir))
 }

@@ -54,6 +54,8 @@ func isNoSpace(err error) bool {
 
 func isTooManyOpen(err error) bool { return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) }
 
+func isBusy(error) bool { return false }
+
 func syncDir(name string) error {
 	d, err := os.Open(name)
 	if err != nil {

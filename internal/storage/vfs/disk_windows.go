@@ -67,6 +67,10 @@ func isTooManyOpen(err error) bool {
 	return errors.Is(err, windows.ERROR_TOO_MANY_OPEN_FILES) || errors.Is(err, syscall.EMFILE)
 }
 
+func isBusy(err error) bool {
+	return errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+}
+
 // syncDir only checks that the directory exists. NTFS journals its names, and a directory cannot be flushed.
 func syncDir(name string) error {
 	_, err := os.Stat(name)

@@ -33,6 +33,15 @@ func CannotSyncDir(err error) bool {
 		errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBADF)
 }
 
+// explainSync names the cause if a sync has failed because the file system has no such call. The system says only "invalid argument".
+func explainSync(err error) error {
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return fmt.Errorf("%w; this file system cannot sync, as with some shared folders and network drives, so a power cut could lose "+
+			"files; use a directory on a local disk", err)
+	}
+	return err
+}
+
 // ErrNoLocks matches the errors of Lock and Locked on a file system that cannot lock files.
 var ErrNoLocks = errors.New("the file system does not support locks")
 
