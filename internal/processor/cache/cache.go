@@ -14,7 +14,6 @@ import (
 	"io/fs"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -92,12 +91,10 @@ type pebbleCache struct {
 	compactions  *guard.Scheduler
 	ctx          context.Context
 	end          context.CancelCauseFunc
-	// flusher runs flushInterval after the first change that it has not covered. isDirty says that it is set.
-	flusher *time.Timer
-	isDirty atomic.Bool
-	// shrinker and mayShrink are the same for shrink.
-	shrinker  *time.Timer
-	mayShrink atomic.Bool
+	// Each change sets these two; see rest.go.
+	flusher, shrinker *alarm
+	deadBytes         atomic.Int64 // since the last compactAll or Open
+	isTrickling       atomic.Bool  // see weighFlushes
 	// forced counts the running calls of compactAll.
 	forced atomic.Int32
 
@@ -158,6 +155,9 @@ func (p *pool) open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 	}
 	options.EnsureDefaults()
 	c.tableOptions = options.MakeWriterOptions(0, c.db.TableFormat())
+	c.flusher = newAlarm(func() { _ = c.Flush() }) // an error ends the cache
+	c.shrinker = newAlarm(c.shrink)
+	c.weighFlushes()
 	c.compactions.Resume()
 	context.AfterFunc(c.ctx, c.Close) // until it is closed, pebble reads a damaged table again and again without a pause
 	return c, nil
@@ -247,10 +247,8 @@ func (c *pebbleCache) Close() {
 	if c.db == nil {
 		return
 	}
-	if c.flusher != nil {
-		c.flusher.Stop()
-		c.shrinker.Stop()
-	}
+	c.flusher.timer.Stop()
+	c.shrinker.timer.Stop()
 	for s := range c.mu.snapshots { // inUse keeps all others from the map
 		_ = s.iterator.Close()
 	}

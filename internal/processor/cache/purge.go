@@ -36,15 +36,39 @@ func (c *pebbleCache) Purge() error {
 	return err
 }
 
-// compactAll merges all tables. It gives up only when the cache ends, since pebble panics if it later grants a cancelled compaction.
+// pieceBytes is about how much of the last level compactAll rewrites at a time. The old and the new tables of a piece exist side by side.
+const pieceBytes = 32 << 20
+
+// compactAll merges all tables.
 func (c *pebbleCache) compactAll() error {
 	if err := c.flush(); err != nil {
 		return err
 	}
 	c.forced.Add(1)
 	defer c.forced.Add(-1)
+	c.deadBytes.Store(0)
+	levels, err := c.db.SSTables()
+	if err != nil {
+		return err
+	}
+	var bytes uint64
+	for _, table := range levels[len(levels)-1] {
+		if bytes >= pieceBytes {
+			bytes = 0
+			if err := c.compactUpTo(table.Smallest.UserKey); err != nil {
+				return err
+			}
+		}
+		bytes += table.Size
+	}
+	return c.compactUpTo([]byte(allKeys.To))
+}
+
+// compactUpTo merges the tables that have keys up to one. It gives up only when the cache ends, since pebble panics if it later grants
+// a cancelled compaction.
+func (c *pebbleCache) compactUpTo(key []byte) error {
 	done := make(chan error, 1)
-	go func() { done <- c.db.Compact(c.ctx, []byte(allKeys.From), []byte(allKeys.To), false) }()
+	go func() { done <- c.db.Compact(c.ctx, []byte(allKeys.From), key, false) }()
 	for {
 		select {
 		case err := <-done:

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
@@ -12,12 +11,6 @@ import (
 )
 
 const (
-	// Pebble compacts only as much as new writes demand, so a quiet cache would keep its old values. A changed cache is therefore
-	// rewritten after a delay that holds the cost to shrinkRate bytes a second, but is at least leastShrinkDelay.
-	shrinkRate       = 100_000
-	leastShrinkDelay = 10 * time.Minute
-	// leastShrinkBytes is the size below which a rewrite gains too little.
-	leastShrinkBytes = 256 << 10
 	// maxManifestBytes bounds pebble's log of its own files, which grows with each flush.
 	maxManifestBytes = 64 << 10
 	// maxFlushes is how many flushes wait for a compaction, if the disk has room for them.
@@ -43,10 +36,12 @@ func Size(fsys vfs.FS, dir string) (bytes int64) {
 // RoomToCompact returns the free bytes that a compaction of the cache in a directory may need.
 func RoomToCompact(fsys vfs.FS, dir string) int64 { return min(Size(fsys, dir), maxCompactionBytes) }
 
-// mayCompact puts off a compaction that may not fit, since its failure would end the cache.
+// mayCompact puts off a compaction that would gain little, or that may not fit, since its failure would end the cache.
 func (c *pebbleCache) mayCompact() bool {
-	room := c.room()
-	if room >= maxCompactionBytes || c.forced.Load() > 0 || room >= RoomToCompact(c.fs, c.dir) {
+	if isForced := c.forced.Load() > 0; isForced || c.isTrickling.Load() {
+		return isForced
+	}
+	if room := c.room(); room >= maxCompactionBytes || room >= RoomToCompact(c.fs, c.dir) {
 		return true
 	}
 	files, _ := c.fs.List(c.dir)
@@ -66,21 +61,6 @@ func (c *pebbleCache) room() int64 {
 // flushesPerCompaction is low on a disk with little room, since each flush may repeat the same keys.
 func (c *pebbleCache) flushesPerCompaction() int {
 	return int(min(max(c.room()/(3*flushBytes), 1), maxFlushes))
-}
-
-func (c *pebbleCache) shrinkDelay() time.Duration {
-	return max(time.Duration(Size(c.fs, c.dir)/shrinkRate)*time.Second, leastShrinkDelay)
-}
-
-// shrink drops all replaced and deleted values, if the disk has room for a second copy of the cache.
-func (c *pebbleCache) shrink() {
-	c.mayShrink.Store(false)
-	_ = c.use(func() error { // an error ends the cache
-		if size := Size(c.fs, c.dir); size < leastShrinkBytes || c.room() < size {
-			return nil
-		}
-		return c.compactAll()
-	})
 }
 
 // limitTable makes a table file respect keep. The other files are small, and the cache could not be opened without them.

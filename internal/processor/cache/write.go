@@ -3,7 +3,6 @@ package cache
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
@@ -15,8 +14,6 @@ const (
 	// Deletions are flushed sooner if they take more than leastDeletedBytes, and more than the state. So a small state takes little
 	// memory, however many keys come and go.
 	leastDeletedBytes = 512 << 10
-	// flushInterval keeps the files of a quiet cache from falling behind the compaction of the state topic.
-	flushInterval = time.Minute
 )
 
 func (c *pebbleCache) Apply(changes *Batch) error {
@@ -25,12 +22,8 @@ func (c *pebbleCache) Apply(changes *Batch) error {
 			return nil
 		}
 		isFull := c.addToBuffer(changes.run())
-		if !c.isDirty.Swap(true) {
-			c.flusher = time.AfterFunc(flushInterval, c.flushInBackground)
-		}
-		if !c.mayShrink.Swap(true) {
-			c.shrinker = time.AfterFunc(c.shrinkDelay(), c.shrink)
-		}
+		c.flusher.set(c.flushDelay)
+		c.shrinker.set(c.shrinkDelay)
 		if isFull {
 			return c.startFlush()
 		}
@@ -54,11 +47,6 @@ func (c *pebbleCache) addToBuffer(r *run) (isFull bool) {
 	all, deletions := c.open.buffer.size()
 	stateBytes := c.mu.storedBytes + int64(all-deletions)
 	return c.open.applied >= c.Budget().Share(flushBytes) || int64(deletions) > max(leastDeletedBytes, stateBytes/2)
-}
-
-func (c *pebbleCache) flushInBackground() {
-	c.isDirty.Store(false)
-	_ = c.Flush() // an error ends the cache
 }
 
 func (c *pebbleCache) Flush() error { return c.use(c.flush) }
@@ -115,9 +103,14 @@ func (c *pebbleCache) writeFrozen() error {
 	c.mu.Lock()
 	frozen := c.mu.buffer[len(c.mu.buffer)-c.mu.frozen:]
 	c.mu.Unlock()
+	if err := c.countDead(frozen); err != nil {
+		return err
+	}
 	if err := c.ingest(frozen); err != nil {
 		return err
 	}
+	c.weighFlushes()
+	c.compactions.GrantWaiting()
 	storedBytes := Size(c.fs, c.dir)
 
 	c.mu.Lock()
