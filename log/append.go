@@ -185,10 +185,14 @@ func (l *Log) prepare(b batch.Batch, keep int64) (*segment, error) {
 		usual = l.o.Reserve()
 	}
 	if b.Control() { // markers unblock readers, so they may use more of the disk
-		keep = l.o.MinFree / 4
+		keep = l.lastReserve()
 	}
 	return s, l.reserve(s, size, usual, cmp.Or(keep, usual))
 }
+
+// lastReserve returns the bytes that even markers and compaction leave free. It does not grow with a large MinFree, which others on a
+// shared disk may have used up.
+func (l *Log) lastReserve() int64 { return min(l.o.MinFree/4, 128<<20) }
 
 // full reports whether b needs a new segment.
 func (l *Log) full(s *segment, b batch.Batch) bool {

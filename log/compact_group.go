@@ -207,7 +207,7 @@ func (l *Log) checkSpace(size int64) error {
 		return nil
 	}
 	free, _, err := l.o.FS.Free(l.o.Dir)
-	if keep := l.o.MinFree / 4; err == nil && free-size < keep {
+	if keep := l.lastReserve(); err == nil && free-size < keep {
 		err = l.diskFull(fmt.Errorf("%d bytes free, compaction leaves %d", free, keep))
 	}
 	return err

@@ -59,7 +59,7 @@ type Options struct {
 	// Queues need space to work off a backlog of jobs with ids or due times, so the reserve grows by about 256 bytes for each
 	// such job, up to about 150 MB for a partition. While only the reserve is left, a call of Jobs that would have to read far
 	// ahead returns ErrDiskFull. A processor of package state may use half of MinFree if it reads a topic with DeleteFinished,
-	// and so may the dead letters of cluster.Forward.
+	// or to delete keys, and so may the dead letters of cluster.Forward.
 	//
 	// When space is short, the engine deletes the oldest jobs from the queues' history (see QueueConfig.KeepFinished). It checks
 	// whenever a job ends, or an append or a step is refused. Space is short if the free bytes are less than a margin above one

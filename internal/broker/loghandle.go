@@ -49,9 +49,15 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 	}
 	n := int64(len(bt))
 	a, err := f.l.AppendAfterLoss(bt, lostFrom)
-	if errors.Is(err, kafka.ErrDiskFull) && (p.t.mayUseReserve.Load() || p.b.freesInput(bt)) {
-		p.b.hurryGC()
-		a, err = f.l.AppendInReserve(bt, lostFrom, p.b.keptFromProcessors())
+	if errors.Is(err, kafka.ErrDiskFull) {
+		isDeletion := p.onlyDeletesState(bt)
+		if isDeletion || p.t.mayUseReserve.Load() || p.b.freesInput(bt) {
+			p.b.hurryGC()
+			a, err = f.l.AppendInReserve(bt, lostFrom, p.b.keptFromProcessors())
+		}
+		if isDeletion && err == nil {
+			p.clean.urgentUpTo.Store(f.l.EndOffset())
+		}
 	}
 	if err != nil {
 		if errors.Is(err, kafka.ErrDiskFull) {

@@ -7,17 +7,22 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )
 
 // A processor must write to finish its input, so an input with DeleteFinished that has filled the disk can be worked off only in the
 // reserve. The transactions of such a processor may use half of Options.MinFree. Caches may use a little more, so that they can follow.
-// The last quarter stays for markers, the store and GC.
+// The last quarter stays for markers, the store and GC. A state that has filled the disk must write to delete its keys, so such a
+// transaction may use that half too.
+
+// mostKeptFromCaches is enough for the engine however large Options.MinFree is. Others on a shared disk may have used most of that.
+const mostKeptFromCaches = 256 << 20
 
 func (b *Broker) keptFromProcessors() int64 { return b.o.MinFree / 2 }
 
 // KeptFromCaches returns the bytes that a processor's cache must leave free on the engine's disk.
-func (b *Broker) KeptFromCaches() int64 { return b.o.MinFree * 3 / 8 }
+func (b *Broker) KeptFromCaches() int64 { return min(b.o.MinFree*3/8, mostKeptFromCaches) }
 
 // SharesDisk reports whether a directory seems to be on the engine's file system. It compares their sizes.
 func (b *Broker) SharesDisk(fsys vfs.FS, dir string) bool {
@@ -54,6 +59,25 @@ func (b *Broker) freesInput(bt batch.Batch) bool {
 		}
 	}
 	return false
+}
+
+// onlyDeletesState reports whether a batch is for a state topic, and has only tombstones and records with kafka.HeaderDeletes.
+func (p *Partition) onlyDeletesState(bt batch.Batch) bool {
+	if !p.b.makesRoom() || !strings.HasPrefix(p.tp.Topic, kafka.StateTopicPrefix) {
+		return false
+	}
+	plain, err := new(batch.Decompressor).Decompress(bt, new([]byte), log.MaxDecompressed)
+	if err != nil {
+		return false
+	}
+	isMark := func(h kafka.Header) bool { return h.Key == kafka.HeaderDeletes }
+	var r batch.Record
+	for records := plain.Iter(); records.Next(&r); {
+		if r.Value != nil && !slices.ContainsFunc(r.AppendHeaders(nil), isMark) {
+			return false
+		}
+	}
+	return true
 }
 
 // mayHaveRecords opens no log.

@@ -101,6 +101,21 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	return b, nil
 }
 
+// freesSpace reports whether a batch erases keys or leaves fewer than before, and writes little else. It needs the batch's records.
+func (b *batch) freesSpace(before form.Digest) bool {
+	const mostValueBytes = 4 << 10
+	if len(b.output) > 0 || (b.checkpoint.Digest.Keys >= before.Keys && b.erasedAt == 0) {
+		return false
+	}
+	bytes := 0
+	for _, value := range b.records.All() {
+		if bytes += len(value); bytes > mostValueBytes {
+			return false
+		}
+	}
+	return true
+}
+
 func topicsOf(records []stream.Record) (topics []string) {
 	for i := range records {
 		if !slices.Contains(topics, records[i].Topic) {

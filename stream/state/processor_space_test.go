@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 var blobs = state.Table[[]byte]{Name: "blobs", Codec: stream.BytesCodec()}
@@ -284,5 +285,95 @@ func TestCacheWithoutRoomToCompact(t *testing.T) {
 		in.wantSums("ann:20")
 		kit.Eq(r, "warnings", r.log.Count("WARN"), 0)
 		kit.Check(r, in.Erase(r.Context(), "0", "1", "2", "3", "4", "5", "6", "7", "8"))
+	})
+}
+
+// Others on a shared disk have used most of a large reserve. The caches still have room.
+func TestLookupBesideALargeReserve(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 200 << 30})
+		plans := state.Lookup[[]byte]{Topic: "plans", Codec: stream.BytesCodec()}
+		r.ensure(events.Topic, stream.TopicConfig{})
+		for i := range 150 { // more than the cache keeps in memory
+			streamtest.ProduceRecords(r, r.eng, plans.Topic, stream.Record{Key: fmt.Append(nil, i), Value: make([]byte, blobBytes)})
+		}
+		disk.SetFree(73 << 30)
+		r.config.Dir = "/cache"
+		in := r.start(func(p *state.Processor) {
+			p.UseDisk(disk)
+			plans.Follow(p)
+			summing(p)
+		})
+		kit.Advance(20 * time.Minute)
+		kit.Eq(r, "failures of a cache", r.log.Count("are kept for the engine"), 0)
+		in.view(func(v *state.View) {
+			_, ok := plans.Get(v, "7")
+			kit.Eq(r, "has the key", ok, true)
+		})
+	})
+}
+
+// A state that has filled its disk can delete keys, and then has room again.
+func TestStateThatHasFilledItsDisk(t *testing.T) {
+	for name, free := range map[string]func(in *instance, keys []string) error{
+		"Delete": func(in *instance, keys []string) error {
+			return in.update(func(tx *state.Tx) {
+				for _, key := range keys {
+					blobs.Delete(tx, key)
+				}
+			})
+		},
+		"Erase": func(in *instance, keys []string) error { return in.Erase(in.rig.Context(), keys...) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				disk := vfs.NewSim(1)
+				disk.SetFree(20 << 20)
+				r.openOn(disk, stream.Options{MinFree: 4 << 20})
+				in := r.start(summing)
+				var keys []string
+				put := func(size int) error {
+					return in.update(func(tx *state.Tx) { blobs.Put(tx, fmt.Sprint(len(keys)), make([]byte, size)) })
+				}
+				for size := blobBytes; size > 0; size /= 10 {
+					for put(size) == nil {
+						keys = append(keys, fmt.Sprint(len(keys)))
+					}
+					kit.Advance(20 * time.Minute)
+				}
+				disk.SetFree(3 << 20)
+				kit.Is(r, put(blobBytes), stream.ErrDiskFull)
+				kit.Check(r, free(in, keys[:len(keys)/2]))
+				kit.Advance(20 * time.Minute)
+				kit.Check(r, put(blobBytes))
+			})
+		})
+	}
+}
+
+// Erase rewrites a cache piece by piece, so it needs much less room than the cache has.
+func TestEraseNeedsLittleRoom(t *testing.T) {
+	kit.LongOnly(t, "it stores 200 MB")
+	kit.CountsCosts(t)
+	onEngine(t, func(r *rig) {
+		const count = 2000
+		disk := vfs.NewSim(1)
+		in := r.startOn(disk)
+		var keys []string
+		for i := range count {
+			in.mustUpdate(func(tx *state.Tx) {
+				blob := make([]byte, blobBytes)
+				_, _ = rand.Read(blob)
+				blobs.Put(tx, fmt.Sprint(i), blob)
+			})
+			if i%10 == 0 {
+				keys = append(keys, fmt.Sprint(i))
+			}
+		}
+		kit.Check(r, in.Erase(r.Context(), "1"))
+		disk.SetFree(count * blobBytes / 2)
+		kit.Check(r, in.Erase(r.Context(), keys...))
+		kit.Eq(r, "warnings", r.log.Count("WARN"), 0)
 	})
 }
