@@ -80,7 +80,7 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 	c.seenJump = c.seenJump.Next(before, c.clock.State)
 	if skew > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
-			"ahead", skew)
+			"ahead", skew, "remedy", c.clockRemedy())
 		if c.b.o.Events.ClockJumped != nil {
 			c.b.o.Events.ClockJumped(skew)
 		}
@@ -93,6 +93,12 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 		c.b.endCall()
 	}
 	return skew
+}
+
+// clockRemedy says how the doubt about the clock ends. A program that runs for seconds a day would not live to see that.
+func (c *cleaner) clockRemedy() string {
+	return fmt.Sprintf("if the clock is right, keep the directory open for %v in all, as with 'runnel serve', or call Admin.DeleteRecords",
+		c.clock.UntilTrusted().Round(time.Minute))
 }
 
 func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
@@ -129,7 +135,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
 	if gone.Postponed > 0 && !p.clean.isPostponing {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
-			"segments", gone.Postponed, "ahead", skew)
+			"segments", gone.Postponed, "ahead", skew, "remedy", c.clockRemedy())
 	}
 	p.clean.isPostponing = gone.Postponed > 0
 	if err != nil {

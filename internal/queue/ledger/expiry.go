@@ -63,7 +63,7 @@ func (q *Queue) observeClock() {
 	}
 	if ahead := g.Observe(readingOf(q.Now)); ahead > 0 && wasTrusted && !q.IsReadOnly {
 		q.Logger.Warn("wall clock jumped forward, or the queue was unused for a long time; its expired jobs stay on the disk for now",
-			"queue", q.Name, "ahead", ahead)
+			"queue", q.Name, "ahead", ahead, "remedy", "if the clock is right, keep the queue open for a day in all")
 	}
 }
 
