@@ -49,14 +49,19 @@ func (f *fetcher) decodeAhead(records []record) {
 	f.decoding.Go(func() {
 		for i := headStart; i < len(records); i++ {
 			r := &records[i]
-			prepare := r.partition.input.Prepare
-			if prepare == nil || r.prepared.hasArrived.Load() {
+			if r.partition.input.Prepare == nil || r.prepared.hasArrived.Load() {
 				continue
 			}
-			r.prepared.decoded = prepare(r.Record)
+			r.prepared.decoded = r.prepare()
 			if r.prepared.hasArrived.Swap(true) { // the loop has caught up, and both would decode each record
 				i += headStart
 			}
 		}
 	})
+}
+
+// prepare returns nil after a panic. The loop then decodes the record, and treats its own panic as bad input.
+func (r *record) prepare() Decoded {
+	defer func() { _ = recover() }()
+	return r.partition.input.Prepare(r.Record)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -43,6 +44,7 @@ type host struct {
 	board  *board
 	source *follower.Source
 	warned sync.Map // the keys of warnOnce
+	audit  tables.Audit
 	drains drainRequests
 	// waits counts the running calls of Wait. A sender that waits for the effect of its records is not in the middle of an import.
 	waits atomic.Int64
@@ -62,6 +64,7 @@ func newHost(c stream.Client, config Config) *host {
 	}
 	h.txnSize = internals.TxnSizeFor(c, config.Producer.TransactionTimeout)
 	h.whole = h
+	h.audit.WarnOnce = h.warnOnce
 	h.source = &follower.Source{
 		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,
 		Check: h.checkState, Publish: h.publishFollower,

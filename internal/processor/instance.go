@@ -1,5 +1,7 @@
 package processor
 
+import "github.com/runnelmq/runnel/internal/processor/tables"
+
 // Instance is what package state needs of a processor both before Run and in a call. Two are equal if they are of one Processor, or of
 // the shards of one instance.
 type Instance struct{ host *host }
@@ -17,3 +19,6 @@ func (i Instance) IsStrict() bool { return i.host.config.Strict }
 func (i Instance) WarnOnce(key, message string, args ...any) {
 	i.host.warnOnce(key, message, args...)
 }
+
+// Audit returns that of the instance.
+func (i Instance) Audit() *tables.Audit { return &i.host.audit }

@@ -49,6 +49,7 @@ func newProgram(h *host) *program {
 	return &program{
 		schema: tables.Schema{
 			StateTopic: h.config.StateTopic(), Advice: h.source.Advice(), Logger: h.logger, Wall: h.wall, Lookups: map[string]bool{},
+			Audit: &h.whole.audit,
 		},
 		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}

@@ -3,6 +3,7 @@ package job
 import (
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,7 +33,7 @@ func FuzzSavedTicketsFitBothVersions(f *testing.F) {
 			kit.Eq(t, "tickets", kit.Must(decode[[2]Ticket](data, sameCode))(t), tickets)
 
 			var got [2]releasedTicket
-			kit.Check(t, decodeStrictly(data, &got))
+			kit.Check(t, usercode.DecodeStrictly(data, &got))
 			kit.Eq(t, "tickets of 9c9eeab6", got, [2]releasedTicket{released, released})
 		}
 	})

@@ -121,41 +121,11 @@ func decodeArguments[A any](data []byte, args *A) (lost, err error) {
 	if err := json.Unmarshal(data, args); err != nil {
 		return nil, err
 	}
-	return checkFields[A](data), nil
-}
-
-// checkFields returns an error if T lacks a stored field that is not zero.
-func checkFields[T any](data []byte) error {
-	err := decodeStrictly(data, new(T))
-	if err == nil {
-		return nil
-	}
-	var stored any
-	if decodeStrictly(data, &stored) != nil {
-		return err
-	}
-	dropZeros(stored)
-	pruned, marshalErr := json.Marshal(stored)
-	return cmp.Or(marshalErr, decodeStrictly(pruned, new(T)))
-}
-
-// dropZeros removes the fields of decoded JSON that are the encoding of a Go zero value, and reports whether the whole value is zero.
-func dropZeros(value any) (isZero bool) {
-	switch value := value.(type) {
-	case map[string]any:
-		maps.DeleteFunc(value, func(_ string, field any) bool { return dropZeros(field) })
-		return len(value) == 0
-	case []any:
-		for _, element := range value {
-			dropZeros(element)
-		}
-		return len(value) == 0
-	}
-	return value == nil || value == false || value == json.Number("0") || value == "" || value == "0001-01-01T00:00:00Z"
+	return usercode.CheckFields(data, reflect.TypeFor[A]()), nil
 }
 
 func checkShape[T any](data []byte, value *T, by writer) error {
-	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
+	if usercode.DecodesItself(reflect.TypeFor[T]()) || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
 		return nil
 	}
 	again, err := json.Marshal(value)
@@ -163,7 +133,8 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 		return err
 	}
 	var stored, decoded any
-	if err := cmp.Or(checkFields[T](data), decodeStrictly(data, &stored), decodeStrictly(again, &decoded)); err != nil {
+	lost := usercode.CheckFields(data, reflect.TypeFor[T]())
+	if err := cmp.Or(lost, usercode.DecodeStrictly(data, &stored), usercode.DecodeStrictly(again, &decoded)); err != nil {
 		return err
 	}
 	if stored == nil && decoded != nil {
@@ -176,14 +147,6 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 func isScalar[T any]() bool {
 	kind := reflect.TypeFor[T]().Kind()
 	return (reflect.Bool <= kind && kind <= reflect.Float64) || kind == reflect.String
-}
-
-// decodeStrictly refuses unknown fields. It keeps numbers as text, since they need not fit a float64.
-func decodeStrictly(data []byte, value any) error {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
-	decoder.UseNumber()
-	return decoder.Decode(value)
 }
 
 // compareShapes finds nulls that have become values, and arrays of another length. It leaves scalars alone, since a type may

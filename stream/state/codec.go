@@ -88,7 +88,15 @@ func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool
 		r.FailDecoding(s.noun, s.name, key, err)
 		return *new(V), false
 	}
+	s.audit(r.Audit(), encoded)
 	return value, true
+}
+
+// audit warns if decoding has lost a part of one of the first values.
+func (s store[V]) audit(a *tables.Audit, encoded []byte) {
+	if a.Wants(s.noun, s.name) && isJSON(s.codec) {
+		a.Check(s.noun, s.name, encoded, reflect.TypeFor[V]())
+	}
 }
 
 // jsonWriter keeps JSON from changing the values of a store in silence. It is not generic, so it is compiled only once.

@@ -71,8 +71,12 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 			return d
 		}
 	}
+	mayHaveInterface := input.Prepare == nil
 	input.Decode = func(raw *stream.Record, prepared processor.Decoded) (processor.Decoded, time.Time, error) {
 		d, err := in.decode(raw, prepared)
+		if mayHaveInterface && err == nil {
+			store[V]{"input", in.Topic, in.Codec}.audit(p.inner.Instance().Audit(), raw.Value)
+		}
 		d.raw = raw
 		d.handle = fn
 		return d, d.at, err

@@ -13,6 +13,9 @@ func CheckExported(value any, data []byte) error {
 	if _, decidesItself := value.(json.Marshaler); decidesItself || string(data) != "{}" {
 		return nil
 	}
+	if implements(reflect.TypeOf(value), false, jsonMarshalerTo) {
+		return nil
+	}
 	v := reflect.ValueOf(value)
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
 		v = v.Elem()

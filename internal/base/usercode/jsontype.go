@@ -55,8 +55,9 @@ func marshalerOf(t reflect.Type, hasAddress bool) reflect.Type {
 	return nil
 }
 
+// implements reports false for nil methods.
 func implements(t reflect.Type, hasAddress bool, methods reflect.Type) bool {
-	return t.Implements(methods) || (hasAddress && reflect.PointerTo(t).Implements(methods))
+	return methods != nil && (t.Implements(methods) || (hasAddress && reflect.PointerTo(t).Implements(methods)))
 }
 
 // typeWalk visits each type that JSON reaches from one type.
@@ -79,6 +80,10 @@ func (w *typeWalk) check(t reflect.Type, hasAddress bool) error {
 
 	if t.Kind() == reflect.Interface {
 		w.hasInterface = true
+		return nil
+	}
+	// A promoted MarshalJSONTo that hides fields is no Loss by itself, since a newer Go must not make Strict refuse a type.
+	if implements(t, hasAddress, jsonMarshalerTo) && checkPromotion(t, jsonMarshalerTo) == nil {
 		return nil
 	}
 	if marshaler := marshalerOf(t, hasAddress); marshaler != nil {
@@ -142,8 +147,11 @@ func isPromoted(t, marshaler reflect.Type) bool {
 	}
 	// With a name that is not a constant, the linker would keep all methods of the program.
 	method, ok := t.MethodByName("MarshalJSON")
-	if marshaler == textMarshaler {
+	switch marshaler {
+	case textMarshaler:
 		method, ok = t.MethodByName("MarshalText")
+	case jsonMarshalerTo:
+		method, ok = t.MethodByName("MarshalJSONTo")
 	}
 	if !ok {
 		return false

@@ -63,6 +63,9 @@ func (w valueWalk) check(v reflect.Value) error {
 	if v.Kind() == reflect.Interface || v.Type() == reflect.TypeFor[map[string]any]() {
 		return w.checkDynamic(v.Interface())
 	}
+	if implements(v.Type(), v.CanAddr(), jsonMarshalerTo) {
+		return nil
+	}
 	switch marshalerOf(v.Type(), v.CanAddr()) {
 	case jsonMarshaler:
 		return nil

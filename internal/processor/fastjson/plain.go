@@ -67,7 +67,13 @@ var hooks = []reflect.Type{
 	reflect.TypeFor[interface{ IsZero() bool }](),
 }
 
-func hasHook(t reflect.Type) bool { return slices.ContainsFunc(hooks, reflect.PointerTo(t).Implements) }
+// hasHook finds the methods of encoding/json/v2 by their names, since that package depends on the version of Go.
+func hasHook(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	_, marshalsTo := pointer.MethodByName("MarshalJSONTo")
+	_, unmarshalsFrom := pointer.MethodByName("UnmarshalJSONFrom")
+	return marshalsTo || unmarshalsFrom || slices.ContainsFunc(hooks, pointer.Implements)
+}
 
 var plainName = regexp.MustCompile(`^\w[\w-]*$`)
 

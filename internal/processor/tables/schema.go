@@ -16,6 +16,7 @@ type Schema struct {
 	StateTopic string // for messages
 	Advice     advice.For
 	Logger     *slog.Logger
+	Audit      *Audit
 	Wall       func() int64    // returns the wall clock
 	Lookups    map[string]bool // by topic
 	Handled    []Handled       // in the order of their registration

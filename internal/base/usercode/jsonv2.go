@@ -1,0 +1,14 @@
+//go:build goexperiment.jsonv2
+
+package usercode
+
+import (
+	"encoding/json/v2"
+	"reflect"
+)
+
+// This build of encoding/json prefers MarshalJSONTo and UnmarshalJSONFrom to all other methods.
+var (
+	jsonMarshalerTo     = reflect.TypeFor[json.MarshalerTo]()
+	jsonUnmarshalerFrom = reflect.TypeFor[json.UnmarshalerFrom]()
+)
