@@ -3,6 +3,7 @@ package state_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +52,20 @@ func TestShardsWithOtherPartitioner(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The error suggests no partitioner that Run would then refuse.
+func TestMisplacedRecordBesideAState(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		m := r.startShards(4, summing)
+		r.sendMany(50, 50)
+		m.catchUp()
+		r.sendBy(stream.CRC32Partitioner(), 50)
+		kit.Advance(time.Hour)
+		cause := r.metrics().StuckErr.Error()
+		kit.Contains(r, cause, "another number of partitions")
+		kit.Eq(r, "it suggests a partitioner", strings.Contains(cause, "Partitioner"), false)
+	})
 }
 
 func TestMisplacedRecords(t *testing.T) {

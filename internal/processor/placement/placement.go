@@ -104,8 +104,8 @@ func (r *Rule) ShardOf(record *stream.Record) (_ int, err error) {
 var ErrNoKey = errors.New("it has no key, so it belongs to no shard; give such records a key, or set Input.Keyless")
 
 // Check returns an error unless a record is in a partition of its key's shard. partitions is the number that its topic has. The error
-// names the likely cause, and not the key.
-func (r *Rule) Check(record *stream.Record, partitions int) error {
+// names the likely cause, and not the key. It suggests no partitioner that the state has ruled out.
+func (r *Rule) Check(record *stream.Record, partitions int, ruledOut func() []string) error {
 	if len(record.Key) == 0 {
 		return ErrNoKey
 	}
@@ -116,7 +116,7 @@ func (r *Rule) Check(record *stream.Record, partitions int) error {
 	}
 	var suspects []string
 	for _, k := range r.others {
-		if k.Partition(record, partitions) == record.Partition {
+		if k.Partition(record, partitions) == record.Partition && !slices.Contains(ruledOut(), k.name) {
 			suspects = append(suspects, fmt.Sprintf("%s (%s, %s)", k.clients, k.name, k.constructor))
 		}
 	}

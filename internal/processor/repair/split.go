@@ -176,7 +176,7 @@ func (im *importer) checkUnread(ctx context.Context, inputs map[string]input, of
 		wayOut = "add --shards 1 to compute again without shards, and split that state"
 	}
 	err := im.target.ReadInputs(ctx, starts, ends, poll.MaxBytes, func(r *stream.Record) error {
-		if err := im.file.rule.Check(r, len(inputs[r.Topic].partitions)); err != nil {
+		if err := im.file.rule.Check(r, len(inputs[r.Topic].partitions), im.file.ruledOut); err != nil {
 			return fmt.Errorf("%w: %s offset %d is unread, and %w; %s, or if its Input allows such records, add --allow-misplaced "+
 				"(ImportOptions.AllowMisplaced)", ErrConflict, stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}, r.Offset, err, wayOut)
 		}
@@ -187,4 +187,12 @@ func (im *importer) checkUnread(ctx context.Context, inputs map[string]input, of
 		return nil
 	}
 	return err
+}
+
+// ruledOut returns the partitioners that would not find the keys which the import has placed.
+func (f *file) ruledOut() (names []string) {
+	for _, s := range f.stages {
+		names = append(names, s.ruledOut...)
+	}
+	return names
 }
