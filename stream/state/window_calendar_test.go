@@ -123,3 +123,16 @@ func TestSessionsThatMayOutlastTheirDay(t *testing.T) {
 		}
 	})
 }
+
+// The machine's zone has one name everywhere, so only the open windows show that it has changed.
+func TestWarningOfAnotherLocalZone(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		for i, hours := range []int{1, 1, 0} {
+			local := time.FixedZone("Local", hours*3600)
+			in := r.start(windowing(state.Window[int64]{Name: "days", Size: day, Location: local}))
+			kit.Check(r, in.Wait(r.Context(), r.send("ann", 1)))
+			in.stop()
+			kit.Eq(r, "warnings", r.log.Count("does not fit its Location"), i/2)
+		}
+	})
+}

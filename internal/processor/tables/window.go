@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
@@ -29,7 +30,35 @@ func (c *Writing) windowKind(w Window) *windowKind {
 	}
 	k := &windowKind{Window: w, shapeKey: form.ShapeKey(w.Name), shape: w.shape()}
 	c.state.windows[w.Name] = k
+	c.warnOfOtherZone(w)
 	return k
+}
+
+// warnOfOtherZone warns if an open window does not lie where its Location would put it now. The shape has only the zone's name, which is
+// "Local" on every machine.
+func (c *Writing) warnOfOtherZone(w Window) {
+	if w.Location == nil {
+		return
+	}
+	key, _ := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, w.Name, ""))) // the call meets an error again
+	if key == "" {
+		return
+	}
+	stored, _ := c.state.work.peek(key)
+	entry, err := form.ParseEntry(stored)
+	if err != nil {
+		return
+	}
+	_, rest, _ := form.SplitKey(key)
+	open := w.describeEntry(rest, entry)
+	for start, end := range w.containing(form.Millis(open.Start)) {
+		if start == form.Millis(open.Start) && end == form.Millis(open.End) {
+			return
+		}
+	}
+	c.state.schema.Logger.Warn("an open window does not fit its Location, so a period can get two results; if the machine's zone has "+
+		"changed, name the old one with time.LoadLocation", "window", kafka.Printable(w.Name), "location", w.Location.String(),
+		"start", open.Start, "end", open.End)
 }
 
 // checkShapes refuses a program whose handlers would get windows of another shape than they expect.
