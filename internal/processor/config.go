@@ -21,6 +21,9 @@ type Config struct {
 	Strict      bool
 	ReadOnly    bool
 	Partitioner stream.Partitioner
+
+	NoImportWait bool
+	NoClockWait  bool
 }
 
 // StateTopic returns the name of the state topic.

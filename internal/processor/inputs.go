@@ -76,6 +76,7 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 	}
 	in.merge = watermark.NewMerge(clock, merged, h.wall())
 	in.merge.IsStrict = h.config.Strict
+	in.merge.NoImportWait = h.config.NoImportWait
 	return in
 }
 

@@ -260,7 +260,11 @@ func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) erro
 		closed = min(closed, listing.At-1)
 	}
 	handler := t.program.due[dueName{entry.Handled.Kind, entry.Handled.Name}]
-	_, err = l.attempt(ctx, &dueEntry{entry, handler}, now, closed)
+	goal := t.clock.Unheld(l.wall)
+	if head := t.inputs.earliest(); head != nil {
+		goal = head.merged.At
+	}
+	_, err = l.attempt(ctx, &dueEntry{entry, handler, goal}, now, closed)
 	return err
 }
 

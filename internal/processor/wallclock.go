@@ -65,13 +65,17 @@ func (l *loop) logClockAhead(wall int64) {
 	}
 	if err := l.host.errClockAhead(l.term.clock.Clock, wall); err != nil {
 		l.hasLoggedClock = true
+		if l.mustAwait(wall) {
+			err = fmt.Errorf("%w; to handle input meanwhile, set Config.NoClockWait", err)
+		}
 		l.host.logger.Error("the wall clock has gone back", "processor_waits", l.mustAwait(wall), "error", err)
 	}
 }
 
 // mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs term.mu.
 func (l *loop) mustAwait(wall int64) bool {
-	return l.term.state.UsesTime() && l.term.clock.Drain == "" && l.term.clock.Now > wall+maxAhead.Milliseconds()
+	isFarAhead := l.term.clock.Drain == "" && l.term.clock.Now > wall+maxAhead.Milliseconds()
+	return isFarAhead && l.term.state.UsesTime() && !l.host.config.NoClockWait
 }
 
 // awaitWallClock holds the loop at the start of a term for as long as mustAwait says. Calls of Update continue. If the wall clock goes

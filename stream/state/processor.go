@@ -33,8 +33,8 @@ type Config struct {
 	// cache once all of it has been imported, or when another instance calls Erase. While the topic cannot be loaded, the cache waits
 	// as <Name>.previous. If the disk has no room for two caches, one is kept only while the topic is empty.
 	//
-	// A cache on the engine's disk leaves three eighths of the engine's reserve free (stream.Options.MinFree). A cache that keeps
-	// running out of space is rebuilt without its old values, and View and Update can fail meanwhile. On a cluster, the rebuild may
+	// A cache on the engine's disk leaves three eighths of the engine's reserve free (stream.Options.MinFree), up to 256 MiB. One that
+	// keeps running out of space is rebuilt without its old values, and View and Update can fail meanwhile. On a cluster, the rebuild may
 	// have to wait for the topic's compaction. So give a cache room for several times the state. After such a rebuild, the reserve
 	// grows by the size of the cache, up to 256 MiB, until Run returns.
 	Dir string
@@ -79,6 +79,14 @@ type Config struct {
 	// librdkafka, use stream.CRC32Partitioner, and for sarama stream.FNV1aPartitioner. One of your own must take a hash of the key modulo
 	// the partitions. It also places what Input.Send and the handlers produce to an input.
 	Partitioner stream.Partitioner
+	// NoImportWait lets an old record close a window or fire a timer at once. By default, a record that arrives over 5 s after its
+	// time may be part of an import, so it first gives the empty partitions half a second for their batches. Set this in a test with
+	// fixed times that sends one record after the other. An import into several partitions must then end before Run.
+	NoImportWait bool
+	// NoClockWait keeps the processor working after a wrong wall clock has moved its clock over an hour into the future. Until the wall
+	// clock gets there, timers can fire at the wrong time, and records can be late for their windows. By default, a processor with
+	// windows or timers handles no input meanwhile.
+	NoClockWait bool
 }
 
 // Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.

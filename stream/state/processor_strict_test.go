@@ -175,3 +175,19 @@ func TestRecordsWithoutTimestamp(t *testing.T) {
 		kit.Eq(r, "dead letters", r.metrics().Dead, 70)
 	})
 }
+
+// A test with fixed times gets each window at once, although three partitions stay empty.
+func TestNoImportWait(t *testing.T) {
+	for _, isSet := range []bool{false, true} {
+		inBubble(t, false, func(r *rig) {
+			r.config.NoImportWait = isSet
+			r.config.Topic.Partitions = 4
+			r.start(windowing(state.Window[int64]{Name: "minutes", Size: time.Minute}))
+			for minute := range 5 {
+				r.sendAt("ann", 1, atMinute(minute))
+				kit.Advance(200 * time.Millisecond)
+			}
+			kit.Eq(r, "all windows have closed", r.billed() == 4, isSet)
+		})
+	}
+}

@@ -137,3 +137,48 @@ func TestClockInTheFuture(t *testing.T) {
 		})
 	}
 }
+
+// A machine boots nine hours ahead, and is corrected after half a minute.
+func TestNoClockWait(t *testing.T) {
+	for isSet, want := range map[bool]string{false: "ann:1", true: "ann:2"} {
+		inBubble(t, false, func(r *rig) {
+			var clock wrongClock
+			clock.set(9 * time.Hour)
+			r.openOn(vfs.NewSim(1), stream.Options{WallClock: clock.now})
+			r.config.NoClockWait = isSet
+			in := r.start(countingMinutes)
+			r.send("ann", 1)
+			kit.Advance(30 * time.Second)
+			clock.set(0)
+			r.send("ann", 1)
+			kit.Advance(time.Minute)
+			in.wantSums(want)
+			kit.Eq(r, "the log names the option", r.log.Count("NoClockWait") > 0, !isSet)
+		})
+	}
+}
+
+// A record from 1970 makes a periodic timer fire for all the years in between. An ordinary pause causes no warning.
+func TestWarningOfATimerThatRepeats(t *testing.T) {
+	for first, want := range map[time.Time]int{time.UnixMilli(1): 1, epoch.Add(-30 * day): 0} {
+		inBubble(t, false, func(r *rig) {
+			tick := state.Timer[int]{Name: "tick"}
+			r.sendAt("ann", 1, first)
+			r.sendAt("bob", 1, epoch)
+			r.start(func(p *state.Processor) {
+				events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+					tick.Set(tx, e.Key, e.Time.Add(time.Hour), 3)
+					return nil
+				})
+				tick.Handle(p, func(_ ctxType, tx *state.Tx, due state.Due[int]) error {
+					if due.Value > 0 {
+						tick.Set(tx, due.Key, due.At.Add(time.Hour), due.Value-1)
+					}
+					return nil
+				})
+			})
+			r.settle()
+			kit.Eq(r, "warnings", r.log.Count("repeats=26296"), want)
+		})
+	}
+}

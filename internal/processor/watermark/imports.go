@@ -68,7 +68,7 @@ func (m *Merge) NoteWall(wall int64) {
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)
 	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
-	if !isAhead || !m.isOld(r) || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
+	if !isAhead || m.NoImportWait || !m.isOld(r) || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}
 	until := m.began + glance

@@ -16,6 +16,8 @@ type Merge struct {
 	HasFeedback bool
 	// IsStrict is state.Config.Strict. Set it before the first record.
 	IsStrict bool
+	// NoImportWait is state.Config.NoImportWait.
+	NoImportWait bool
 
 	clock      *Clock
 	partitions []*Partition
