@@ -16,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -68,6 +69,29 @@ func TestMove(t *testing.T) {
 		kit.Eq(t, "the group's next", values(gather(t, member, 1)), []string{"next"})
 		p = newProducer(t, c, stream.ProducerConfig{Name: "mover"})
 		kit.Eq(t, "sequence", kit.Must(p.LastSequence(ctx, at))(t), 3)
+	})
+}
+
+// The cluster cannot tell that an offset was out of range, or not a processor's own, so the move does.
+func TestMoveNotesDoubtfulOffsets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, e, at, b := t.Context(), streamtest.New(t), tp("in", 0), streamtest.Kafka(t)
+		streamtest.Produce(t, e, "in", numbers(0, 100)...)
+		for _, name := range []string{"behind", "back", "fine"} {
+			p := kit.Must(state.New(e, state.Config{Name: name}))(t)
+			state.Input[int]{Topic: "in"}.Handle(p, func(context.Context, *state.Tx, state.Record[int]) error { return nil })
+			stop := streamtest.Go(t, p.Run)
+			kit.Check(t, p.CatchUp(ctx))
+			stop()
+			streamtest.Produce(t, e, "in", numbers(0, 50)...)
+		}
+		kit.Check(t, e.Admin().SetOffsets(ctx, "back", stream.Offsets{at: {Offset: 140}}))
+		kit.Check(t, e.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{at: 130}))
+
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial})
+		notes := strings.Join(kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t).Notes, "\n")
+		kit.Contains(t, notes, "processor behind has not read offsets 100 to 129 of in-0", "the offset of processor back in in-0")
+		kit.Eq(t, "notes on the third", strings.Contains(notes, "fine"), false)
 	})
 }
 

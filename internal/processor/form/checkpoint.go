@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -282,4 +283,9 @@ const MetadataPrefix = "runnel.state "
 // the offset or drops the text. So the next owner can tell what has happened.
 func (p Position) Metadata() string {
 	return fmt.Sprintf("%s%s %d", MetadataPrefix, p.TopicID, p.Offset)
+}
+
+// IsMetadataOf reports whether a text is the Metadata of a position with an offset.
+func IsMetadataOf(metadata string, offset int64) bool {
+	return strings.HasPrefix(metadata, MetadataPrefix) && strings.HasSuffix(metadata, fmt.Sprint(" ", offset))
 }

@@ -89,6 +89,7 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 		}
 	}
 
+	r.noteDoubtfulOffsets(at, byName)
 	r.summarize(snapshot)
 	r.info.Groups = len(at.groups)
 	r.info.Queues = len(at.queues) + len(fullQueues)
