@@ -37,6 +37,7 @@ type producer struct {
 	syncTimeout bool
 	manual      bool // the partitioner is ManualPartitioner
 	sticky      bool // the partitioner is KeyPartitioner
+	halts       bool // see client.WithHalt
 
 	partitionWarning client.PartitionWarning
 
@@ -92,6 +93,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	}
 	c = c.withDefaults()
 	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
+	p.halts = client.Halts(ctx)
 	p.pool.init(c.BufferMemory)
 	p.buffers.New = func() any { b := make([]byte, 0, c.BatchSize); return &b }
 	p.batches.New = func() any { return new(producerBatch) }

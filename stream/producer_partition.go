@@ -27,6 +27,7 @@ type partitionProducer struct {
 		buf    []byte       // reused by appendDirect
 		missed missedSequences
 		stats  partitionStats
+		halted error // see client.WithHalt
 		// Owned by the appending goroutine.
 		log         *broker.LogHandle          // the log that the fields below refer to
 		sequence    int32                      // of the next batch

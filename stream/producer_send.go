@@ -92,6 +92,10 @@ func (p *producer) appendBatch(pp *partitionProducer, b *producerBatch) {
 	b.contexts.unwatch()
 	b.dropCancelled(p)
 	b.appendedAt = time.Now()
+	if pp.mu.halted != nil {
+		p.finish(pp, b, pp.mu.halted)
+		return
+	}
 	pp.mu.acc.appending = b
 	if p.named == nil {
 		pp.mu.Unlock()
@@ -286,12 +290,16 @@ func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error
 	left := p.c.DeliveryTimeout - time.Since(b.opened)
 	switch {
 	case err == nil || !p.mayRetry(b, err):
-		p.finish(pp, b, err)
 	case left <= 0:
-		p.finish(pp, b, p.timedOut(err))
+		err = p.timedOut(err)
 	default:
 		p.scheduleRetry(pp, b, err, left)
+		return
 	}
+	if p.halts {
+		pp.mu.halted = kafka.Certain(err)
+	}
+	p.finish(pp, b, err)
 }
 
 // mayRetry reports whether a failed batch gets another attempt, if there is time.

@@ -28,6 +28,7 @@ type consoleProducer struct {
 	partition *int32 // overrides that of the records
 	job       jobOptions
 	guard     timestampGuard
+	skipped   lineSet
 
 	req      ops.ProduceRequest // holds the records that wait
 	lines    []int              // their line numbers
@@ -71,6 +72,7 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	nameFlag(c, &p.format.keyField, "key-field", "the `name` of the JSON field or CSV column that is also the key")
 	p.format.times.addFlags(c)
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
+	c.Flags().Func("skip-lines", "leave out the records that begin in these `lines`, like 1-900,912, to continue after an error", p.skipped.Set)
 	compressionFlag(c, &p.req.Compression, "compression-codec")
 	propertyFlag(c, "reader-property", "parse.key", "key.separator")
 	return a.acceptServers(c)
@@ -211,6 +213,10 @@ func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 	go func() {
 		earlier := 0
 		for r := range p.format.records(p.a.stdin, p.a.out.Notef) {
+			if r.err == nil && p.skipped.has(r.line) {
+				earlier++
+				continue
+			}
 			if r.err == nil {
 				r.err = p.job.applyTo(&r.Record, earlier, p.a.now)
 			}
@@ -286,10 +292,12 @@ func (p *consoleProducer) send(t *ops.Target) error {
 	switch {
 	case err == nil || (done != nil && done.Prefix >= len(p.lines)):
 		return err
+	case done == nil && errors.Is(err, stream.ErrDiskFull): // it has had no producer
+		done = new(ops.Produced)
 	case done == nil:
 		return fmt.Errorf("lines %d to %d: %w", p.lines[0], last, err)
 	case done.Records > done.Prefix:
 		err = fmt.Errorf("%w; %d later records, up to line %d, are stored", err, done.Records-done.Prefix, last)
 	}
-	return fmt.Errorf("line %d: %w", p.lines[done.Prefix], err)
+	return p.withWayOn(fmt.Errorf("line %d: %w", p.lines[done.Prefix], err), *done)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
@@ -51,6 +52,8 @@ type Produced struct {
 	Records int `json:"records"`
 	// Prefix counts the records before the first failure. It is less than Records if other partitions have stored later records.
 	Prefix int `json:"prefix"`
+	// Later has the indexes of those later records. Release 7 leaves it out.
+	Later []int `json:"later,omitempty"`
 }
 
 func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[Produced]) error {
@@ -77,7 +80,7 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 	if req.Unsynced {
 		acks = stream.AcksWritten
 	}
-	p, err := b.client.NewProducer(ctx, stream.ProducerConfig{
+	p, err := b.client.NewProducer(client.WithHalt(ctx), stream.ProducerConfig{
 		Acks:        acks,
 		Partitioner: givenOrKey{byKey}, Compression: req.Compression,
 		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
@@ -88,12 +91,17 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 	}
 	results, err := p.ProduceAll(ctx, rs, nil)
 	failed := func(r stream.Result) bool { return r.Err != nil }
-	done := Produced{len(rs), len(rs)}
+	done := Produced{Records: len(rs), Prefix: len(rs)}
 	if err == nil {
 		err = invalid
 	} else {
 		done.Prefix = slices.IndexFunc(results, failed)
-		done.Records = len(slices.DeleteFunc(results, failed))
+		for i := done.Prefix; i < len(results); i++ {
+			if !failed(results[i]) {
+				done.Later = append(done.Later, i)
+			}
+		}
+		done.Records = done.Prefix + len(done.Later)
 	}
 	return errors.Join(err, p.Close(ctx), out.Send(done))
 }
