@@ -23,6 +23,7 @@ type link struct {
 	mu       struct {
 		sync.Mutex
 		probedLimit   int       // of up after the last probe; 0 before the first
+		trustedBytes  int       // may go without that first probe, since its short part was quick
 		timedOutAt    time.Time // of the last large request
 		distrustUntil time.Time
 	}

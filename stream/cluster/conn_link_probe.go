@@ -17,7 +17,8 @@ import (
 
 // The time of a Produce request does not tell a slow link from a slow broker or a dead connection, and smaller batches help only against
 // the first. So before its first large request, and whenever the limit has shrunk, the client times requests that cost the broker no
-// work. They ask for metadata, and are padded with a tagged field that brokers ignore (KIP-482).
+// work. They ask for metadata, and are padded with a tagged field that brokers ignore (KIP-482). A first probe has little more padding
+// than there are bytes to send. If the broker has no tagged fields, requests start small instead, and grow with the link.
 
 const (
 	// unprobedBytes may go without a probe. They take 4 seconds at 128 kbit/s.
@@ -29,6 +30,9 @@ const (
 	timeableProbe   = 50 * time.Millisecond
 	longProbeBytes  = 80 << 10
 	longProbes      = 3
+
+	// allLongProbeBytes take 15 seconds at 128 kbit/s, so as many may go on the word of the short probe.
+	allLongProbeBytes = longProbes * longProbeBytes
 
 	paddingTag = 1 << 20 // far above the tags that Kafka has assigned
 
@@ -42,7 +46,7 @@ func (l *link) needsProbe(bytes int) bool {
 	limit := l.up.Limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isFirst := l.mu.probedLimit == 0 && bytes > unprobedBytes
+	isFirst := l.mu.probedLimit == 0 && bytes > max(unprobedBytes, l.mu.trustedBytes)
 	hasShrunk := limit < cmp.Or(l.mu.probedLimit, gauge.Unlimited)
 	return (isFirst || hasShrunk) && !time.Now().Before(l.mu.distrustUntil)
 }
@@ -64,7 +68,8 @@ func (c *clusterClient) probe(ctx context.Context, conn *conn, id int32, bytes i
 		return nil
 	}
 	broker := conn.Broker(int(id))
-	if _, err := timeProbes(ctx, broker, 1, 0); err != nil { // the first one may have to connect
+	canPad, err := takesPadding(ctx, broker) // the first request may have to connect, so it is not timed
+	if err != nil {
 		return err
 	}
 	l := c.links.to(id)
@@ -76,28 +81,52 @@ func (c *clusterClient) probe(ctx context.Context, conn *conn, id int32, bytes i
 		return nil
 	}
 
-	// If the padding does not get through, the gauge has seen the timeout, or else learns from the batches.
-	if sent, took, err := timePadding(ctx, broker); err == nil {
-		l.up.Measured(sent, took)
+	isFirst := l.up.Limit() == gauge.Unlimited
+	isComplete := true
+	if canPad {
+		isComplete = l.measure(ctx, broker, !isFirst || bytes > allLongProbeBytes)
+	} else if isFirst {
+		l.up.StartAt(unprobedBytes)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.probedLimit = l.up.Limit()
+	if isComplete {
+		l.mu.probedLimit = l.up.Limit()
+	} else {
+		l.mu.trustedBytes = allLongProbeBytes
+	}
 	return nil
 }
 
-// timePadding returns how long some bytes take beyond the round trip.
-func timePadding(ctx context.Context, broker kmsg.Requestor) (bytes int, _ time.Duration, _ error) {
+// takesPadding reports whether a broker has a version of Metadata with tagged fields, which is 9 or later.
+func takesPadding(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, broker)
+	if err != nil {
+		return false, requestError(err)
+	}
+	return resp.IsFlexible(), nil
+}
+
+// measure sets the limit by how long padding takes beyond the round trip. It reports false if that takes long probes, which it may not
+// send. If the padding does not get through, the gauge has seen the timeout, or else learns from the batches.
+func (l *link) measure(ctx context.Context, broker kmsg.Requestor, withLongProbes bool) (isComplete bool) {
 	roundTrip, err := timeProbes(ctx, broker, 1, 0)
 	if err != nil {
-		return 0, 0, err
+		return true
 	}
+	bytes := shortProbeBytes
 	took, err := timeProbes(ctx, broker, 1, shortProbeBytes)
-	if err != nil || took-roundTrip > timeableProbe {
-		return shortProbeBytes, took - roundTrip, err
+	if err == nil && took-roundTrip <= timeableProbe {
+		if !withLongProbes {
+			return false
+		}
+		bytes = allLongProbeBytes
+		took, err = timeProbes(ctx, broker, longProbes, longProbeBytes)
 	}
-	took, err = timeProbes(ctx, broker, longProbes, longProbeBytes)
-	return longProbes * longProbeBytes, took - roundTrip, err
+	if err == nil {
+		l.up.Measured(bytes, took-roundTrip)
+	}
+	return true
 }
 
 // timeProbes sends padded requests all at once, and returns the time until the last response.

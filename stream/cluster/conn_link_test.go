@@ -440,6 +440,23 @@ func TestBatchesShrinkDespiteAQuickProbe(t *testing.T) {
 	})
 }
 
+// A broker without tagged fields cannot be probed, so the first request is small.
+func TestUnprobedLinkStartsSmall(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		var first atomic.Int64
+		k.ControlKey(kmsg.Produce.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			first.CompareAndSwap(0, int64(len(req.(*kmsg.ProduceRequest).Topics[0].Partitions[0].Records)))
+			return nil, nil, false
+		})
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		create(t, c, "t", 1)
+		kit.Eq(t, "failures", failures(kit.Must(produceAll(t, c, stream.ProducerConfig{Linger: time.Second}, noise("t", 400, 2000)))(t)), nil)
+		if size := first.Load(); size > 64<<10 {
+			t.Errorf("the first batch has %d bytes", size)
+		}
+	}, kfake.MaxVersions(olderBrokers["no topic ids"]))
+}
+
 func TestOneStallDoesNotShrinkAFetch(t *testing.T) {
 	behindLink(t, slowlink.Config{Rate: fast}, func(t *testing.T, b *farBroker) {
 		storeInBatches(t, b.Engine, 1, 16<<10, noise("t", 100, 9000))

@@ -48,7 +48,8 @@
 //
 //   - BatchSize is 1 MB by default, and each partition has one batch in flight at a time. That batch cannot be cancelled.
 //   - A batch is sent in pieces if it would take over 3 s. To find that out, the client times padded Metadata requests of 12 to
-//     252 KiB in all: before its first request of over 64 KiB to a broker, and after one has been slow.
+//     252 KiB in all: before its first large request to a broker, and after one has been slow. Below version 9 of Metadata there is
+//     no padding, so requests start at 64 KiB, and grow with the link.
 //   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
 //   - Records without a key rotate over the partitions regardless of their backlog.
 //   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.
@@ -243,7 +244,7 @@
 //
 //   - If the broker lacks the requests that describe transactions, like Kafka 2, Transactions and Move return ErrUnsupported, and
 //     Txn.Commit can return a moment before its markers are written.
-//   - Without topic ids, a topic that is deleted and created again can be taken for the old one.
+//   - Without topic ids, a topic that is deleted and created again can be taken for the old one, and so can a whole cluster.
 //   - Without leader epochs, a consumer notices lost records only if its position is out of range.
 //
 // [The reference of differences]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/cluster-differences.md

@@ -43,8 +43,15 @@ type Gauge struct {
 // Cautious returns a gauge whose first limit suits a slow link. On a fast link it grows fourfold with each transfer.
 func Cautious() *Gauge {
 	g := new(Gauge)
-	g.mu.limit = cautiousBytes
+	g.StartAt(cautiousBytes)
 	return g
+}
+
+// StartAt sets a limit for a link of unknown speed.
+func (g *Gauge) StartAt(bytes int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.limit = bytes
 }
 
 // Limit returns the most bytes that the next transfer should have. Something larger that cannot be divided should go alone.
