@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -27,6 +28,8 @@ type conn struct {
 	timeout      time.Duration
 	leaders      *sync.Map // topic → the last known leader of one of its partitions
 	coordinators *sync.Map // coordinatorKey → broker id
+	// dials counts the connections that were made.
+	dials *atomic.Int64
 }
 
 // maxVersions selects the transaction protocol that Kafka 3 and 4 share, and requests that name their topics. Fetch
@@ -49,7 +52,15 @@ var versions = sync.OnceValue(func() *kversion.Versions {
 
 // newConn returns a set of connections, which are opened on first use. opts override the client's own.
 func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
-	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
+	dials := new(atomic.Int64)
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := c.dial(ctx, network, address)
+		if err == nil {
+			dials.Add(1)
+		}
+		return nc, err
+	}
+	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(dial),
 		kgo.MaxVersions(versions()), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30), kgo.WithHooks(&c.throttling, &c.links)}
 	if m := c.options.SASL.mechanism; m != nil {
@@ -60,7 +71,7 @@ func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}
-	return &conn{Client: cl, timeout: c.options.RequestTimeout, leaders: new(sync.Map), coordinators: new(sync.Map)}, nil
+	return &conn{Client: cl, timeout: c.options.RequestTimeout, leaders: new(sync.Map), coordinators: new(sync.Map), dials: dials}, nil
 }
 
 // dial connects to a broker. It turns every error into a *net.OpError with the Op "dial", since franz-go tries another broker only
@@ -70,7 +81,12 @@ func (c *clusterClient) dial(ctx context.Context, network, address string) (net.
 	if link := c.keeperLink.Load(); link != nil {
 		dial = link.dial
 	}
+	start := time.Now()
 	nc, err := dial(ctx, network, address)
+	if err == nil {
+		c.links.connectTime.Store(int64(time.Since(start)))
+		err = runAfterDial(ctx, nc)
+	}
 	if err == nil {
 		return &linkConn{Conn: nc, link: c.links.at(address), activity: &c.links.activity}, nil
 	}
@@ -78,6 +94,27 @@ func (c *clusterClient) dial(ctx context.Context, network, address string) (net.
 		err = &net.OpError{Op: "dial", Net: network, Err: err}
 	}
 	return nil, err
+}
+
+type afterDialKey struct{}
+
+// withAfterDial returns the context for a request that may use a new connection only if check succeeds once that is open. franz-go
+// connects by itself, with the context of the request. check must not use the connections of that request's conn.
+func withAfterDial(ctx context.Context, check func(context.Context) error) context.Context {
+	return context.WithValue(ctx, afterDialKey{}, check)
+}
+
+// runAfterDial runs the check of withAfterDial, if there is one, and closes the connection if that fails.
+func runAfterDial(ctx context.Context, nc net.Conn) error {
+	check, _ := ctx.Value(afterDialKey{}).(func(context.Context) error)
+	if check == nil {
+		return nil
+	}
+	if err := check(withAfterDial(ctx, nil)); err != nil {
+		_ = nc.Close() // nothing has been written
+		return fmt.Errorf("%w: %w", errConnect, err)
+	}
+	return nil
 }
 
 // backoff is the pause after a number of failed requests, counted from 0. It is shorter than client.RetryBackoff,

@@ -53,10 +53,7 @@ func (l *links) to(broker int32) *link {
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (l *links) OnBrokerConnect(b kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
-	if err == nil {
-		l.connectTime.Store(int64(took))
-	}
+func (l *links) OnBrokerConnect(b kgo.BrokerMetadata, _ time.Duration, _ net.Conn, _ error) {
 	l.byBroker.Store(b.NodeID, l.at(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))))
 }
 

@@ -39,7 +39,7 @@ func (f *forwarder) connect(ctx context.Context) error {
 		return err
 	}
 	f.producer = p.(*producer)
-	f.producer.forwarding = &forwarding{onRetry: f.status.noteRetry, halted: map[string]error{}}
+	f.producer.forwarding = &forwarding{onRetry: f.status.noteRetry, halted: map[string]error{}, partitions: map[string]int{}}
 	return nil
 }
 
@@ -70,15 +70,16 @@ type forwardRound struct {
 func (f *forwarder) choose(ctx context.Context, polled map[*lane][]stream.Record) *forwardRound {
 	round := new(forwardRound)
 	missing := map[string]error{}
+	partitions := f.producer.forwarding.partitions
+	clear(partitions)
 	byWait := func(a, b *lane) int { return a.servedAt.Compare(b.servedAt) }
 	for _, l := range slices.SortedFunc(maps.Keys(polled), byWait) {
 		records := polled[l]
 		if len(records) == 0 || l.isWaiting() || f.lanes[l.tp] != l {
 			continue
 		}
-		var partitions int
-		if missing[l.tp.Topic] == nil {
-			partitions, missing[l.tp.Topic] = f.partitionsOfTarget(ctx, l.topic)
+		if _, isLookedUp := missing[l.tp.Topic]; !isLookedUp {
+			partitions[l.tp.Topic], missing[l.tp.Topic] = f.partitionsOfTarget(ctx, l.topic)
 		}
 		if err := missing[l.tp.Topic]; err != nil {
 			l.fail(fmt.Errorf("on the cluster: %w", err))
@@ -92,7 +93,7 @@ func (f *forwarder) choose(ctx context.Context, polled map[*lane][]stream.Record
 			f.addSource(l)
 			continue
 		}
-		round.add(l, records, partitions, f.roundSize.Limit())
+		round.add(l, records, partitions[l.tp.Topic], f.roundSize.Limit())
 	}
 	return round
 }
@@ -176,6 +177,7 @@ func (f *forwarder) send(ctx context.Context, round *forwardRound) {
 		case isRefusedForGood(err):
 			dead.records = append(dead.records, f.deadLetter(l, r, err))
 			dead.lanes = append(dead.lanes, l)
+		case errors.Is(err, errRepartitioned): // the next round places the record anew
 		case l.err == nil:
 			l.fail(fmt.Errorf("on the cluster: %w", err))
 		}

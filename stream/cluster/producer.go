@@ -32,6 +32,9 @@ type producer struct {
 	session     *txnSession // nil without a Name or TransactionalID
 	sequences   *sequences  // nil without a Name
 	forwarding  *forwarding // nil unless it belongs to Forward
+	halts       bool        // see client.WithHalt
+	sharedID    sharedID    // unused with a session
+	topicChecks sync.Map    // leader → *topicCheck
 	callbacks   usercode.Queue
 	compressors sync.Pool
 	ctx         context.Context // ends when Close gives up
@@ -43,7 +46,6 @@ type producer struct {
 	mu struct {
 		sync.Mutex
 		closed     bool
-		id         producerID // that new partitions use, unless there is a session
 		partitions map[stream.TopicPartition]*partitionProducer
 		requests   map[int32][]*produceCall // by leader; present while a goroutine sends them
 		smallUntil time.Time                // see backlogRoom
@@ -78,8 +80,9 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	if err != nil {
 		return nil, err
 	}
-	p := &producer{client: c, config: producerDefaults(cfg), ended: make(chan struct{})}
+	p := &producer{client: c, config: producerDefaults(cfg), halts: client.Halts(ctx), ended: make(chan struct{})}
 	p.sender.producer = p
+	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}
 	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
 	p.mu.requests = map[int32][]*produceCall{}
 	p.compressors.New = func() any { return batch.NewCompressor(batch.Codec(cfg.Compression), cfg.CompressionLevel) }
@@ -120,7 +123,7 @@ func (p *producer) init(ctx context.Context) (err error) {
 	case p.session != nil:
 		return p.session.renew(ctx)
 	}
-	p.mu.id, err = p.client.conn.initProducerID(ctx, "", 0, noProducerID)
+	_, err = p.firstID(ctx)
 	return err
 }
 

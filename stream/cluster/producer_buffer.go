@@ -24,9 +24,11 @@ type partitionProducer struct {
 	draining bool             // a goroutine sends them
 	spare    []byte           // the memory of an acknowledged batch
 	lastSize int              // its number of records
+	halted   error            // see client.WithHalt
 	// The goroutine that sends owns these.
 	id        producerID
-	topicID   [16]byte  // of the last batch written
+	hasHadID  bool      // see nextID
+	topicID   [16]byte  // in which id and sequence are used
 	sequence  int32     // of the next batch
 	writtenAt time.Time // see delivery.withTimeout
 }
@@ -289,7 +291,7 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 	p := s.producer
 	pp := p.mu.partitions[r.tp]
 	if pp == nil {
-		pp = &partitionProducer{tp: r.tp, id: p.mu.id}
+		pp = &partitionProducer{tp: r.tp, id: noProducerID}
 		p.mu.partitions[r.tp] = pp
 	}
 

@@ -7,16 +7,26 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// forwarding is the state of Forward's producer, which differs from others in three ways:
+// forwarding is the state of Forward's producer, which differs from others in four ways:
 //
 //   - Only the broker refuses its records, since a refusal makes a dead letter. The device's clock may be wrong, the limits that
 //     it knows may be old, and a record may fit them once it is compressed.
 //   - Once a record has failed, it fails the topic's later records too. They would overtake the record, which a receiver would then
 //     drop as a repeat.
 //   - It reports the errors that it retries, because it never gives up.
+//   - It hands back a batch that has surely not arrived if the topic has meanwhile got another number of partitions.
 type forwarding struct {
 	onRetry func(error)
 	halted  map[string]error // by topic; the producer's lock guards it
+	// partitions has the number of partitions for which each topic's records were placed. It changes only while none is buffered.
+	partitions map[string]int
+}
+
+var errRepartitioned = errors.New("the topic has got another number of partitions")
+
+// isRepartitioned reports whether a topic's records were placed for another number of partitions. f may be nil.
+func (f *forwarding) isRepartitioned(topic string, partitions int) bool {
+	return f != nil && f.partitions[topic] != partitions
 }
 
 // withoutLimits returns a topic against which no record fails.

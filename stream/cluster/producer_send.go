@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ func (p *producer) drain(pp *partitionProducer) {
 		b := pp.batches[0]
 		p.linger(b)
 		b.sealed = true
-		err := p.checkNotHalted(pp.tp.Topic)
+		err := cmp.Or(p.checkNotHalted(pp.tp.Topic), pp.halted)
 		p.mu.Unlock()
 		if err == nil {
 			b.filter(unlessCanceled)
@@ -37,6 +38,9 @@ func (p *producer) drain(pp *partitionProducer) {
 		}
 		p.mu.Lock()
 		p.haltTopic(pp.tp.Topic, err)
+		if p.halts {
+			pp.halted = kafka.Certain(err)
+		}
 		p.finish(b, err)
 	}
 	pp.draining = false
@@ -173,12 +177,8 @@ func (d *delivery) run(ctx context.Context) error {
 			}
 		case outOfSequence && d.recut: // the larger piece may have taken the sequence, so a new id could repeat it
 			return err
-		case outOfSequence && b.txn == nil && (!d.uncertain || d.topic.id != b.partition.topicID):
-			// The broker has forgotten the producer, or the topic is a new one.
-			b.partition.id = noProducerID
-			b.partition.topicID = d.topic.id
-			d.data = nil
-			d.uncertain = false
+		case outOfSequence && b.txn == nil && (!d.uncertain || b.partition.sequence == 0): // the broker has forgotten the producer
+			d.dropID()
 		case outOfSequence && b.partition.sequence > 0 && d.topicIsNew(ctx):
 			// In a topic that was deleted and created again, the sequences start over.
 			b.partition.sequence = 0
@@ -195,6 +195,14 @@ func (d *delivery) run(ctx context.Context) error {
 		chans.Sleep(ctx, pause)
 	}
 	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)
+}
+
+// dropID makes the next attempt use a new producer id. No earlier attempt may be in the topic.
+func (d *delivery) dropID() {
+	d.batch.partition.id = noProducerID
+	d.batch.partition.topicID = d.topic.id
+	d.data = nil
+	d.uncertain = false
 }
 
 // topicIsNew reports whether the topic was created again since the partition's last batch.
@@ -215,6 +223,12 @@ func (d *delivery) attempt(ctx context.Context) error {
 	}
 
 	d.topic = t
+	if b.txn == nil && t.id != b.partition.topicID {
+		d.dropID()
+	}
+	if !d.uncertain && p.forwarding.isRepartitioned(tp.Topic, len(t.leaders)) {
+		return errRepartitioned
+	}
 	m := metadata{tp.Topic: t.topicMetadata}
 	if err := m.check(tp); err != nil {
 		return err
@@ -230,7 +244,9 @@ func (d *delivery) attempt(ctx context.Context) error {
 	}
 
 	// Once a request has left, only a definite refusal shows that the batch is not in the log.
-	call := &produceCall{tp: tp, data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, done: make(chan struct{})}
+	call := &produceCall{
+		tp: tp, topic: t.version(), data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, done: make(chan struct{}),
+	}
 	d.leader = m.leader(tp)
 	sent, err := p.submit(ctx, d.leader, call)
 	if err == nil || isUnwritable(err) {
@@ -264,7 +280,7 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 		stamp.Attributes = batch.AttrTransactional
 		id, err = b.txn.addPartitions(ctx, pp.tp)
 	} else if id == noProducerID {
-		id, err = p.conn.initProducerID(ctx, "", 0, noProducerID)
+		id, err = p.nextID(ctx, pp)
 	}
 	if err != nil {
 		return err
@@ -297,6 +313,7 @@ func (p *producer) compress(b batch.Batch) batch.Batch {
 // produceCall is one batch in a Produce request.
 type produceCall struct {
 	tp       stream.TopicPartition
+	topic    topicVersion
 	data     []byte
 	canBeCut bool // it fails with errTooLargeForLink if it exceeds the limit of the link
 	done     chan struct{}
@@ -381,11 +398,14 @@ func (p *producer) sendRequests(leader int32) {
 }
 
 // sendRequest completes and removes the calls that the leader answers. It returns the error of the others.
-func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*produceCall) error {
+func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*produceCall) (err error) {
 	// Acks -1 is acks=all, which an idempotent producer must use.
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
+	ctx, check := p.ctx, p.topicCheckOf(leader)
 	if p.session != nil {
 		req.TransactionID = &p.session.name
+	} else if ctx, err = check.guard(ctx, p.client.conn, calls); err != nil {
+		return err
 	}
 	size := 0
 	for topic, ps := range byTopic(partitionsOf(calls)) {
@@ -399,13 +419,13 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 	}
 
 	start := time.Now()
-	resp, err := req.RequestWith(p.ctx, p.conn.Broker(int(leader)))
+	resp, err := req.RequestWith(ctx, p.conn.Broker(int(leader)))
 	if err != nil {
 		// The broker may have a new address, which franz-go learns from any metadata on these connections.
 		_, _ = p.conn.brokers(p.ctx)
 		return produceError(err, size)
 	}
-	p.client.links.to(leader).up.Completed(size, time.Since(start))
+	p.client.links.to(leader).up.Completed(size, check.since(start))
 
 	for _, t := range resp.Topics {
 		for _, r := range t.Partitions {

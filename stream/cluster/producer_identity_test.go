@@ -1,0 +1,88 @@
+package cluster_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// site is an address whose server can be replaced by an empty one, which gives out the same producer ids.
+type site struct {
+	*testing.T
+	server atomic.Pointer[streamtest.KafkaBroker]
+}
+
+func (s *site) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	server := s.server.Load()
+	return server.Dial(ctx, network, server.Addr)
+}
+
+func (s *site) setUpAnew() {
+	server := streamtest.Kafka(s)
+	create(s, server.Engine, "a", 1)
+	create(s, server.Engine, "b", 1)
+	if old := s.server.Swap(server); old != nil {
+		kit.Check(s, old.Engine.Close())
+	}
+}
+
+func (s *site) producer() stream.Producer {
+	options := cluster.Options{Dial: s.dial, MetadataMaxAge: time.Hour}
+	return newProducer(s, connect(s.T, []string{s.server.Load().Addr}, options), stream.ProducerConfig{})
+}
+
+func (s *site) send(p stream.Producer, count int, topics ...string) {
+	for _, topic := range topics {
+		for range count {
+			kit.Must(p.ProduceSync(s.Context(), &stream.Record{Topic: topic}))(s)
+		}
+	}
+}
+
+// A producer that has outlived its cluster loses no record, nor does the one that has got its id from the next cluster. (C1)
+func TestClusterIsSetUpAnew(t *testing.T) {
+	for name, c := range map[string]struct{ before, rivalsFirst int }{
+		"the rival is ahead": {3, 5}, "the rival is level": {3, 3}, "nothing was sent before": {0, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &site{T: t}
+				s.setUpAnew()
+				survivor := s.producer()
+				s.send(survivor, c.before, "a", "b")
+				time.Sleep(time.Minute) // or else the first attempt would fail on a dead connection
+
+				s.setUpAnew()
+				rival := s.producer()
+				s.send(rival, c.rivalsFirst, "a", "b")
+				s.send(survivor, 4, "a", "b")
+				s.send(rival, 4, "a", "b")
+				for _, topic := range []string{"a", "b"} {
+					kit.Eq(t, "records in "+topic, len(streamtest.ReadAll(t, s.server.Load().Engine, topic)), c.rivalsFirst+8)
+				}
+			})
+		})
+	}
+}
+
+// A producer that only reconnects keeps its id, so that a quiet one does not fill the brokers' memory.
+func TestQuietProducerKeepsItsID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{T: t}
+		s.setUpAnew()
+		p := s.producer()
+		for range 3 {
+			s.send(p, 1, "a")
+			time.Sleep(time.Minute)
+		}
+		kit.Eq(t, "ids", len(kit.Must(s.server.Load().Engine.Admin().Producers(t.Context(), tp("a", 0)))(t)), 1)
+	})
+}
