@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,8 +23,13 @@ const HeaderForwarded = "runnel.forwarded"
 // The records of a source arrive in one partition, with rising offsets. So a record is a repeat if its offset is not above the highest
 // that you have seen of its source. A source is an opaque name. What an engine writes after it was restarted, restored, copied or wiped
 // has new sources, and so never counts as a repeat.
+//
+// A record that has become a dead letter or a late record since it was forwarded has a source of its own. So it counts when you produce
+// it again, and further letters of the same record are repeats. Keep its headers, and their order.
 func ForwardedFrom(headers []stream.Header) (source string, offset int64, ok bool) {
+	isLetter := false
 	for _, h := range slices.Backward(headers) {
+		isLetter = isLetter || strings.HasPrefix(h.Key, kafka.ErrorHeaders)
 		if h.Key != HeaderForwarded {
 			continue
 		}
@@ -31,6 +37,9 @@ func ForwardedFrom(headers []stream.Header) (source string, offset int64, ok boo
 		offset, err := strconv.ParseInt(number, 10, 64)
 		if err != nil || source == "" || offset < 0 {
 			break
+		}
+		if isLetter {
+			source += "/" + number
 		}
 		return source, offset, true
 	}

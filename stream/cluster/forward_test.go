@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -144,6 +146,35 @@ func TestForwardChoosesPartitions(t *testing.T) {
 		}
 		kit.Eq(t, "partitions with keyless records", len(keyless), 1)
 	})
+}
+
+// The receiver gets more partitions while the device is offline, with a batch that waits or without one.
+func TestForwardFollowsASplit(t *testing.T) {
+	for _, hasBatch := range []bool{true, false} {
+		behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+			e := streamtest.New(t)
+			create(t, b.Engine, "t", 1)
+			streamtest.Produce(t, e, "t", "first")
+			b.forward(t, e, "t")
+			time.Sleep(time.Minute)
+			b.link.SetDown(true)
+			if hasBatch {
+				streamtest.ProduceRecords(t, e, "t", noise("t", 20, 1)...)
+			}
+			time.Sleep(time.Hour)
+			kit.Must(b.Engine.Admin().EnsureTopic(t.Context(), "t", stream.TopicConfig{Partitions: 4}))(t)
+			b.link.SetDown(false)
+			if !hasBatch {
+				streamtest.ProduceRecords(t, e, "t", noise("t", 20, 1)...)
+			}
+			awaitForwarder(t, e, "all records", hasSent(21))
+			arrived := streamtest.ReadAll(t, b.Engine, "t")
+			kit.Eq(t, "records", len(arrived), 21)
+			for _, r := range arrived[1:] {
+				kit.Eq(t, "partition", r.Partition, stream.KeyPartitioner().Partition(&r, 4))
+			}
+		})
+	}
 }
 
 // A backlog fills the link, and does not keep a record of another topic waiting.
@@ -513,5 +544,46 @@ func TestForwardKeepsNoBatchOfEachPartition(t *testing.T) {
 		if kept := kit.LiveHeap() - before; kept > 8<<20 {
 			t.Errorf("the forwarder keeps %d MiB", kept>>20)
 		}
+	})
+}
+
+// With the manual's recipes, a dead letter counts when it is tried again, and only once even if its record was repeated.
+func TestForwardedDeadLetterCountsOnce(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		total, highest := state.Table[int]{Name: "total"}, state.Table[int64]{Name: "highest"}
+		var isFixed atomic.Bool
+		p := kit.Must(state.New(e, state.Config{Name: "p", Logger: new(kit.Log).Logger()}))(t)
+		state.Input[int]{Topic: "t"}.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
+			source, offset, _ := cluster.ForwardedFrom(r.Headers)
+			if seen, ok := highest.Get(tx, source); ok && offset <= seen {
+				return nil
+			}
+			highest.Put(tx, source, offset)
+			if r.Value == 20 && !isFixed.Load() {
+				return stream.Reject(errors.New("too many"))
+			}
+			sum, _ := total.Get(tx, "")
+			total.Put(tx, "", sum+r.Value)
+			return nil
+		})
+		streamtest.Go(t, p.Run)
+		for _, r := range [][2]string{{"s:0", "30"}, {"s:1", "20"}, {"s:1", "20"}, {"s:2", "50"}} {
+			header := stream.Header{Key: cluster.HeaderForwarded, Value: []byte(r[0])}
+			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: []byte(r[1]), Headers: []stream.Header{header}})
+		}
+		kit.Check(t, p.CatchUp(t.Context()))
+
+		isFixed.Store(true)
+		letters := streamtest.ReadAll(t, e, "p.dead")
+		kit.Eq(t, "letters", len(letters), 2)
+		for _, letter := range letters {
+			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: letter.Value, Headers: letter.Headers})
+		}
+		kit.Check(t, p.CatchUp(t.Context()))
+		kit.Check(t, p.View(t.Context(), func(v *state.View) error {
+			sum, _ := total.Get(v, "")
+			kit.Eq(t, "total", sum, 100)
+			return nil
+		}))
 	})
 }
