@@ -11,7 +11,7 @@ type ForwarderMetrics struct {
 	Backlog int64
 	Oldest  time.Duration
 	// Sent counts the records that the cluster has acknowledged. Dropped counts the offsets that retention or DeleteRecords has
-	// removed before they were sent.
+	// removed before they were sent, and those that the forwarder has skipped as damaged.
 	Sent, Dropped int64
 	// Dead is the number of letters in the topic of dead letters, also from earlier calls.
 	Dead int64
@@ -72,6 +72,6 @@ func (m ForwarderMetrics) rows() []metricRow {
 		gauge("blocked", "1 while that error is not an outage, but for example a missing right or topic, else 0.", oneIf(m.Blocked)),
 		counter("sent_records_total", "Records that the cluster has acknowledged.", float64(m.Sent)),
 		gauge("dead_records", "Stored dead letters: records that the cluster has refused for good.", float64(m.Dead)),
-		counter("dropped_records_total", "Records that were deleted before they were sent.", float64(m.Dropped)),
+		counter("dropped_records_total", "Records that were deleted or damaged before they were sent.", float64(m.Dropped)),
 	}
 }

@@ -34,6 +34,10 @@ type ForwardOptions struct {
 	Client *Options
 	// Compression is the codec of the batches that are sent (compression.type). Default: none.
 	Compression stream.Compression
+	// SkipCorrupt gives up records that are damaged on the engine's disk, as Engine.SkipCorrupt does, and so for all readers of the
+	// topic. They are logged, and count as Dropped in the metrics. Set it on a device that nobody attends. By default their
+	// partition waits for a repair, and if it has lost its end, it also refuses new records.
+	SkipCorrupt bool
 	// Logger is told of errors, dropped records and dead letters. Default: slog.Default().
 	Logger *slog.Logger
 }
@@ -120,6 +124,9 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 	defer remove()
 	f.broker.EndEpochAtClose() // the comment of the type source says why
 	defer f.close(context.WithoutCancel(ctx))
+	if o.SkipCorrupt {
+		f.skipLostEnds(context.WithoutCancel(ctx)) // the program may be stopping because of one
+	}
 	return f.run(ctx)
 }
 
@@ -148,6 +155,7 @@ type forwarder struct {
 	lanes        map[stream.TopicPartition]*lane
 	commitAfter  time.Time
 	missingTopic error // of the last survey
+	lastSkipped  damagedSpan
 
 	producer  *producer // nil until the cluster has answered
 	roundSize *gauge.Gauge

@@ -111,7 +111,7 @@ func (f *forwarder) survey(ctx context.Context) error {
 		l := f.lanes[tp]
 		l.topic = topics[tp.Topic]
 		if err := f.surveyLane(ctx, l); err != nil {
-			l.fail(err)
+			f.failLane(ctx, l, err)
 		}
 	}
 	return nil
@@ -193,7 +193,7 @@ func (f *forwarder) poll(ctx context.Context) (map[*lane][]stream.Record, error)
 	records, err := f.consumer.Poll(limited, forwardPollRecords)
 	f.consumer.(interface{ DropBatches() }).DropBatches()
 	if failed, ok := errors.AsType[*stream.PartitionError](err); ok && before[failed.TopicPartition] != nil {
-		before[failed.TopicPartition].fail(err)
+		f.failLane(ctx, before[failed.TopicPartition], err)
 		return nil, nil
 	}
 	if err != nil && limited.Err() == nil {

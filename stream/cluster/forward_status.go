@@ -101,3 +101,10 @@ func (s *forwardStatus) addDropped(tp stream.TopicPartition, records int64) {
 	defer s.mu.Unlock()
 	s.mu.metrics.Dropped += records
 }
+
+func (s *forwardStatus) addSkipped(tp stream.TopicPartition, unsent int64, damage error) {
+	s.logger.Error("damaged records are skipped", "partition", tp, "unsent", unsent, "damage", damage)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.metrics.Dropped += unsent
+}

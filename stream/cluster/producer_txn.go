@@ -37,10 +37,10 @@ type transaction struct {
 	partitions  map[stream.TopicPartition]bool
 	groups      map[string][]stream.TopicPartition // with the partitions of its offsets
 	obstacles   []txnTarget                        // see guardPartitions
-	lost        error       // the coordinator has ended it
-	inDoubt     bool        // a commit got no response
-	outcome     *txnOutcome // which the session keeps
-	commitBegan time.Time   // of the first attempt
+	lost        error                              // the coordinator has ended it
+	inDoubt     bool                               // a commit got no response
+	outcome     *txnOutcome                        // which the session keeps
+	commitBegan time.Time                          // of the first attempt
 	// assigned has the offsets that it was given for consumers with Assign, by group.
 	assigned map[string]stream.Offsets
 }

@@ -30,6 +30,7 @@ func Device(
 	go func() {
 		err := cluster.Forward(ctx, eng, seeds, cluster.ForwardOptions{
 			Topics: []string{"passages"}, Client: options, Compression: stream.CompressionZstd,
+			SkipCorrupt: true, // nobody is there to repair the disk
 		})
 		stop()
 		forwarded <- err
