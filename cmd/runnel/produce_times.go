@@ -25,12 +25,17 @@ var timeReaderFlags = []string{"timestamp-format", "timezone", "repeated-hour"}
 
 func (o *timeOptions) addFlags(c *cobra.Command) {
 	nameFlag(c, &o.field, "timestamp-field", "the `name` of the JSON field or CSV column that is also the timestamp")
+	o.addReaderFlags(c, "that field's times")
+}
+
+// addReaderFlags adds timeReaderFlags. which names the times in their help.
+func (o *timeOptions) addReaderFlags(c *cobra.Command, which string) {
 	choiceFlag(c, &o.reader.Format, "timestamp-format", map[string]notation.TimeFormat{
 		"s": notation.UnixSeconds, "ms": notation.UnixMillis, "us": notation.UnixMicros, "ns": notation.UnixNanos,
 		"excel": notation.SpreadsheetDays, "julian": notation.JulianDays,
 		"dmy": notation.DayFirst, "mdy": notation.MonthFirst, "ymd": notation.YearFirst,
 	}, "the `format` of unclear times: s, ms, us, ns, excel, julian, dmy, mdy or ymd")
-	c.Flags().Func("timezone", "the `zone` of that field's times without one, like Europe/Paris (default UTC)", o.setZone)
+	c.Flags().Func("timezone", "the `zone` of "+which+" without one, like Europe/Paris (default UTC)", o.setZone)
 	choiceFlag(c, &o.reader.Repeated, "repeated-hour",
 		map[string]notation.Occurrence{"earlier": notation.EarlierOccurrence, "later": notation.LaterOccurrence},
 		"`which` time to take in the hour that repeats when clocks go back: earlier or later")
@@ -66,18 +71,27 @@ func (o *timeOptions) read(notes *inputNotes, line int, v fieldValue) (int64, er
 	if len(v.text) == 0 {
 		return 0, fmt.Errorf("%q is empty or null, and each record needs a time", o.field)
 	}
+	t, err := o.readField(notes, line, o.field, v)
+	return t.Millis, err
+}
+
+// readField returns the time in any field that is not empty.
+func (o *timeOptions) readField(notes *inputNotes, line int, name string, v fieldValue) (notation.ExportedTime, error) {
 	reader := o.reader
 	if v.isMongoDate {
 		reader.Format = notation.UnixMillis
 	}
 	t, err := reader.Read(string(v.text))
+	if reader.AllowsEarly && errors.Is(err, notation.ErrBefore1970) {
+		return t, fmt.Errorf("%q is %.60q: write a time before 1970 as a date", name, v.text)
+	}
 	if err != nil {
-		return 0, fmt.Errorf("%q is %.60q: %w%s", o.field, v.text, err, timeHints[err])
+		return t, fmt.Errorf("%q is %.60q: %w%s", name, v.text, err, timeHints[err])
 	}
 	if t.LacksZone && reader.Zone == nil {
 		notes.once("line %d: %q has no zone, so such times are read as UTC; --timezone names another", line, v.text)
 	}
-	return t.Millis, nil
+	return t, nil
 }
 
 // timestampGuard finds the timestamps that a topic would replace, or whose records it would delete at once.

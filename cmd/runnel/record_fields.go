@@ -87,8 +87,7 @@ func readField(object []byte, path string) (fieldValue, error) {
 
 // findField returns the JSON at a path in a valid object. The result aliases the object.
 func findField(object []byte, path string) ([]byte, error) {
-	// jq begins a path with a dot, and JSONPath with a dollar and a dot.
-	found := valuesAt(object, strings.TrimPrefix(strings.TrimPrefix(path, "$."), "."))
+	found := valuesAtPath(object, path)
 	switch {
 	case len(found) == 0:
 		return nil, fmt.Errorf("there is no field %q in %.100s", path, object)
@@ -96,6 +95,11 @@ func findField(object []byte, path string) ([]byte, error) {
 		return nil, fmt.Errorf("the field %q is given twice", path)
 	}
 	return found[0], nil
+}
+
+// valuesAtPath is valuesAt for a path from a flag. jq begins that with a dot, and JSONPath with a dollar and a dot.
+func valuesAtPath(object []byte, path string) [][]byte {
+	return valuesAt(object, strings.TrimPrefix(strings.TrimPrefix(path, "$."), "."))
 }
 
 // valuesAt returns all values that a path can mean in valid JSON. A dot leads into an object, or is part of a name, as in flattened data.

@@ -40,12 +40,19 @@ Rows (--table):
   Without --key-field, each row has a key and a value, as 'runnel state scan' prints them.
   The processor then reads its inputs from their oldest records.
 
-Types in CSV:
+Types (--types at=time,active=boolean):
+  A type converts a column of CSV or a field of JSON. An empty cell, NULL and \N are null, except in text.
+  time     becomes what a time.Time decodes. 'runnel produce --help' has the spellings; dates may be before 1970
+  boolean  1, -1, true, t, yes, y and on; 0, false, f, no, n and off
+  number   also +5, 007 and .5
+  text     a string, also for digits. For CSV, --text-columns does the same
+  json     text that holds JSON
+
+Types of other columns in CSV:
   12, -0.5 and 12.00 (as 12) are numbers. true, false, t and f are booleans. Objects, arrays and strings of JSON stay as
-  they are. An empty cell, NULL and \N are null. All else is a string, also 007. A time with a zone, such as
-  2026-03-01 04:00:00+01, is rewritten so that a time.Time decodes it.
-  A column with cells of two types, or with numbers like 1,50 or $12, is an error. --text-columns keeps its cells as
-  strings. Use it too for digits that your program has as a string.`
+  they are. An empty cell, NULL and \N are null. All else is a string, also 007. Of times, only those that SQL writes
+  with a zone, such as 2026-03-01 04:00:00+01, are rewritten for a time.Time.
+  A column with cells of two types, or with numbers like 1,50 or $12, is an error.`
 
 // stateImporter is one run of state import.
 type stateImporter struct {
@@ -109,6 +116,10 @@ func (im *stateImporter) checkFlags(c *cobra.Command) error {
 		return usageError(c, "--%s is for rows, so it needs --table", rowFlags[rowFlag])
 	case im.rows.valueField != "" && len(im.rows.keyFields) == 0:
 		return usageError(c, "--value-field needs --key-field")
+	case len(im.rows.types) > 0 && len(im.rows.keyFields) == 0:
+		return usageError(c, "--types needs --key-field")
+	case slices.ContainsFunc(timeReaderFlags, c.Flags().Changed) && len(im.rows.types) == 0:
+		return usageError(c, "--timestamp-format, --timezone and --repeated-hour are for the times of --types")
 	case im.file == "" && terminalWidth(im.a.stdin) > 0:
 		return usageError(c, "name the file with --file")
 	case csvFlag >= 0 && im.rows.format.syntax == jsonSyntax:

@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/look"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 )
 
@@ -31,13 +32,14 @@ type rowOptions struct {
 	keyFields   []string    // none: the rows have the fields key and value, as state scan prints them
 	valueField  string      // "": the whole row
 	textColumns []string
+	types       []namedType
 }
 
 var (
 	// rowCSVFlags are the flags of rowOptions that only CSV has.
 	rowCSVFlags = []string{"text-columns", "delimiter", "header-line", "columns"}
 	// rowFlags are all of them.
-	rowFlags = append([]string{"format", "encoding", "key-field", "value-field"}, rowCSVFlags...)
+	rowFlags = slices.Concat([]string{"format", "encoding", "key-field", "value-field", "types"}, rowCSVFlags, timeReaderFlags)
 )
 
 func (o *rowOptions) addFlags(c *cobra.Command) {
@@ -46,6 +48,8 @@ func (o *rowOptions) addFlags(c *cobra.Command) {
 	namesFlag(c, &o.keyFields, "key-field", "the `names` of the columns or JSON fields that make up the key")
 	nameFlag(c, &o.valueField, "value-field", "the `name` of the column or JSON field that is the value (default: the whole row)")
 	namesFlag(c, &o.textColumns, "text-columns", "CSV: the `names` of columns that are strings, whatever they look like")
+	c.Flags().Func("types", "the `types` of columns or JSON fields, like at=time,active=boolean; also text, number and json", o.addTypes)
+	o.format.times.addReaderFlags(c, "the times of --types")
 	o.format.csv.addLayoutFlags(c)
 	encodingFlag(c, &o.format.encoding)
 }
@@ -75,7 +79,11 @@ func (o *rowOptions) convert(w io.Writer, r io.Reader, table string, notef func(
 	case len(o.keyFields) == 0:
 		return copyPlainLines(w, lines.r)
 	}
-	return writeRows(w, table, (&jsonRows{rowOptions: o, lines: lines}).next)
+	rows := &jsonRows{rowOptions: o, lines: lines, notes: notes, isFound: map[string]bool{}}
+	if err := writeRows(w, table, rows.next); err != nil {
+		return err
+	}
+	return rows.checkTypesFound()
 }
 
 // copyPlainLines copies JSON that has keys and values already. It looks at the first row only to suggest the flag for other rows.
@@ -99,6 +107,8 @@ func (o *rowOptions) isCSV(start []byte) bool {
 	return first < 0 || (start[first] != '{' && start[first] != '[')
 }
 
+var errLargeRow = fmt.Errorf("%w: a key may have %d bytes, and a value %d", stream.ErrRecordTooLarge, form.MaxKey, form.MaxValue)
+
 // writeRows writes the rows that next returns, until its error is io.EOF.
 func writeRows(w io.Writer, table string, next func() (keyedRow, error)) error {
 	entry := look.Entry{Collection: look.Collection{Kind: form.KindTable, Name: table}, Due: form.Never}
@@ -115,6 +125,8 @@ func writeRows(w io.Writer, table string, next func() (keyedRow, error)) error {
 			return nil
 		case err != nil:
 			return fmt.Errorf("line %d: %w", row.line, err)
+		case len(row.key) > form.MaxKey || len(row.value) > form.MaxValue: // before the line, which can be six times as long
+			return fmt.Errorf("line %d: %w", row.line, errLargeRow)
 		}
 		text = append(text[:0], strings.Repeat("\n", row.line-written-1)...)
 		entry.Key, entry.Value = row.key, row.value
@@ -157,7 +169,11 @@ func (o *rowOptions) joinKey(field func(i int, name string) (string, error)) (st
 type jsonRows struct {
 	*rowOptions
 	lines  *lineReader
+	notes  *inputNotes
 	number int // of the last line read
+
+	isFound       map[string]bool // the names of --types that a row has had
+	hasNotedTimes bool
 }
 
 func (j *jsonRows) next() (keyedRow, error) {
@@ -185,14 +201,19 @@ func (j *jsonRows) split(object []byte) (key string, value []byte, err error) {
 		field, err := readField(object, name)
 		return string(field.text), err
 	})
-	value = object
+	if err == nil {
+		value, err = j.withTypes(object)
+	}
 	if err == nil && j.valueField != "" {
-		value, err = findField(object, j.valueField)
+		value, err = findField(value, j.valueField)
 	}
 	if err != nil {
 		return "", nil, err
 	}
 	var compact bytes.Buffer
-	err = json.Compact(&compact, value)
-	return key, compact.Bytes(), err
+	if err := json.Compact(&compact, value); err != nil {
+		return "", nil, err
+	}
+	j.noteTimes(compact.Bytes())
+	return key, compact.Bytes(), nil
 }

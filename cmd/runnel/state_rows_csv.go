@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
 // This file gives the cells of CSV the types of JSON. All cells of a column must have the same type, since one Go type decodes them.
@@ -42,12 +44,17 @@ func withoutZeroFraction(number string) string {
 	return number
 }
 
-// typedCell returns the JSON of a cell, and its type.
+func isNullCell(word string) bool {
+	return word == "" || word == "NULL" || word == "null" || word == nullField
+}
+
+// typedCell returns the JSON of a cell, and its type. It returns nil for text that is too long for a value.
 func typedCell(cell string) ([]byte, cellType) {
 	word := strings.TrimSpace(cell)
-	switch word {
-	case "", "NULL", "null", nullField:
+	if isNullCell(word) {
 		return []byte("null"), ""
+	}
+	switch word {
 	case "true", "True", "TRUE", "t":
 		return []byte("true"), booleanType
 	case "false", "False", "FALSE", "f":
@@ -59,6 +66,9 @@ func typedCell(cell string) ([]byte, cellType) {
 	var compact bytes.Buffer
 	if strings.ContainsAny(word[:1], `{["`) && json.Compact(&compact, []byte(word)) == nil {
 		return compact.Bytes(), jsonType
+	}
+	if len(cell) > form.MaxValue {
+		return nil, textType
 	}
 	return jsonString(withRFC3339(cell)), textType
 }
@@ -82,22 +92,34 @@ type valueColumn struct {
 	index       int
 	name        string
 	encodedName []byte
-	isText      bool // by --text-columns
+	isNamed     bool // its type is, by --types or --text-columns
 
 	cellType cellType // of its first cell that is not null
 	first    string   // that cell and its line, for messages
 }
 
-// encode returns the JSON of the column's cell in a line.
-func (c *valueColumn) encode(cell string, line int, notes *inputNotes) ([]byte, error) {
-	if c.isText {
-		return jsonString(cell), nil
+// encode returns the JSON of a column's cell in a line.
+func (r *csvRows) encode(c *valueColumn, cell string, line int) ([]byte, error) {
+	switch {
+	case c.cellType == textType && len(cell) > form.MaxValue:
+		return nil, errLargeRow
+	case c.isNamed:
+		return r.encodeAs(namedType{c.name, c.cellType}, fieldValue{text: []byte(cell)}, line, r.table.notes)
 	}
+	return c.guess(cell, line, r.table.notes)
+}
+
+// guess is encode for a column whose type is not named.
+func (c *valueColumn) guess(cell string, line int, notes *inputNotes) ([]byte, error) {
 	encoded, found := typedCell(cell)
-	if c.cellType == "" && found != "" {
-		c.cellType, c.first = found, fmt.Sprintf("%.40q in line %d", cell, line)
+	if encoded == nil {
+		return nil, errLargeRow
 	}
 	word := strings.TrimSpace(cell)
+	isFirst := c.cellType == "" && found != ""
+	if isFirst {
+		c.cellType, c.first = found, fmt.Sprintf("%.40q in line %d", cell, line)
+	}
 	isCode := strings.Trim(word, "0123456789") == "" // such as 007
 	switch {
 	case found == textType && !isCode && displayedNumber.MatchString(word):
@@ -106,7 +128,10 @@ func (c *valueColumn) encode(cell string, line int, notes *inputNotes) ([]byte, 
 		return nil, fmt.Errorf("column %q has %.40q, which is %s, but %s is %s; correct the cell, or name the column in --text-columns",
 			c.name, cell, found, c.first, c.cellType)
 	case found == textType && localTime.MatchString(word):
-		notes.once("line %d: column %q has %s, which a time.Time does not decode, since it has no zone", line, c.name, word)
+		notes.once("line %d: column %q has %s, which a time.Time does not decode, since it has no zone; --types %q converts it",
+			line, c.name, word, c.name+"=time")
+	case found == textType && isFirst:
+		noteUndecodableTime(notes, line, c.name, withRFC3339(cell))
 	case found == numberType && bytes.ContainsAny(encoded, ".eE"):
 		notes.once("line %d: column %q has %.40s, which an integer does not decode", line, c.name, encoded)
 	}
@@ -172,14 +197,21 @@ func (r *csvRows) findColumns() error {
 		r.keys = append(r.keys, i)
 	}
 	for i, name := range r.table.columns {
+		if len(name) > form.MaxValue {
+			return errLargeRow
+		}
 		r.values = append(r.values, valueColumn{index: i, name: name, encodedName: jsonString(name)})
 	}
+	types := slices.Clone(r.types)
 	for _, name := range r.textColumns {
-		i, err := r.table.findColumn(name)
+		types = append(types, namedType{name, textType})
+	}
+	for _, named := range types {
+		i, err := r.table.findColumn(named.name)
 		if err != nil {
 			return err
 		}
-		r.values[i].isText, r.values[i].cellType = true, textType
+		r.values[i].isNamed, r.values[i].cellType = true, named.cellType
 	}
 	i, err := r.table.findColumn(r.valueField)
 	if i >= 0 {
@@ -219,9 +251,12 @@ func (r *csvRows) value(cells []string, line int) ([]byte, error) {
 	before := byte('{')
 	for i := range r.values {
 		column := &r.values[i]
-		encoded, err := column.encode(cells[column.index], line, r.table.notes)
+		encoded, err := r.encode(column, cells[column.index], line)
 		if err != nil {
 			return nil, err
+		}
+		if len(object)+len(encoded) > form.MaxValue {
+			return nil, errLargeRow
 		}
 		object = fmt.Appendf(object, "%c%s:%s", before, column.encodedName, encoded)
 		before = ','
@@ -238,7 +273,7 @@ func (r *csvRows) singleValue(cell string, line int) ([]byte, error) {
 	if r.isScan {
 		return parseStateValue(cell)
 	}
-	encoded, err := r.values[0].encode(cell, line, r.table.notes)
+	encoded, err := r.encode(&r.values[0], cell, line)
 	if string(encoded) == "null" {
 		r.table.notes.once("line %d has no value, so its key gets null, which Go decodes as zero", line)
 	}

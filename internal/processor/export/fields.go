@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // instant is a time in ms, or none. It is written in RFC 3339, or as a number if its year does not fit that.
@@ -150,9 +151,15 @@ func AppendKey(dst []byte, k string) []byte {
 	return dst
 }
 
+// maxKeyText is far above the JSON of the largest key, however its parts are written.
+const maxKeyText = 32 * form.MaxKey
+
 func (k *key) UnmarshalJSON(encoded []byte) error {
 	if encoded[0] != '[' {
 		return (*text)(k).UnmarshalJSON(encoded)
+	}
+	if len(encoded) > maxKeyText { // before each part takes memory of its own
+		return fmt.Errorf("%w: a key may have %d bytes", stream.ErrRecordTooLarge, form.MaxKey)
 	}
 	var given []json.RawMessage
 	if err := json.Unmarshal(encoded, &given); err != nil {

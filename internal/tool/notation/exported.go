@@ -58,13 +58,20 @@ type TimeReader struct {
 	Format   TimeFormat
 	Zone     *time.Location // of the times that have no offset; nil: UTC
 	Repeated Occurrence
+	// AllowsEarly accepts a date before 1970, as for a birthday. A number still may not be negative.
+	AllowsEarly bool
 }
 
 // ExportedTime is a time that a TimeReader has read.
 type ExportedTime struct {
 	Millis    int64 // since 1970, rounded down
 	LacksZone bool  // the text has no zone, so the reader's was used
+	// Rest is what the rounding has cut off.
+	Rest time.Duration
 }
+
+// Time returns the time in UTC.
+func (t ExportedTime) Time() time.Time { return time.UnixMilli(t.Millis).Add(t.Rest).UTC() }
 
 const (
 	maxTimeText     = 128
@@ -80,7 +87,7 @@ var (
 	dotNetDate = regexp.MustCompile(`^/Date\((-?\d+)([-+]\d{4})?\)/$`)
 )
 
-// Read returns the time that a text stands for. It is in the years 1970 to 9999.
+// Read returns the time that a text stands for. It is in the years 1970 to 9999, unless the reader AllowsEarly.
 func (r TimeReader) Read(text string) (ExportedTime, error) {
 	if len(text) > maxTimeText {
 		return ExportedTime{}, errNoTime
@@ -97,7 +104,7 @@ func (r TimeReader) Read(text string) (ExportedTime, error) {
 	switch t, err := read(text); {
 	case err != nil:
 		return ExportedTime{}, err
-	case t.Millis < 0:
+	case t.Millis < 0 && !r.AllowsEarly:
 		return ExportedTime{}, ErrBefore1970
 	case t.Millis >= year10000Millis:
 		return ExportedTime{}, errAfter9999
@@ -160,7 +167,12 @@ func (r TimeReader) convert(number *big.Rat, unit TimeFormat) (ExportedTime, err
 	if unit == SpreadsheetDays {
 		return r.inZone(time.UnixMilli(millis), "")
 	}
-	return ExportedTime{Millis: millis}, nil
+	t := ExportedTime{Millis: millis}
+	if s.millis != dayMillis {
+		rest := exact.Sub(exact, new(big.Rat).SetInt(sinceZero))
+		t.Rest = time.Duration(floor(rest.Mul(rest, big.NewRat(int64(time.Millisecond), 1))).Int64())
+	}
+	return t, nil
 }
 
 func floor(number *big.Rat) *big.Int { return new(big.Int).Div(number.Num(), number.Denom()) }

@@ -49,8 +49,15 @@ func (r TimeReader) readCalendar(text string) (ExportedTime, error) {
 	if err != nil {
 		return ExportedTime{}, err
 	}
-	local := midnight.Add(sinceMidnight)
+	t, err := r.inNamedZone(midnight.Add(sinceMidnight), zone)
+	if clock != nil {
+		t.Rest = time.Duration(numberOf((clock[4] + "000000000")[3:9]))
+	}
+	return t, err
+}
 
+// inNamedZone returns the instant of a local time, after which the text has this zone, offset, or nothing.
+func (r TimeReader) inNamedZone(local time.Time, zone string) (ExportedTime, error) {
 	if m := zoneOffset.FindStringSubmatch(zone); m != nil {
 		offset := time.Duration(60*numberOf(m[2])+numberOf(m[3])) * time.Minute
 		if m[1] == "-" {
@@ -182,13 +189,13 @@ func (r TimeReader) inZone(local time.Time, name string) (ExportedTime, error) {
 		return ExportedTime{}, ErrUnclearZone
 	case len(instants) == 0 && local.UnixMilli()%dayMillis == 0: // the clocks skip midnight, and the day begins at that change
 		_, change := local.Add(-24 * time.Hour).In(r.Zone).ZoneBounds()
-		return ExportedTime{change.UnixMilli(), true}, nil
+		return ExportedTime{Millis: change.UnixMilli(), LacksZone: true}, nil
 	case len(instants) == 0:
 		return ExportedTime{}, fmt.Errorf("the time does not occur in %s, since the clocks went forward", r.Zone)
 	case len(instants) == 1 || r.Repeated == EarlierOccurrence:
-		return ExportedTime{instants[0], name == ""}, nil
+		return ExportedTime{Millis: instants[0], LacksZone: name == ""}, nil
 	case r.Repeated == LaterOccurrence:
-		return ExportedTime{instants[1], name == ""}, nil
+		return ExportedTime{Millis: instants[1], LacksZone: name == ""}, nil
 	}
 	return ExportedTime{}, ErrRepeatedTime
 }
