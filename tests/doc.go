@@ -2,6 +2,7 @@
 // their own, so that go test ./... in the root stays quick, and users do not download their stored directories.
 //
 //	crash       crashes, power cuts, failing disks and damaged files, checked against models; directories of earlier releases
+//	costs       what a day costs each feature in writes, syncs and traffic, at rest and with a trickle of work
 //	fleet       workers as real processes, which are killed and frozen
 //	upgrade     the checkout beside an earlier release, as real processes
 //	processors  stream/state in real processes, which are killed and frozen, and on a real broker
