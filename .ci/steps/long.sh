@@ -4,7 +4,7 @@
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
   fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
-  command flink jitter torture leakprofile install allsystems architectures wine packaging fuzzing)
+  command flink jitter torture leakprofile jsonv2 install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
 
@@ -81,6 +81,8 @@ step_fuzzing() {
 }
 
 step_leakprofile() { GOEXPERIMENT=goroutineleakprofile test_only ./internal/base/callctx -count "$(size 100 1)"; }
+
+step_jsonv2() { GOEXPERIMENT=jsonv2 test_only ./internal/base/usercode ./stream/state ./stream/job; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 

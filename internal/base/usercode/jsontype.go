@@ -254,7 +254,7 @@ func spoilsName(r rune) bool {
 	if ' ' <= r && r <= '~' {
 		return strings.ContainsRune("\"'`\\", r)
 	}
-	return !unicode.IsLetter(r) && !unicode.IsDigit(r)
+	return !namesTakeSymbols && !unicode.IsLetter(r) && !unicode.IsDigit(r)
 }
 
 // losesTo reports whether JSON drops f because of another field. The shallower field keeps a name, and then the only one with a tag.

@@ -12,3 +12,6 @@ var (
 	jsonMarshalerTo     = reflect.TypeFor[json.MarshalerTo]()
 	jsonUnmarshalerFrom = reflect.TypeFor[json.UnmarshalerFrom]()
 )
+
+// namesTakeSymbols says whether the name in a tag may have a character such as €.
+const namesTakeSymbols = true
