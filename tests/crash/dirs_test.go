@@ -151,6 +151,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithForward {
 			t.Run(version+"/"+oldForward, func(t *testing.T) { openOldForward(t, filepath.Join(home, oldForward)) })
 		}
+		if numberOfArchive(t, version) >= firstWithDeletions {
+			t.Run(version+"/"+oldDeletions, func(t *testing.T) { openOldDeletions(t, filepath.Join(home, oldDeletions)) })
+		}
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
@@ -337,6 +340,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldImportsDir(t, filepath.Join(home, oldImports))
 	makeOldShardsDir(t, filepath.Join(home, oldShards))
 	makeOldForwardDir(t, filepath.Join(home, oldForward))
+	makeOldDeletionsDir(t, filepath.Join(home, oldDeletions))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
