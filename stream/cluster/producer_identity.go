@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -60,6 +62,9 @@ type topicVersion struct {
 
 func (t topicMetadata) version() topicVersion { return topicVersion{t.id, len(t.leaders)} }
 
+// isOtherTopic reports whether two topic ids differ, and both are known. A topic gets its first id when its brokers are upgraded.
+func isOtherTopic(a, b [16]byte) bool { return a != b && a != [16]byte{} && b != [16]byte{} }
+
 // topicCheck knows which topics have been confirmed since the connection to one leader was made. It is safe for concurrent use.
 type topicCheck struct {
 	mu        sync.Mutex
@@ -73,8 +78,11 @@ func (p *producer) topicCheckOf(leader int32) *topicCheck {
 }
 
 // guard confirms the topics of a request on the present connection. If the request needs a new connection, the context that guard returns
-// confirms them again before the request leaves. An error of either means that nothing was sent.
-func (c *topicCheck) guard(ctx context.Context, from *conn, calls map[stream.TopicPartition]*produceCall) (context.Context, error) {
+// confirms them again before the request leaves. An error of either means that nothing was sent. from should be the leader, so
+// that the request depends on no other broker.
+func (c *topicCheck) guard(
+	ctx context.Context, from kmsg.Requestor, calls map[stream.TopicPartition]*produceCall,
+) (context.Context, error) {
 	assumed := map[string]topicVersion{}
 	for tp, call := range calls {
 		if version, isKnown := assumed[tp.Topic]; isKnown && version != call.topic {
@@ -87,7 +95,7 @@ func (c *topicCheck) guard(ctx context.Context, from *conn, calls map[stream.Top
 }
 
 // confirm asks for the topics that are not known to be as assumed.
-func (c *topicCheck) confirm(ctx context.Context, from *conn, assumed map[string]topicVersion, isNewConnection bool) error {
+func (c *topicCheck) confirm(ctx context.Context, from kmsg.Requestor, assumed map[string]topicVersion, isNewConnection bool) error {
 	var names []string
 	c.mu.Lock()
 	if isNewConnection {
@@ -112,7 +120,7 @@ func (c *topicCheck) confirm(ctx context.Context, from *conn, assumed map[string
 	defer c.mu.Unlock()
 	c.endedAt = time.Now()
 	for _, name := range names {
-		if m[name].version() != assumed[name] {
+		if now := m[name].version(); now.partitions != assumed[name].partitions || isOtherTopic(now.id, assumed[name].id) {
 			return errTopicChanged(name)
 		}
 		c.confirmed[name] = assumed[name]

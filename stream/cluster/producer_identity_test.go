@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kfake"
+
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -84,5 +86,30 @@ func TestQuietProducerKeepsItsID(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		kit.Eq(t, "ids", len(kit.Must(s.server.Load().Engine.Admin().Producers(t.Context(), tp("a", 0)))(t)), 1)
+	})
+}
+
+// Confirming a topic asks only its leader, so a broker that hangs does not delay a quiet producer.
+func TestQuietProducerBesideAHungBroker(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		var isHung atomic.Bool
+		addrs := k.ListenAddrs()
+		c := connect(t, addrs, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address != addrs[0] && isHung.Load() {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return dial(ctx, network, address)
+		}})
+		create(t, c, "t", 1)
+		kit.Check(t, k.MoveTopicPartition("t", 0, 0))
+		p := newProducer(t, c, stream.ProducerConfig{})
+		for range 10 {
+			start := time.Now()
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
+			kit.Eq(t, "the record has waited", time.Since(start) > time.Second, false)
+			isHung.Store(true)
+			time.Sleep(time.Minute)
+		}
 	})
 }

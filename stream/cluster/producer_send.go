@@ -200,7 +200,6 @@ func (d *delivery) run(ctx context.Context) error {
 // dropID makes the next attempt use a new producer id. No earlier attempt may be in the topic.
 func (d *delivery) dropID() {
 	d.batch.partition.id = noProducerID
-	d.batch.partition.topicID = d.topic.id
 	d.data = nil
 	d.uncertain = false
 }
@@ -223,8 +222,11 @@ func (d *delivery) attempt(ctx context.Context) error {
 	}
 
 	d.topic = t
-	if b.txn == nil && t.id != b.partition.topicID {
-		d.dropID()
+	if b.txn == nil {
+		if isOtherTopic(t.id, b.partition.topicID) {
+			d.dropID()
+		}
+		b.partition.topicID = cmp.Or(t.id, b.partition.topicID)
 	}
 	if !d.uncertain && p.forwarding.isRepartitioned(tp.Topic, len(t.leaders)) {
 		return errRepartitioned
@@ -404,7 +406,7 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 	ctx, check := p.ctx, p.topicCheckOf(leader)
 	if p.session != nil {
 		req.TransactionID = &p.session.name
-	} else if ctx, err = check.guard(ctx, p.client.conn, calls); err != nil {
+	} else if ctx, err = check.guard(ctx, p.client.conn.Broker(int(leader)), calls); err != nil {
 		return err
 	}
 	size := 0
