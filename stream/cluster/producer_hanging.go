@@ -50,7 +50,7 @@ func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
 		return err
 	}
 	for _, topic := range plan.AllTopics() {
-		if err := s.prepareTopic(ctx, topic); isAny(err, kafka.ErrUnknownTopic, ErrAccessDenied) {
+		if err := s.prepareTopic(ctx, topic); errors.Is(err, kafka.ErrUnknownTopic) {
 			plan.Unconfirmed.Drop(func(tp stream.TopicPartition) bool { return tp.Topic == topic })
 		}
 	}
@@ -140,25 +140,45 @@ func (s *txnSession) maySkipMarkers(ctx context.Context) (bool, error) {
 
 // findSuspects asks the targets for the producer's open transactions. A group cannot be asked, so each is a suspect.
 func (s *txnSession) findSuspects(ctx context.Context, targets []txnTarget) (suspects []suspect, _ error) {
-	topics := map[string][]stream.TopicPartition{}
+	var tps []stream.TopicPartition
 	for _, target := range targets {
 		if target.group != "" {
 			suspects = append(suspects, s.unseenSuspect(target))
 		} else {
-			topics[target.tp.Topic] = append(topics[target.tp.Topic], target.tp)
+			tps = append(tps, target.tp)
 		}
 	}
-	for _, tps := range topics { // each topic has its own rights
-		found, err := s.findByProducers(ctx, tps)
-		if errors.Is(err, ErrAccessDenied) {
-			found, err = s.findByOffsets(ctx, tps)
-		}
-		if err != nil && !errors.Is(err, kafka.ErrUnsupported) {
+	found, err := s.findInPartitions(ctx, tps)
+	if err != nil {
+		return nil, err
+	}
+	return append(suspects, found...), s.checkNotForgotten(found)
+}
+
+// findInPartitions asks all partitions at once. If that is denied it goes topic by topic, since each has its own rights.
+func (s *txnSession) findInPartitions(ctx context.Context, tps []stream.TopicPartition) ([]suspect, error) {
+	if len(tps) == 0 {
+		return nil, nil
+	}
+	suspects, err := s.findByProducers(ctx, tps)
+	topics := topicsOf(tps)
+	switch {
+	case errors.Is(err, kafka.ErrUnsupported):
+		return nil, nil
+	case !errors.Is(err, ErrAccessDenied):
+		return suspects, err
+	case len(topics) == 1:
+		return s.findByOffsets(ctx, tps)
+	}
+	suspects = nil
+	for _, topic := range topics {
+		found, err := s.findInPartitions(ctx, slices.DeleteFunc(slices.Clone(tps), func(tp stream.TopicPartition) bool { return tp.Topic != topic }))
+		if err != nil {
 			return nil, err
 		}
 		suspects = append(suspects, found...)
 	}
-	return suspects, s.checkNotForgotten(suspects)
+	return suspects, nil
 }
 
 // checkNotForgotten asks the operator about a transaction with an unknown outcome, if the options say so.
@@ -290,9 +310,24 @@ func (t *transaction) guardStart(ctx context.Context, targets ...txnTarget) erro
 		return err
 	}
 	if t.producer.client.options.StopAtForgottenTxn {
-		targets = append(targets, s.outcomes.unconfirmedCommits()...)
+		if err := s.confirmCommits(ctx); err != nil {
+			return err
+		}
 	}
 	return s.endHanging(ctx, targets)
+}
+
+// confirmCommits supplies the missing markers of this session's commits, except in topics that have been deleted.
+func (s *txnSession) confirmCommits(ctx context.Context) error {
+	for _, target := range s.outcomes.unconfirmedCommits() {
+		err := s.endHanging(ctx, []txnTarget{target})
+		if errors.Is(err, kafka.ErrUnknownTopic) {
+			s.outcomes.noteClean(target)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // guardPartitions keeps the transaction from deciding an earlier one in the partitions that it is about to add. Once it has started, the

@@ -96,7 +96,11 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 			}}, 0
 		}
 	case *kmsg.DescribeProducersRequest:
-		return s.describeProducers(r.Topics[0].Topic), 0
+		resp := new(kmsg.DescribeProducersResponse)
+		for _, topic := range r.Topics {
+			resp.Topics = append(resp.Topics, s.describeProducers(topic.Topic))
+		}
+		return resp, 0
 	case *kmsg.OffsetFetchRequest:
 		if _, hangs := s.hanging["offsets"]; hangs && r.RequireStable {
 			pending := []kmsg.OffsetFetchResponseTopicPartition{{ErrorCode: kerr.UnstableOffsetCommit.Code}}
@@ -138,7 +142,7 @@ func (s *skipper) end(r *kmsg.EndTxnRequest) {
 	s.added, s.written, s.skipped = nil, nil, nil
 }
 
-func (s *skipper) describeProducers(topic string) kmsg.Response {
+func (s *skipper) describeProducers(topic string) kmsg.DescribeProducersResponseTopic {
 	s.questions++
 	var p kmsg.DescribeProducersResponseTopicPartition
 	if epoch, hangs := s.hanging[topic]; hangs {
@@ -152,9 +156,7 @@ func (s *skipper) describeProducers(topic string) kmsg.Response {
 	if s.isDenied {
 		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code}
 	}
-	return &kmsg.DescribeProducersResponse{Topics: []kmsg.DescribeProducersResponseTopic{
-		{Topic: topic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{p}},
-	}}
+	return kmsg.DescribeProducersResponseTopic{Topic: topic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{p}}
 }
 
 func (s *skipper) locked(fn func()) {
@@ -393,6 +395,13 @@ func TestStopAtForgottenTxn(t *testing.T) {
 		"does not stop a processor": func(s *skipper) {
 			s.crashLoop(1)
 			s.wantEndings("a Abort")
+		},
+		"forgets a commit in a topic that was deleted": func(s *skipper) {
+			p := s.producer("id")
+			s.locked(func() { s.isSlow, s.away = true, "a" })
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+			kit.Check(s, s.client.Admin().DeleteTopic(s.Context(), "a"))
+			kit.Check(s, beginIn(s, p, "b").Commit(s.Context()))
 		},
 		"lets no abort follow a commit without its marker": func(s *skipper) {
 			p := s.producer("id")
