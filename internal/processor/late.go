@@ -7,10 +7,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// lateReason begins the reason in the copy of a late record, which has had its other effects.
+const lateReason = "it is late for "
+
 // copyLate adds the copy of a late record to its call.
 func (l *loop) copyLate(c *Call, s subject, omitsContent bool) {
 	topic, cause := l.host.config.lateTopic(), explainClock(&l.term.clock.Clock)
-	c.addCopy(topic, s, "it is late for "+c.LateFor+": "+cause, omitsContent)
+	c.addCopy(topic, s, lateReason+c.LateFor+": "+cause, omitsContent)
 	l.term.open.late++
 	l.host.logger.Warn("a record is late", "record", s.String(), "for", c.LateFor, "topic", topic, "cause", cause)
 }

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,12 +23,10 @@ const HeaderForwarded = "runnel.forwarded"
 // that you have seen of its source. A source is an opaque name. What an engine writes after it was restarted, restored, copied or wiped
 // has new sources, and so never counts as a repeat.
 //
-// A record that has become a dead letter or a late record since it was forwarded has a source of its own. So it counts when you produce
-// it again, and further letters of the same record are repeats. Keep its headers, and their order.
+// If a processor's dead letter is produced again with its headers, that processor's handler gets it with a source of its own. So it
+// counts there, and only there. Further letters of the same record are repeats.
 func ForwardedFrom(headers []stream.Header) (source string, offset int64, ok bool) {
-	isLetter := false
 	for _, h := range slices.Backward(headers) {
-		isLetter = isLetter || strings.HasPrefix(h.Key, kafka.ErrorHeaders)
 		if h.Key != HeaderForwarded {
 			continue
 		}
@@ -37,9 +34,6 @@ func ForwardedFrom(headers []stream.Header) (source string, offset int64, ok boo
 		offset, err := strconv.ParseInt(number, 10, 64)
 		if err != nil || source == "" || offset < 0 {
 			break
-		}
-		if isLetter {
-			source += "/" + number
 		}
 		return source, offset, true
 	}

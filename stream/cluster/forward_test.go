@@ -547,43 +547,55 @@ func TestForwardKeepsNoBatchOfEachPartition(t *testing.T) {
 	})
 }
 
-// With the manual's recipes, a dead letter counts when it is tried again, and only once even if its record was repeated.
+// With the manual's recipes, a dead letter counts when it is tried again. It counts only once, although its record was repeated, and not
+// for a processor that has counted the record.
 func TestForwardedDeadLetterCountsOnce(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
 		total, highest := state.Table[int]{Name: "total"}, state.Table[int64]{Name: "highest"}
 		var isFixed atomic.Bool
-		p := kit.Must(state.New(e, state.Config{Name: "p", Logger: new(kit.Log).Logger()}))(t)
-		state.Input[int]{Topic: "t"}.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
-			source, offset, _ := cluster.ForwardedFrom(r.Headers)
-			if seen, ok := highest.Get(tx, source); ok && offset <= seen {
+		start := func(name string) *state.Processor {
+			p := kit.Must(state.New(e, state.Config{Name: name, Logger: new(kit.Log).Logger()}))(t)
+			state.Input[int]{Topic: "t"}.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
+				source, offset, _ := cluster.ForwardedFrom(r.Headers)
+				if seen, ok := highest.Get(tx, source); ok && offset <= seen {
+					return nil
+				}
+				highest.Put(tx, source, offset)
+				if r.Value == 20 && name == "picky" && !isFixed.Load() {
+					return stream.Reject(errors.New("too many"))
+				}
+				sum, _ := total.Get(tx, "")
+				total.Put(tx, "", sum+r.Value)
 				return nil
-			}
-			highest.Put(tx, source, offset)
-			if r.Value == 20 && !isFixed.Load() {
-				return stream.Reject(errors.New("too many"))
-			}
-			sum, _ := total.Get(tx, "")
-			total.Put(tx, "", sum+r.Value)
-			return nil
-		})
-		streamtest.Go(t, p.Run)
-		for _, r := range [][2]string{{"s:0", "30"}, {"s:1", "20"}, {"s:1", "20"}, {"s:2", "50"}} {
-			header := stream.Header{Key: cluster.HeaderForwarded, Value: []byte(r[0])}
-			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: []byte(r[1]), Headers: []stream.Header{header}})
+			})
+			streamtest.Go(t, p.Run)
+			return p
 		}
-		kit.Check(t, p.CatchUp(t.Context()))
+		send := func(value []byte, headers ...stream.Header) {
+			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: value, Headers: headers})
+		}
+		picky, other := start("picky"), start("other")
+		for _, r := range [][2]string{{"s:0", "30"}, {"s:1", "20"}, {"s:1", "20"}, {"s:2", "50"}} {
+			send([]byte(r[1]), stream.Header{Key: cluster.HeaderForwarded, Value: []byte(r[0])})
+		}
+		kit.Check(t, picky.CatchUp(t.Context()))
+		first := streamtest.ReadAll(t, e, "picky.dead")[0]
+		send(first.Value, first.Headers...) // too early
+		kit.Check(t, picky.CatchUp(t.Context()))
 
 		isFixed.Store(true)
-		letters := streamtest.ReadAll(t, e, "p.dead")
-		kit.Eq(t, "letters", len(letters), 2)
+		letters := streamtest.ReadAll(t, e, "picky.dead")
+		kit.Eq(t, "letters", len(letters), 3)
 		for _, letter := range letters {
-			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: letter.Value, Headers: letter.Headers})
+			send(letter.Value, letter.Headers...)
 		}
-		kit.Check(t, p.CatchUp(t.Context()))
-		kit.Check(t, p.View(t.Context(), func(v *state.View) error {
-			sum, _ := total.Get(v, "")
-			kit.Eq(t, "total", sum, 100)
-			return nil
-		}))
+		for _, p := range []*state.Processor{picky, other} {
+			kit.Check(t, p.CatchUp(t.Context()))
+			kit.Check(t, p.View(t.Context(), func(v *state.View) error {
+				sum, _ := total.Get(v, "")
+				kit.Eq(t, "total", sum, 100)
+				return nil
+			}))
+		}
 	})
 }

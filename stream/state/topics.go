@@ -113,7 +113,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
 	raw := d.raw
 	r := Record[V]{
 		Key: string(raw.Key), Value: d.value, IsTombstone: raw.Value == nil, Time: d.at,
-		Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Timestamp: raw.Timestamp, Headers: raw.Headers,
+		Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Timestamp: raw.Timestamp, Headers: c.HeadersForHandler(raw.Headers),
 	}
 	if r.Time.IsZero() {
 		r.Time = r.Timestamp
