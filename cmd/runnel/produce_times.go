@@ -82,9 +82,6 @@ func (o *timeOptions) readField(notes *inputNotes, line int, name string, v fiel
 		reader.Format = notation.UnixMillis
 	}
 	t, err := reader.Read(string(v.text))
-	if reader.AllowsEarly && errors.Is(err, notation.ErrBefore1970) {
-		return t, fmt.Errorf("%q is %.60q: write a time before 1970 as a date", name, v.text)
-	}
 	if err != nil {
 		return t, fmt.Errorf("%q is %.60q: %w%s", name, v.text, err, timeHints[err])
 	}

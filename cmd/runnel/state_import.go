@@ -41,11 +41,12 @@ Rows (--table):
   The processor then reads its inputs from their oldest records.
 
 Types (--types at=time,active=boolean):
-  A type converts a column of CSV or a field of JSON. An empty cell, NULL and \N are null, except in text.
-  time     becomes what a time.Time decodes. 'runnel produce --help' has the spellings; dates may be before 1970
+  A type converts a column of CSV or a field of JSON. \N is null, and except in text so are NULL and an empty cell.
+  time     becomes what a time.Time decodes, with its offset or that of --timezone. 'runnel produce --help' has the
+           spellings. It may be before 1970, and MySQL's 0000-00-00 is null
   boolean  1, -1, true, t, yes, y and on; 0, false, f, no, n and off
   number   also +5, 007 and .5
-  text     a string, also for digits. For CSV, --text-columns does the same
+  text     a string, also for digits. --text-columns does the same for CSV, and keeps \N
   json     text that holds JSON
 
 Types of other columns in CSV:

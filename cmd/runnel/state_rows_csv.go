@@ -92,7 +92,9 @@ type valueColumn struct {
 	index       int
 	name        string
 	encodedName []byte
-	isNamed     bool // its type is, by --types or --text-columns
+	isText      bool // by --text-columns
+	isNamed     bool // its type is, by --types
+	isTimeNoted bool
 
 	cellType cellType // of its first cell that is not null
 	first    string   // that cell and its line, for messages
@@ -103,6 +105,8 @@ func (r *csvRows) encode(c *valueColumn, cell string, line int) ([]byte, error) 
 	switch {
 	case c.cellType == textType && len(cell) > form.MaxValue:
 		return nil, errLargeRow
+	case c.isText:
+		return jsonString(cell), nil
 	case c.isNamed:
 		return r.encodeAs(namedType{c.name, c.cellType}, fieldValue{text: []byte(cell)}, line, r.table.notes)
 	}
@@ -127,11 +131,11 @@ func (c *valueColumn) guess(cell string, line int, notes *inputNotes) ([]byte, e
 	case found != "" && found != c.cellType:
 		return nil, fmt.Errorf("column %q has %.40q, which is %s, but %s is %s; correct the cell, or name the column in --text-columns",
 			c.name, cell, found, c.first, c.cellType)
-	case found == textType && localTime.MatchString(word):
+	case found == textType && isFirst:
+		c.isTimeNoted = noteUndecodableTime(notes, line, c.name, withRFC3339(cell))
+	case found == textType && !c.isTimeNoted && localTime.MatchString(word):
 		notes.once("line %d: column %q has %s, which a time.Time does not decode, since it has no zone; --types %q converts it",
 			line, c.name, word, c.name+"=time")
-	case found == textType && isFirst:
-		noteUndecodableTime(notes, line, c.name, withRFC3339(cell))
 	case found == numberType && bytes.ContainsAny(encoded, ".eE"):
 		notes.once("line %d: column %q has %.40s, which an integer does not decode", line, c.name, encoded)
 	}
@@ -202,16 +206,19 @@ func (r *csvRows) findColumns() error {
 		}
 		r.values = append(r.values, valueColumn{index: i, name: name, encodedName: jsonString(name)})
 	}
-	types := slices.Clone(r.types)
-	for _, name := range r.textColumns {
-		types = append(types, namedType{name, textType})
-	}
-	for _, named := range types {
+	for _, named := range r.types {
 		i, err := r.table.findColumn(named.name)
 		if err != nil {
 			return err
 		}
 		r.values[i].isNamed, r.values[i].cellType = true, named.cellType
+	}
+	for _, name := range r.textColumns {
+		i, err := r.table.findColumn(name)
+		if err != nil {
+			return err
+		}
+		r.values[i].isText, r.values[i].cellType = true, textType
 	}
 	i, err := r.table.findColumn(r.valueField)
 	if i >= 0 {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,12 +43,15 @@ func (o *rowOptions) addTypes(list string) error {
 	return nil
 }
 
+// longNumber matches a text that has a whole year, or is a count of days or seconds.
+var longNumber = regexp.MustCompile(`\d{4}`)
+
 // encodeAs returns the JSON of a cell or a field that has a named type.
 func (o *rowOptions) encodeAs(named namedType, v fieldValue, line int, notes *inputNotes) ([]byte, error) {
 	word := strings.TrimSpace(string(v.text))
 	isZeroDate := named.cellType == timeType && strings.HasPrefix(word, "0000-00-00") // it is MySQL's
 	switch {
-	case named.cellType == textType:
+	case named.cellType == textType && word != nullField:
 		return jsonString(string(v.text)), nil
 	case isNullCell(word) || isZeroDate:
 		return []byte("null"), nil
@@ -57,6 +61,9 @@ func (o *rowOptions) encodeAs(named namedType, v fieldValue, line int, notes *in
 		times := o.format.times
 		times.reader.AllowsEarly = true
 		t, err := times.readField(notes, line, named.name, v)
+		if year := t.Time().Year(); year > time.Now().Year() && !longNumber.MatchString(word) {
+			notes.once("line %d: %q is read as a date in %d, since a year of two digits is from 1969 to 2068", line, word, year)
+		}
 		return jsonString(t.Time().Format(time.RFC3339Nano)), err
 	}
 	if encoded := encodeWord(named.cellType, word); encoded != nil {
@@ -107,15 +114,17 @@ func isOneOf(word string, spellings ...string) bool {
 
 func decodesAsTime(text string) bool { return new(time.Time).UnmarshalText([]byte(text)) == nil }
 
-// noteUndecodableTime notes a text that is a date, but that a time.Time does not decode.
-func noteUndecodableTime(notes *inputNotes, line int, name, text string) {
+// noteUndecodableTime notes the first text of a column if it is a date that a time.Time does not decode.
+func noteUndecodableTime(notes *inputNotes, line int, name, text string) (isNoted bool) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil || decodesAsTime(text) {
-		return
+		return false
 	}
 	_, err := notation.TimeReader{AllowsEarly: true}.Read(text)
-	if err == nil || errors.Is(err, notation.ErrUnclearOrder) || errors.Is(err, notation.ErrUnclearZone) {
-		notes.once("line %d: %q has %q, which a time.Time does not decode; --types %q converts it", line, name, text, name+"=time")
+	isDate := err == nil || errors.Is(err, notation.ErrUnclearOrder) || errors.Is(err, notation.ErrUnclearZone)
+	if isDate {
+		notes.notef("line %d: %.40q has %q, which a time.Time does not decode; --types %.50q converts it", line, name, text, name+"=time")
 	}
+	return isDate
 }
 
 // withTypes returns a row of JSON in which the fields with named types are converted. A row may lack such a field.

@@ -15,15 +15,17 @@ func TestImportWithTypes(t *testing.T) {
 	f := newFixture(t, socket, nil)
 	const line = "state import $DIR p --table t --key-field id --replace --force --types v="
 	for _, c := range []struct{ typeAndFlags, text, want string }{
-		{"time", "2026-03-13T04:00:00.000+0100", `"2026-03-13T03:00:00Z"`},
+		{"time", "2026-03-13T04:00:00.000+0100", `"2026-03-13T04:00:00+01:00"`},
 		{"time", "2026-03-13T04:00:00.5+01:00", `"2026-03-13T04:00:00.5+01:00"`},
-		{"time --timezone Europe/Berlin", "2026-03-13 04:00:00.123456", `"2026-03-13T03:00:00.123456Z"`},
+		{"time --timezone Europe/Berlin", "2026-03-13 04:00:00.123456", `"2026-03-13T04:00:00.123456+01:00"`},
+		{"time --timezone Europe/Paris", "1961-04-12", `"1961-04-12T00:00:00+01:00"`},
+		{"time --timestamp-format ms", "-275270400000", `"1961-04-12T00:00:00Z"`},
 		{"time --timestamp-format dmy", "01/02/1955", `"1955-02-01T00:00:00Z"`},
 		{"time", "1772334000123456", `"2026-03-01T03:00:00.123456Z"`},
 		{"time", "0000-00-00 00:00:00", "null"},
 		{"boolean", "1", "true"}, {"boolean", "No", "false"}, {"boolean", "", "null"},
 		{"number", "007", "7"}, {"number", "-.5", "-0.5"}, {"number", "+12.00", "12"},
-		{"text", "12", `"12"`}, {"json", "[1]", "[1]"},
+		{"text", "12", `"12"`}, {"text", `\N`, "null"}, {"json", "[1]", "[1]"},
 	} {
 		field := strconv.Quote(c.text)
 		if json.Valid([]byte(c.text)) {
@@ -39,6 +41,8 @@ func TestImportWithTypes(t *testing.T) {
 		{"boolean", "id,v\nk,2\n", `line 2: "v" is "2", which is not a boolean`},
 		{"number", `{"id":"k","v":"1,50"}`, `line 1: "v" is "1,50", which is not a number`},
 		{"time", "id,v\nk,01/02/2026\n", "--timestamp-format dmy"},
+		{"time", "id,v\nk,-275270400\n", "unit is unclear"},
+		{"time --timestamp-format s", "id,v\nk,-1e30\n", "no such date"},
 		{"time", `{"id":"k"}`, `no row has a field "v"`},
 		{"time", "id,w\nk,1\n", `there is no column "v"`},
 		{"date", "", "want NAME=TYPE"},
@@ -51,10 +55,12 @@ func TestImportWithTypes(t *testing.T) {
 func TestImportNotesATime(t *testing.T) {
 	f := newFixture(t, socket, nil)
 	const at = "2026-03-13T04:00:00.000+0100"
-	for _, rows := range []string{"id,at\nk," + at + "\n", `{"id":"k","at":"` + at + `"}`} {
-		kit.Contains(t, f.record("state import $DIR p --table t --key-field id --replace --force", rows), `--types "at=time"`)
+	const line = "state import $DIR p --table t --key-field id --replace --force"
+	for _, rows := range []string{"id,at,born\nk," + at + ",1961-04-12\n", `{"id":"k","at":"` + at + `","born":"1961-04-12"}`} {
+		kit.Contains(t, f.record(line, rows), `--types "at=time"`, `--types "born=time"`)
 		kit.Contains(t, f.feed("state export $DIR p", ""), at)
 	}
+	kit.Contains(t, f.record(line+" --types born=time --timestamp-format mdy", "id,born\nk,04/12/68\n"), "is read as a date in 2068")
 }
 
 // A row that is too large is refused before it takes much more memory than its own.

@@ -58,7 +58,7 @@ type TimeReader struct {
 	Format   TimeFormat
 	Zone     *time.Location // of the times that have no offset; nil: UTC
 	Repeated Occurrence
-	// AllowsEarly accepts a date before 1970, as for a birthday. A number still may not be negative.
+	// AllowsEarly accepts a time before 1970, as for a birthday. A negative number needs a Format.
 	AllowsEarly bool
 }
 
@@ -68,14 +68,23 @@ type ExportedTime struct {
 	LacksZone bool  // the text has no zone, so the reader's was used
 	// Rest is what the rounding has cut off.
 	Rest time.Duration
+	// Zone is that of a date, in which it has the day that the text has. It may be nil.
+	Zone *time.Location
 }
 
-// Time returns the time in UTC.
-func (t ExportedTime) Time() time.Time { return time.UnixMilli(t.Millis).Add(t.Rest).UTC() }
+// Time returns the time in its Zone. It is in UTC without one, and if RFC 3339 cannot write the offset.
+func (t ExportedTime) Time() time.Time {
+	instant := time.UnixMilli(t.Millis).Add(t.Rest).In(cmp.Or(t.Zone, time.UTC))
+	if _, seconds := instant.Zone(); seconds%60 != 0 {
+		return instant.UTC()
+	}
+	return instant
+}
 
 const (
 	maxTimeText     = 128
 	dayMillis       = 24 * 3600 * 1000
+	year1Millis     = -62135596800000
 	year10000Millis = 253402300800000
 )
 
@@ -109,6 +118,9 @@ func (r TimeReader) Read(text string) (ExportedTime, error) {
 	case t.Millis >= year10000Millis:
 		return ExportedTime{}, errAfter9999
 	default:
+		if t.LacksZone {
+			t.Zone = r.Zone
+		}
 		return t, nil
 	}
 }
@@ -134,10 +146,13 @@ var unitByDigits = map[int]TimeFormat{
 // readNumber reads a text that matches decimalNumber. It computes with fractions, since floating point would be off by a millisecond.
 func (r TimeReader) readNumber(text string) (ExportedTime, error) {
 	number, _ := new(big.Rat).SetString(text)
-	if number.Sign() < 0 {
+	_, hasUnit := scales[r.Format]
+	switch isNegative := number.Sign() < 0; {
+	case isNegative && !r.AllowsEarly:
 		return ExportedTime{}, ErrBefore1970
-	}
-	if _, hasUnit := scales[r.Format]; hasUnit {
+	case isNegative && !hasUnit:
+		return ExportedTime{}, ErrUnclearUnit
+	case hasUnit:
 		return r.convert(number, r.Format)
 	}
 	unit, isUnixTime := unitByDigits[len(floor(number).String())]
@@ -162,6 +177,9 @@ func (r TimeReader) convert(number *big.Rat, unit TimeFormat) (ExportedTime, err
 	sinceZero := floor(exact)
 	if sinceZero.Cmp(big.NewInt(year10000Millis-s.zero)) >= 0 {
 		return ExportedTime{}, errAfter9999
+	}
+	if sinceZero.Cmp(big.NewInt(year1Millis-s.zero)) < 0 && r.AllowsEarly {
+		return ExportedTime{}, errNoSuchTime
 	}
 	millis := s.zero + sinceZero.Int64()
 	if unit == SpreadsheetDays {

@@ -63,7 +63,7 @@ func (r TimeReader) inNamedZone(local time.Time, zone string) (ExportedTime, err
 		if m[1] == "-" {
 			offset = -offset
 		}
-		return ExportedTime{Millis: local.Add(-offset).UnixMilli()}, nil
+		return ExportedTime{Millis: local.Add(-offset).UnixMilli(), Zone: time.FixedZone("", int(offset.Seconds()))}, nil
 	}
 	if zone != "" && !zoneName.MatchString(zone) {
 		return ExportedTime{}, errNoTime
