@@ -36,7 +36,7 @@ func (f *forwarder) skipLostEnds(ctx context.Context) {
 // skipDamage gives up the records that an error names as damaged, and counts those that were not sent. If it may not or cannot do that, it
 // returns the error with its remedy.
 func (f *forwarder) skipDamage(ctx context.Context, tp stream.TopicPartition, cause error) error {
-	const byRepair = "stop the program and run 'runnel repair'"
+	const byRepair = "stop the program and run 'runnel repair --apply'"
 	damage, isDamage := errors.AsType[*stream.CorruptError](cause)
 	switch {
 	case !errors.Is(cause, stream.ErrCorrupt):
