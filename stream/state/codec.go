@@ -94,7 +94,7 @@ func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool
 
 // audit warns if decoding has lost a part of one of the first values.
 func (s store[V]) audit(a *tables.Audit, encoded []byte) {
-	if a.Wants(s.noun, s.name) && isJSON(s.codec) {
+	if a.Wants(s.noun, s.name, encoded) && isJSON(s.codec) {
 		a.Check(s.noun, s.name, encoded, reflect.TypeFor[V]())
 	}
 }

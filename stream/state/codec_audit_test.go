@@ -1,6 +1,8 @@
 package state_test
 
 import (
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -49,4 +51,31 @@ func TestWarningOfDecodedValues(t *testing.T) {
 			})
 		})
 	}
+}
+
+// countedText counts how often JSON decodes it.
+type countedText string
+
+var textsDecoded atomic.Int64
+
+func (*countedText) UnmarshalText([]byte) error {
+	textsDecoded.Add(1)
+	return nil
+}
+
+// Checking a value costs several decodings, so only a few large ones are checked.
+func TestFewLargeValuesAreChecked(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const reads = 50
+		documents := state.Table[struct{ Body countedText }]{Name: "documents"}
+		in := r.start(summing)
+		in.mustUpdate(func(tx *state.Tx) {
+			documents.Put(tx, "k", struct{ Body countedText }{countedText(strings.Repeat("a", 100_000))})
+		})
+		before := textsDecoded.Load()
+		for range reads {
+			in.view(func(v *state.View) { documents.Get(v, "k") })
+		}
+		kit.Eq(r, "decodings", textsDecoded.Load()-before, reads+3)
+	})
 }

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"encoding/json"
 	"math/big"
 	"testing"
 	"time"
@@ -113,7 +114,8 @@ func TestLossesWarnWithoutStrict(t *testing.T) {
 				state.Output[any]{Topic: "any"}.Produce(tx, "", value)
 			}
 		})
-		streamtest.RequireValues(r, r.read("any"), `{"Count":1}`, `{"Count":3}`, `"a\ufffd"`, `"b\ufffd"`)
+		replaced := func(text string) string { return string(kit.Must(json.Marshal(text))(r)) } // JSON v2 does not escape U+FFFD
+		streamtest.RequireValues(r, r.read("any"), `{"Count":1}`, `{"Count":3}`, replaced("a\xff"), replaced("b\xff"))
 		kit.Eq(r, "warnings of fields", r.log.Count("field sum"), 2)
 		kit.Eq(r, "warnings of text", r.log.Count("not UTF-8"), 1)
 	})

@@ -63,6 +63,10 @@ var errRounded = errors.New("an interface gets each number as a float64, which c
 
 // CheckIntegers returns an error if an integer of data changes because a type has an interface in its place.
 func CheckIntegers(data []byte, t reflect.Type) error {
+	// The search for interfaces ends at a Loss.
+	if known := JSONTypeOf(reflect.PointerTo(t)); !known.hasInterface && known.Loss == nil {
+		return nil
+	}
 	if !longInteger.Match(data) {
 		return nil
 	}
@@ -74,10 +78,22 @@ func CheckIntegers(data []byte, t reflect.Type) error {
 	}
 	want, _ := json.Marshal(exact) // a type that does not encode gives no warning
 	got, _ := json.Marshal(usual)
-	for _, match := range longInteger.FindAllSubmatch(want, -1) {
-		if len(match[2]) == 0 && !bytes.Contains(got, match[1]) {
+	kept := longIntegers(got)
+	for digits := range longIntegers(want) {
+		if !kept[digits] {
 			return errRounded
 		}
 	}
 	return nil
+}
+
+// longIntegers returns the digits of those integers in JSON that may not fit a float64.
+func longIntegers(data []byte) map[string]bool {
+	found := map[string]bool{}
+	for _, match := range longInteger.FindAllSubmatch(data, -1) {
+		if len(match[2]) == 0 {
+			found[string(match[1])] = true
+		}
+	}
+	return found
 }

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// auditedValues is how many values of a collection an Audit checks.
+	// An Audit checks the values of a collection until it has seen auditedValues of them, or auditedBytes.
 	auditedValues = 200
+	auditedBytes  = 256 << 10
 	// auditedCollections keeps the search short in a program that makes up names.
 	auditedCollections = 64
 )
@@ -29,10 +30,21 @@ type Audit struct {
 type sample struct {
 	noun, name string
 	count      atomic.Int32
+	bytes      atomic.Int64
+}
+
+// take counts a value, unless the sample is complete.
+func (s *sample) take(encoded []byte) bool {
+	if s.count.Load() >= auditedValues || s.bytes.Load() >= auditedBytes {
+		return false
+	}
+	s.count.Add(1)
+	s.bytes.Add(int64(len(encoded)))
+	return true
 }
 
 // Wants reports whether the caller should Check the value of a collection that it has just decoded.
-func (a *Audit) Wants(noun, name string) bool {
+func (a *Audit) Wants(noun, name string, encoded []byte) bool {
 	known := a.samples.Load()
 	var samples []*sample
 	if known != nil {
@@ -40,14 +52,15 @@ func (a *Audit) Wants(noun, name string) bool {
 	}
 	for _, s := range samples {
 		if s.name == name && s.noun == noun {
-			return s.count.Load() < auditedValues && s.count.Add(1) > 0
+			return s.take(encoded)
 		}
 	}
 	if len(samples) >= auditedCollections {
 		return false
 	}
-	a.samples.CompareAndSwap(known, new(append(slices.Clip(samples), &sample{noun: noun, name: name}))) // or else the next call adds it
-	return true
+	s := &sample{noun: noun, name: name}
+	a.samples.CompareAndSwap(known, new(append(slices.Clip(samples), s))) // or else the next call adds it
+	return s.take(encoded)
 }
 
 // Check examines JSON that has been decoded into a type. Others write inputs and lookups, so their types may leave fields out.
