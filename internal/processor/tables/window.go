@@ -56,8 +56,9 @@ func (c *Writing) warnOfOtherZone(w Window) {
 			return
 		}
 	}
-	c.state.schema.Logger.Warn("an open window does not fit its Location, so a period can get two results; if the machine's zone has "+
-		"changed, name the old one with time.LoadLocation", "window", kafka.Printable(w.Name), "location", w.Location.String(),
+	const message = "an open window does not fit its Location, so a period can get two results; if the machine's zone has changed, " +
+		"name the old one with time.LoadLocation"
+	c.state.schema.Audit.WarnOnce(message+w.Name, message, "window", kafka.Printable(w.Name), "location", w.Location.String(),
 		"start", open.Start, "end", open.End)
 }
 
