@@ -65,14 +65,13 @@ type cleaner struct {
 
 // cleanerState is the cleaner's state for one partition.
 type cleanerState struct {
-	pending         atomic.Bool  // changed since the last retention check
-	rolled          atomic.Bool  // changed since the last compaction check
-	urgentUpTo      atomic.Int64 // tombstones before it were written on a full disk, so compaction is due; 0: none
-	trimmed         atomic.Bool  // the log start is above 0: earlier segments are removed under any policy
-	due             int64        // time of the next retention check in ms, unless something changes
-	expires         int64        // log.Removed.Next of the last retention check
-	lastJumpRemoval time.Time    // when the clock jump was noticed, or when it last caused a removal
-	isPostponing    bool         // the last retention check has kept segments because of a clock jump
+	pending         atomic.Bool // changed since the last retention check
+	rolled          atomic.Bool // changed since the last compaction check
+	trimmed         atomic.Bool // the log start is above 0: earlier segments are removed under any policy
+	due             int64       // time of the next retention check in ms, unless something changes
+	expires         int64       // log.Removed.Next of the last retention check
+	lastJumpRemoval time.Time   // when the clock jump was noticed, or when it last caused a removal
+	isPostponing    bool        // the last retention check has kept segments because of a clock jump
 }
 
 // markPending makes the cleaner check the partition in its next round.

@@ -47,7 +47,7 @@ func (c *cleaner) compact(topics []*Topic) bool {
 		}
 		ratio := float64(d.Dirty) / float64(d.Clean+d.Dirty)
 		late := d.Oldest >= 0 && cfg.MaxLag < forever && kafka.Elapsed(d.Oldest, now) > cfg.MaxLag
-		if ratio > cfg.DirtyRatio || late || p.clean.urgentUpTo.Load() > 0 {
+		if ratio > cfg.DirtyRatio || late || p.isStateOnFullDisk() {
 			work = append(work, dirtyPartition{p, f, ratio})
 		}
 	})
@@ -83,9 +83,6 @@ func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, evenIfClea
 			Ready:           func() error { return c.beforeSwap(f.p) },
 		})
 		c.reportCompaction(f, done)
-		if urgent := f.p.clean.urgentUpTo.Load(); done.To >= urgent {
-			f.p.clean.urgentUpTo.CompareAndSwap(urgent, 0)
-		}
 		if err != nil || !done.More {
 			return done, err
 		}

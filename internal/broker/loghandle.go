@@ -50,13 +50,9 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 	n := int64(len(bt))
 	a, err := f.l.AppendAfterLoss(bt, lostFrom)
 	if errors.Is(err, kafka.ErrDiskFull) {
-		isDeletion := p.onlyDeletesState(bt)
-		if isDeletion || p.t.mayUseReserve.Load() || p.b.freesInput(bt) {
+		if keep, mayUseReserve := p.keptFrom(bt); mayUseReserve {
 			p.b.hurryGC()
-			a, err = f.l.AppendInReserve(bt, lostFrom, p.b.keptFromProcessors())
-		}
-		if isDeletion && err == nil {
-			p.clean.urgentUpTo.Store(f.l.EndOffset())
+			a, err = f.l.AppendInReserve(bt, lostFrom, keep)
 		}
 	}
 	if err != nil {

@@ -16,10 +16,20 @@ import (
 // The last quarter stays for markers, the store and GC. A state that has filled the disk must write to delete its keys, so such a
 // transaction may use that half too.
 
-// mostKeptFromCaches is enough for the engine however large Options.MinFree is. Others on a shared disk may have used most of that.
-const mostKeptFromCaches = 256 << 20
+// These are enough for the engine however large Options.MinFree is. Others on a shared disk may have used most of that.
+const (
+	mostKeptFromDeletions = 512 << 20
+	mostKeptFromCaches    = 256 << 20
+)
 
-func (b *Broker) keptFromProcessors() int64 { return b.o.MinFree / 2 }
+// keptFrom returns the bytes that a batch must leave free, if it may use the reserve at all.
+func (p *Partition) keptFrom(bt batch.Batch) (bytes int64, mayUseReserve bool) {
+	half := p.b.o.MinFree / 2
+	if p.deletesState(bt) {
+		return min(half, mostKeptFromDeletions), true
+	}
+	return half, p.t.mayUseReserve.Load() || p.b.freesInput(bt)
+}
 
 // KeptFromCaches returns the bytes that a processor's cache must leave free on the engine's disk.
 func (b *Broker) KeptFromCaches() int64 { return min(b.o.MinFree*3/8, mostKeptFromCaches) }
@@ -61,9 +71,15 @@ func (b *Broker) freesInput(bt batch.Batch) bool {
 	return false
 }
 
-// onlyDeletesState reports whether a batch is for a state topic, and has only tombstones and records with kafka.HeaderDeletes.
-func (p *Partition) onlyDeletesState(bt batch.Batch) bool {
-	if !p.b.makesRoom() || !strings.HasPrefix(p.tp.Topic, kafka.StateTopicPrefix) {
+// isState reports whether a partition holds the state of a processor, for which the broker makes room.
+func (p *Partition) isState() bool {
+	return p.b.makesRoom() && strings.HasPrefix(p.tp.Topic, kafka.StateTopicPrefix)
+}
+
+// deletesState reports whether a batch is in a processor's transaction that mostly deletes keys. Tombstones alone do not show that,
+// since the transaction may also have output, for which there is no room.
+func (p *Partition) deletesState(bt batch.Batch) bool {
+	if !p.isState() {
 		return false
 	}
 	plain, err := new(batch.Decompressor).Decompress(bt, new([]byte), log.MaxDecompressed)
@@ -71,13 +87,14 @@ func (p *Partition) onlyDeletesState(bt batch.Batch) bool {
 		return false
 	}
 	isMark := func(h kafka.Header) bool { return h.Key == kafka.HeaderDeletes }
-	var r batch.Record
-	for records := plain.Iter(); records.Next(&r); {
-		if r.Value != nil && !slices.ContainsFunc(r.AppendHeaders(nil), isMark) {
-			return false
-		}
-	}
-	return true
+	var first batch.Record
+	records := plain.Iter()
+	return records.Next(&first) && slices.ContainsFunc(first.AppendHeaders(nil), isMark)
+}
+
+// isStateOnFullDisk reports whether a partition should be compacted however little is dirty, so that deleted keys free their space.
+func (p *Partition) isStateOnFullDisk() bool {
+	return p.isState() && !p.b.hasSpace(p.refusedBytes.Load())
 }
 
 // mayHaveRecords opens no log.

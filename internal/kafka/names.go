@@ -48,8 +48,7 @@ const (
 // CheckpointKey is the key of the record that ends each transaction in a state topic.
 const CheckpointKey = "\x01"
 
-// HeaderDeletes marks the few values, such as the checkpoint, in a processor's transaction that mostly deletes keys. An engine takes them
-// even on a full disk.
+// HeaderDeletes marks the records of a processor's transaction that mostly deletes keys. An engine takes them even on a full disk.
 const HeaderDeletes = "runnel.deletes"
 
 // ProcessorAssignor is the name of the assignor by which the instances of a processor elect their owner.

@@ -173,15 +173,10 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 		output.Produce(ctx, &b.output[i], callback)
 	}
 	record := stream.Record{Topic: c.host.config.StateTopic()}
-	var valueHeaders []stream.Header
 	if b.freesSpace(c.store.Mark().Checkpoint.Digest) {
-		valueHeaders = []stream.Header{{Key: kafka.HeaderDeletes}}
+		record.Headers = []stream.Header{{Key: kafka.HeaderDeletes}}
 	}
 	for record.Key, record.Value = range b.records.All() {
-		record.Headers = nil
-		if record.Value != nil {
-			record.Headers = valueHeaders
-		}
 		txn.Produce(ctx, &record, nil)
 	}
 	if len(b.offsets) > 0 {
@@ -200,7 +195,6 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 
 	record.Key = []byte(form.CheckpointKey)
 	record.Value = b.checkpoint.Encode()
-	record.Headers = valueHeaders
 	receipt, err := txn.ProduceSync(ctx, &record)
 	if err != nil {
 		return 0, err
