@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,6 +73,32 @@ func TestQuietCacheShrinks(t *testing.T) {
 		if size := cache.Size(disk, "/cache/p.state"); size == 0 || size > blobBytes {
 			r.Errorf("the cache has %d bytes", size)
 		}
+	})
+}
+
+// Each change of a quiet cache leaves a small table, which slows reads. So the tables are merged, but only if there are many reads.
+func TestReadsMergeAQuietCache(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		tables := func() int {
+			files := kit.Must(disk.List("/cache/p.state"))(r)
+			return len(slices.DeleteFunc(files, func(file vfs.Info) bool { return !strings.HasSuffix(file.Name, ".sst") }))
+		}
+		in := r.startOn(disk)
+		kit.Check(r, in.putBlobs(10))
+		for range 20 {
+			kit.Advance(15 * time.Minute)
+			r.send("ann", 1)
+		}
+		kit.Advance(time.Hour)
+		kit.Eq(r, "has many tables", tables() >= 20, true)
+		in.view(func(v *state.View) {
+			for range 10_000 {
+				blobs.Get(v, "absent")
+			}
+		})
+		kit.Advance(time.Hour)
+		kit.Eq(r, "tables after many reads", tables(), 1)
 	})
 }
 
@@ -350,6 +378,82 @@ func TestStateThatHasFilledItsDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A small deletion fits into the space that its segment has already, and must free the values all the same.
+func TestFewDeletionsOnAFullDisk(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		disk.SetFree(20 << 20)
+		r.openOn(disk, stream.Options{MinFree: 4 << 20})
+		in := r.start(summing)
+		count := 0
+		put := func() error {
+			return in.update(func(tx *state.Tx) { blobs.Put(tx, fmt.Sprint(count), make([]byte, blobBytes)) })
+		}
+		for range 2 {
+			kit.Advance(20 * time.Minute)
+			for put() == nil {
+				count++
+			}
+		}
+		in.deleteBlobs(30)
+		kit.Advance(20 * time.Minute)
+		kit.Check(r, put())
+	})
+}
+
+func (in *instance) deleteBlobs(count int) {
+	in.mustUpdate(func(tx *state.Tx) {
+		for i := range count {
+			blobs.Delete(tx, fmt.Sprint(i))
+		}
+	})
+}
+
+// Others on a shared disk have used most of a large reserve. A state can still delete keys.
+func TestDeletionBesideALargeReserve(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 200 << 30})
+		in := r.start(summing)
+		in.putEmptyBlobs(20_000)
+		disk.SetFree(73 << 30)
+		in.deleteBlobs(20_000)
+	})
+}
+
+func (in *instance) putEmptyBlobs(count int) {
+	in.mustUpdate(func(tx *state.Tx) {
+		for i := range count {
+			blobs.Put(tx, fmt.Sprint(i), []byte{})
+		}
+	})
+}
+
+// A deletion that also has output cannot commit on a full disk, so its attempts must not use up the reserve.
+func TestDeletionWithOutputSparesTheReserve(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		const keys, free = 5000, 15 << 20
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 16 << 20})
+		out := state.Output[int]{Topic: "closed"}
+		in := r.start(summing)
+		in.mustUpdate(func(tx *state.Tx) { out.Produce(tx, "", 0) })
+		in.putEmptyBlobs(keys)
+		disk.SetFree(free)
+		for range 30 {
+			kit.Is(r, in.update(func(tx *state.Tx) {
+				for i := range keys {
+					blobs.Delete(tx, fmt.Sprint(i))
+				}
+				out.Produce(tx, strings.Repeat("k", blobBytes), 1)
+			}), stream.ErrDiskFull)
+		}
+		if used := free - freeOn(disk); used > 1<<20 {
+			r.Errorf("the attempts have used %d bytes of the reserve", used)
+		}
+	})
 }
 
 // Erase rewrites a cache piece by piece, so it needs much less room than the cache has.

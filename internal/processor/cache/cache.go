@@ -93,8 +93,11 @@ type pebbleCache struct {
 	end          context.CancelCauseFunc
 	// Each change sets these two; see rest.go.
 	flusher, shrinker *alarm
-	deadBytes         atomic.Int64 // since the last compactAll or Open
-	isTrickling       atomic.Bool  // see weighFlushes
+	// These two count from the last compactAll or Open.
+	deadBytes, extraLooks atomic.Int64
+	// weighFlushes sets these two.
+	isTrickling atomic.Bool
+	smallTables atomic.Int64
 	// forced counts the running calls of compactAll.
 	forced atomic.Int32
 

@@ -46,7 +46,9 @@ func (c *pebbleCache) compactAll() error {
 	}
 	c.forced.Add(1)
 	defer c.forced.Add(-1)
+	defer c.weighFlushes()
 	c.deadBytes.Store(0)
+	c.extraLooks.Store(0)
 	levels, err := c.db.SSTables()
 	if err != nil {
 		return err

@@ -17,6 +17,7 @@ func (c *pebbleCache) Get(key string) (value []byte, _ error) {
 			value = latest
 			return nil
 		}
+		c.countRead()
 		stored, closer, err := c.db.Get([]byte(key))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return nil
@@ -86,6 +87,7 @@ func (s *snapshot) Get(key string) (value []byte, _ error) {
 			value = latest
 			return nil
 		}
+		s.cache.countRead()
 		s.resumesAt = Span{}
 		s.iterator.SetBounds(nil, nil)
 		if !s.iterator.SeekPrefixGE([]byte(key)) { // the prefix is the whole key, so the filters are used
@@ -100,6 +102,7 @@ func (s *snapshot) Get(key string) (value []byte, _ error) {
 
 func (s *snapshot) Scan(span Span, limit int) (pairs []Pair, rest Span, _ error) {
 	err := s.cache.use(func() (err error) {
+		s.cache.countRead()
 		pairs, rest, err = s.scan(span, limit)
 		return err
 	})

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,9 @@ const (
 	leastShrinkDelay = 10 * time.Minute
 	// leastShrinkBytes is the size below which a rewrite gains too little.
 	leastShrinkBytes = 256 << 10
+	// It is also rewritten once reads have lost about as much time as that takes. A look into one more table takes as long as it
+	// takes to rewrite bytesPerLook.
+	bytesPerLook = 16
 	// deadSamples is about how many old values a flush looks up.
 	deadSamples = 256
 )
@@ -84,18 +88,49 @@ func (c *pebbleCache) weighFlushes() {
 	m := c.db.Metrics()
 	waiting := m.Levels[0]
 	worthwhile := min(m.Total().TablesSize/deadShare, int64(c.Budget().Share(flushBytes))/deadShare)
-	c.isTrickling.Store(waiting.TablesSize < worthwhile && waiting.Sublevels <= maxSmallFiles)
+	isTrickling := waiting.TablesSize < worthwhile && waiting.Sublevels <= maxSmallFiles
+	c.isTrickling.Store(isTrickling)
+	if !isTrickling {
+		waiting.Sublevels = 0 // pebble decides when to merge them
+	}
+	c.smallTables.Store(int64(waiting.Sublevels))
 }
 
-// shrink drops all replaced and deleted values if that is worthwhile. While the disk lacks the room for it, it tries again later.
+// countRead notes that a read has had to look into the small tables of a quiet cache.
+func (c *pebbleCache) countRead() {
+	if tables := c.smallTables.Load(); tables > 0 {
+		c.extraLooks.Add(tables)
+		c.shrinker.set(c.shrinkDelay)
+	}
+}
+
+// isMuchDead compares the dead bytes with all keys and values in the tables, both before compression.
+func (c *pebbleCache) isMuchDead(size int64) (bool, error) {
+	dead := c.deadBytes.Load()
+	if size < leastShrinkBytes || dead < size/deadShare {
+		return false, nil
+	}
+	levels, err := c.db.SSTables(pebble.WithProperties())
+	var stored uint64
+	for _, table := range slices.Concat(levels...) {
+		stored += table.Properties.RawKeySize + table.Properties.RawValueSize
+	}
+	return dead >= int64(stored)/deadShare, err
+}
+
+// shrink merges all tables if that is worthwhile. While the disk lacks the room for it, it tries again later.
 func (c *pebbleCache) shrink() {
 	_ = c.use(func() error { // an error ends the cache
 		if err := c.flush(); err != nil {
 			return err
 		}
 		size := Size(c.fs, c.dir)
+		isMuchDead, err := c.isMuchDead(size)
+		slowsReads := c.smallTables.Load() > 0 && c.extraLooks.Load() >= size/bytesPerLook
 		switch {
-		case size < leastShrinkBytes || c.deadBytes.Load() < size/deadShare:
+		case err != nil:
+			return err
+		case !isMuchDead && !slowsReads:
 			return nil
 		case c.room() < RoomToCompact(c.fs, c.dir):
 			c.shrinker.set(c.shrinkDelay)
