@@ -264,7 +264,7 @@ func TestExportFromTheCacheOfAnotherTopic(t *testing.T) {
 		r.deleteStateTopic()
 		r.book("a", "b", "c")
 		kit.Contains(r, kit.Must(r.tryExport(state.ExportOptions{Cache: dir}))(r), `"old"`)
-		kit.Contains(r, r.log.String(), "its last minute")
+		kit.Contains(r, r.log.String(), "its last 10 minutes")
 	})
 }
 

@@ -78,7 +78,7 @@ func (f *Follower) LoadCache(ctx context.Context, given string) error {
 	}
 	mayHaveMore := last.TopicID == own.TopicID && last.Checkpoint.Supersedes(own.Checkpoint)
 	if errors.Is(err, stream.ErrUnknownTopic) || (err == nil && !mayHaveMore) || slices.Contains(keptSuffixes(), path.Ext(name)) {
-		f.source.Logger.Warn("if the cache's instance was killed, the export can lack the commits of its last minute")
+		f.source.Logger.Warn("if the cache's instance was killed, the export can lack the commits of its last 10 minutes")
 		return nil
 	}
 	if err == nil {
