@@ -5,7 +5,7 @@ const produceHelp = `Append records from standard input
 
 The topic must exist. The command stops at the first bad line, and the records before it are stored and synced.
 After an error such as a full disk, other partitions may have later lines too. The error then names all that are
-stored, as the --skip-lines with which the same input continues.
+stored, as the --skip-lines with which the same input continues. That flag cannot skip a bad line: correct or delete it.
 It prints a note if it stores input that looks like a mistake, such as JSON that spans lines.
 A record must fit the topic's max.message.bytes, 1 MiB by default. A line can never exceed 64 MiB, and a record
 that goes to a running program must be below 24 MiB. On a slow link, it buffers only what crosses it in about 15 s.
