@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -423,9 +424,10 @@ func TestCompactLeavesSpaceFree(t *testing.T) {
 	l := e.open()
 	put(t, l, "a=1", "a=2", "x=1")
 	e.close(l)
-	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 1, 1<<62 }
+	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 1, 4<<20 }
 	l = e.open()
 	defer l.Abandon()
+	e.fs.(*vfs.Sim).SetFree(1 << 20)
 	if _, err := l.Compact(context.Background(), Compaction{Now: 1}); !errors.Is(err, kafka.ErrDiskFull) {
 		t.Fatal(err)
 	}
