@@ -210,7 +210,13 @@ func TestJSONOfRandomTypes(t *testing.T) {
 type (
 	linked   struct{ Next *linked }
 	optional int
+	// These have methods with the names of those in encoding/json/v2.
+	encodesTo   int
+	decodesFrom int
 )
+
+func (encodesTo) MarshalJSONTo()        {}
+func (*decodesFrom) UnmarshalJSONFrom() {}
 
 func (o optional) IsZero() bool { return o < 0 }
 
@@ -222,7 +228,7 @@ func TestTypesThatAreNotPlain(t *testing.T) {
 	kit.Eq(t, "an event is plain", fastjson.IsPlain(reflect.TypeFor[map[string][]*event]()), true)
 	for _, of := range typesOf(json.Number(""), map[json.Number]int{}, json.RawMessage{}, []any{}, big.Int{}, halfExported{}, new(*int), linked{},
 		optional(0), quoted{}, selfDecoding{}, struct{ event }{}, struct{ Ab, AB int }{}, struct{ Größe int }{}, map[time.Time]int{},
-		float32(0), []byte{}) {
+		float32(0), []byte{}, encodesTo(0), decodesFrom(0)) {
 		kit.Eq(t, of.String(), fastjson.IsPlain(reflect.SliceOf(of)), false)
 	}
 }
