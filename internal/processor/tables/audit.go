@@ -23,7 +23,8 @@ type Audit struct {
 	// WarnOnce logs a warning, unless it has logged one with the same key.
 	WarnOnce func(key, message string, args ...any)
 
-	samples atomic.Pointer[[]*sample]
+	// samples holds a *[]*sample. Each user of package state would compile the methods of an atomic.Pointer again.
+	samples atomic.Value
 }
 
 // sample counts the values of a collection that have been checked.
@@ -48,7 +49,7 @@ func (a *Audit) Wants(noun, name string, encoded []byte) bool {
 	known := a.samples.Load()
 	var samples []*sample
 	if known != nil {
-		samples = *known
+		samples = *known.(*[]*sample)
 	}
 	for _, s := range samples {
 		if s.name == name && s.noun == noun {
