@@ -35,7 +35,7 @@ type ForwardOptions struct {
 	// Compression is the codec of the batches that are sent (compression.type). Default: none.
 	Compression stream.Compression
 	// SkipCorrupt gives up records that are damaged on the engine's disk, as Engine.SkipCorrupt does, and so for all readers of the
-	// topic. They are logged, and count as Dropped in the metrics. Set it on a device that nobody attends. By default their
+	// topic. They are logged, and count as Dropped in the metrics. Set it on an unattended device. By default their
 	// partition waits for a repair, and if it has lost its end, it also refuses new records.
 	SkipCorrupt bool
 	// Logger is told of errors, dropped records and dead letters. Default: slog.Default().

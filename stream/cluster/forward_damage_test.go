@@ -92,3 +92,16 @@ func TestForwardSkipsDamage(t *testing.T) {
 		})
 	}
 }
+
+// A program that ends because its first record is refused must find the partition usable at its next start.
+func TestForwardSkipsALostEndWhileItStops(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := damagedDevice(t, cutInBatch(7))
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		o := cluster.ForwardOptions{Topics: []string{"t"}, Client: &cluster.Options{Dial: b.link.Dial}, SkipCorrupt: true}
+		o.Logger = new(kit.Log).Logger()
+		kit.Is(t, cluster.Forward(stopped, e, []string{b.Addr}, o), context.Canceled)
+		streamtest.Produce(t, e, "t", "new")
+	})
+}

@@ -108,6 +108,10 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 		}
 	case *kmsg.ListOffsetsRequest:
 		s.offsetAsks += int(r.IsolationLevel)
+		if r.Topics[0].Topic == s.away {
+			refused := []kmsg.ListOffsetsResponseTopicPartition{{ErrorCode: kerr.NotLeaderForPartition.Code}}
+			return &kmsg.ListOffsetsResponse{Version: r.Version, Topics: []kmsg.ListOffsetsResponseTopic{{Topic: s.away, Partitions: refused}}}, 0
+		}
 		if _, hangs := s.hanging[r.Topics[0].Topic]; hangs && r.IsolationLevel == 1 {
 			return &kmsg.ListOffsetsResponse{Version: r.Version, Topics: []kmsg.ListOffsetsResponseTopic{
 				{Topic: r.Topics[0].Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, 1)},
@@ -299,13 +303,17 @@ func TestSkippedMarker(t *testing.T) {
 			s.wantEndings("a Commit")
 		},
 		"of a processor's output, after a crash loop": func(s *skipper) {
-			s.crashLoop(0)
+			s.crashLoop("a", 0)
 			s.wantEndings("a Commit")
 		},
 		"of a processor's aborted output, after a crash loop": func(s *skipper) {
-			s.crashLoop(1)
+			s.crashLoop("a", 1)
 			s.wantEndings("a Abort")
 			kit.Eq(s, "errors", s.log.Count("forgotten"), 0)
+		},
+		"of a processor's state, after a crash loop": func(s *skipper) {
+			s.crashLoop("_runnel_state.g", 0)
+			s.wantEndings("_runnel_state.g Commit")
 		},
 		"is looked for once": func(s *skipper) {
 			for instance := range 2 {
@@ -321,12 +329,12 @@ func TestSkippedMarker(t *testing.T) {
 	}
 }
 
-// crashLoop leaves a processor's transaction hanging in "a", where its committed output has offset 0. It then starts the processor twice
-// while that topic is away, and once after it is back.
-func (s *skipper) crashLoop(start int64) {
+// crashLoop leaves a processor's transaction hanging at an offset of a topic. Its committed output has offset 0. It then starts the
+// processor twice while that topic is away, and once after it is back.
+func (s *skipper) crashLoop(topic string, start int64) {
 	copyByProcessor(s.T, s.client, "g")
-	s.locked(func() { s.hanging["a"], s.start = s.epoch, start })
-	for _, away := range []string{"a", "a", ""} {
+	s.locked(func() { s.hanging[topic], s.start = s.epoch, start })
+	for _, away := range []string{topic, topic, ""} {
 		s.locked(func() { s.away = away })
 		p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
 		stop := streamtest.Go(s, p.Run)
@@ -393,7 +401,7 @@ func TestStopAtForgottenTxn(t *testing.T) {
 			s.wantEndings("a Abort")
 		},
 		"does not stop a processor": func(s *skipper) {
-			s.crashLoop(1)
+			s.crashLoop("a", 1)
 			s.wantEndings("a Abort")
 		},
 		"forgets a commit in a topic that was deleted": func(s *skipper) {

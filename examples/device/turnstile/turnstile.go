@@ -30,7 +30,7 @@ func Device(
 	go func() {
 		err := cluster.Forward(ctx, eng, seeds, cluster.ForwardOptions{
 			Topics: []string{"passages"}, Client: options, Compression: stream.CompressionZstd,
-			SkipCorrupt: true, // nobody is there to repair the disk
+			SkipCorrupt: true, // no operator is there to repair the disk
 		})
 		stop()
 		forwarded <- err
