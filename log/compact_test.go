@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -420,14 +419,15 @@ func (e *env) fileIDs(bases []int64) (ids []uint64) {
 
 // A pass does not use the disk space that must stay free. (F2)
 func TestCompactLeavesSpaceFree(t *testing.T) {
-	e := cleanEnv(t)
+	e, disk := simEnv(t)
+	each(e)
 	l := e.open()
 	put(t, l, "a=1", "a=2", "x=1")
 	e.close(l)
 	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 1, 4<<20 }
 	l = e.open()
 	defer l.Abandon()
-	e.fs.(*vfs.Sim).SetFree(1 << 20)
+	disk.SetFree(1 << 20)
 	if _, err := l.Compact(context.Background(), Compaction{Now: 1}); !errors.Is(err, kafka.ErrDiskFull) {
 		t.Fatal(err)
 	}

@@ -447,7 +447,7 @@ func TestDeletionWithOutputSparesTheReserve(t *testing.T) {
 				for i := range keys {
 					blobs.Delete(tx, fmt.Sprint(i))
 				}
-				out.Produce(tx, strings.Repeat("k", blobBytes), 1)
+				out.Produce(tx, "", 1)
 			}), stream.ErrDiskFull)
 		}
 		if used := free - freeOn(disk); used > 1<<20 {

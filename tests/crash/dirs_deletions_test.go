@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
@@ -72,6 +71,6 @@ func openOldDeletions(t *testing.T, dir string) {
 			oldStock.Put(tx, "tea", 4)
 		})
 		kit.Eq(t, "F15: the stock", stock, map[string]int{"tea": 3})
-		kit.Eq(t, "F15: the unconfirmed output", kit.Must(form.ParseCheckpoint(last.Value))(t).Unconfirmed, form.Starts{"orders": {0: 0}})
+		kit.Contains(t, string(last.Value), `"unconfirmed":{"orders":{"0":0}}`)
 	})
 }

@@ -177,6 +177,7 @@ var sameLayer = map[string][]string{
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
 	"stream/wire":              {"internal/workers/keeper"},
+	"internal/tool/move":       processorParts("form"),
 	"internal/tool/ops": append(processorParts("look", "export", "repair", "form", "advice", "placement"),
 		"internal/tool/move", "stream/cron"),
 

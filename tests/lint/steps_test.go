@@ -70,7 +70,7 @@ func TestEachPackageHasItsSteps(t *testing.T) {
 	for _, pkg := range packages {
 		var needed []string // the beginnings of the steps' names
 		switch {
-		case withinAny(pkg, "tests/install", "tests/lint", "tests/repo"): // the step short always runs these
+		case withinAny(pkg, "tests/costs", "tests/install", "tests/lint", "tests/repo"): // the step short always runs these
 		case withinAny(pkg, "tests", "examples", "bench/peers", "stream/outbox/drivers", "internal/test/realminio"):
 			needed = []string{""}
 		case withinAny(pkg, "log", "index", "internal/storage", "internal/broker", "internal/queue", "internal/processor"):

@@ -12,7 +12,8 @@ import (
 
 // A rename or a removal outlasts a scanner that has the file open for a moment. Go's os.Open keeps both from succeeding.
 func TestDiskOutlastsAScanner(t *testing.T) {
-	d, name := testDisk(t), filepath.Join(t.TempDir(), "file")
+	d, name := NewDisk(), filepath.Join(t.TempDir(), "file")
+	defer d.Close()
 	for _, change := range []func() error{
 		func() error { return d.Rename(name, name+"2") },
 		func() error { return d.Remove(name) },
