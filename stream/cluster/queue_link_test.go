@@ -191,9 +191,12 @@ func TestQueuesWorkOffABacklogBehindALink(t *testing.T) {
 	}
 	for _, config := range kit.Size(links[:1], links) {
 		t.Run(fmt.Sprint(config.Rate, "-", config.RoundTrip), func(t *testing.T) {
-			withEachQueue(t, config, func(t *testing.T, _ string, f *farQueue, c stream.Client) {
+			withEachQueue(t, config, func(t *testing.T, kind string, f *farQueue, c stream.Client) {
 				runTime := 40 * time.Second * slowest / time.Duration(config.Rate)
 				b := backlog{jobs: kit.Size(250, 600), bytes: 10_000, workers: 100, runTime: runTime}
+				if kind == "farKeeper" && config.Buffer > 0 { // behind that buffer, its answers can come too late for the workers
+					b.attempts = 2
+				}
 				f.store(t, b)
 				b.workOff(t, b.open(t, c))
 			})
