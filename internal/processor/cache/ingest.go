@@ -12,12 +12,20 @@ import (
 // unfinishedTable is the file that a flush writes. It has the name of one of pebble's temporary files, so each Open removes it.
 const unfinishedTable = "temporary.000000.dbtmp"
 
+// lowestKey is below all keys of a state. Each flush deletes it.
+const lowestKey = "\x00"
+
 // ingest gives pebble all changes of a buffer at once, as a synced table. A batch would cost another copy and another pass, and stay
 // in memory until the next one.
 func (c *pebbleCache) ingest(b buffer) error {
 	if len(b) == 0 {
 		return nil
 	}
+	return c.ingestTable(b)
+}
+
+// ingestTable is ingest, but makes a table even of an empty buffer. The caller holds c.flushing.
+func (c *pebbleCache) ingestTable(b buffer) error {
 	name := c.guard.PathJoin(c.dir, unfinishedTable)
 	err := c.writeTable(name, b)
 	if err == nil && c.guard.Err() == nil {
@@ -38,7 +46,7 @@ func (c *pebbleCache) writeTable(name string, b buffer) error {
 	isFirst := c.db.Metrics().Total().TablesCount == 0
 	table := sstable.NewWriter(objstorageprovider.NewFileWritable(file), c.tableOptions)
 	// With a key below all others, the table overlaps the older ones, and no erased key gets into the manifest as its lower bound.
-	err = table.Delete([]byte{0})
+	err = table.Delete([]byte(lowestKey))
 
 	var changes cursor
 	var key, value []byte

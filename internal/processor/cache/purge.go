@@ -49,6 +49,9 @@ func (c *pebbleCache) compactAll() error {
 	defer c.weighFlushes()
 	c.deadBytes.Store(0)
 	c.extraLooks.Store(0)
+	if err := c.coverFlushes(); err != nil {
+		return err
+	}
 	levels, err := c.db.SSTables()
 	if err != nil {
 		return err
@@ -66,11 +69,24 @@ func (c *pebbleCache) compactAll() error {
 	return c.compactUpTo([]byte(allKeys.To))
 }
 
+// coverFlushes puts a table without changes above the others of a large cache. A flush may lie right above the last level and span all of
+// it, so that it would be merged in one piece. Merging the new table into it first cuts it along the tables below.
+func (c *pebbleCache) coverFlushes() error {
+	if Size(c.fs, c.dir) < pieceBytes {
+		return nil
+	}
+	if err := c.flushing.LockWithin(c.ctx); err != nil {
+		return err
+	}
+	defer c.flushing.Unlock()
+	return c.ingestTable(nil)
+}
+
 // compactUpTo merges the tables that have keys up to one. It gives up only when the cache ends, since pebble panics if it later grants
 // a cancelled compaction.
 func (c *pebbleCache) compactUpTo(key []byte) error {
 	done := make(chan error, 1)
-	go func() { done <- c.db.Compact(c.ctx, []byte(allKeys.From), key, false) }()
+	go func() { done <- c.db.Compact(c.ctx, []byte(lowestKey), key, false) }()
 	for {
 		select {
 		case err := <-done:
