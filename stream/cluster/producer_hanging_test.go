@@ -516,8 +516,10 @@ func TestHangingRecordsStayAborted(t *testing.T) {
 
 // A partition's only broker dies inside a transaction. The commit keeps its record, although an abort follows. (D1)
 func TestCommitWithoutALeader(t *testing.T) {
-	onThreeBrokers(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+	onThreeBrokers(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
+		var log kit.Log
 		ctx, id, raw := t.Context(), rand.Text(), franz(t)
+		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.Logger()})
 		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: id})
 		find := &kmsg.FindCoordinatorRequest{CoordinatorKey: id, CoordinatorType: 1}
 		victim := 1 + kit.Must(find.RequestWith(ctx, raw))(t).NodeID%2 // not the coordinator
@@ -543,6 +545,11 @@ func TestCommitWithoutALeader(t *testing.T) {
 		kit.Check(t, kafka.Revive(ctx))
 		awaitLeader(victim)
 		kit.Check(t, beginIn(t, p, "lone").Abort(ctx))
-		kit.Eq(t, "records", values(drain(t, c, stream.ReadCommitted, tp("lone", 0))), []string{"new"})
+		committed := values(drain(t, c, stream.ReadCommitted, tp("lone", 0)))
+		t.Log("the producer's log:", log.String())
+		for _, r := range drain(t, c, stream.ReadUncommitted, tp("lone", 0)) {
+			t.Log("a record is stored at offset", r.Offset)
+		}
+		kit.Eq(t, "records", committed, []string{"new"})
 	})
 }
