@@ -105,3 +105,26 @@ func TestForwardSkipsALostEndWhileItStops(t *testing.T) {
 		streamtest.Produce(t, e, "t", "new")
 	})
 }
+
+// Records that the disk does not let the forwarder skip do not count as dropped.
+func TestForwardSkipsNothingOnAFailingDisk(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		create(t, b.Engine, "t", 1)
+		var disk *vfs.Sim
+		e := damagedDevice(t, func(d *vfs.Sim, batchBytes int64) error {
+			disk = d
+			return flipInBatch(2)(d, batchBytes)
+		})
+		b.link.SetDown(true)
+		o := cluster.ForwardOptions{Topics: []string{"t"}, Client: &cluster.Options{Dial: b.link.Dial}, SkipCorrupt: true}
+		o.Logger = new(kit.Log).Logger()
+		streamtest.Go(t, func(ctx context.Context) error { return cluster.Forward(ctx, e, []string{b.Addr}, o) })
+		kit.Advance(time.Minute)
+		disk.Inject(vfs.Failing(vfs.OpSync, "/meta/", errBoom))
+		defer disk.Inject(nil)
+		b.link.SetDown(false)
+		m := awaitForwarder(t, e, "the alert", isBlocked)
+		kit.Contains(t, m.LastError.Error(), "cannot skip")
+		kit.Eq(t, "dropped", m.Dropped, 0)
+	})
+}

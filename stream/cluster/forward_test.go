@@ -177,6 +177,26 @@ func TestForwardFollowsASplit(t *testing.T) {
 	}
 }
 
+// A batch that may have arrived keeps its partition, since only there does the cluster recognize it as a repeat.
+func TestForwardRepeatsNothingAfterASplit(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "t", 1)
+		streamtest.ProduceRecords(t, e, "t", noise("t", 20, 1)...)
+		b.forward(t, e, "t")
+		for len(streamtest.ReadAll(t, b.Engine, "t")) == 0 {
+			kit.Advance(roundTrip / 4)
+		}
+		b.link.SetDown(true)
+		b.link.Freeze() // the answer is still on its way
+		kit.Must(b.Engine.Admin().EnsureTopic(t.Context(), "t", stream.TopicConfig{Partitions: 4}))(t)
+		time.Sleep(time.Hour)
+		b.link.SetDown(false)
+		awaitForwarder(t, e, "all records", hasSent(20))
+		kit.Eq(t, "records", len(streamtest.ReadAll(t, b.Engine, "t")), 20)
+	})
+}
+
 // A backlog fills the link, and does not keep a record of another topic waiting.
 func TestForwardBehindABacklog(t *testing.T) {
 	rate := kit.Size(slowest, 10*slowlink.Mbit)
@@ -597,5 +617,29 @@ func TestForwardedDeadLetterCountsOnce(t *testing.T) {
 				return nil
 			}))
 		}
+	})
+}
+
+// A late record has had its other effects, so its copy keeps its source, and is a repeat.
+func TestForwardedLateRecordStaysARepeat(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		create(t, e, "sources", 1)
+		window := state.Window[int]{Name: "minutes", Size: time.Minute}
+		p := kit.Must(state.New(e, state.Config{Name: "p", Logger: new(kit.Log).Logger()}))(t)
+		window.Handle(p, func(context.Context, *state.Tx, state.Windowed[int]) error { return nil })
+		state.Input[int]{Topic: "t"}.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
+			source, _, _ := cluster.ForwardedFrom(r.Headers)
+			tx.Produce(stream.Record{Topic: "sources", Value: []byte(source)})
+			window.Add(tx, "", r.Time.Add(-time.Hour), func(n *int) { *n++ })
+			return nil
+		})
+		streamtest.Go(t, p.Run)
+		headers := []stream.Header{{Key: cluster.HeaderForwarded, Value: []byte("s:0")}}
+		for range 2 {
+			streamtest.ProduceRecords(t, e, "t", stream.Record{Value: []byte("1"), Headers: headers})
+			kit.Check(t, p.CatchUp(t.Context()))
+			headers = streamtest.ReadAll(t, e, "p.late")[0].Headers
+		}
+		streamtest.RequireValues(t, streamtest.ReadAll(t, e, "sources"), "s", "s")
 	})
 }

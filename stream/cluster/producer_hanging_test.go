@@ -37,7 +37,7 @@ type skipper struct {
 	hanging    map[string]int16 // the epochs, by topic
 	skipped    []string         // by the next end of a transaction
 	endings    []string         // how the hanging transactions have ended
-	isDenied   bool             // DescribeProducers
+	unreadable []string         // the topics for which DescribeProducers is denied
 	isSlow     bool             // the next end of a transaction
 	away       string           // a topic whose leader cannot be asked
 	start      int64            // of the hanging transactions
@@ -102,6 +102,9 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 		}
 		return resp, 0
 	case *kmsg.OffsetFetchRequest:
+		if s.away == "offsets" {
+			return &kmsg.OffsetFetchResponse{Version: r.Version, ErrorCode: kerr.CoordinatorLoadInProgress.Code}, 0
+		}
 		if _, hangs := s.hanging["offsets"]; hangs && r.RequireStable {
 			pending := []kmsg.OffsetFetchResponseTopicPartition{{ErrorCode: kerr.UnstableOffsetCommit.Code}}
 			return &kmsg.OffsetFetchResponse{Version: r.Version, Topics: []kmsg.OffsetFetchResponseTopic{{Topic: "in", Partitions: pending}}}, 0
@@ -157,7 +160,7 @@ func (s *skipper) describeProducers(topic string) kmsg.DescribeProducersResponse
 	if topic == s.away {
 		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.NotLeaderForPartition.Code}
 	}
-	if s.isDenied {
+	if slices.Contains(s.unreadable, topic) {
 		p = kmsg.DescribeProducersResponseTopicPartition{ErrorCode: kerr.TopicAuthorizationFailed.Code}
 	}
 	return kmsg.DescribeProducersResponseTopic{Topic: topic, Partitions: []kmsg.DescribeProducersResponseTopicPartition{p}}
@@ -190,13 +193,17 @@ func beginIn(t testing.TB, p stream.Producer, topics ...string) stream.Txn {
 	return tx
 }
 
+func (s *skipper) sendOffsets(tx stream.Txn) error {
+	return tx.SendOffsets(s.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {}})
+}
+
 // leaveAborted leaves a transaction hanging in some topics and in the offsets of the group "g".
 func (s *skipper) leaveAborted(id string, topics ...string) {
 	for _, topic := range topics {
 		kit.Must(s.client.Admin().EnsureTopic(s.Context(), topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}))(s)
 	}
 	tx := beginIn(s, s.producer(id), topics...)
-	kit.Check(s, tx.SendOffsets(s.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {}}))
+	kit.Check(s, s.sendOffsets(tx))
 	s.skip(append(topics, "offsets")...)
 	kit.Check(s, tx.Abort(s.Context()))
 }
@@ -289,7 +296,7 @@ func TestSkippedMarker(t *testing.T) {
 		},
 		"of a processor that may not read its outputs": func(s *skipper) {
 			s.leaveAborted("_runnel_state.g", "a", "b", "_runnel_state.g")
-			s.locked(func() { s.isDenied = true })
+			s.locked(func() { s.unreadable = []string{"a", "b", "_runnel_state.g"} })
 			copyByProcessor(s.T, s.client, "g")
 			s.wantEndings("_runnel_state.g Abort", "a Abort", "b Abort", "offsets Abort")
 			kit.Eq(s, "warnings", s.log.Count("BROKER abort --topic"), 3)
@@ -305,6 +312,18 @@ func TestSkippedMarker(t *testing.T) {
 		"of a processor's output, after a crash loop": func(s *skipper) {
 			s.crashLoop("a", 0)
 			s.wantEndings("a Commit")
+		},
+		"of a processor's output that it may not read, after a crash loop": func(s *skipper) {
+			s.locked(func() { s.unreadable = []string{"a"} })
+			s.crashLoop("a", 0)
+			s.wantEndings("a Commit")
+		},
+		"beside a topic that the producer may not read": func(s *skipper) {
+			s.skip("b")
+			s.locked(func() { s.isSlow, s.unreadable = true, []string{"a"} })
+			kit.Check(s, beginIn(s, s.producer("id"), "a", "b").Commit(s.Context()))
+			s.wantEndings("b Commit")
+			kit.Contains(s, s.log.String(), "which is now ended")
 		},
 		"of a processor's aborted output, after a crash loop": func(s *skipper) {
 			s.crashLoop("a", 1)
@@ -349,7 +368,7 @@ func TestSkippedMarkerOfAQuickCommit(t *testing.T) {
 		t.Run(skipped, func(t *testing.T) {
 			withSkipper(t, cluster.Options{ReplicationFactor: 1}, func(s *skipper) {
 				tx := beginIn(s, s.producer("id"), "a")
-				kit.Check(s, tx.SendOffsets(s.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {}}))
+				kit.Check(s, s.sendOffsets(tx))
 				s.skip(skipped)
 				kit.Check(s, tx.Commit(s.Context()))
 				if skipped != "none" {
@@ -357,6 +376,25 @@ func TestSkippedMarkerOfAQuickCommit(t *testing.T) {
 					return
 				}
 				s.locked(func() { kit.Eq(s, "questions, and those for offsets", fmt.Sprint(s.questions, s.offsetAsks), "0 1") })
+			})
+		})
+	}
+}
+
+// A leader or a coordinator that does not answer has confirmed no marker. (D1)
+func TestSkippedMarkerThatCannotBeSeen(t *testing.T) {
+	for _, away := range []string{"a", "offsets"} {
+		t.Run(away, func(t *testing.T) {
+			withSkipper(t, cluster.Options{ReplicationFactor: 1}, func(s *skipper) {
+				p := s.producer("id")
+				tx := beginIn(s, p, "a")
+				kit.Check(s, s.sendOffsets(tx))
+				s.skip(away)
+				s.locked(func() { s.away = away })
+				kit.Check(s, tx.Commit(s.Context()))
+				s.locked(func() { s.away = "" })
+				kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
+				s.wantEndings(away + " Commit")
 			})
 		})
 	}
@@ -419,6 +457,9 @@ func TestStopAtForgottenTxn(t *testing.T) {
 			tx := beginIn(s, p)
 			_, err := tx.ProduceSync(s.Context(), &stream.Record{Topic: "b"})
 			kit.Is(s, err, stream.ErrTimeout)
+			kit.Check(s, tx.Abort(s.Context()))
+			tx = beginIn(s, p)
+			kit.Is(s, s.sendOffsets(tx), stream.ErrTimeout)
 			kit.Check(s, tx.Abort(s.Context()))
 			s.locked(func() { s.away = "" })
 			kit.Check(s, beginIn(s, p, "b").Abort(s.Context()))

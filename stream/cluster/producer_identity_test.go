@@ -8,8 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -20,9 +23,14 @@ import (
 type site struct {
 	*testing.T
 	server atomic.Pointer[streamtest.KafkaBroker]
+	// dialsToFailure counts down, and the dial that brings it to 0 fails.
+	dialsToFailure atomic.Int64
 }
 
 func (s *site) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	if s.dialsToFailure.Add(-1) == 0 {
+		return nil, errBoom
+	}
 	server := s.server.Load()
 	return server.Dial(ctx, network, server.Addr)
 }
@@ -51,8 +59,11 @@ func (s *site) send(p stream.Producer, count int, topics ...string) {
 
 // A producer that has outlived its cluster loses no record, nor does the one that has got its id from the next cluster. (C1)
 func TestClusterIsSetUpAnew(t *testing.T) {
-	for name, c := range map[string]struct{ before, rivalsFirst int }{
-		"the rival is ahead": {3, 5}, "the rival is level": {3, 3}, "nothing was sent before": {0, 2},
+	for name, c := range map[string]struct{ before, rivalsFirst, failingDial int }{
+		"the rival is ahead":               {3, 5, 0},
+		"the rival is level":               {3, 3, 0},
+		"nothing was sent before":          {0, 2, 0},
+		"the question for the topic fails": {3, 5, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -65,6 +76,7 @@ func TestClusterIsSetUpAnew(t *testing.T) {
 				s.setUpAnew()
 				rival := s.producer()
 				s.send(rival, c.rivalsFirst, "a", "b")
+				s.dialsToFailure.Store(int64(c.failingDial))
 				s.send(survivor, 4, "a", "b")
 				s.send(rival, 4, "a", "b")
 				for _, topic := range []string{"a", "b"} {
@@ -112,4 +124,30 @@ func TestQuietProducerBesideAHungBroker(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 	})
+}
+
+// After a failed batch, a partition either halts, or continues with an id under which no record counts as a repeat. (C1)
+func TestPartitionHaltsOrGetsANewID(t *testing.T) {
+	for halts, want := range map[bool][]string{true: {"first"}, false: {"first", "next"}} {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+			ctx, c := t.Context(), connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+			create(t, c, "t", 1)
+			if halts {
+				ctx = client.WithHalt(ctx)
+			}
+			p := kit.Must(c.NewProducer(ctx, stream.ProducerConfig{}))(t)
+			send := func(value string) error {
+				_, err := p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(value)})
+				return err
+			}
+			kit.Check(t, send("first"))
+			k.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				denied := []kmsg.ProduceResponseTopicPartition{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}
+				return &kmsg.ProduceResponse{Version: req.GetVersion(), Topics: []kmsg.ProduceResponseTopic{{Topic: "t", Partitions: denied}}}, nil, true
+			})
+			kit.Is(t, send("refused"), cluster.ErrAccessDenied)
+			kit.Eq(t, "the next record fails", send("next") != nil, halts)
+			kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), want)
+		})
+	}
 }

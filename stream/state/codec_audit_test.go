@@ -20,9 +20,18 @@ func readAs[V any](stored string) func(in *instance) {
 	}
 }
 
+// unwritable is a type that its program only reads.
+type unwritable int
+
+func (unwritable) MarshalJSON() ([]byte, error) { panic("it is never written") }
+
 // A value that loses data when it is decoded causes one warning, and no error.
 func TestWarningOfDecodedValues(t *testing.T) {
 	type account struct{ ID, CreditLimit int64 }
+	type onlyRead struct {
+		ID   any
+		Part unwritable
+	}
 	const large = `{"ID":9007199254740993}`
 	for name, c := range map[string]struct {
 		read func(in *instance)
@@ -35,6 +44,7 @@ func TestWarningOfDecodedValues(t *testing.T) {
 		"a large id in an interface":  {readAs[struct{ ID any }](large), "changes a number"},
 		"a large id in an integer":    {readAs[account](large), ""},
 		"numbers that stay":           {readAs[map[string]any](`{"a":1.0,"b":"9007199254740993","c":9007199254740992,"d":0.12345678901234567890}`), ""},
+		"a method that panics":        {readAs[onlyRead](large), ""},
 		"a large id in an input": {func(in *instance) {
 			streamtest.Produce(in.rig, in.rig.eng, "loose", large, large)
 			in.rig.settle()

@@ -456,6 +456,23 @@ func TestDeletionWithOutputSparesTheReserve(t *testing.T) {
 	})
 }
 
+// A call that deletes small values and stores a large one frees nothing, so it may not use the reserve.
+func TestDeletionWithALargeValueSparesTheReserve(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 16 << 20})
+		in := r.start(summing)
+		in.putEmptyBlobs(2)
+		disk.SetFree(15 << 20)
+		blob := make([]byte, 5*blobBytes)
+		_, _ = rand.Read(blob)
+		kit.Is(r, in.update(func(tx *state.Tx) {
+			blobs.Delete(tx, "0")
+			blobs.Put(tx, "1", blob)
+		}), stream.ErrDiskFull)
+	})
+}
+
 // Erase rewrites a cache piece by piece, so it needs much less room than the cache has.
 func TestEraseNeedsLittleRoom(t *testing.T) {
 	kit.LongOnly(t, "it stores 200 MB")
