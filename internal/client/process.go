@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/callctx"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -104,18 +105,7 @@ func drainContext(ctx context.Context, timeout time.Duration) (context.Context, 
 	if timeout == 0 {
 		return ctx, func() {}
 	}
-	drain, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(timeout):
-			cancel(fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, timeout))
-		case <-drain.Done():
-		}
-	})
-	return drain, func() {
-		stop()
-		cancel(nil)
-	}
+	return chans.WithGrace(ctx, timeout, fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, timeout))
 }
 
 // runOnce polls, and processes the records in one transaction, which runs under txnCtx. An error ends the loop.

@@ -56,6 +56,20 @@ func SleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 	return ctx.Err() == nil
 }
 
+// WithGrace returns a context that ends with a cause, some time after ctx has ended. The function releases it.
+func WithGrace(ctx context.Context, grace time.Duration, cause error) (context.Context, func()) {
+	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if Sleep(longer, grace) {
+			cancel(cause)
+		}
+	})
+	return longer, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
 // Mutex is a lock that may be held during a sync or a request. Make it with a capacity of 1.
 type Mutex chan struct{}
 
