@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -19,8 +20,14 @@ import (
 // writes to a partition after a takeover, an abort or an outage. It supplies the missing marker by an empty transaction, which takes
 // no right beyond its own. The marker is a commit if the transaction is known to be committed, and otherwise an abort.
 
-// topicPatience is how long a transaction waits for the answers of partitions that it may not need.
-const topicPatience = 3 * time.Second
+const (
+	// topicPatience is how long a transaction waits for the answers of partitions that it may not need.
+	topicPatience = 3 * time.Second
+	// earlierTopicPause is the time between two failed searches in a topic that only earlier transactions have written to.
+	earlierTopicPause = time.Minute
+	// markerGrace is how long the transaction that supplies a commit's marker may outlast its caller's context.
+	markerGrace = 5 * time.Second
+)
 
 // suspect is a target in which a transaction of the producer hangs, or may hang.
 type suspect struct {
@@ -40,7 +47,7 @@ func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
 	defer s.busy.Unlock()
 
 	if plan.Unconfirmed != nil {
-		s.outcomes.stored = maps.Clone(plan.Unconfirmed.Starts)
+		s.outcomes.noteAccount(plan.Unconfirmed.Starts)
 	}
 	targets := targetsOf(plan.Partitions...)
 	if plan.Group != "" {
@@ -50,8 +57,13 @@ func (s *txnSession) prepare(ctx context.Context, plan client.TxnPlan) error {
 		return err
 	}
 	for _, topic := range plan.AllTopics() {
+		if !slices.Contains(plan.Topics, topic) && time.Now().Before(s.searchAfter[topic]) {
+			continue
+		}
 		if err := s.prepareTopic(ctx, topic); errors.Is(err, kafka.ErrUnknownTopic) {
 			plan.Unconfirmed.Drop(func(tp stream.TopicPartition) bool { return tp.Topic == topic })
+		} else if err != nil {
+			s.searchAfter[topic] = time.Now().Add(earlierTopicPause)
 		}
 	}
 	if plan.Unconfirmed == nil {
@@ -97,11 +109,13 @@ func (s *txnSession) endHangingWithin(ctx context.Context, limit time.Duration, 
 		return err
 	}
 
-	for _, isCommit := range []bool{false, true} {
-		alike := slices.DeleteFunc(slices.Clone(suspects), func(h suspect) bool { return h.wasCommitted != isCommit })
-		if err := s.writeMarkers(ctx, alike, isCommit); err != nil {
-			return err
-		}
+	aborted := slices.DeleteFunc(slices.Clone(suspects), func(h suspect) bool { return h.wasCommitted })
+	if err := s.writeMarkers(ctx, aborted, false); err != nil {
+		return err
+	}
+	committed := slices.DeleteFunc(slices.Clone(suspects), func(h suspect) bool { return !h.wasCommitted })
+	if err := s.writeCommitMarkers(ctx, committed); err != nil {
+		return err
 	}
 	for _, h := range suspects {
 		if err := s.confirmEnded(ctx, h); err != nil {
@@ -228,7 +242,11 @@ func (s *txnSession) findByOffsets(ctx context.Context, tps []stream.TopicPartit
 			continue
 		}
 		h := s.unseenSuspect(txnTarget{tp: tp})
-		h.wasCommitted = h.wasCommitted || s.outcomes.hasStored(tp, stable[tp].Offset)
+		if oldest := stable[tp].Offset; s.outcomes.hasStored(tp, oldest) {
+			h.wasCommitted = true
+		} else if s.outcomes.hasNoCommitFrom(tp, oldest) {
+			h.wasCommitted = false
+		}
 		suspects = append(suspects, h)
 		s.warnOfRights(tp)
 	}
@@ -244,6 +262,37 @@ func (s *txnSession) warnOfRights(tp stream.TopicPartition) {
 	s.producer.client.options.Logger.Warn("without Read on the topic, the producer cannot tell whether an open transaction is one of "+
 		"its own that Kafka has left hanging; grant that right, or after a broker's crash "+hangingAdvice(tp),
 		"id", kafka.Printable(s.name), "partition", tp)
+}
+
+// writeCommitMarkers is writeMarkers for committed transactions. Kafka aborts the empty transaction if that is left open, and the hanging
+// ones with it. So once it has begun, it does not stop at once with ctx.
+func (s *txnSession) writeCommitMarkers(ctx context.Context, suspects []suspect) error {
+	if len(suspects) == 0 {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return kafka.ContextError(ctx)
+	}
+	longer, release := chans.WithGrace(ctx, markerGrace, nil)
+	defer release()
+	err := s.writeMarkers(longer, suspects, true)
+	if err == nil {
+		return nil
+	}
+	for _, h := range suspects {
+		if h.isSeen {
+			s.loggerOf(h).Error("cannot supply the marker of a commit that Kafka has left hanging; if ReadCommitted consumers skip its "+
+				"records, read them with ReadUncommitted and send them again", "error", err)
+		}
+	}
+	if longer.Err() != nil { // the caller expects the error of its own context
+		return kafka.ContextError(ctx)
+	}
+	return err
+}
+
+func (s *txnSession) loggerOf(h suspect) *slog.Logger {
+	return s.producer.client.options.Logger.With("id", kafka.Printable(s.name), "partition", h.tp, "offset", h.start)
 }
 
 // writeMarkers commits or aborts an empty transaction in the suspects.
@@ -291,7 +340,7 @@ func (s *txnSession) confirmEnded(ctx context.Context, h suspect) error {
 	if len(left) > 0 {
 		return fmt.Errorf("%w: the producer's transaction at offset %d of %s still hangs", kafka.ErrTimeout, h.start, h.tp)
 	}
-	logger := s.producer.client.options.Logger.With("id", kafka.Printable(s.name), "partition", h.tp, "offset", h.start)
+	logger := s.loggerOf(h)
 	if h.isForgotten {
 		logger.Error("Kafka had left a transaction of the producer hanging, and has forgotten its outcome; it is now aborted, so if it " +
 			"had been committed, read its records with ReadUncommitted and send them again")

@@ -41,6 +41,7 @@ type skipper struct {
 	isSlow     bool             // the next end of a transaction
 	away       string           // a topic whose leader cannot be asked
 	start      int64            // of the hanging transactions
+	addDelay   time.Duration    // of each request that adds partitions
 	questions  int
 	offsetAsks int // requests for a stable offset
 }
@@ -71,6 +72,7 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 		for _, topic := range r.Topics {
 			s.added = append(s.added, topic.Topic)
 		}
+		delay = s.addDelay
 	case *kmsg.AddOffsetsToTxnRequest:
 		s.added = append(s.added, "offsets")
 	case *kmsg.TxnOffsetCommitRequest:
@@ -117,7 +119,7 @@ func (s *skipper) observe(req kmsg.Request) (_ kmsg.Response, delay time.Duratio
 		}
 		if _, hangs := s.hanging[r.Topics[0].Topic]; hangs && r.IsolationLevel == 1 {
 			return &kmsg.ListOffsetsResponse{Version: r.Version, Topics: []kmsg.ListOffsetsResponseTopic{
-				{Topic: r.Topics[0].Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, 1)},
+				{Topic: r.Topics[0].Topic, Partitions: []kmsg.ListOffsetsResponseTopicPartition{{Offset: s.start}}},
 			}}, 0
 		}
 	}
@@ -313,10 +315,43 @@ func TestSkippedMarker(t *testing.T) {
 			s.crashLoop("a", 0)
 			s.wantEndings("a Commit")
 		},
-		"of a processor's output that it may not read, after a crash loop": func(s *skipper) {
-			s.locked(func() { s.unreadable = []string{"a"} })
-			s.crashLoop("a", 0)
+		"of a processor's output that it may not read, before an abort": func(s *skipper) {
+			copyByProcessor(s.T, s.client, "g")
+			s.locked(func() { s.hanging["a"], s.unreadable = s.epoch, []string{"a"} })
+			kit.Check(s, beginIn(s, s.producer("_runnel_state.g"), "b").Abort(s.Context()))
+			p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
+			defer streamtest.Go(s, p.Run)()
+			s.update(p)
 			s.wantEndings("a Commit")
+		},
+		"of a processor's aborted output that it may not read, after a crash loop": func(s *skipper) {
+			s.locked(func() { s.unreadable = []string{"a"} })
+			s.crashLoop("a", 1)
+			s.wantEndings("a Abort")
+		},
+		"is not sought before each commit while an earlier output is away": func(s *skipper) {
+			copyByProcessor(s.T, s.client, "g")
+			s.locked(func() { s.hanging["a"], s.away = s.epoch, "a" })
+			p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
+			defer streamtest.Go(s, p.Run)()
+			start := time.Now()
+			for range 20 {
+				s.update(p)
+			}
+			kit.Eq(s, "each commit has waited", time.Since(start) > 20*time.Second, false)
+			s.locked(func() { s.away = "" })
+			kit.Advance(time.Minute)
+			s.update(p)
+			s.wantEndings("a Commit")
+		},
+		"from before a processor's account": func(s *skipper) {
+			s.leaveAborted("_runnel_state.g", "a")
+			kit.Check(s, beginIn(s, s.producer("_runnel_state.g"), "b").Commit(s.Context()))
+			p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
+			defer streamtest.Go(s, p.Run)()
+			s.update(p)
+			s.update(p, "a")
+			kit.Contains(s, s.log.String(), "has forgotten its outcome")
 		},
 		"beside a topic that the producer may not read": func(s *skipper) {
 			s.skip("b")
@@ -346,6 +381,17 @@ func TestSkippedMarker(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { withSkipper(t, cluster.Options{ReplicationFactor: 3}, test) })
 	}
+}
+
+// update makes a processor commit, with a record in each of the outputs.
+func (s *skipper) update(p *state.Processor, outputs ...string) {
+	kit.Check(s, p.Update(s.Context(), func(_ context.Context, tx *state.Tx) error {
+		state.Table[string]{Name: "t"}.Put(tx, "k", rand.Text())
+		for _, topic := range outputs {
+			tx.Produce(stream.Record{Topic: topic, Key: []byte("k")})
+		}
+		return nil
+	}))
 }
 
 // crashLoop leaves a processor's transaction hanging at an offset of a topic. Its committed output has offset 0. It then starts the
@@ -396,6 +442,27 @@ func TestSkippedMarkerThatCannotBeSeen(t *testing.T) {
 				kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
 				s.wantEndings(away + " Commit")
 			})
+		})
+	}
+}
+
+// The empty transaction that supplies a commit's marker outlasts the caller's deadline a little, since its abort would take the commit
+// away. If it fails all the same, an error is logged. (D1)
+func TestSkippedMarkerAtADeadline(t *testing.T) {
+	for _, delay := range []time.Duration{2 * time.Second, 8 * time.Second} {
+		withSkipper(t, cluster.Options{ReplicationFactor: 1}, func(s *skipper) {
+			tx := beginIn(s, s.producer("id"), "a")
+			s.skip("a")
+			s.locked(func() { s.addDelay = delay })
+			ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+			defer cancel()
+			kit.Check(s, tx.Commit(ctx))
+			kit.Advance(delay)
+			if delay == 2*time.Second {
+				s.wantEndings("a Commit")
+			} else {
+				kit.Contains(s, s.log.String(), "cannot supply the marker", "partition=a-0")
+			}
 		})
 	}
 }

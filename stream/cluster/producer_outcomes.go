@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"strings"
 
 	"github.com/runnelmq/runnel/stream"
@@ -32,7 +33,18 @@ type txnOutcomes struct {
 	latest   *txnOutcome // of the last transaction that the coordinator has learned of
 	// stored is what the writer itself remembers; see client.Unconfirmed.Starts.
 	stored map[stream.TopicPartition]int64
+	// beganWithoutAccount says that stored knows nothing of the predecessors, as after an upgrade from release 7.
+	beganWithoutAccount bool
 }
+
+// noteAccount takes a copy of what the writer remembers.
+func (o *txnOutcomes) noteAccount(starts map[stream.TopicPartition]int64) {
+	o.stored = maps.Clone(starts)
+	o.beganWithoutAccount = o.beganWithoutAccount || starts == nil
+}
+
+// hasAccount reports whether the writer remembers the commits of the predecessors.
+func (o *txnOutcomes) hasAccount() bool { return o.stored != nil && !o.beganWithoutAccount }
 
 // noteAdded notes that the coordinator has added a target to a transaction.
 func (o *txnOutcomes) noteAdded(target txnTarget, outcome *txnOutcome) {
@@ -75,6 +87,15 @@ func (o *txnOutcomes) hasStored(tp stream.TopicPartition, start int64) bool {
 	return ok && stored == start
 }
 
+// hasNoCommitFrom reports whether the writer knows that no commit of a predecessor hangs at an offset or behind it.
+func (o *txnOutcomes) hasNoCommitFrom(tp stream.TopicPartition, offset int64) bool {
+	if !o.hasAccount() || o.byTarget[txnTarget{tp: tp}] != nil {
+		return false
+	}
+	start, ok := o.stored[tp]
+	return !ok || start < offset
+}
+
 // unconfirmedCommits returns the targets in which a commit of this session may lack its marker.
 func (o *txnOutcomes) unconfirmedCommits() (targets []txnTarget) {
 	for target, last := range o.byTarget {
@@ -88,7 +109,7 @@ func (o *txnOutcomes) unconfirmedCommits() (targets []txnTarget) {
 // isForgotten reports whether the transaction that hangs in a target, with an epoch, is older than the last one that the coordinator
 // could tell of, and the writer keeps no account of its own. The abort after a timeout raises the epoch by one.
 func (o *txnOutcomes) isForgotten(target txnTarget, epoch int16) bool {
-	if o.stored != nil || o.byTarget[target] != nil || o.predecessor.epoch == epoch {
+	if o.hasAccount() || o.byTarget[target] != nil || o.predecessor.epoch == epoch {
 		return false
 	}
 	return o.predecessor.epoch != epoch+1 || !strings.HasSuffix(o.predecessor.state, "Abort")

@@ -101,12 +101,13 @@ type txnSession struct {
 	busy         chans.Mutex // held during requests to the coordinator; guards the fields below
 	id           producerID
 	outcomes     txnOutcomes
-	isOnRunnel   *bool    // nil until it matters
-	warnedTopics []string // see warnOfRights
+	isOnRunnel   *bool                // nil until it matters
+	warnedTopics []string             // see warnOfRights
+	searchAfter  map[string]time.Time // by topic; see earlierTopicPause
 }
 
 func newTxnSession(p *producer, name string) *txnSession {
-	s := &txnSession{producer: p, name: name, id: noProducerID, busy: make(chans.Mutex, 1)}
+	s := &txnSession{producer: p, name: name, id: noProducerID, busy: make(chans.Mutex, 1), searchAfter: map[string]time.Time{}}
 	s.outcomes.byTarget = map[txnTarget]*txnOutcome{}
 	return s
 }
