@@ -95,9 +95,9 @@ type pebbleCache struct {
 	flusher, shrinker *alarm
 	// These two count from the last compactAll or Open.
 	deadBytes, extraLooks atomic.Int64
-	// weighFlushes sets these two.
-	isTrickling atomic.Bool
-	smallTables atomic.Int64
+	// weighFlushes sets these three.
+	isTrickling                  atomic.Bool
+	smallTables, looksPerRewrite atomic.Int64
 	// forced counts the running calls of compactAll.
 	forced atomic.Int32
 

@@ -55,6 +55,12 @@ func (a *alarm) set(delay func() time.Duration) {
 	}
 }
 
+// hurry makes the call come in a moment, even if it is set for later.
+func (a *alarm) hurry() {
+	a.isSet.Store(true)
+	a.timer.Reset(time.Millisecond)
+}
+
 func (c *pebbleCache) flushDelay() time.Duration {
 	return min(max(time.Duration(Size(c.fs, c.dir)/flushRate)*time.Second, leastFlushDelay), mostFlushDelay)
 }
@@ -94,13 +100,20 @@ func (c *pebbleCache) weighFlushes() {
 		waiting.Sublevels = 0 // pebble decides when to merge them
 	}
 	c.smallTables.Store(int64(waiting.Sublevels))
+	c.looksPerRewrite.Store(m.Total().TablesSize / bytesPerLook)
 }
 
 // countRead notes that a read has had to look into the small tables of a quiet cache.
 func (c *pebbleCache) countRead() {
-	if tables := c.smallTables.Load(); tables > 0 {
-		c.extraLooks.Add(tables)
-		c.shrinker.set(c.shrinkDelay)
+	tables := c.smallTables.Load()
+	if tables == 0 {
+		return
+	}
+	c.shrinker.set(c.shrinkDelay)
+	// With more tables than a busy cache has, reads are several times slower. The one that reaches the limit then ends the delay.
+	excess := c.extraLooks.Add(tables) - c.looksPerRewrite.Load()
+	if tables > maxFlushes && 0 <= excess && excess < tables {
+		c.shrinker.hurry()
 	}
 }
 
@@ -126,13 +139,13 @@ func (c *pebbleCache) shrink() {
 		}
 		size := Size(c.fs, c.dir)
 		isMuchDead, err := c.isMuchDead(size)
-		slowsReads := c.smallTables.Load() > 0 && c.extraLooks.Load() >= size/bytesPerLook
+		slowsReads := c.smallTables.Load() > 0 && c.extraLooks.Load() >= c.looksPerRewrite.Load()
 		switch {
 		case err != nil:
 			return err
 		case !isMuchDead && !slowsReads:
 			return nil
-		case c.room() < RoomToCompact(c.fs, c.dir):
+		case c.room() < size: // the pieces mostly need far less, but a failure would end the cache
 			c.shrinker.set(c.shrinkDelay)
 			return nil
 		}
