@@ -72,6 +72,9 @@ type cleanerState struct {
 	expires         int64       // log.Removed.Next of the last retention check
 	lastJumpRemoval time.Time   // when the clock jump was noticed, or when it last caused a removal
 	isPostponing    bool        // the last retention check has kept segments because of a clock jump
+
+	deletedTo atomic.Int64 // the offset after the last deletion of state on a full disk; 0: not known yet
+	shortage  *shortage    // nil unless the last compaction did not fit on the disk
 }
 
 // markPending makes the cleaner check the partition in its next round.

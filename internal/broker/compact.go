@@ -21,6 +21,7 @@ type dirtyPartition struct {
 	p     *Partition
 	f     *LogHandle
 	ratio float64
+	dirty int64 // bytes
 }
 
 // hasCompactionLag reports whether time alone can make a compaction due.
@@ -45,10 +46,14 @@ func (c *cleaner) compact(topics []*Topic) bool {
 		if d.Dirty == 0 {
 			return
 		}
+		if c.awaitsRoom(p, d.Dirty) {
+			p.clean.rolled.Store(true)
+			return
+		}
 		ratio := float64(d.Dirty) / float64(d.Clean+d.Dirty)
 		late := d.Oldest >= 0 && cfg.MaxLag < forever && kafka.Elapsed(d.Oldest, now) > cfg.MaxLag
-		if ratio > cfg.DirtyRatio || late || p.isStateOnFullDisk() {
-			work = append(work, dirtyPartition{p, f, ratio})
+		if f.mustFreeDeletions() || ratio > cfg.DirtyRatio || late {
+			work = append(work, dirtyPartition{p, f, ratio, d.Dirty})
 		}
 	})
 	slices.SortStableFunc(work, func(a, b dirtyPartition) int { return cmp.Compare(b.ratio, a.ratio) })
@@ -57,7 +62,9 @@ func (c *cleaner) compact(topics []*Topic) bool {
 			break
 		}
 		c.scheduleRound() // its retention and GC run during the pass
-		if _, err := c.compactPartition(c.ctx, w.f, false); err != nil {
+		_, err := c.compactPartition(c.ctx, w.f, false)
+		c.noteShortage(w, err)
+		if err != nil {
 			c.compactionFailed(w.p, err)
 		}
 	}

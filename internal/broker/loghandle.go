@@ -66,6 +66,7 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 		}
 		return a, f.explainClosed(err)
 	}
+	p.noteDeletion(bt, a)
 	f.onAppended(a, n)
 	return a, nil
 }

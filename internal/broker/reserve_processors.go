@@ -92,9 +92,26 @@ func (p *Partition) deletesState(bt batch.Batch) bool {
 	return records.Next(&first) && slices.ContainsFunc(first.AppendHeaders(nil), isMark)
 }
 
-// isStateOnFullDisk reports whether a partition should be compacted however little is dirty, so that deleted keys free their space.
 func (p *Partition) isStateOnFullDisk() bool {
 	return p.isState() && !p.b.hasSpace(p.refusedBytes.Load())
+}
+
+// noteDeletion notes an appended batch if it deletes state on a full disk. A small one may have fitted without the reserve.
+func (p *Partition) noteDeletion(bt batch.Batch, a log.Appended) {
+	if p.isStateOnFullDisk() && p.deletesState(bt) {
+		p.clean.deletedTo.Store(a.Last + 1)
+	}
+}
+
+// mustFreeDeletions reports whether a state should be compacted however little is dirty, so that deleted keys free a full disk.
+func (f *LogHandle) mustFreeDeletions() bool {
+	p := f.p
+	p.clean.deletedTo.CompareAndSwap(0, f.EndOffset()) // the last engine may have left a deletion
+	if !p.isStateOnFullDisk() {
+		return false
+	}
+	cleaned, err := p.CleanerPoint()
+	return err == nil && cleaned < p.clean.deletedTo.Load()
 }
 
 // mayHaveRecords opens no log.

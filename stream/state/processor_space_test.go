@@ -97,7 +97,7 @@ func TestReadsMergeAQuietCache(t *testing.T) {
 				blobs.Get(v, "absent")
 			}
 		})
-		kit.Advance(time.Hour)
+		kit.Advance(10 * time.Second)
 		kit.Eq(r, "tables after many reads", tables(), 1)
 	})
 }
@@ -401,6 +401,65 @@ func TestFewDeletionsOnAFullDisk(t *testing.T) {
 		kit.Advance(20 * time.Minute)
 		kit.Check(r, put())
 	})
+}
+
+// A shared disk is short of space now and then. That is no reason to rewrite a state in which nothing was deleted.
+func TestFullDiskCompactsOnlyAfterADeletion(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		var log kit.Log
+		disk := vfs.NewSim(1)
+		r.openOn(disk, stream.Options{MinFree: 100 << 30, Logger: log.Logger()})
+		in := r.start(summing)
+		kit.Check(r, in.putBlobs(10))
+		kit.Advance(time.Hour)
+		log.Reset()
+		for range 5 {
+			disk.SetFree(101 << 30)
+			kit.Check(r, in.Wait(r.Context(), r.send("ann", 1)))
+			disk.SetFree(99 << 30)
+			kit.Advance(20 * time.Minute)
+		}
+		kit.Eq(r, "compactions without a deletion", log.Count("partition compacted"), 0)
+
+		in.deleteBlobs(1)
+		in.stop()
+		kit.Check(r, r.eng.Close())
+		r.openOn(disk, stream.Options{MinFree: 100 << 30, Logger: log.Logger()})
+		kit.Advance(20 * time.Minute)
+		kit.Eq(r, "has compacted after a deletion and a restart", log.Count("partition compacted") > 0, true)
+	})
+}
+
+// A compaction that does not fit has written until the disk was full. So it is seldom repeated, unless there is more room, or less to keep.
+func TestCompactionThatDoesNotFitAfterADeletion(t *testing.T) {
+	for name, c := range map[string]struct {
+		remedy func(*vfs.Sim, *instance)
+		wait   time.Duration
+	}{
+		"more room":    {func(disk *vfs.Sim, _ *instance) { disk.SetFree(14 << 20) }, time.Minute},
+		"less to keep": {func(_ *vfs.Sim, in *instance) { in.deleteBlobs(80) }, 17 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				var log kit.Log
+				disk := vfs.NewSim(1)
+				r.openOn(disk, stream.Options{MinFree: 16 << 20, Logger: log.Logger()})
+				in := r.start(summing)
+				kit.Check(r, in.putBlobs(80))
+				kit.Advance(time.Hour)
+				disk.SetFree(10 << 20)
+				in.deleteBlobs(1)
+				kit.Advance(150 * time.Minute)
+				if failures := log.Count("cannot compact"); failures < 5 || failures > 12 {
+					r.Errorf("%d compactions have failed", failures)
+				}
+				log.Reset()
+				c.remedy(disk, in)
+				kit.Advance(c.wait)
+				kit.Contains(r, log.String(), "partition compacted")
+			})
+		})
+	}
 }
 
 func (in *instance) deleteBlobs(count int) {
