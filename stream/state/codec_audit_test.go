@@ -89,3 +89,21 @@ func TestFewLargeValuesAreChecked(t *testing.T) {
 		kit.Eq(r, "decodings", textsDecoded.Load()-before, reads+3)
 	})
 }
+
+// An input's own decoder runs once for each record, since it may count or number them.
+func TestInputWithADecoderIsNotChecked(t *testing.T) {
+	type reading struct {
+		Tags  []map[string]*countedText
+		Extra any
+		Next  *reading
+	}
+	onEngine(t, func(r *rig) {
+		r.start(func(p *state.Processor) {
+			state.Input[reading]{Topic: "readings"}.Handle(p, func(ctxType, *state.Tx, state.Record[reading]) error { return nil })
+		})
+		before := textsDecoded.Load()
+		streamtest.Produce(r, r.eng, "readings", `{"Tags":[{"a":"b"}],"Extra":9007199254740993}`)
+		r.settle()
+		kit.Eq(r, "decodings", textsDecoded.Load()-before, 1)
+	})
+}

@@ -3,11 +3,14 @@ package usercode
 import (
 	"bytes"
 	"cmp"
+	"encoding"
 	"encoding/json"
 	"errors"
 	"maps"
 	"reflect"
 	"regexp"
+	"slices"
+	"time"
 )
 
 // This file finds what json.Unmarshal loses of stored JSON.
@@ -15,6 +18,33 @@ import (
 // DecodesItself reports whether JSON leaves the decoding of a type to a method of its pointer.
 func DecodesItself(t reflect.Type) bool {
 	return implements(t, true, reflect.TypeFor[json.Unmarshaler]()) || implements(t, true, jsonUnmarshalerFrom)
+}
+
+// HasDecoder reports whether decoding a type can call a method of the application, at any depth.
+func HasDecoder(t reflect.Type) bool {
+	return hasDecoder(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true, reflect.TypeFor[json.RawMessage](): true})
+}
+
+func hasDecoder(t reflect.Type, isCleared map[reflect.Type]bool) bool {
+	if isCleared[t] {
+		return false
+	}
+	isCleared[t] = true // a type may contain itself
+	if t.Kind() == reflect.Pointer {
+		return hasDecoder(t.Elem(), isCleared)
+	}
+	if DecodesItself(t) || implements(t, true, reflect.TypeFor[encoding.TextUnmarshaler]()) {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Slice, reflect.Array:
+		return hasDecoder(t.Elem(), isCleared)
+	case reflect.Map:
+		return hasDecoder(t.Key(), isCleared) || hasDecoder(t.Elem(), isCleared)
+	case reflect.Struct:
+		return slices.ContainsFunc(jsonStructOf(t).fields, func(f jsonField) bool { return hasDecoder(f.of, isCleared) })
+	}
+	return false
 }
 
 // CheckFields returns an error if a type lacks a field of data that is not zero.

@@ -70,6 +70,10 @@ func (a *Audit) Check(noun, name string, encoded []byte, t reflect.Type) {
 	if usercode.DecodesItself(t) {
 		return
 	}
+	// The check decodes again. That happens to a stored value anyway, but the decoder of an input may count on one call for a record.
+	if noun == "input" && usercode.HasDecoder(t) {
+		return
+	}
 	where := noun + " " + kafka.Printable(name)
 	warn := func(message string, loss error) {
 		if loss != nil {
