@@ -209,6 +209,22 @@ func TestImportRecomputes(t *testing.T) {
 	})
 }
 
+// A dead letter that was produced again is in the input twice.
+func TestImportRecomputesAfterDeadLetters(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		for _, hasLetter := range []bool{false, true} {
+			in := r.start(summing)
+			if hasLetter {
+				streamtest.Produce(r, r.eng, events.Topic, "no JSON")
+			}
+			kit.Check(r, in.Wait(r.Context(), r.send("a", 1)))
+			in.stop()
+			notes := r.mustImport(r.export(), state.ImportOptions{Replace: true, Recompute: true})
+			kit.Eq(r, "has a note", strings.Contains(notes, "p.dead"), hasLetter)
+		}
+	})
+}
+
 // Positions that mean nothing here are never guessed, and the notes lead on.
 func TestImportOfForeignPositions(t *testing.T) {
 	onEngine(t, func(r *rig) {
