@@ -297,6 +297,9 @@ func (p *consoleProducer) send(t *ops.Target) error {
 	case done == nil:
 		return fmt.Errorf("lines %d to %d: %w", p.lines[0], last, err)
 	case done.Records > done.Prefix:
+		if len(done.Later) > 0 {
+			last = p.lines[slices.Max(done.Later)]
+		}
 		err = fmt.Errorf("%w; %d later records, up to line %d, are stored", err, done.Records-done.Prefix, last)
 	}
 	return p.withWayOn(fmt.Errorf("line %d: %w", p.lines[done.Prefix], err), *done)

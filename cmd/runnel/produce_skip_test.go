@@ -29,7 +29,12 @@ func produceRows(t *testing.T, e *stream.Engine, rows, skipped string) string {
 		return ""
 	}
 	kit.Says(t, err, stream.ErrDiskFull, "--skip-lines")
-	return regexp.MustCompile(`--skip-lines ([-,\d]+)`).FindStringSubmatch(err.Error())[1]
+	list := regexp.MustCompile(`--skip-lines ([-,\d]+)`).FindStringSubmatch(err.Error())[1]
+	if skipped == "" && strings.Contains(list, ",") {
+		last := strings.LastIndexAny(list, "-,") + 1
+		kit.Contains(t, err.Error(), "up to line "+list[last:]+",")
+	}
+	return list
 }
 
 // The advice of each error continues the import, so that each row is stored once, and the rows of a key keep their order.
