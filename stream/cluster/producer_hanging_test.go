@@ -441,6 +441,7 @@ func TestSkippedMarkerThatCannotBeSeen(t *testing.T) {
 				s.locked(func() { s.away = "" })
 				kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
 				s.wantEndings(away + " Commit")
+				kit.Eq(s, "has warned", s.log.Count("cannot confirm") == 1, away == "a") // a group gets its marker without a question
 			})
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,7 +30,11 @@ func (t *transaction) checkMarkers(ctx context.Context) {
 			}
 		}
 	}
-	_ = s.endHanging(ctx, targets) // the next write to each target tries again
+	// The commit is decided, so an error does not fail it. A program that is stopping needs no warning.
+	if err := s.endHanging(ctx, targets); err != nil && !isAny(err, context.Canceled, kafka.ErrClosed) {
+		t.producer.client.options.Logger.Warn("cannot confirm the markers of a commit; if Kafka has skipped one, ReadCommitted consumers "+
+			"wait there until this producer writes to that partition again", "id", kafka.Printable(s.name), "error", err)
+	}
 }
 
 // targets returns what the coordinator has added to the transaction.
