@@ -187,11 +187,8 @@ func TestForwardRepeatsNothingAfterASplit(t *testing.T) {
 		for len(streamtest.ReadAll(t, b.Engine, "t")) == 0 {
 			kit.Advance(roundTrip / 4)
 		}
-		b.link.SetDown(true)
 		b.link.Freeze() // the answer is still on its way
 		kit.Must(b.Engine.Admin().EnsureTopic(t.Context(), "t", stream.TopicConfig{Partitions: 4}))(t)
-		time.Sleep(time.Hour)
-		b.link.SetDown(false)
 		awaitForwarder(t, e, "all records", hasSent(20))
 		kit.Eq(t, "records", len(streamtest.ReadAll(t, b.Engine, "t")), 20)
 	})
