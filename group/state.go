@@ -108,6 +108,7 @@ type member struct {
 	// Of a classic member:
 	assignment  []byte       // in a classic group
 	isNew       bool         // it has not been in a generation yet
+	mustRevoke  bool         // see RevokeAll
 	synced      bool         // it has asked for the assignment of this generation
 	waitingJoin func(Joined) // the callback of its waiting Join
 	waitingSync func(Synced) // the callback of its waiting Sync

@@ -81,6 +81,7 @@ func (g *group) checkProtocol(req *SyncRequest) error {
 func (g *group) storeAssignment(assignments map[string][]byte) {
 	for _, m := range g.members {
 		m.assignment = assignments[m.id]
+		g.withholdIfRevoking(m)
 	}
 	if err := g.save(true); err != nil {
 		for _, m := range g.members {
