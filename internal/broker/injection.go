@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/witness"
 )
 
 // Injection lets faults be injected into a running engine: crashes, rebalances, failed commits and slow records. So
@@ -17,6 +18,8 @@ type Injection struct {
 	Clients  Clients // always set
 	Faults   Faults  // nil until a fault is injected
 	Injector any     // the state of the code that injects faults; nil in an ordinary engine
+	// Witness learns what Kafka clients do. It is nil in an ordinary engine.
+	Witness *witness.Witness
 
 	Steps client.StepProbe // nil unless the steps of workflows are disturbed
 	// BeforeGroupStep, if set, is called after a poll has chosen its next step in its group, and before it takes that step. No lock is

@@ -21,6 +21,8 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/intercept"
+	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
@@ -42,6 +44,8 @@ type conn struct {
 	host       string             // the address to advertise
 	port       int32
 	software   string // from ApiVersions, if it is a name that share sessions look for
+
+	advertise string // that of its listener; "": the address at which the connection has arrived
 
 	nc     net.Conn
 	hangUp context.CancelFunc // ends ctx, which closes nc
@@ -67,6 +71,9 @@ type conn struct {
 	queueCalls *queueCalls // nil until the connection's first call of a full queue
 
 	hasShareSessions bool // it has opened one, or taken one over
+
+	witness         *witness.Conn // nil outside of tests
+	interestAtStart int64         // of a test's interceptor, when the current request arrived
 }
 
 // serve runs a connection to its end.
@@ -74,6 +81,7 @@ func (c *conn) serve() {
 	nc := c.nc // without TLS
 	defer nc.Close()
 	defer c.settle()
+	defer c.witness.Close()
 	defer c.endShareSessions()
 	defer c.endQueueCalls()
 	defer c.hangUp()
@@ -90,7 +98,8 @@ func (c *conn) serve() {
 		err = c.serveRequest()
 	}
 	_, lost := errors.AsType[*net.OpError](err)
-	if c.ctx.Err() == nil && err != io.EOF && (!lost || errors.Is(err, os.ErrDeadlineExceeded)) {
+	isIntended := err == io.EOF || errors.Is(err, intercept.ErrDisconnect)
+	if c.ctx.Err() == nil && !isIntended && (!lost || errors.Is(err, os.ErrDeadlineExceeded)) {
 		c.warn("closing Kafka connection", "remote", nc.RemoteAddr(), "error", *errorMessage(err))
 	}
 	_ = c.flush() // earlier requests keep their answers
@@ -107,7 +116,7 @@ func (c *conn) catchPanic() {
 // open prepares the connection for its first request.
 func (c *conn) open() error {
 	var ok bool
-	if c.host, c.port, ok = splitAddress(cmp.Or(c.o.Advertise, fmt.Sprint(c.nc.LocalAddr()))); !ok {
+	if c.host, c.port, ok = splitAddress(cmp.Or(c.advertise, fmt.Sprint(c.nc.LocalAddr()))); !ok {
 		c.host, c.port, _ = splitAddress(memoryAddress)
 	}
 	remote, _, _ := splitAddress(fmt.Sprint(c.nc.RemoteAddr()))
@@ -293,22 +302,35 @@ func (c *conn) handle(h header, body []byte) error {
 	if c.queueCalls != nil {
 		return errMixedRequests
 	}
-	a := findAPI(h.key)
-	served := a != nil && a.min <= h.version && h.version <= a.max
-	if served && h.key == keyProduce {
-		return c.produce(h, body)
+	if a := findAPI(h.key); a == nil || h.version < a.min || h.version > a.max {
+		return c.handleUnsupported(h)
 	}
-	c.acker.pending.Wait()
-	if err := c.flush(); err != nil {
+	c.interestAtStart = c.interest(h.key)
+	if c.interestAtStart != 0 {
+		return c.intercept(h, body)
+	}
+	return c.handleServed(h, body)
+}
+
+func (c *conn) handleUnsupported(h header) error {
+	if err := c.answerEarlierRequests(); err != nil {
 		return err
 	}
-	if !served {
-		resp := unsupportedResponse(h)
-		if resp == nil {
-			return errors.New("not supported")
-		}
-		c.out.response(h, resp)
-		return nil
+	resp := unsupportedResponse(h)
+	if resp == nil {
+		return errors.New("not supported")
+	}
+	c.out.response(h, resp)
+	return nil
+}
+
+// handleServed handles a request of a kind and a version that the server supports.
+func (c *conn) handleServed(h header, body []byte) error {
+	if h.key == keyProduce {
+		return c.produce(h, body)
+	}
+	if err := c.answerEarlierRequests(); err != nil {
+		return err
 	}
 	if h.key == keyFetch {
 		return c.fetch(h, body)
@@ -323,9 +345,16 @@ func (c *conn) handle(h header, body []byte) error {
 	resp := req.ResponseKind()
 	c.watch()
 	defer c.unwatch()
-	a.handle(c, req, resp)
+	apis[h.key].handle(c, req, resp)
+	c.witnessRequest(req, resp)
 	c.out.response(h, resp)
 	return nil
+}
+
+// answerEarlierRequests returns when the responses to all requests so far have been written.
+func (c *conn) answerEarlierRequests() error {
+	c.acker.pending.Wait()
+	return c.flush()
 }
 
 func (c *conn) flush() error { return c.write(&c.out) }

@@ -51,13 +51,26 @@ func (c *conn) fetch(h header, body []byte) error {
 	f.req.Topics = nil
 	f.req.ForgottenTopics = nil
 	f.req.UnknownTags = kmsg.Tags{}
-	if !c.fetchReady() && f.req.MaxWaitMillis > 0 {
+	isReady := c.fetchReady()
+	c.witnessFetch()
+	if !isReady && f.req.MaxWaitMillis > 0 {
 		c.freeFrame()
 		c.longPoll(min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, c.o.IdleTimeout))
 	}
+	if c.interest(keyFetch) != c.interestAtStart { // a test has set a fault meanwhile, and the next fetch has to meet it
+		f.withholdRecords()
+	}
 	size := c.readPartitions()
+	c.witnessDelivery()
 	c.paceFailures(size)
 	return c.writeFetch(h, c.throttle(&c.fetchQuota, size))
+}
+
+// withholdRecords makes the current fetch return no records.
+func (f *fetcher) withholdRecords() {
+	for i := range f.parts {
+		f.parts[i].limit = f.parts[i].offset
+	}
 }
 
 // failurePause is how long a repeated failure of a fetch takes, if the client is willing to wait.

@@ -47,7 +47,7 @@ func (s *commitSet) add(o broker.Commit, err error, code *int16) {
 }
 
 // commit passes the offsets to store, and gives each of them its code.
-func (s *commitSet) commit(group string, store func([]broker.Commit) int16) {
+func (c *conn) commit(group string, s *commitSet, store func([]broker.Commit) int16) {
 	code := kerr.InvalidGroupID.Code
 	if storable(group) {
 		code = store(slices.Collect(maps.Values(s.offsets)))
@@ -55,6 +55,7 @@ func (s *commitSet) commit(group string, store func([]broker.Commit) int16) {
 	for _, to := range s.codes {
 		*to = code
 	}
+	c.witnessCommit(group, s, code)
 }
 
 // offsetPartition finds a partition of OffsetCommit or OffsetFetch, which name topics by id from version 10 on.
@@ -74,7 +75,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID, Partitions: out})
 	}
-	set.commit(req.Group, func(cs []broker.Commit) int16 {
+	c.commit(req.Group, &set, func(cs []broker.Commit) int16 {
 		err := c.b.Offsets.CommitOffsets(c.ctx, memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation), cs)
 		if errors.Is(err, kafka.ErrUnknownMember) && req.Generation < 0 && req.MemberID != "" {
 			// Without a generation, an empty group takes a commit under any member id.

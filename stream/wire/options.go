@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/intercept"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -85,9 +86,15 @@ type Options struct {
 
 type optionsPart = hidden.Part[optionsInside]
 
-// optionsInside are the options that only package streamtest sets, for a server that requires no login.
+// optionsInside are the options that only the test kit and the command set.
 type optionsInside struct {
-	// AcceptsAnyLogin lets a client log in all the same, by PLAIN with any credentials.
+	// MoreListeners are served like the listener of Serve, each with its own address in place of Advertise. The caller has checked them
+	// as Serve would. The server closes them when it ends.
+	MoreListeners map[net.Listener]string
+	// Interceptor, if set, gets the requests that it wants.
+	Interceptor intercept.Interceptor
+	// AcceptsAnyLogin lets a client log in to a server that requires no login: by PLAIN with any credentials, or by OAUTHBEARER with
+	// any token.
 	AcceptsAnyLogin bool
 	// SCRAMRefusal is the error for a login by SCRAM under AcceptsAnyLogin. SCRAM cannot succeed there, since the server has to
 	// prove that it knows the password.

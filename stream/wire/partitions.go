@@ -32,6 +32,14 @@ func (t *topicRef) resolve(catalog *broker.Catalog) (*broker.Topic, error) {
 	return nil, kafka.ErrUnknownTopic
 }
 
+// topicName returns the name of a topic, or "" for an unknown id.
+func (c *conn) topicName(t topicRef) string {
+	if topic, err := t.resolve(c.b.Catalog); err == nil {
+		return topic.Name()
+	}
+	return t.name
+}
+
 func (t *topicRef) partition(catalog *broker.Catalog, n int32) (*broker.Partition, error) {
 	topic, err := t.resolve(catalog)
 	if err != nil {

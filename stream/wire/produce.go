@@ -139,12 +139,15 @@ func (c *conn) produce(h header, body []byte) error {
 	var failure error
 	for i := range p.batches {
 		b := &p.batches[i]
-		if err := c.appendBatch(p, b); err != nil {
+		err := c.appendBatch(p, b)
+		if err != nil {
 			p.fail(b, err)
 			failure = err
 		}
+		c.witnessBatch(p, b, err)
 		b.records = nil
 	}
+	c.witness.Produced(c.clientID, p.acks != 0)
 	p.resp.ThrottleMillis = c.throttle(&c.produceQuota, len(body))
 	if p.acks == 0 {
 		p.free()

@@ -38,6 +38,7 @@ const (
 	plainMechanism    = "PLAIN"
 	scram256Mechanism = "SCRAM-SHA-256"
 	scram512Mechanism = "SCRAM-SHA-512"
+	oauthMechanism    = "OAUTHBEARER"
 )
 
 // exchange is the server's side of one login. It answers the client's next token, and reports whether that was the last.
@@ -59,7 +60,11 @@ func (o *Options) mechanisms() []string {
 	if o.Authenticate != nil && o.Password == nil {
 		return []string{plainMechanism}
 	}
-	return []string{plainMechanism, scram256Mechanism, scram512Mechanism}
+	all := []string{plainMechanism, scram256Mechanism, scram512Mechanism}
+	if hidden.Of(o).AcceptsAnyLogin {
+		all = append(all, oauthMechanism)
+	}
+	return all
 }
 
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
@@ -85,6 +90,8 @@ func (s *Server) newExchange(mechanism string) exchange {
 	switch {
 	case mechanism == plainMechanism:
 		return s.o.checkPlain
+	case mechanism == oauthMechanism:
+		return acceptBearer
 	case s.o.Password == nil:
 		return func(string) (string, bool, error) { return "", false, hidden.Of(&s.o).SCRAMRefusal }
 	case mechanism == scram256Mechanism:
@@ -135,6 +142,15 @@ func (o *Options) checkPlain(token string) (reply string, isDone bool, err error
 	f := strings.SplitN(token, "\x00", 4)
 	if len(f) != 3 || f[1] == "" || f[2] == "" || (f[0] != "" && f[0] != f[1]) || !o.isPassword(f[1], f[2]) {
 		return "", false, errCredentials
+	}
+	return "", true, nil
+}
+
+// acceptBearer is the exchange of OAUTHBEARER in a test's broker. Its one token has fields that the byte 1 separates (RFC 7628). Any
+// bearer token is accepted.
+func acceptBearer(token string) (reply string, isDone bool, err error) {
+	if !strings.Contains(strings.ToLower(token), "\x01auth=bearer ") {
+		return "", false, errors.New("authentication failed: the client has sent no bearer token")
 	}
 	return "", true, nil
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -119,7 +120,10 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 		return nil, err
 	}
 	if ln != nil {
-		s.running.Go(s.accept)
+		s.running.Go(func() { s.accept(ln, s.o.Advertise) })
+	}
+	for more, advertise := range hidden.Of(&s.o).MoreListeners {
+		s.running.Go(func() { s.accept(more, advertise) })
 	}
 	return s, nil
 }
@@ -150,7 +154,7 @@ func (s *Server) Dial(ctx context.Context, network, address string) (net.Conn, e
 		return nil, err
 	}
 	client, server := newPipe(address)
-	if err := s.start(server); err != nil {
+	if err := s.start(server, s.o.Advertise); err != nil {
 		refused := fmt.Errorf("%w: %w", os.NewSyscallError("connect", syscall.ECONNREFUSED), err)
 		return nil, &net.OpError{Op: "dial", Net: network, Addr: client.RemoteAddr(), Err: refused}
 	}
@@ -181,6 +185,9 @@ func (s *Server) stop() error {
 	s.mu.Lock()
 	s.cancel()
 	s.mu.Unlock()
+	for more := range hidden.Of(&s.o).MoreListeners {
+		_ = more.Close() // only the error of the first listener is reported
+	}
 	if s.ln != nil {
 		if err := s.ln.Close(); !errors.Is(err, net.ErrClosed) {
 			return err
@@ -190,13 +197,13 @@ func (s *Server) stop() error {
 }
 
 // accept accepts connections until the listener is closed. It retries after other errors, such as a lack of file descriptors.
-func (s *Server) accept() {
+func (s *Server) accept(ln net.Listener, advertise string) {
 	var backoff time.Duration
 	for {
-		nc, err := s.ln.Accept()
+		nc, err := ln.Accept()
 		if err == nil {
 			backoff = 0
-			if err := s.start(nc); err != nil {
+			if err := s.start(nc, advertise); err != nil {
 				refuse(nc, err)
 			}
 			continue
@@ -249,7 +256,7 @@ func (c *conn) settle() {
 }
 
 // start serves nc on a new goroutine.
-func (s *Server) start(nc net.Conn) error {
+func (s *Server) start(nc net.Conn, advertise string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -265,7 +272,7 @@ func (s *Server) start(nc net.Conn) error {
 		return err
 	}
 	s.mu.conns++
-	c := &conn{Server: s, nc: nc}
+	c := &conn{Server: s, nc: nc, advertise: advertise, witness: s.b.Injection.Witness.Connect()}
 	c.ctx, c.hangUp = context.WithCancel(s.ctx)
 	c.groups = s.b.Groups().WithContext(c.ctx)
 	c.unusedConn = s.mu.unused.PushBack(unusedConn{time.Now(), c.hangUp})

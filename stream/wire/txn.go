@@ -202,7 +202,7 @@ func (c *conn) txnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnO
 		}
 		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, Partitions: out})
 	}
-	set.commit(req.Group, func(cs []broker.Commit) int16 {
+	c.commit(req.Group, &set, func(cs []broker.Commit) int16 {
 		dialect, producer := txnDialect{v2: req.Version >= 5}, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 		// In the older protocol the epoch stays the same across transactions. So a late request would open a transaction that the
 		// producer does not know of.

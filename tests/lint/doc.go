@@ -6,11 +6,11 @@
 //
 //	5      cmd  bench  examples  tests              programs and suites; packages of one of them may import each other
 //	4      the packages below stream                but for stream/remote
-//	       internal/workers  internal/processor  internal/tool  internal/test
+//	       internal/workers  internal/processor  internal/tool  internal/test  internal/intercept <─ internal/torture
 //	3      internal/copies <─ internal/broker <─ stream <─ internal/internals <─ internal/owntopic
 //	       internal/backend <─ stream
 //	2      log  group  txn  internal/queue          the queue's parts import each other as queueParts says
-//	1      index  internal/client  stream/remote
+//	1      index  internal/client  internal/witness  stream/remote
 //	0      internal/storage
 //	base   internal/kafka  internal/base  internal/test/kit
 //
@@ -23,7 +23,8 @@
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	queue's parts   set only the fields of the ledger that ledger_test.go lists
 //	everywhere      no statement assigns three or more values
-//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients, internal/test and tests only
+//	everywhere      franz-go is imported by stream/wire, stream/cluster, internal/intercept, examples/kafka_clients, internal/test
+//	                and tests only
 //	everywhere      internal/test/kit is imported by packages that only tests link
 //
 // The rules for all files:

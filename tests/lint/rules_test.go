@@ -34,9 +34,10 @@ var layers = map[string]int{
 	"internal/tool/stats":    0,
 	"internal/tool/notation": 0,
 
-	"index":           1,
-	"internal/client": 1,
-	"stream/remote":   1,
+	"index":            1,
+	"internal/client":  1,
+	"internal/witness": 1,
+	"stream/remote":    1,
 
 	"log":                    2,
 	"group":                  2,
@@ -52,6 +53,8 @@ var layers = map[string]int{
 	"internal/owntopic":  3,
 
 	"internal/workers/…":        4,
+	"internal/intercept":        4,
+	"internal/torture":          4,
 	"internal/processor/…":      4,
 	"stream/state":              4,
 	"internal/tool":             4,
@@ -169,14 +172,15 @@ var sameLayer = map[string][]string{
 	"internal/processor/advice":    processorParts("form"),
 	"internal/processor/poll":      processorParts("fault"),
 
-	"stream/streamtest": {"stream/wire", "internal/test/history"},
+	"stream/streamtest": {"stream/wire", "internal/test/history", "internal/intercept", "internal/torture"},
+	"internal/torture":  {"stream/wire", "internal/intercept"},
 	"stream/outbox":     {"stream/job"},
 	"stream/state": append(processorParts("tables", "look", "export", "repair", "follower", "cache", "form", "fault", "fastjson", "spread"),
 		"internal/processor"),
 	"stream/inspect":           {"internal/tool/ops"},
 	"stream/cluster":           {"internal/tool/move", "internal/workers/keeper", "internal/workers/elected"},
 	"internal/workers/elected": {"internal/workers/keeper", "internal/workers/mirror", "internal/workers/statelog"},
-	"stream/wire":              {"internal/workers/keeper"},
+	"stream/wire":              {"internal/workers/keeper", "internal/intercept"},
 	"internal/tool/move":       processorParts("form"),
 	"internal/tool/ops": append(processorParts("look", "export", "repair", "form", "advice", "placement"),
 		"internal/tool/move", "stream/cron"),
@@ -351,7 +355,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.layer <= adapters && imp == "log" {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
-	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
+	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" && f.pkg != "internal/intercept" &&
 		f.pkg != "examples/kafka_clients" && !within(f.pkg, "internal/test") && !within(f.pkg, "tests") {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
 	}

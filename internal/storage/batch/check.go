@@ -29,6 +29,18 @@ func Peek(p []byte) (size int, err error) {
 	return lengthEnd + int(n), nil
 }
 
+// EndOfRun returns the offset after the last whole batch of the consecutive batches in p. It reports false if there is none.
+func EndOfRun(p []byte) (end int64, ok bool) {
+	for {
+		size, err := Peek(p)
+		if err != nil || size > len(p) {
+			return end, ok
+		}
+		end, ok = Batch(p).LastOffset()+1, true
+		p = p[size:]
+	}
+}
+
 // Check returns nil if b is exactly one batch whose checksum matches and whose offsets make sense. It parses no record, so it
 // costs only the checksum, and every read and recovery can afford it. Empty, compressed and control batches pass.
 func Check(b []byte) error {
