@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -76,12 +77,13 @@ type machine struct {
 	o       stream.Options
 	mu      sync.Mutex
 	faults  faults
+	witness witness.Witness
 	current *instance // nil after shutDown, or if the engine did not open
 }
 
 // boot opens the next engine. mu is held, or m is new.
 func (m *machine) boot(disk *vfs.Sim, o stream.Options) (*stream.Engine, error) {
-	in, err := openInstance(disk, o)
+	in, err := openInstance(disk, o, &m.witness)
 	if err != nil {
 		return nil, err
 	}

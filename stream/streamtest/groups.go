@@ -18,34 +18,41 @@ import (
 // Rebalance makes each member of a group give up all its partitions and take its share again, at its next poll or after
 // the running loop body. Listeners get Revoked and Assigned, automatic commits are made, and reading resumes at the
 // committed offsets. Rebalance waits until the group has a member, but not for the rebalance, so a handler may call it.
+//
+// A Kafka client learns of the rebalance at its next heartbeat, with either group protocol. Kafka Streams keeps its tasks.
 func Rebalance(t testing.TB, eng *stream.Engine, group string) {
 	t.Helper()
-	withMembers(t, eng, group, func(c broker.Clients) int { return c.Rebalance(group) })
+	b := internals.Broker(eng)
+	withMembers(t, eng, group, func() int { return b.Injection.Clients.Rebalance(group) + b.Groups().RevokeAll(group) })
 }
 
 // Evict removes members from a group at once, as if they had exceeded MaxPollInterval. Their commits fail with
 // ErrUnknownMember, their listeners get Lost, and their next poll returns a PollTimeoutError. The poll after that joins
 // again. The ids are those of Consumer.Group. Without ids, Evict waits until the group has a member, and removes all.
+//
+// A Kafka client gets UNKNOWN_MEMBER_ID at its next heartbeat or commit, with either group protocol. Admin.Groups has its id.
 func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) {
 	t.Helper()
+	b := internals.Broker(eng)
+	evict := func() int { return b.Injection.Clients.Evict(group, memberIDs) + b.Groups().Evict(group, memberIDs) }
 	if len(memberIDs) == 0 {
-		withMembers(t, eng, group, func(c broker.Clients) int { return c.Evict(group, nil) })
-	} else if n := internals.Broker(eng).Injection.Clients.Evict(group, memberIDs); n < len(memberIDs) {
+		withMembers(t, eng, group, evict)
+	} else if n := evict(); n < len(memberIDs) {
 		t.Fatalf("streamtest: group %q has only %d of the members %q", group, n, memberIDs)
 	}
 }
 
 // withMembers repeats act until it has found a member.
-func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker.Clients) int) {
+func withMembers(t testing.TB, eng *stream.Engine, group string, act func() int) {
 	t.Helper()
 	if err := internals.Broker(eng).QueueAdmin.CheckNotQueue(group); err != nil {
 		t.Fatalf("streamtest: %v", err)
 	}
-	if err := retryUntilNil(t, func(context.Context) error {
+	if err := retryUntilNil(t, fmt.Sprintf("a member of group %q", group), nil, func(context.Context) error {
 		if _, err := internals.Broker(eng).Catalog.Topics(); err != nil { // the engine is closed
 			return err
 		}
-		if act(internals.Broker(eng).Injection.Clients) == 0 {
+		if act() == 0 {
 			return errors.New("it has no member")
 		}
 		return nil
@@ -70,14 +77,15 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
 //
-// It fails the test with the lag and Admin.Explain's reasons after one minute, or after 24 hours of virtual time. If
-// the test has already failed, it waits a sixtieth of that.
+// It fails the test with the lag, Admin.Explain's reasons and what the broker has seen of Kafka clients: after one minute, after 24 hours
+// of virtual time, or as SetWaitLimit says. If the test has already failed, it waits a sixtieth of that.
 func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string) {
 	t.Helper()
 	c = history.Unwrap(c)
 	w := groupWatch{c: c, b: history.EngineOf(c), group: group, topics: topics}
 	w.awaitProcessor()
-	err := retryUntilNil(t, w.checkWithProcessors)
+	clues := func() string { return cluesOf(c, group) }
+	err := retryUntilNil(t, fmt.Sprintf("group %q to catch up", group), clues, w.checkWithProcessors)
 	if err == nil {
 		return
 	}
@@ -87,7 +95,7 @@ func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string)
 	for _, r := range reasons {
 		err = fmt.Errorf("%w\n%s", err, r)
 	}
-	t.Fatalf("streamtest: group %q has not caught up: %v", group, err)
+	t.Fatalf("streamtest: group %q has not caught up: %v%s", group, err, finalCluesOf(c, group))
 }
 
 // groupWatch is one call of WaitCaughtUp. Its checks return why the group is behind, or nil.

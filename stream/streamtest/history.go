@@ -74,7 +74,7 @@ func (h *History) check(ctx context.Context, c stream.Client, rules []Rule) (*hi
 }
 
 // Rule is a promise that a program makes, for History.Check and Trial.Expect. Check it when the program has caught up.
-// A rule fails if it names a missing topic, or a group that no recorded client has used.
+// A rule fails if it names a missing topic, or a group that neither a recorded client nor a Kafka client has used.
 type Rule struct{ rule history.Rule }
 
 // NoDuplicates promises that no two committed records of a topic have the same key, value and headers.
@@ -86,8 +86,12 @@ func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} 
 // A queue need not deliver jobs that are not due yet, duplicates, replaced and cancelled jobs, and those that SetOffsets,
 // ResetOffsets, DeleteOffsets or QueueConfig.FromGroup have passed over. Of duplicates and cancelled jobs, only the
 // number is checked. A job counts as replaced only if another record with Replace can have taken its id.
+//
+// The group may also have Kafka clients, on an engine of this package. A fetch does not name its group, so a record then counts as
+// delivered if any Kafka client has fetched it.
 func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
 
 // ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one committed transaction has
-// moved the group past it, in Client.Process or by Txn.SendOffsets. group may also be the Name of a processor.
+// moved the group past it, in Client.Process or by Txn.SendOffsets. group may also be the Name of a processor. For Kafka clients, use
+// TortureService.
 func ExactlyOnce(group string) Rule { return Rule{history.ExactlyOnce(group)} }

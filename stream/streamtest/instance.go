@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,7 +31,7 @@ type instance struct {
 }
 
 // openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject.
-func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
+func openInstance(disk *vfs.Sim, o stream.Options, seen *witness.Witness) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	internals.SetFS(&o, disk)
 	if o.MinFree == 0 {
@@ -45,6 +46,7 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 		return nil, err
 	}
 	internals.Broker(in.eng).Injection.Injector = in
+	internals.Broker(in.eng).Injection.Witness = seen
 	internals.Broker(in.eng).Injection.VirtualTime.Store(inVirtualTime())
 	in.onOp(func(vfs.Op) {})
 	new(faults).attach(in)

@@ -21,12 +21,17 @@ type KafkaBroker struct {
 	Dial wire.DialFunc
 	// Engine creates topics, and reads and writes the same records as the clients.
 	Engine *stream.Engine
+
+	hooks *hooks
 }
 
 // Kafka returns an engine as New does, with Kafka's protocol in front of it. Both end with the test. Topics may ask for
 // any replication factor. For other wire.Options, call wire.Serve on an engine from New.
 //
-// A client may log in by SASL PLAIN with any credentials, or not at all. One that uses SCRAM needs WithUser. There is no TLS.
+// A client may log in by SASL PLAIN with any credentials, by OAUTHBEARER with any token, or not at all. One that uses SCRAM needs
+// WithUser, and one that uses TLS needs WithTLS.
+//
+// If the test fails, its output says what the broker has seen that may explain it, such as a request for a topic that does not exist.
 //
 // After k.Engine = Restart(t, k.Engine), PowerCut or LoseDisk, clients lose their connections, and Addr and Dial lead to
 // the new engine. To keep the broker down for a while, call k.Engine.Close first.
@@ -46,13 +51,17 @@ func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 			t.Logf("cannot listen on loopback, so only Dial reaches the broker: %v", err)
 		}
 	}
-	s := &kafkaServer{hasPort: ln != nil, options: wireOptions(newConfig(opts).passwords)}
+	s := &kafkaServer{hasPort: ln != nil, options: newConfig(opts).wireOptions()}
+	hooks := new(hooks)
+	hidden.Of(s.options).Interceptor = hooks
 	s.serve(t, eng, ln)
-	instanceOf(t, eng).machine.kafka = s
-	return &KafkaBroker{Addr: s.current.Load().Addr(), Dial: s.dial, Engine: eng}
+	m := instanceOf(t, eng).machine
+	m.kafka = s
+	t.Cleanup(func() { m.explainFailure(t) })
+	return &KafkaBroker{Addr: s.current.Load().Addr(), Dial: s.dial, Engine: eng, hooks: hooks}
 }
 
-// WithUser gives the broker of Kafka a user, and can be repeated. Each client must then log in as one of them, by SASL PLAIN,
+// WithUser gives the broker of Kafka or TortureService a user, and can be repeated. Each client must then log in as one of them, by SASL PLAIN,
 // SCRAM-SHA-256 or SCRAM-SHA-512. New, Run and Torture ignore it.
 func WithUser(name, password string) Option {
 	return func(c *config) {
@@ -65,16 +74,19 @@ func WithUser(name, password string) Option {
 
 var errNoUsers = errors.New("with SCRAM the broker has to know the password: pass streamtest.WithUser to streamtest.Kafka")
 
-// wireOptions returns the options of a broker that has these users, or none.
-func wireOptions(passwords map[string]string) *wire.Options {
+// wireOptions returns the options of a test's broker.
+func (c config) wireOptions() *wire.Options {
 	o := &wire.Options{ClampReplication: true}
-	if len(passwords) == 0 {
+	if c.certificate != nil {
+		o.TLS = c.certificate.server
+	}
+	if len(c.passwords) == 0 {
 		inside := hidden.Of(o)
 		inside.AcceptsAnyLogin, inside.SCRAMRefusal = true, errNoUsers
 		return o
 	}
 	o.Password = func(user string) (string, bool) {
-		password, ok := passwords[user]
+		password, ok := c.passwords[user]
 		return password, ok
 	}
 	return o
@@ -85,6 +97,8 @@ type kafkaServer struct {
 	hasPort bool
 	options *wire.Options
 	current atomic.Pointer[wire.Server]
+
+	isExplained atomic.Bool // a failure has told what the broker has seen
 }
 
 func (s *kafkaServer) serve(t testing.TB, eng *stream.Engine, ln net.Listener) {

@@ -3,9 +3,11 @@ package streamtest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -85,11 +87,34 @@ func produceEach(t testing.TB, c stream.Client, topic string, rs []stream.Record
 
 // ReadAll returns what a ReadCommitted consumer can read of a topic now, by partition and offset. It leaves out aborted
 // records, and stops at an open transaction. A missing topic or a record that cannot be read fails the test.
+//
+// A Kafka client with acks=0, which is kafka-go's default, returns before its records are stored. While a client that may be of this kind
+// is connected, ReadAll first waits until the test's other goroutines are blocked. That takes 30 ms or more in real time.
 func ReadAll(t testing.TB, c stream.Client, topic string) []stream.Record {
 	t.Helper()
+	if seen := witnessOf(c); seen != nil && seen.MayHaveUnreadRecords() {
+		awaitBlocked()
+	}
 	rs, err := readVisible(c, topic)
 	if err != nil {
-		t.Fatalf("streamtest: read %q: %v", topic, err)
+		t.Fatalf("streamtest: read %q: %v%s", topic, err, finalCluesOf(c, ""))
+	}
+	return rs
+}
+
+// WaitRecords waits until ReadAll would return at least n records of a topic, and returns all of them. It also waits for the topic to be
+// created. It fails the test after one minute, after 24 hours of virtual time, or as SetWaitLimit says.
+func WaitRecords(t testing.TB, c stream.Client, topic string, n int) (rs []stream.Record) {
+	t.Helper()
+	clues := func() string { return cluesOf(c, "") }
+	err := retryUntilNil(t, fmt.Sprintf("%d records in %q", n, topic), clues, func(context.Context) (err error) {
+		if rs, err = readVisible(history.Unwrap(c), topic); err == nil && len(rs) < n {
+			err = fmt.Errorf("it has %d", len(rs))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatalf("streamtest: topic %q has not got %d records: %v%s", topic, n, err, finalCluesOf(c, ""))
 	}
 	return rs
 }

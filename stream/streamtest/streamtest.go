@@ -12,9 +12,14 @@
 //
 // # Helpers
 //
-// CreateTopic, Produce, ProduceRecords, ReadAll and WaitCaughtUp take any stream.Client. Go runs the code under test.
+// CreateTopic, Produce, ProduceRecords, ReadAll, WaitRecords and WaitCaughtUp take any stream.Client. Go runs the code under test.
 // RequireValues and RequireRecords compare. Rebalance and Evict disturb a group. They all report through t.Fatal. Those
-// that wait give up after one minute, or after 24 hours of virtual time.
+// that wait give up after one minute, or after 24 hours of virtual time; see SetWaitLimit.
+//
+// # Kafka clients
+//
+// Kafka gives a test a broker for any Kafka client, whose methods watch, refuse, delay and lose requests. TortureService finds the fault
+// with which a service on any Kafka client loses or repeats a record. See [the guide to testing a Kafka service].
 //
 // # Faults and crashes
 //
@@ -27,6 +32,7 @@
 // checks the calls on any client against the log.
 //
 // [the guide to testing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/testing.md
+// [the guide to testing a Kafka service]: https://github.com/runnelmq/runnel/blob/main/docs/guides/kafka-testing.md
 package streamtest
 
 import (
@@ -49,6 +55,7 @@ type config struct {
 	keepsDeadlines bool              // see WithoutDeadlineFaults
 	stepFaults     bool              // see WithStepFaults
 	passwords      map[string]string // by user; see WithUser
+	certificate    *Certificate      // see WithTLS
 	stallLimit     time.Duration     // of Torture, for the kit's own tests; 0: the usual one
 }
 

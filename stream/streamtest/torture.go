@@ -297,10 +297,15 @@ func (r *tortureRun) passes(t *testing.T) bool {
 }
 
 func (r *tortureRun) replayLine(t *testing.T) string {
-	pattern := strings.NewReplacer("/", "$/^", "'", ".").Replace(regexp.QuoteMeta(t.Name()))
 	variables := fmt.Sprintf("%s=%d", seedVariable, r.seed)
 	if r.steps != nil && r.steps.fault.name != "" {
 		variables += fmt.Sprintf(" %s=%s", faultVariable, r.steps.fault.encode())
 	}
-	return fmt.Sprintf("replay: %s go test -run '^%s$'", variables, pattern)
+	return "replay: " + replayCommand(t, variables)
+}
+
+// replayCommand returns the command that runs only the test t, with these assignments of environment variables.
+func replayCommand(t testing.TB, variables string) string {
+	pattern := strings.NewReplacer("/", "$/^", "'", ".").Replace(regexp.QuoteMeta(t.Name()))
+	return fmt.Sprintf("%s go test -run '^%s$'", variables, pattern)
 }

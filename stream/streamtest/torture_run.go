@@ -20,6 +20,7 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/history"
+	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -183,7 +184,7 @@ func (r *tortureRun) perform() {
 }
 
 func (r *tortureRun) open(disk *vfs.Sim, what string) bool {
-	in, err := openInstance(disk, r.options)
+	in, err := openInstance(disk, r.options, new(witness.Witness))
 	if err != nil {
 		r.fail(fmt.Sprintf("cannot %s: %v", what, err))
 		return false

@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,10 +70,40 @@ func limitedContext() (context.Context, func()) {
 	return context.WithTimeout(context.Background(), waitLimit())
 }
 
-// retryUntilNil calls try until it returns nil. It gives up, with the last error, at ErrClosed or after waitLimit. In
+// ownLimits has the limit of each test that has called SetWaitLimit, by the test's name.
+var ownLimits sync.Map
+
+// SetWaitLimit sets how long WaitCaughtUp, WaitRecords, Hook.Wait, Rebalance and Evict wait before they fail the test. It applies to t
+// and its subtests, and counts in virtual time where that applies. The default is one minute, or 24 hours of virtual time.
+//
+// A Kafka client keeps polling while a test waits, so 24 virtual hours can take minutes. Set a limit such as 5 minutes there.
+func SetWaitLimit(t testing.TB, limit time.Duration) {
+	t.Helper()
+	if limit <= 0 {
+		t.Fatalf("streamtest: the wait limit is %v, and must be above 0", limit)
+	}
+	ownLimits.Store(t.Name(), limit)
+	t.Cleanup(func() { ownLimits.Delete(t.Name()) })
+}
+
+// waitLimitOf returns the limit that SetWaitLimit has set for t or the nearest test above it, or else waitLimit.
+func waitLimitOf(t testing.TB) time.Duration {
+	for name := t.Name(); name != "." && name != "/"; name = path.Dir(name) {
+		if limit, ok := ownLimits.Load(name); ok {
+			return limit.(time.Duration)
+		}
+	}
+	return waitLimit()
+}
+
+// retryUntilNil calls try until it returns nil. It gives up, with the last error, at ErrClosed or after the test's wait limit. In
 // a test that has failed it does so much earlier, because what it waits for may have ended.
-func retryUntilNil(t testing.TB, try func(ctx context.Context) error) error {
-	began := time.Now()
+//
+// If the wait is long in real time, it says once that it waits for what, with the last error and the result of clues, which may be nil.
+func retryUntilNil(t testing.TB, what string, clues func() string, try func(ctx context.Context) error) error {
+	t.Helper()
+	began, limit := time.Now(), waitLimitOf(t)
+	var notice longWait
 	for {
 		ctx, cancel := limitedContext()
 		err := try(ctx)
@@ -79,9 +112,50 @@ func retryUntilNil(t testing.TB, try func(ctx context.Context) error) error {
 		if err == nil || errors.Is(err, stream.ErrClosed) {
 			return err
 		}
-		if waited >= waitLimit() || (t.Failed() && waited >= waitLimit()/60) {
+		if waited >= limit || (t.Failed() && waited >= limit/60) {
 			return fmt.Errorf("after %v: %w", waited.Round(time.Millisecond), err)
 		}
-		time.Sleep(min(max(waited/16, time.Millisecond), waitLimit()-waited))
+		if notice.isDue(waited) {
+			text := fmt.Sprintf("streamtest: %s has waited %v of %v for %s: %v", t.Name(), waited.Round(time.Second), limit, what, err)
+			if clues != nil {
+				text += clues()
+			}
+			fmt.Fprintln(os.Stderr, text) // without -v, the test's own log shows only at its end
+		}
+		time.Sleep(min(max(waited/16, time.Millisecond), limit-waited))
 	}
+}
+
+// A wait is long after this much real time. A test in real time may wait for an automatic commit, which usually takes 5 s.
+const (
+	longRealWait    = 10 * time.Second
+	longVirtualWait = 2 * time.Second
+)
+
+// longWait notices when a wait has become long.
+type longWait struct {
+	ticks   int
+	began   time.Time // in real time
+	hasTold bool
+}
+
+// isDue reports true once, when the wait has become long. waited is in the caller's time.
+func (w *longWait) isDue(waited time.Duration) bool {
+	if w.hasTold {
+		return false
+	}
+	if !inVirtualTime() {
+		w.hasTold = waited >= longRealWait
+		return w.hasTold
+	}
+	select {
+	case now := <-realTicks.C:
+		w.ticks++
+		if w.ticks <= 2 { // the first tick may have been due long ago
+			w.began = now
+		}
+		w.hasTold = now.Sub(w.began) >= longVirtualWait
+	default: // to wait for a tick would make short waits slow
+	}
+	return w.hasTold
 }

@@ -34,12 +34,22 @@ func NoDuplicates(topic string) Rule {
 
 // AtLeastOnce promises that a group or queue has got every committed record of its topics that it is owed.
 func AtLeastOnce(group string) Rule {
-	return Rule{group: group, check: func(c *checker) { c.checkDelivered(atLeastOnce, group) }}
+	return Rule{group: group, check: func(c *checker) {
+		if c.hasKafkaClients(group) {
+			c.checkFetched(group)
+		} else {
+			c.checkDelivered(atLeastOnce, group)
+		}
+	}}
 }
 
 // ExactlyOnce promises that each committed record of a group's topics is an input of one committed transaction.
 func ExactlyOnce(group string) Rule {
 	return Rule{check: func(c *checker) {
+		if c.hasKafkaClients(group) && len(c.readersOf(group)) == 0 {
+			c.add(exactlyOnce, "cannot follow the transactions of the Kafka clients in group %q; use streamtest.TortureService", group)
+			return
+		}
 		c.checkProcessedOnce(func(_ *transaction, d *delivery) bool { return d.reader.config.Group == group })
 		inputs := map[groupPosition]bool{}
 		upTo := map[groupPartition]int64{} // the highest offsets that transactions have committed

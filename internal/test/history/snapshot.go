@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -52,6 +53,7 @@ type Snapshot struct {
 	offsets    map[string]stream.Offsets
 	queues     map[string]*queueSnapshot // those that a rule names, on an engine
 	counts     map[string]stats.Counts   // by queue; see countJobs
+	evidence   []witness.Evidence        // of Kafka clients, whose calls are not recorded
 }
 
 // at returns the record at p, or nil.
@@ -86,6 +88,7 @@ func (h *History) Read(ctx context.Context, c stream.Client, rules ...Rule) (*Sn
 	h.note(func(now tick) {
 		s.began = now
 		h.addEngine(engine)
+		s.evidence = h.kafkaEvidence()
 	})
 	topics, err := c.Admin().Topics(ctx)
 	if err != nil {
@@ -135,6 +138,9 @@ func (h *History) selectPartitions(s *Snapshot, topics []stream.TopicInfo, rules
 	}
 	for _, r := range rules {
 		named[r.topic] = true
+		for _, topic := range s.kafkaTopics(r.group) {
+			named[topic] = true
+		}
 	}
 
 	for _, t := range topics {

@@ -1,0 +1,231 @@
+package streamtest_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
+)
+
+// When a group of Kafka clients does not catch up, the failure has the cause.
+func TestFailureSaysWhy(t *testing.T) {
+	for name, c := range map[string]struct {
+		mistake func(f kafkaFixture)
+		want    string
+	}{
+		"no commit": {
+			func(f kafkaFixture) { f.poll(f.member()) },
+			`The records of in-0 were fetched, but the group "g" has never sent a commit.`,
+		},
+		"the offset of the record": {
+			func(f kafkaFixture) {
+				c := f.member()
+				kit.Check(f, c.CommitRecords(f.Context(), f.poll(c)[1]))
+			},
+			"A commit has to name the offset after the record.",
+		},
+		"a commit is left out": {
+			func(f kafkaFixture) {
+				c := f.member()
+				kit.Check(f, c.CommitRecords(f.Context(), f.poll(c)[0]))
+			},
+			`The record at offset 1 of in-0 was fetched, but the group "g" has not committed it.`,
+		},
+		"a refused commit": {
+			func(f kafkaFixture) {
+				c := f.member()
+				records := f.poll(c)
+				streamtest.Evict(f, f.Engine, "g")
+				_ = c.CommitRecords(f.Context(), records...)
+			},
+			`The last commit of the group "g" was refused: UNKNOWN_MEMBER_ID`,
+		},
+		"a misspelt output": {
+			func(f kafkaFixture) {
+				c := f.member(kgo.DefaultProduceTopic("otu"))
+				f.poll(c)
+				_ = f.produce(c, "a")
+			},
+			`The client "shop" has asked for the topic "otu", which does not exist. The topics are ["in" "out"].`,
+		},
+		"a refused write": {
+			func(f kafkaFixture) {
+				kit.Check(f, f.Engine.Admin().AlterTopic(f.Context(), "out", map[string]string{"cleanup.policy": "compact"}))
+				_ = f.produce(f.member(), "no key")
+			},
+			`The last write to "out" was refused`,
+		},
+		"a start at the end": {
+			func(f kafkaFixture) { f.poll(f.member(kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))) },
+			`The group "g" started at offset 3 of in-0`,
+		},
+		"a misspelt group": {
+			func(f kafkaFixture) { f.poll(f.member(kgo.ConsumerGroup("gg"))) },
+			`No Kafka client has used the group "g". They have used ["gg"].`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKafka(t, func(f kafkaFixture) {
+				streamtest.Produce(f, f.Engine, "in", "a", "b", "c")
+				c.mistake(f)
+				failsWith(f, c.want, func(t testing.TB) { streamtest.WaitCaughtUp(t, f.Engine, "g") })
+			})
+		})
+	}
+}
+
+// cleanupTrap is a failed test that keeps its log, and whose cleanups the caller runs.
+type cleanupTrap struct {
+	testing.TB
+	log      strings.Builder
+	cleanups []func()
+}
+
+func (c *cleanupTrap) Failed() bool                    { return true }
+func (c *cleanupTrap) Cleanup(fn func())               { c.cleanups = append(c.cleanups, fn) }
+func (c *cleanupTrap) Logf(format string, args ...any) { fmt.Fprintf(&c.log, format, args...) }
+
+// A test that fails by its own assertion also learns where the records have gone, and which hook has not applied.
+func TestAnyFailureHasClues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		trap := &cleanupTrap{TB: t}
+		f := kafkaFixture{t, streamtest.Kafka(trap, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))}
+		f.Watch(trap, produceToOut)
+		c := f.client(kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("otu"))
+		kit.Check(t, f.produce(c, "a"))
+		c.Close()
+		for i := range trap.cleanups {
+			trap.cleanups[len(trap.cleanups)-1-i]()
+		}
+		kit.Contains(t, trap.log.String(), `1 to "otu"`, `the hook for Produce requests of topic "out" has never applied`)
+	})
+}
+
+func TestWaitRecords(t *testing.T) {
+	withKafka(t, func(f kafkaFixture) {
+		go func() {
+			time.Sleep(10 * time.Second)
+			streamtest.Produce(f, f.Engine, "new", "a")
+			time.Sleep(10 * time.Second)
+			streamtest.Produce(f, f.Engine, "new", "b")
+		}()
+		streamtest.RequireValues(f, streamtest.WaitRecords(f, f.Engine, "new", 2), "a", "b")
+		failsWith(f, `topic "new" has not got 3 records: after 1m0s: it has 2`, func(t testing.TB) {
+			streamtest.WaitRecords(t, f.Engine, "new", 3)
+		})
+	})
+}
+
+// A limit applies to the subtests too, and ends with its test.
+func TestSetWaitLimit(t *testing.T) {
+	giveUp := func(t *testing.T, want string) {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			failsWith(t, want, func(t testing.TB) { streamtest.WaitCaughtUp(t, eng, "g") })
+		})
+	}
+	t.Run("limited", func(t *testing.T) {
+		streamtest.SetWaitLimit(t, 5*time.Second)
+		t.Run("inner", func(t *testing.T) { giveUp(t, "after 5s") })
+	})
+	giveUp(t, "after 24h0m0s")
+	failsWith(t, "must be above 0", func(t testing.TB) { streamtest.SetWaitLimit(t, 0) })
+}
+
+// ReadAll finds the record of a producer with acks=0, and does not wait for a producer that has waited itself.
+func TestReadAllWaitsOnlyForUnacknowledgedWrites(t *testing.T) {
+	for range 20 {
+		withKafka(t, func(f kafkaFixture) {
+			seen := internals.Broker(f.Engine).Injection.Witness
+			kit.Check(f, f.produce(f.client(), "a"))
+			kit.Eq(f, "waits after acks=all", seen.MayHaveUnreadRecords(), false)
+
+			c := f.client(kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
+			kit.Check(f, f.produce(c, "b"))
+			f.holds("out", "a", "b")
+			c.Close()
+			synctest.Wait()
+			kit.Eq(f, "waits after the client has gone", seen.MayHaveUnreadRecords(), false)
+		})
+	}
+}
+
+// A client with TLS and a bearer token reaches the broker, also after a restart. One that does not trust the certificate does not.
+func TestKafkaWithTLSAndOAuth(t *testing.T) {
+	certificate := streamtest.NewCertificate(t)
+	kit.Contains(t, string(kit.Must(os.ReadFile(certificate.File))(t)), "BEGIN CERTIFICATE")
+	withKafka(t, func(f kafkaFixture) {
+		c := f.client(kgo.Dialer(certificate.Dialer(f.Dial)), kgo.SASL(oauth.Auth{Token: "any"}.AsMechanism()))
+		kit.Check(f, f.produce(c, "a"))
+		f.Engine = streamtest.Restart(f, f.Engine)
+		kit.Check(f, f.produce(c, "b"))
+		f.holds("out", "a", "b")
+
+		conn := kit.Must(f.Dial(f.Context(), "tcp", f.Addr))(f)
+		defer conn.Close()
+		kit.Contains(f, fmt.Sprint(tls.Client(conn, &tls.Config{ServerName: "localhost"}).Handshake()), "certificate")
+	}, streamtest.WithTLS(certificate))
+}
+
+func TestOAuthIsRefusedWithUsers(t *testing.T) {
+	withKafka(t, func(f kafkaFixture) {
+		c := f.client(kgo.SASL(oauth.Auth{Token: "any"}.AsMechanism()))
+		kit.Contains(f, fmt.Sprint(c.Ping(f.Context())), "UNSUPPORTED_SASL_MECHANISM")
+	}, streamtest.WithUser("shop", "secret"))
+}
+
+// AtLeastOnce passes a Kafka client that has got all records, and names a record that it has skipped.
+func TestAtLeastOnceWithKafkaClients(t *testing.T) {
+	for _, start := range []int64{0, 1} {
+		withKafka(t, func(f kafkaFixture) {
+			var h streamtest.History
+			streamtest.Produce(f, h.Wrap(f.Engine), "in", "a", "b")
+			c := f.member(kgo.ConsumeResetOffset(kgo.NewOffset().At(start)))
+			kit.Check(f, c.CommitRecords(f.Context(), f.poll(c)...))
+			kit.Check(f, f.produce(c, "unrecorded"))
+
+			err := h.Check(f.Context(), f.Engine, streamtest.AtLeastOnce("g"))
+			if start == 0 {
+				kit.Check(f, err)
+			} else {
+				kit.Eq(f, "error", fmt.Sprint(err), `at least once: no member of group "g" has got record "a" at in-0 offset 0`)
+			}
+			kit.Contains(f, fmt.Sprint(h.Check(f.Context(), f.Engine, streamtest.AtLeastOnce("other"))), "no recorded consumer")
+			kit.Contains(f, fmt.Sprint(h.Check(f.Context(), f.Engine, streamtest.ExactlyOnce("g"))), "use streamtest.TortureService")
+		})
+	}
+}
+
+// The same holds across the crash of Torture.
+func TestExpectAtLeastOnceWithAKafkaClient(t *testing.T) {
+	streamtest.Torture(t, kit.Rounds(20, 200), func(t *streamtest.Trial[struct{}], c stream.Client) error {
+		streamtest.Produce(t, c, "in", "a", "b")
+		member, err := kgo.NewClient(kgo.Dialer(wire.Dialer(t.Engine())), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("in"),
+			kgo.DisableAutoCommit())
+		if err != nil {
+			return err
+		}
+		defer member.Close()
+		for t.Context().Err() == nil {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			_ = member.CommitRecords(ctx, member.PollRecords(ctx, 1).Records()...) // the records come again
+			cancel()
+		}
+		return nil
+	}, func(t *streamtest.Trial[struct{}], _ stream.Client, _ *struct{}) {
+		t.Resume()
+		t.Expect(streamtest.AtLeastOnce("g"))
+	})
+}
