@@ -28,16 +28,16 @@ exercised=(
   stream/tests/engine "$engine internal/copies/... internal/test/rig internal/test/livedir"
   stream/job "$queues internal/client stream internal/test/backendtest internal/test/storedflows"
   stream/cron "$queues internal/owntopic"
-  stream/wire 'go.mod internal/broker internal/kafka group txn'
+  stream/wire 'go.mod internal/broker internal/kafka group txn internal/intercept'
   stream/cluster 'go.mod stream internal/client internal/base/gauge internal/owntopic internal/workers/... internal/test/slowlink'
   internal/workers/keeper/tests "$queues"
   internal/workers/elected/tests "$queues"
   internal/copies/replica/tests 'internal/copies/... stream/remote'
   internal/tool/move/tests 'internal/tool/move'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile'
-  stream/streamtest "$processors stream stream/job internal/test/history"
+  stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture"
   stream/web 'internal/tool/pages'
-  cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair'
+  cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture'
   bench/internal/versus 'bench bench/internal/... bench/nexmark bench/store bench/systems/...'
 )
 
@@ -46,7 +46,7 @@ suites=(
   crash_race "$crash_tested"
   sabotage "$crash_tested"
   kafka 'go.mod stream/cluster internal/client internal/workers/... internal/tool/move internal/test/realkafka'
-  clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement'
+  clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement internal/intercept internal/torture'
   outbox 'stream/outbox/...'
   remote 'go.mod stream/remote/... internal/copies/... cmd/runnel internal/test/realminio'
   browser 'stream/web internal/tool/pages'

@@ -1,0 +1,214 @@
+package torture
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// inquiry guesses the cause of a finding from the events of its run. A guess never decides whether a run fails.
+type inquiry struct {
+	*result
+	config *Config
+	fault  Fault
+	struck *event   // at which the fault has come
+	named  []*event // those that the cause refers to
+}
+
+// newFinding describes a run that is not right.
+func newFinding(config *Config, b *baseline, fault Fault, res *result) *Finding {
+	q := &inquiry{result: res, config: config, fault: fault}
+	q.struck = res.events[slices.IndexFunc(res.events, func(e *event) bool { return e.isFault })]
+	f := &Finding{Fault: fault, Log: res.log}
+	d := res.output.differenceFrom(b.output)
+	isStuck := res.ending != endFinished && (!res.hasCommitted || res.ending == endRestless) &&
+		(sum(b.committed) > 0 || res.ending != endIdle)
+	switch {
+	case config.HasCheck && isStuck:
+		f.Problem, f.Cause = Stuck, q.whyStuck()
+		f.CheckError = res.checkErr.Error()
+	case config.HasCheck:
+		f.Problem, f.Cause = FailsCheck, q.whyCheckFails()
+		f.CheckError = res.checkErr.Error()
+	case config.ExactlyOnce && len(d.repeated) > 0:
+		f.Problem, f.Records = Repeats, d.repeated
+		f.Cause = q.whyRepeated(d.repeated[0])
+	case len(d.missing) == 0:
+		f.Problem, f.Records = Adds, d.foreign
+		f.Cause = "The service has handled some input twice, or with another state, and so has computed a result that no clean run has. " +
+			"Its state, its output and its offsets have to commit together."
+	case isStuck:
+		f.Problem, f.Records = Stuck, d.missing
+		f.Cause = q.whyStuck()
+	default:
+		f.Problem, f.Records = Loses, q.struckFirst(d.missing)
+		f.Cause = q.whyLost(f.Records[0], d.foreign)
+	}
+	f.Requests = excerpt(res.events, q.named)
+	return f
+}
+
+// carries reports whether an event is a Produce with this record.
+func (q *inquiry) carries(e *event, record stream.Record) bool {
+	id := identityOf(record, q.config.Ignore)
+	return slices.ContainsFunc(e.request.Records, func(r stream.Record) bool { return identityOf(r, q.config.Ignore) == id })
+}
+
+// struckFirst moves a record that the fault has met to the front, since its story is the clearest.
+func (q *inquiry) struckFirst(records []stream.Record) []stream.Record {
+	if i := slices.IndexFunc(records, func(r stream.Record) bool { return q.carries(q.struck, r) }); i > 0 {
+		records[0], records[i] = records[i], records[0]
+	}
+	return records
+}
+
+// find returns the events for which matches returns true.
+func (q *inquiry) find(matches func(*event) bool) []*event {
+	return slices.DeleteFunc(slices.Clone(q.events), func(e *event) bool { return !matches(e) })
+}
+
+func (q *inquiry) isAfter(a, b *event) bool {
+	return slices.Index(q.events, a) > slices.Index(q.events, b)
+}
+
+// commitAround returns the first commit of an event's instance after the event, or else its last before it, or nil.
+func (q *inquiry) commitAround(e *event) (commit *event, isLater bool) {
+	for _, commit = range q.find(func(c *event) bool { return c.isCommit() && c.instance == e.instance }) {
+		if isLater = q.isAfter(commit, e); isLater {
+			break
+		}
+	}
+	q.named = append(q.named, e, commit)
+	return commit, isLater
+}
+
+// commitsOutsideTxns reports whether the service produces in transactions, but commits its offsets beside them.
+func (q *inquiry) commitsOutsideTxns() bool {
+	has := func(step Step) bool { return len(q.find(func(e *event) bool { return e.step == step })) > 0 }
+	return q.usesTxns() && has(stepCommit) && !has(stepTxnCommit)
+}
+
+func (q *inquiry) usesTxns() bool {
+	return len(q.find(func(e *event) bool { return e.step == stepProduce && e.request.TransactionalID != "" })) > 0
+}
+
+const (
+	commitLastAdvice  = "Commit an offset only after the broker has acknowledged the output of all records before it."
+	sendOffsetsAdvice = "Send the offsets inside the transaction (sendOffsetsToTransaction), and turn off automatic commits."
+)
+
+func (q *inquiry) whyLost(record stream.Record, foreign []stream.Record) string {
+	if q.struck.request.IsUnacknowledged {
+		return "The producer uses acks=0, so it never learns that the broker has not stored a record, and the group commits all the same. " +
+			"Set acks=all; in kafka-go that is RequiredAcks: kafka.RequireAll."
+	}
+	attempts := q.find(func(e *event) bool { return q.carries(e, record) })
+	if len(attempts) == 0 {
+		return q.whyNeverSent(foreign)
+	}
+	sent := attempts[len(attempts)-1]
+	commit, isLater := q.commitAround(sent)
+	if commit == nil {
+		return "The service has not sent the record again, although the broker never stored it. It keeps its position outside of Kafka, " +
+			"and has moved that position too early."
+	}
+	offsets := describeOffsets(commit.request.Offsets)
+	switch {
+	case q.commitsOutsideTxns():
+		return fmt.Sprintf("The group committed %s outside the transaction, which then did not commit. %s", offsets, sendOffsetsAdvice)
+	case sent.request.TransactionalID != "" && (sent.hasEffect() || isLater):
+		return fmt.Sprintf("The transaction with this record did not commit, but the service read on, and committed %s. "+
+			"After an abort, seek back to the committed offsets, or exit.", offsets)
+	case !isLater:
+		return fmt.Sprintf("The group committed %s before the service produced this record. That happens with kafka-go's "+
+			"ReadMessage, with marking a message before it is handled, and with a buffer or a pool of workers. %s", offsets, commitLastAdvice)
+	case sent.outcome == refused:
+		return fmt.Sprintf("The broker refused the Produce request with this record (%v), but the group committed %s. The service ignores "+
+			"the error, or its client commits automatically. Check the result of each write, and do not commit past one that has failed. "+
+			"If the service sends such records elsewhere on purpose, use %s.",
+			sent.code, offsets, q.config.Spell(SettingWithout, string(q.fault.Kind)))
+	}
+	return fmt.Sprintf("The group committed %s while the Produce request for this record had no response. An automatic commit does not "+
+		"wait for the producer, and the commit of one worker does not wait for the others. %s", offsets, commitLastAdvice)
+}
+
+func (q *inquiry) whyNeverSent(foreign []stream.Record) string {
+	if len(foreign) > 0 {
+		return fmt.Sprintf("The service wrote %s instead. Its output depends on a state in memory that a restart loses, or on how often or "+
+			"in which batches it gets the input. If the new records are right too, judge the runs with %s.",
+			quoteFirst(foreign), q.config.Spell(SettingCheck))
+	}
+	commits := q.find(func(e *event) bool { return e.isCommit() && e.instance == q.struck.instance })
+	if len(commits) == 0 {
+		return "The service has skipped the input of this record, although the group had not committed it. It may have noted that " +
+			"input as done, or as a duplicate, before it produced the record."
+	}
+	commit := commits[len(commits)-1]
+	q.named = append(q.named, commit)
+	offsets := describeOffsets(commit.request.Offsets)
+	if q.commitsOutsideTxns() {
+		return fmt.Sprintf("The group committed %s outside the transaction, before the service had produced this record. %s",
+			offsets, sendOffsetsAdvice)
+	}
+	return fmt.Sprintf("The group committed %s while this record was only in the service's memory: in a buffer, with a worker, or not "+
+		"handled yet. %s", offsets, commitLastAdvice)
+}
+
+func (q *inquiry) whyRepeated(record stream.Record) string {
+	copies := q.find(func(e *event) bool { return q.carries(e, record) && e.hasEffect() })
+	q.named = append(q.named, copies...)
+	refusedOffsets := q.find(func(e *event) bool { return e.step == stepTxnCommit && e.outcome == refused })
+	anonymousOffsets := q.find(func(e *event) bool { return e.step == stepTxnCommit && e.request.MemberID == "" })
+	hasLostPartition := q.fault.Kind.movesPartitions()
+	switch {
+	case q.fault.Kind == LostResponse && q.struck.step == stepProduce && !q.struck.request.IsIdempotent:
+		return "The producer repeated a request whose response was lost, and it is not idempotent. Set enable.idempotence=true. " +
+			"Exactly once also needs transactions."
+	case !q.usesTxns():
+		return "The service wrote the record, but had not committed its input when the fault came, so that input was handled again. " +
+			"This is at-least-once delivery. For exactly once, write the output and the offsets in one transaction."
+	case q.commitsOutsideTxns():
+		return "The transaction committed, but the offsets are committed outside of it, so the input was handled again. " + sendOffsetsAdvice
+	case len(refusedOffsets) > 0:
+		q.named = append(q.named, refusedOffsets[0])
+		return fmt.Sprintf("The broker refused the offsets of a transaction (%v), but the service committed that transaction. "+
+			"Abort it instead.", refusedOffsets[0].code)
+	case hasLostPartition && len(anonymousOffsets) > 0:
+		return "An instance kept working on a partition that it had lost. Its transaction was accepted, because its offsets came without " +
+			"a member id and a generation. Pass the consumer's group metadata to sendOffsetsToTransaction, so that the broker fences it."
+	case hasLostPartition:
+		return "Two transactions committed the same input. The new owner of the partition read its offset while the transaction of the " +
+			"old owner was open, or an instance kept records from before the rebalance. Consume with isolation.level=read_committed, " +
+			"and abort when partitions are revoked."
+	}
+	return "The service repeated a transaction that had committed. After an unknown outcome, continue from the committed offsets."
+}
+
+func (q *inquiry) whyCheckFails() string {
+	commit, isLater := q.commitAround(q.struck)
+	switch {
+	case commit != nil && isLater && q.struck.step == stepDo && !q.struck.hasEffect():
+		return fmt.Sprintf("The group committed %s while the change of the state was not done. Commit an offset only after the work "+
+			"for all records before it is durable.", describeOffsets(commit.request.Offsets))
+	case commit == nil:
+		return "The group had committed nothing when the fault came, so all input was delivered again. " +
+			"Work that is done twice must have the effect of doing it once."
+	}
+	return fmt.Sprintf("Around the fault, the group committed %s. If the check misses some work, that commit came before the work was "+
+		"durable. If it finds work twice, the records after that offset were delivered again, and the work is not idempotent.",
+		describeOffsets(commit.request.Offsets))
+}
+
+func (q *inquiry) whyStuck() string {
+	switch q.ending {
+	case endExiting:
+		return fmt.Sprintf("The service has exited %d times in a row without committing anything new. The fault has left something that "+
+			"it cannot start with, such as a lock or half a file.", maxExits)
+	case endRestless:
+		return fmt.Sprintf("The service was still at work after %v. It may repeat the same input for ever.", runLimit*q.config.Patience)
+	}
+	return fmt.Sprintf("The service has done nothing for %v, and has not exited either. It may have left its loop after an error. "+
+		"Retry, or exit so that it is started again. If it only waits that long, raise %s.",
+		q.config.Patience, q.config.Spell(SettingPatience))
+}

@@ -1,0 +1,148 @@
+package torture
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/wire"
+)
+
+// The defaults of Config.
+const (
+	DefaultMaxRuns  = 100
+	DefaultQuiet    = 3 * time.Second
+	DefaultPatience = time.Minute
+)
+
+// Config describes a service and its test. streamtest.Service explains the fields that it shares.
+type Config struct {
+	// NewService is called once for each run.
+	NewService func() (Service, error)
+	// Input is in the topics before the service starts. A record with the Partition -1 goes to the partition of its key, or without a key
+	// to the partitions in turn.
+	Input       []stream.Record
+	Outputs     []string
+	OtherTopics []string
+	Partitions  int
+	Group       string
+
+	ExactlyOnce bool
+	Ignore      []string
+	// HasCheck says that Service.Check replaces the comparison of outputs.
+	HasCheck bool
+
+	Without []Kind
+	// Only, if set, is the one fault that is tried.
+	Only *Fault
+
+	MaxRuns, Parallel int
+	Quiet, Patience   time.Duration
+
+	// Server has the options of the broker.
+	Server wire.Options
+	// IsVirtual says that the caller is in a synctest bubble. Instances then have no port, and connect through Instance.Dial.
+	// There is no second instance either: franz-go holds a mutex while it waits for another member, which stops virtual time.
+	IsVirtual bool
+
+	// Spell returns how the user writes a setting, for the advice in messages. It may have values.
+	Spell func(s Setting, values ...string) string
+	// Progress, if set, is called with two zeros before the clean runs, again when the faults have been planned, and after each has been
+	// tried. The calls are not concurrent.
+	Progress func(tried, planned int)
+}
+
+// Setting names a field of Config that a message can advise on.
+type Setting int
+
+// These are the settings in messages.
+const (
+	SettingInput Setting = iota
+	SettingOutput
+	SettingOtherTopics
+	SettingPartitions
+	SettingExactlyOnce
+	SettingIgnore
+	SettingCheck
+	SettingWithout
+	SettingMaxRuns
+	SettingQuiet
+	SettingPatience
+)
+
+// Service is the service under test, with the state that it has in one run.
+type Service interface {
+	// Run runs one instance until ctx ends, which is its crash or the end of the run. It may return earlier. With a second instance, it
+	// is called concurrently.
+	Run(ctx context.Context, in *Instance) error
+	// Check judges the state and the committed output. It may be called several times, also while an instance is at rest.
+	Check(ctx context.Context, output []stream.Record) error
+	// Log returns the last lines that the instances have printed, or "".
+	Log() string
+	// Close removes the state.
+	Close() error
+}
+
+// withDefaults returns a copy of c with the defaults, or all that is wrong with c.
+func (c Config) withDefaults() (Config, error) {
+	c.Partitions = cmp.Or(c.Partitions, 1)
+	c.MaxRuns = cmp.Or(c.MaxRuns, DefaultMaxRuns)
+	c.Parallel = cmp.Or(c.Parallel, 1)
+	c.Quiet = cmp.Or(c.Quiet, DefaultQuiet)
+	c.Patience = cmp.Or(c.Patience, max(DefaultPatience, 3*c.Quiet))
+	c.Outputs = slices.Compact(slices.Sorted(slices.Values(c.Outputs)))
+	if c.IsVirtual {
+		c.Without = slices.Concat(c.Without, SecondInstanceKinds)
+	}
+
+	var errs []error
+	refuse := func(isWrong bool, format string, args ...any) {
+		if isWrong {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	name := c.Spell
+	refuse(len(c.Input) == 0, "%s has no records", name(SettingInput))
+	refuse(len(c.Outputs) == 0 && !c.HasCheck, "%s or %s is needed, to judge a run", name(SettingOutput), name(SettingCheck))
+	refuse(c.HasCheck && (c.ExactlyOnce || len(c.Ignore) > 0), "%s replaces the comparison, so %s and %s have no effect beside it",
+		name(SettingCheck), name(SettingExactlyOnce), name(SettingIgnore))
+	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience) < 0, "a number or a duration is negative")
+	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(SettingPatience), name(SettingQuiet))
+	for _, part := range c.Ignore {
+		refuse(!isPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(SettingIgnore), part)
+	}
+	for _, kind := range c.Without {
+		errs = append(errs, kind.check())
+	}
+	for _, topic := range c.topics() {
+		errs = append(errs, kafka.CheckTopicName(topic))
+	}
+	for _, topic := range c.inputTopics() {
+		refuse(slices.Contains(c.Outputs, topic), "the topic %q is both an input and an output", topic)
+	}
+	if i := slices.IndexFunc(c.Input, func(r stream.Record) bool { return int(r.Partition) >= c.Partitions }); i >= 0 {
+		refuse(true, "a record of %q is for partition %d; raise %s", c.Input[i].Topic, c.Input[i].Partition, name(SettingPartitions))
+	}
+	return c, errors.Join(errs...)
+}
+
+// inputTopics returns the topics of the input, sorted.
+func (c *Config) inputTopics() (topics []string) {
+	for _, r := range c.Input {
+		if !slices.Contains(topics, r.Topic) {
+			topics = append(topics, r.Topic)
+		}
+	}
+	slices.Sort(topics)
+	return topics
+}
+
+// topics returns all topics that exist before the service starts, sorted.
+func (c *Config) topics() []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.inputTopics(), c.Outputs, c.OtherTopics))))
+}

@@ -1,0 +1,29 @@
+// Package torture finds the fault with which a service on any Kafka client loses or repeats a record. streamtest.TortureService and the
+// command runnel torture are its two fronts.
+//
+// A *run* gives the service a new engine that holds the input, and lasts until the service has finished. Two *clean* runs have no fault.
+// They show the service's output and its requests. Each later run has one fault at one of those requests, and its output is compared with
+// theirs. An *instance* is one start of the service. It has a port of its own, so the run knows which instance has sent a request.
+//
+//	config.go     what a front passes in
+//	campaign.go   all runs for one service
+//	fault.go      the kinds of faults, and how a fault finds its request
+//	plan.go       which faults are tried, and in which order
+//	run.go        one run: its engine, its instances, and its result
+//	observe.go    what a run learns from each request
+//	status.go     what its engine holds
+//	ending.go     when a run is over
+//	instance.go   the life of an instance, and what is left after its crash
+//	step.go       a request or a change of the service's state, on its way through the fault
+//	trace.go      the events of a run
+//	output.go     the comparison of outputs
+//	cause.go      the likely cause of a finding
+//	report.go     the result
+//	clock.go      time that passes more slowly on a busy machine
+//
+// # Invariants
+//
+//   - Once an instance has crashed, no later request or State.Do of it has an effect.
+//   - A run passes only if its fault has fired.
+//   - A run passes as soon as it can, but fails for a missing record only after the service has been at rest for a while.
+package torture

@@ -1,0 +1,187 @@
+package torture
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+)
+
+// ending says why a run has ended.
+type ending int8
+
+const (
+	notEnded ending = iota
+	// endPassed means that the fault has fired, and the output or the check has been found right while the service ran.
+	endPassed
+	// endFinished means that the service has committed its input and has come to rest, or has written too much already.
+	endFinished
+	// endIdle means that the service has rested for long, although it has not committed its input.
+	endIdle
+	// endExiting means that the service has exited again and again without committing anything new.
+	endExiting
+	// endRestless means that the service has not come to rest.
+	endRestless
+)
+
+// These times are by the clock.
+const (
+	// settleTime is the rest after which a run passes, if it could still fail by a record too many.
+	settleTime = 700 * time.Millisecond
+	// retryTime is ample for a client to repeat a request that has failed. franz-go and kafka-go wait up to 5 s.
+	retryTime = 8 * time.Second
+	// idleTime is the rest after which a service counts as finished although it has not committed all input.
+	idleTime = 10 * time.Second
+	// runLimit times Config.Patience is the longest that a run takes.
+	runLimit = 10
+)
+
+// A run ends after so many exits in a row, or after fewer if no instance has reached the broker.
+const (
+	maxExits       = 10
+	maxFailedStart = 3
+)
+
+// supervisor is the state of supervise.
+type supervisor struct {
+	*run
+	readAfter int           // run.changes when the status was read
+	readAt    time.Duration // by the clock
+	// nextCheck is the rest at which the check is called next, unless run.activities is no longer checkedAfter.
+	nextCheck     time.Duration
+	checkedAfter  int
+	hasCheckHung  bool // as one does that needs a lock of the service
+	mayCheckEarly bool
+}
+
+// supervise keeps an instance running until the run is over.
+func (r *run) supervise() (ending, error) {
+	s := &supervisor{run: r, readAfter: -1, checkedAfter: -1}
+	for limit := r.clock.now() + runLimit*r.config.Patience; r.clock.now() < limit; {
+		if err := r.startIfDown(); err != nil {
+			return notEnded, err
+		}
+		if !chans.Sleep(r.ctx, tick) {
+			return notEnded, context.Cause(r.ctx)
+		}
+		if err := s.refreshStatus(); err != nil {
+			return notEnded, err
+		}
+		if end := s.decide(); end != notEnded {
+			return end, nil
+		}
+		if s.mayCheckEarly && s.passesEarlyCheck() {
+			return endPassed, nil
+		}
+	}
+	return endRestless, nil
+}
+
+// refreshStatus reads the status after a change. It also does so each second, since a transaction can time out without a request.
+func (s *supervisor) refreshStatus() error {
+	s.mu.Lock()
+	changes := s.changes
+	s.mu.Unlock()
+	if changes == s.readAfter && s.clock.now() < s.readAt+time.Second {
+		return nil
+	}
+	status, err := s.readStatus()
+	s.readAfter, s.readAt = changes, s.clock.now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.status = status
+	return err
+}
+
+// decide returns why the run is over, or notEnded.
+func (s *supervisor) decide() ending {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mayCheckEarly = false
+	if s.phase == inFault {
+		return notEnded
+	}
+	if s.phase == afterFault {
+		if end := s.decideByResult(); end != notEnded {
+			return end
+		}
+	}
+
+	switch {
+	case s.isFinished():
+		if s.rest() >= s.finalRest() {
+			return endFinished
+		}
+	case s.exitsInARow >= maxExits, s.exitsInARow >= maxFailedStart && !s.hasConnected:
+		return endExiting
+	case s.rest() >= s.idleRest():
+		return endIdle
+	}
+	return notEnded
+}
+
+// decideByResult ends a run after its fault if the output decides it, and sets mayCheckEarly. mu is held.
+func (s *supervisor) decideByResult() ending {
+	settle := settleTime + 2*s.baseline.lateness
+	isSettled := s.isReading && s.rest() >= settle && (s.isFinished() || s.rest() >= idleTime)
+	if s.config.HasCheck {
+		s.mayCheckEarly = isSettled && !s.hasCheckHung
+		return notEnded
+	}
+
+	d := s.status.output.differenceFrom(s.baseline.output)
+	switch {
+	case s.config.ExactlyOnce && len(d.repeated) > 0:
+		return endFinished
+	case s.config.ExactlyOnce && d.isEmpty() && isSettled, !s.config.ExactlyOnce && len(d.missing) == 0:
+		return endPassed
+	}
+	return notEnded
+}
+
+// isFinished reports whether the service runs, and has committed all that it is going to. mu is held.
+func (r *run) isFinished() bool { return r.isReading && r.status.hasCommitted && !r.status.hasOpenTxn }
+
+// finalRest returns the rest after which a service that has finished is going to write nothing more. mu is held.
+func (r *run) finalRest() time.Duration {
+	if r.baseline == nil {
+		return r.config.Quiet
+	}
+	rest := r.config.Quiet
+	if r.victim != nil && r.victim.isAlive() { // it may still have the record in its memory
+		rest = max(rest, retryTime)
+	}
+	return rest + 2*r.baseline.lateness
+}
+
+// idleRest returns the rest after which a run ends although the service has not finished. mu is held.
+//
+// After a fault, that ending is a finding, so it takes all the patience. So does a service that is starting, or that may commit its first
+// offset at a long interval. Any other may just not commit the records for which it writes nothing.
+func (r *run) idleRest() time.Duration {
+	isMember := r.habits.joinsGroup && slices.Contains(r.groups, r.group)
+	if r.phase == afterFault || !r.isReading || r.status.hasOpenTxn || (isMember && sum(r.status.committed) == 0) {
+		return r.config.Patience
+	}
+	return min(max(idleTime, r.config.Quiet, 3*r.longestRest), r.config.Patience)
+}
+
+// passesEarlyCheck calls the check while the service is at rest. A failure only means that the service may not be done yet, so the check
+// is repeated each time that the rest has doubled.
+func (s *supervisor) passesEarlyCheck() bool {
+	s.mu.Lock()
+	rest, output := s.rest(), s.status.output
+	activities := s.activities
+	s.mu.Unlock()
+	if activities == s.checkedAfter && rest < s.nextCheck {
+		return false
+	}
+	s.checkedAfter, s.nextCheck = activities, 2*rest
+
+	hasEnded, verdict := s.check(output, idleTime)
+	s.hasCheckHung = !hasEnded
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return hasEnded && verdict == nil && s.activities == activities
+}

@@ -1,0 +1,143 @@
+package torture
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/intercept"
+)
+
+// Kind is a kind of fault. Its value is its name on the command line.
+type Kind string
+
+// These are the kinds of faults. streamtest.Fault explains them.
+const (
+	CrashBefore      Kind = "crash-before"
+	CrashAfter       Kind = "crash-after"
+	LostResponse     Kind = "lost-response"
+	Stall            Kind = "stall"
+	RetriableRefusal Kind = "retriable-refusal"
+	FinalRefusal     Kind = "final-refusal"
+	Eviction         Kind = "eviction"
+	Rebalance        Kind = "rebalance"
+	Zombie           Kind = "zombie"
+)
+
+// Kinds lists all kinds in the order in which they are tried. Those that find the most mistakes come first.
+var Kinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
+
+// SecondInstanceKinds are the kinds that start a second instance.
+var SecondInstanceKinds = []Kind{Rebalance, Zombie}
+
+// kindPhrases are followed by the name of a step.
+var kindPhrases = map[Kind]string{
+	CrashBefore:      "a crash before",
+	CrashAfter:       "a crash after",
+	LostResponse:     "a lost response to",
+	Stall:            "a long wait, and then a crash, at",
+	RetriableRefusal: "a retriable refusal of",
+	FinalRefusal:     "a final refusal of",
+	Eviction:         "an eviction from the group before",
+	Rebalance:        "a rebalance with a second instance before",
+	Zombie:           "a pause in which a second instance takes over, before",
+}
+
+// movesPartitions reports whether the kind takes partitions from a member of a group.
+func (k Kind) movesPartitions() bool { return k == Eviction || slices.Contains(SecondInstanceKinds, k) }
+
+func (k Kind) check() error {
+	if !slices.Contains(Kinds, k) {
+		return fmt.Errorf("there is no fault named %q; the faults are %v", k, Kinds)
+	}
+	return nil
+}
+
+// Step is a kind of step at which a fault can come: the name of a request, or that of the call that changes the service's state.
+type Step string
+
+const (
+	stepProduce   Step = "Produce"
+	stepCommit    Step = "OffsetCommit"
+	stepTxnCommit Step = "TxnOffsetCommit"
+	stepEndTxn    Step = "EndTxn"
+	stepDo        Step = "Do"
+)
+
+// kindsAt has the faults that can tell a wrong service from a correct one, at each kind of step.
+var kindsAt = map[Step][]Kind{
+	stepProduce:   Kinds,
+	stepCommit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	stepTxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	stepEndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
+	stepDo:        {CrashAfter, Stall, CrashBefore, Eviction, Rebalance, Zombie},
+}
+
+// refusalCode returns the error with which a refusal of this kind answers a request.
+func refusalCode(kind Kind, step Step) intercept.Code {
+	switch {
+	case kind == RetriableRefusal && step == stepProduce:
+		return intercept.NotEnoughReplicas
+	case kind == RetriableRefusal:
+		return intercept.CoordinatorLoadInProgress
+	case step == stepProduce:
+		return intercept.TopicAuthorizationFailed
+	case step == stepEndTxn:
+		return intercept.TransactionalIDAuthorizationFailed
+	}
+	return intercept.GroupAuthorizationFailed
+}
+
+// Series is the steps of one kind for one topic or group. A series has a *level* that only rises:
+//
+//	Produce                         the records that have been sent to the topic
+//	OffsetCommit, TxnOffsetCommit   the sum of the highest offsets that have been sent for the group
+//	EndTxn                          the records and offsets that have been sent in transactions
+//	Do                              the calls
+//
+// A client forms its batches differently in each run, so a run may lack a third Produce request. But each run sends a third record.
+type Series struct {
+	Step Step
+	Name string // of the topic or the group; "" for the other steps
+}
+
+// Fault is a kind of fault at the first step of a series that takes its level to Mark or above.
+type Fault struct {
+	Kind Kind
+	Series
+	Mark int64
+}
+
+// String returns the text that ParseFault reads.
+func (f Fault) String() string { return fmt.Sprintf("%s:%s:%s:%d", f.Kind, f.Step, f.Name, f.Mark) }
+
+// ParseFault reads a text such as "stall:Produce:invoices:3".
+func ParseFault(text string) (Fault, error) {
+	kind, rest, _ := strings.Cut(text, ":")
+	step, rest, _ := strings.Cut(rest, ":")
+	end := strings.LastIndexByte(rest, ':') // the name of a group may have colons
+	mark, err := strconv.ParseInt(rest[end+1:], 10, 64)
+	if err != nil || end < 0 || mark < 1 || !slices.Contains(kindsAt[Step(step)], Kind(kind)) {
+		return Fault{}, fmt.Errorf("%q is not a fault as a report prints it, such as stall:Produce:invoices:3", text)
+	}
+	return Fault{Kind(kind), Series{Step(step), rest[:end]}, mark}, nil
+}
+
+// Describe returns the fault in words.
+func (f Fault) Describe() string {
+	return kindPhrases[f.Kind] + " " + f.Series.describe(strconv.FormatInt(f.Mark, 10))
+}
+
+// describe names the steps of the series at some marks.
+func (s Series) describe(marks string) string {
+	switch s.Step {
+	case stepProduce:
+		return fmt.Sprintf("the Produce request with record %s for %q", marks, s.Name)
+	case stepCommit, stepTxnCommit:
+		return fmt.Sprintf("the %s request of %q that covers input record %s", s.Step, s.Name, marks)
+	case stepEndTxn:
+		return fmt.Sprintf("the EndTxn request that covers record or offset %s of all transactions", marks)
+	}
+	return fmt.Sprintf("call %s of State.Do", marks)
+}

@@ -1,0 +1,233 @@
+package torture
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/stream/wire"
+	"github.com/runnelmq/runnel/txn"
+)
+
+// Instance is one start of the service.
+type Instance struct {
+	// Addr is the bootstrap address of this instance.
+	Addr string
+	// Dial connects to the same broker in memory.
+	Dial wire.DialFunc
+	// IsSecond says that the instance has been started beside another.
+	IsSecond bool
+
+	run    *run
+	number int             // from 1
+	ctx    context.Context // ends at the crash
+	cancel context.CancelFunc
+	steps  sync.WaitGroup // those that have begun before the crash
+
+	// run.mu guards these.
+	members      map[member]bool
+	txnIDs       map[string]bool
+	hasConnected bool
+	isPaused     bool
+	hasReturned  bool          // from Service.Run
+	isCleared    bool          // its members and transactions are gone
+	clearedAt    time.Duration // by the clock
+}
+
+// member is a member of a group.
+type member struct{ group, id string }
+
+func (in *Instance) isAlive() bool { return in.ctx.Err() == nil }
+
+// start starts an instance.
+func (r *run) start(isSecond bool) (*Instance, error) {
+	in := &Instance{IsSecond: isSecond, run: r, members: map[member]bool{}, txnIDs: map[string]bool{}}
+	in.ctx, in.cancel = context.WithCancel(r.ctx)
+	srv, err := r.serve(in)
+	if err != nil {
+		in.cancel()
+		return nil, err
+	}
+	in.Addr, in.Dial = srv.Addr(), srv.Dial
+	position := r.describePosition()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.instances = append(r.instances, in)
+	in.number = len(r.instances)
+	if in.number > 1 {
+		r.remark(in, "starts"+position)
+	}
+	go in.live()
+	r.clearing.Go(in.clearAfterCrash)
+	return in, nil
+}
+
+// serve starts the server of an instance. It ends with the engine.
+func (r *run) serve(in *Instance) (*wire.Server, error) {
+	var ln net.Listener
+	if !r.config.IsVirtual {
+		var err error
+		if ln, err = r.ports.listen(); err != nil {
+			return nil, err
+		}
+	}
+	options := r.config.Server
+	hidden.Of(&options).Interceptor = interceptor{in}
+	return wire.Serve(r.eng, ln, &options)
+}
+
+// live runs the service, and notes its exit.
+func (in *Instance) live() {
+	r := in.run
+	err := fmt.Errorf("its goroutine has ended, as after t.Fatal")
+	defer func() {
+		in.awaitUnacknowledged()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		in.hasReturned = true
+		if in.isAlive() {
+			in.cancel()
+			r.noteExit(in, err)
+		}
+	}()
+	err = r.service.Run(in.ctx, in)
+}
+
+// transitTime is ample for a request to cross loopback.
+const transitTime = 200 * time.Millisecond
+
+// awaitUnacknowledged lets the Produce requests with acks=0 arrive that the instance has sent. A crash cannot take those back.
+func (in *Instance) awaitUnacknowledged() {
+	r := in.run
+	r.mu.Lock()
+	mayHaveSent := len(r.habits.unacknowledged) > 0
+	r.mu.Unlock()
+	if mayHaveSent {
+		in.waitUntil(transitTime, func() bool { return false })
+	}
+}
+
+// crash ends the instance.
+func (in *Instance) crash() {
+	r := in.run
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if in.isAlive() {
+		in.cancel()
+		r.remark(in, "crashes")
+		r.noteDeath()
+	}
+}
+
+// clearAfterCrash waits for the end of the instance, and then does at once what Kafka does after its timeouts: it removes the instance's
+// members from their groups, and aborts its transactions.
+func (in *Instance) clearAfterCrash() {
+	r := in.run
+	<-in.ctx.Done()
+	r.mu.Lock() // each step that has found the instance alive has been counted once the lock is free
+	isLast := len(r.living()) == 0
+	r.mu.Unlock()
+	in.steps.Wait()
+
+	in.evict()
+	if isLast { // the response that had a member's id may never have been made
+		for _, group := range r.usedGroups() {
+			r.broker.Groups().Evict(group, nil)
+		}
+	}
+	for _, id := range in.ownTxnIDs() {
+		if d, err := r.broker.Transactions.Txn(id); err == nil && d.State == txn.Ongoing {
+			if _, err := r.broker.Transactions.InitTxn(context.Background(), txn.InitRequest{ID: id}); err != nil {
+				r.fail(fmt.Errorf("abort the transaction of a crashed instance: %w", err))
+			}
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in.isCleared, in.clearedAt = true, r.clock.now()
+	r.changes++
+}
+
+// evict removes the members of the instance from their groups.
+func (in *Instance) evict() {
+	r := in.run
+	r.mu.Lock()
+	members := in.members
+	in.members = map[member]bool{}
+	r.mu.Unlock()
+	for m := range members {
+		_ = r.broker.Groups().Leave(m.group, m.id, "") // it may have left by itself
+	}
+}
+
+// ownTxnIDs returns the transactional ids that the instance has used, and that no living instance has taken over.
+func (in *Instance) ownTxnIDs() (ids []string) {
+	r := in.run
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id := range in.txnIDs {
+		isTaken := false
+		for _, other := range r.living() {
+			isTaken = isTaken || other.txnIDs[id]
+		}
+		if !isTaken {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// waitUntil waits until holds, which is called under run.mu, returns true. It reports false after limit, or once the instance has crashed.
+func (in *Instance) waitUntil(limit time.Duration, holds func() bool) bool {
+	r := in.run
+	for end := r.clock.now() + limit; r.clock.now() < end; {
+		r.mu.Lock()
+		hasHeld := holds()
+		r.mu.Unlock()
+		if hasHeld {
+			return true
+		}
+		if !chans.Sleep(in.ctx, tick) {
+			break
+		}
+	}
+	return false
+}
+
+// ports are the ports of all instances of a campaign. They stay bound until its end. Otherwise a client that a crashed instance has
+// left behind could reach another run.
+type ports struct {
+	mu        sync.Mutex
+	listeners []*net.TCPListener
+}
+
+// listen returns a listener on a free port of loopback, whose Close does not free the port.
+func (p *ports) listen() (net.Listener, error) {
+	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		return nil, fmt.Errorf("listen on loopback: %w", err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listeners = append(p.listeners, ln)
+	return keptListener{ln}, nil
+}
+
+func (p *ports) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, ln := range p.listeners {
+		_ = ln.Close() // nothing depends on it
+	}
+}
+
+// keptListener is a listener whose Close only ends Accept.
+type keptListener struct{ *net.TCPListener }
+
+func (ln keptListener) Close() error { return ln.SetDeadline(time.Unix(1, 0)) }

@@ -1,0 +1,282 @@
+package torture
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/intercept"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// habits are what a run shows of the way in which a service works.
+type habits struct {
+	joinsGroup     bool
+	unacknowledged []string // the topics to which it produces with acks=0
+	// committed has the offsets of its group at the end of the run. Some services never commit the last records of their input.
+	committed map[stream.TopicPartition]int64
+	// commitDelay is the longest rest that a commit has ended.
+	commitDelay time.Duration
+	// lateness is the longest rest that a write has ended although all input was committed.
+	lateness time.Duration
+}
+
+// isUnacknowledged reports whether the steps of a series are Produce requests with acks=0.
+func (h habits) isUnacknowledged(series Series) bool {
+	return series.Step == stepProduce && slices.Contains(h.unacknowledged, series.Name)
+}
+
+// merge returns what two clean runs have both shown.
+func (h habits) merge(other habits) habits {
+	merged := habits{
+		joinsGroup:     h.joinsGroup && other.joinsGroup,
+		unacknowledged: slices.Concat(h.unacknowledged, other.unacknowledged),
+		committed:      map[stream.TopicPartition]int64{},
+		commitDelay:    max(h.commitDelay, other.commitDelay),
+		lateness:       max(h.lateness, other.lateness),
+	}
+	for tp, offset := range h.committed {
+		merged.committed[tp] = min(offset, other.committed[tp])
+	}
+	return merged
+}
+
+// joins reports whether a request makes its sender a member of a group, or keeps it one with the newer protocol.
+func joins(request intercept.Request) bool {
+	return request.Kind == intercept.JoinGroup || request.Kind == intercept.ConsumerGroupHeartbeat
+}
+
+// prepareGroups commits offset 0 in the input for each group that the service uses, before its first request for that group. The service
+// then finds its input as it would in production, also if it starts at the end of a partition in which it has no offset.
+func (r *run) prepareGroups(request intercept.Request) error {
+	if !joins(request) && request.Kind != intercept.OffsetFetch && request.Kind != intercept.OffsetCommit {
+		return nil
+	}
+	r.preparing.Lock()
+	defer r.preparing.Unlock()
+	for _, group := range request.Groups {
+		if slices.Contains(r.usedGroups(), group) {
+			continue
+		}
+		start := stream.Offsets{}
+		for tp := range r.inputEnds {
+			start[tp] = stream.OffsetMetadata{LeaderEpoch: -1}
+		}
+		if err := r.eng.Admin().SetOffsets(context.Background(), group, start); err != nil {
+			return fmt.Errorf("prepare the group %q: %w", group, err)
+		}
+		r.mu.Lock()
+		r.groups = append(r.groups, group)
+		r.mu.Unlock()
+	}
+	return nil
+}
+
+func (r *run) usedGroups() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.groups)
+}
+
+// noteArrival notes a request or a call of Do before it has an effect. It returns the kind of the run's fault if that comes here, or "".
+func (r *run) noteArrival(in *Instance, e *event) Kind {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e.step != stepDo {
+		r.noteRequest(in, e.request)
+	}
+	if e.step == "" {
+		return ""
+	}
+
+	raised := r.raiseLevels(e)
+	isRepeat := len(raised) == 0 && (e.step == stepCommit || e.step == stepEndTxn && e.request.IsCommit)
+	if !isRepeat { // some clients commit the same offsets at each interval
+		r.trace(in, e)
+	}
+	if len(raised) > 0 {
+		r.noteProgress(e)
+	}
+	if r.fault == nil || r.phase != beforeFault || !slices.Contains(raised, r.fault.Series) || r.levels[r.fault.Series] < r.fault.Mark {
+		return ""
+	}
+	e.isFault = true
+	r.phase, r.victim = inFault, in
+	return r.fault.Kind
+}
+
+// noteRequest notes what a request of any kind tells about its instance. mu is held.
+func (r *run) noteRequest(in *Instance, request intercept.Request) {
+	if !in.hasConnected && !r.isReading {
+		r.noteActivity()
+	}
+	in.hasConnected, r.hasConnected = true, true
+	if request.TransactionalID != "" {
+		in.txnIDs[request.TransactionalID] = true
+	}
+	if request.Kind == intercept.Fetch && in.isAlive() && !r.isReading {
+		r.isReading = true
+		r.noteActivity()
+	}
+	if joins(request) && !slices.Contains(r.joiners, in) {
+		r.joiners = append(r.joiners, in)
+		r.habits.joinsGroup = true
+	}
+	namesInput := slices.ContainsFunc(request.Topics, r.isInput)
+	if r.group == "" && namesInput && len(request.Groups) == 1 {
+		r.group = request.Groups[0]
+	}
+	if request.IsUnacknowledged {
+		for _, topic := range request.Topics {
+			if !slices.Contains(r.habits.unacknowledged, topic) {
+				r.habits.unacknowledged = append(r.habits.unacknowledged, topic)
+			}
+		}
+	}
+}
+
+func (r *run) isInput(topic string) bool {
+	_, ok := r.inputEnds[stream.TopicPartition{Topic: topic}]
+	return ok
+}
+
+// offsetKey is a partition in a series of commits.
+type offsetKey struct {
+	Series
+	stream.TopicPartition
+}
+
+// raiseLevels counts a step in its series, and returns those whose level it has raised. mu is held.
+func (r *run) raiseLevels(e *event) (raised []Series) {
+	gains := map[Series]int64{}
+	switch e.step {
+	case stepProduce:
+		for _, record := range e.request.Records {
+			gains[Series{stepProduce, record.Topic}]++
+		}
+	case stepCommit, stepTxnCommit:
+		for _, group := range e.request.Groups {
+			for _, p := range e.request.Offsets {
+				key := offsetKey{Series{e.step, group}, p.TopicPartition}
+				gains[key.Series] += max(p.Offset-r.highestOffsets[key], 0)
+				r.highestOffsets[key] = max(p.Offset, r.highestOffsets[key])
+			}
+		}
+	case stepEndTxn:
+		if e.request.IsCommit {
+			series := Series{Step: stepEndTxn}
+			gains[series] = r.sentInTxns - r.levels[series]
+		}
+	case stepDo:
+		gains[Series{Step: stepDo}] = 1
+	}
+
+	for series, gain := range gains {
+		if gain == 0 {
+			continue
+		}
+		r.marks[series] = append(r.marks[series], r.levels[series]+1)
+		r.levels[series] += gain
+		raised = append(raised, series)
+		if e.step != stepEndTxn && e.request.TransactionalID != "" {
+			r.sentInTxns += gain
+		}
+	}
+	return raised
+}
+
+// noteProgress notes a step that has raised a level. mu is held.
+func (r *run) noteProgress(e *event) {
+	isOutput := func(topic string) bool { return slices.Contains(r.config.Outputs, topic) }
+	switch {
+	case e.step == stepProduce && !slices.ContainsFunc(e.request.Topics, isOutput):
+		return // a service may write metrics or heartbeats for ever
+	case e.step != stepProduce && e.step != stepDo:
+		r.habits.commitDelay = max(r.habits.commitDelay, r.rest())
+		r.exitsInARow = 0
+	case r.status.hasCommitted:
+		r.habits.lateness = max(r.habits.lateness, r.rest())
+	}
+	r.noteActivity()
+}
+
+// noteOutcome notes what has become of a request or a call of Do.
+func (r *run) noteOutcome(in *Instance, e *event, answer intercept.Answer, isAnswered bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case answer.Code != 0:
+		e.outcome, e.code = refused, answer.Code
+	case isAnswered:
+		e.outcome = succeeded
+	default:
+		e.outcome = responseLost
+	}
+	if e.step != "" {
+		r.changes++
+	}
+
+	if joins(e.request) {
+		for _, group := range e.request.Groups {
+			in.members[member{group, e.request.MemberID}] = true
+			in.members[member{group, answer.MemberID}] = true
+		}
+	}
+	if len(answer.Delivered) > 0 && isAnswered {
+		for _, p := range answer.Delivered {
+			r.delivered[p.TopicPartition] = max(r.delivered[p.TopicPartition], p.Offset)
+		}
+		r.remark(in, "Fetch up to "+describeOffsets(answer.Delivered))
+		r.noteActivity()
+	}
+}
+
+// endFault notes that the fault has done all that it does.
+func (r *run) endFault() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.phase = afterFault
+	r.noteActivity()
+}
+
+// noteExit notes that an instance has ended by itself. mu is held.
+func (r *run) noteExit(in *Instance, err error) {
+	r.exitsInARow++
+	r.lastExit = err
+	if err != nil {
+		r.remark(in, fmt.Sprintf("exits: %.200s", err))
+		r.noteDeath()
+		return
+	}
+	// A service may exit whenever it has nothing to do. Its next start is then no sign of work.
+	r.remark(in, "exits")
+	r.isReading = r.isReading || in.hasConnected
+}
+
+// noteDeath notes that an instance has crashed or has failed. mu is held.
+func (r *run) noteDeath() {
+	if len(r.living()) == 0 {
+		r.isReading = false
+	}
+	r.noteActivity()
+}
+
+// noteActivity ends the service's rest. mu is held.
+func (r *run) noteActivity() {
+	r.longestRest = max(r.longestRest, r.rest())
+	r.lastActive = r.clock.now()
+	r.activities++
+}
+
+// rest returns for how long the service has neither got nor written a record, nor committed anything new. mu is held.
+func (r *run) rest() time.Duration { return r.clock.now() - r.lastActive }
+
+// trace adds an event. mu is held.
+func (r *run) trace(in *Instance, e *event) {
+	e.at, e.instance = time.Since(r.began), in.number
+	r.events = append(r.events, e)
+}
+
+// remark adds an event that is no step. mu is held.
+func (r *run) remark(in *Instance, text string) { r.trace(in, &event{remark: text}) }

@@ -1,0 +1,224 @@
+package torture
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The parts of a record that Config.Ignore can name. A field of a JSON value is fieldPrefix and its path.
+const (
+	keyPart     = "key"
+	valuePart   = "value"
+	fieldPrefix = "value."
+)
+
+func isPart(part string) bool {
+	return part == keyPart || part == valuePart || (strings.HasPrefix(part, fieldPrefix) && part != fieldPrefix)
+}
+
+// identity is what is compared of a record.
+type identity struct {
+	topic, key, value string
+	hasKey, hasValue  bool
+}
+
+func identityOf(r stream.Record, ignore []string) identity {
+	id := identity{topic: r.Topic}
+	if !slices.Contains(ignore, keyPart) {
+		id.key, id.hasKey = string(r.Key), r.Key != nil
+	}
+	if !slices.Contains(ignore, valuePart) {
+		id.value, id.hasValue = string(withoutFields(r.Value, ignore)), r.Value != nil
+	}
+	return id
+}
+
+// withoutFields removes the ignored fields from a JSON object, and sorts the others. It returns any other value as it is.
+func withoutFields(value []byte, ignore []string) []byte {
+	if !slices.ContainsFunc(ignore, func(part string) bool { return strings.HasPrefix(part, fieldPrefix) }) {
+		return value
+	}
+	object := parseObject(value)
+	if object == nil {
+		return value
+	}
+	for _, part := range ignore {
+		if path, ok := strings.CutPrefix(part, fieldPrefix); ok {
+			deleteField(object, path)
+		}
+	}
+	text, _ := json.Marshal(object) // what has been decoded can be encoded
+	return text
+}
+
+// parseObject returns nil unless value is one JSON object.
+func parseObject(value []byte) (object map[string]any) {
+	d := json.NewDecoder(bytes.NewReader(value))
+	d.UseNumber()
+	if d.Decode(&object) != nil {
+		return nil
+	}
+	if _, err := d.Token(); err != io.EOF {
+		return nil
+	}
+	return object
+}
+
+// deleteField removes the field at a path such as "user.id". A dot may also be part of a name.
+func deleteField(object map[string]any, path string) {
+	delete(object, path)
+	for name, value := range object {
+		inner, isObject := value.(map[string]any)
+		if rest, ok := strings.CutPrefix(path, name+"."); ok && isObject {
+			deleteField(inner, rest)
+		}
+	}
+}
+
+// multiset is the committed output of a run.
+type multiset struct {
+	records []stream.Record // by topic, partition and offset
+	ids     []identity      // of those records
+	counts  map[identity]int
+}
+
+func newMultiset(records []stream.Record, ignore []string) multiset {
+	m := multiset{records: records, counts: map[identity]int{}}
+	for _, r := range records {
+		id := identityOf(r, ignore)
+		m.ids = append(m.ids, id)
+		m.counts[id]++
+	}
+	return m
+}
+
+// difference is how an output differs from the clean one. It has a record once for each copy that is missing or too many.
+type difference struct {
+	missing  []stream.Record
+	repeated []stream.Record // the clean output has them less often
+	foreign  []stream.Record // the clean output does not have them
+}
+
+func (d difference) isEmpty() bool { return len(d.missing)+len(d.repeated)+len(d.foreign) == 0 }
+
+// differenceFrom compares m with the clean output.
+func (m multiset) differenceFrom(clean multiset) (d difference) {
+	d.missing = clean.beyond(m)
+	for i, r := range m.records {
+		if clean.counts[m.ids[i]] == 0 {
+			d.foreign = append(d.foreign, r)
+		}
+	}
+	seen := map[identity]int{}
+	for i, id := range m.ids {
+		seen[id]++
+		if allowed := clean.counts[id]; allowed > 0 && seen[id] > allowed {
+			d.repeated = append(d.repeated, m.records[i])
+		}
+	}
+	return d
+}
+
+// beyond returns the records of m that other does not have as often.
+func (m multiset) beyond(other multiset) (records []stream.Record) {
+	seen := map[identity]int{}
+	for i, id := range m.ids {
+		seen[id]++
+		if seen[id] > other.counts[id] {
+			records = append(records, m.records[i])
+		}
+	}
+	return records
+}
+
+// partsToIgnore returns the least that has to be ignored for two outputs to be equal, or nil if that leaves nothing to compare.
+func partsToIgnore(a, b multiset, ignored []string) []string {
+	fields := varyingFields(a, b)
+	for _, parts := range [][]string{fields, {keyPart}, append(slices.Clone(fields), keyPart), {valuePart}} {
+		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(ignored, parts))))
+		x, y := newMultiset(a.records, all), newMultiset(b.records, all)
+		tellsApart := len(x.counts) > 1 || len(x.records) == 1
+		if len(parts) > 0 && tellsApart && x.differenceFrom(y).isEmpty() {
+			return all
+		}
+	}
+	return nil
+}
+
+// varyingFields returns the fields of JSON values that do not take the same values in both outputs, sorted.
+func varyingFields(a, b multiset) (parts []string) {
+	x, y := fieldValues(a), fieldValues(b)
+	for _, path := range slices.Sorted(maps.Keys(x)) {
+		if !reflect.DeepEqual(x[path], y[path]) {
+			parts = append(parts, path)
+		}
+	}
+	return parts
+}
+
+// fieldValues counts the values of each field in an output.
+func fieldValues(m multiset) map[string]map[string]int {
+	counts := map[string]map[string]int{}
+	var add func(prefix string, object map[string]any)
+	add = func(prefix string, object map[string]any) {
+		for name, value := range object {
+			path := prefix + name
+			if inner, isObject := value.(map[string]any); isObject {
+				add(path+".", inner)
+				continue
+			}
+			if counts[path] == nil {
+				counts[path] = map[string]int{}
+			}
+			counts[path][fmt.Sprint(value)]++
+		}
+	}
+	for _, r := range m.records {
+		add(fieldPrefix, parseObject(r.Value))
+	}
+	return counts
+}
+
+// maxQuoted limits a key or a value in a message, in characters.
+const maxQuoted = 100
+
+// quote returns the key and the value of a record for a message.
+func quote(r stream.Record) string {
+	text := "a tombstone"
+	if r.Value != nil {
+		text = quoteBytes(r.Value)
+	}
+	if r.Key != nil {
+		text += " with the key " + quoteBytes(r.Key)
+	}
+	return text
+}
+
+func quoteBytes(b []byte) string {
+	shown := fmt.Sprintf("%.*s", maxQuoted, b)
+	format := "%q"
+	if strings.Contains(shown, `"`) {
+		format = "%#q" // backquotes keep JSON readable
+	}
+	if len(shown) < len(b) {
+		format += "…"
+	}
+	return fmt.Sprintf(format, shown)
+}
+
+// quoteFirst returns the first of some records with its topic, and the number of the others.
+func quoteFirst(records []stream.Record) string {
+	text := fmt.Sprintf("%s in %q", quote(records[0]), records[0].Topic)
+	if len(records) > 1 {
+		text += fmt.Sprintf(", and %d more", len(records)-1)
+	}
+	return text
+}

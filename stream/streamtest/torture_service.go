@@ -1,0 +1,241 @@
+package streamtest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/torture"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/wire"
+)
+
+// Service describes a service on any Kafka client, for TortureService.
+type Service struct {
+	// Run runs one instance of the service against the bootstrap address addr, until ctx ends. It should then close its clients and
+	// return. If it returns earlier or panics, it is started again. It is required.
+	//
+	// Runs are side by side, so Run must keep nothing in variables outside of itself. Use a State for what has to survive a crash.
+	Run func(ctx context.Context, addr string) error
+
+	// Input has the values that are in each topic before the service starts. They go to the partitions in turn.
+	Input map[string][]string
+	// InputRecords follow them, for input that needs keys or headers. A record goes to its Topic and its Partition. If that is 0, it goes
+	// to the partition of its key, or without a key to the partitions in turn.
+	InputRecords []stream.Record
+	// Output lists the topics whose committed records are compared with those of a run without faults. Only keys and values count,
+	// without their order. It is required, unless there is a Check.
+	Output []string
+	// OtherTopics are created too. A client that asks for automatic creation gets any topic.
+	OtherTopics []string
+	// Partitions is the number of partitions of each topic. Default: 1.
+	Partitions int
+	// Group is the consumer group that reads the input. Default: the first that does so. A group starts with offset 0 committed, so the
+	// service reads all input whatever its auto.offset.reset is.
+	Group string
+
+	// ExactlyOnce also fails a run that has a record more often than the run without faults.
+	ExactlyOnce bool
+	// Ignore lists the parts of records that are not compared, because they differ from run to run: "key", "value", or a field of a JSON
+	// value, such as "value.created_at" or "value.user.id".
+	Ignore []string
+	// Check, if set, replaces the comparison. It returns an error if the committed records of Output, or a State, are wrong. It may be
+	// called several times in a run while the service is at rest, and only its last error counts. It must return when ctx ends.
+	Check func(ctx context.Context, output []stream.Record) error
+
+	// Without lists the kinds of faults that are not tried.
+	Without []Fault
+	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's log names the requests that are left.
+	// Default: 100.
+	MaxRuns int
+	// Parallel is the number of runs at a time. Set it to 1 if the service needs something for itself, such as a port. Default: 100.
+	Parallel int
+	// Quiet is how long a service that has committed all input must write nothing to count as finished. Default: 3 s.
+	Quiet time.Duration
+	// Patience is how long a service that has not committed all input may do nothing, also at its start. No run takes more than ten times
+	// as long. Default: one minute, or three times Quiet if that is more.
+	//
+	// Both durations pass more slowly while the machine is busy.
+	Patience time.Duration
+}
+
+// Fault is a kind of fault that TortureService tries. It comes at a request that produces, commits offsets or ends a transaction, or at a
+// call of State.Do.
+type Fault string
+
+const (
+	// FaultCrashBefore crashes the service before the request has an effect.
+	FaultCrashBefore Fault = "crash-before"
+	// FaultCrashAfter crashes the service after the request has had its effect, and before the response.
+	FaultCrashAfter Fault = "crash-after"
+	// FaultLostResponse closes the connection in place of the response.
+	FaultLostResponse Fault = "lost-response"
+	// FaultStall holds the request for longer than the interval of automatic commits, and then crashes the service.
+	FaultStall Fault = "stall"
+	// FaultRetriableRefusal answers with an error that clients retry, such as NOT_ENOUGH_REPLICAS.
+	FaultRetriableRefusal Fault = "retriable-refusal"
+	// FaultFinalRefusal answers with an error that clients pass on to the service, such as TOPIC_AUTHORIZATION_FAILED.
+	FaultFinalRefusal Fault = "final-refusal"
+	// FaultEviction removes the service from its group, as a session timeout does.
+	FaultEviction Fault = "eviction"
+	// FaultRebalance starts a second instance, which joins the group while the request waits.
+	FaultRebalance Fault = "rebalance"
+	// FaultZombie holds all requests of the service until a second instance has taken over its partitions and has done its work.
+	FaultZombie Fault = "zombie"
+)
+
+// serviceFaultVariable names the one fault that TortureService tries.
+const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
+
+// TortureService fails the test if some fault makes a service lose a record. It works with any Kafka client, and needs no change to the
+// service.
+//
+// Two runs without a fault show the service's output and its requests. Each later run has a new broker, and one fault at one of those
+// requests. No record of the first runs may then be missing. A failure names the record, the fault, the requests around it, the likely
+// cause, and the command that repeats the run. The test also fails if the first two runs differ, or if a fault never fires.
+//
+// A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
+// graceful shutdown has no effect. Its members and transactions end at once, and Run is called again with another address.
+//
+// Of the options, WithUser and WithTLS apply. In a testing/synctest bubble there is no port, so the clients have to connect through
+// DialService. Waiting then costs nothing, but FaultRebalance and FaultZombie are left out. franz-go and kafka-go work there, and sarama
+// does not.
+func TortureService(t testing.TB, s Service, opts ...Option) {
+	t.Helper()
+	if s.Run == nil {
+		t.Fatalf("streamtest: TortureService needs Service.Run")
+	}
+	config := s.config()
+	config.Server = *newConfig(opts).wireOptions()
+	if text := os.Getenv(serviceFaultVariable); text != "" {
+		fault, err := torture.ParseFault(text)
+		if err != nil {
+			t.Fatalf("streamtest: %s: %v", serviceFaultVariable, err)
+		}
+		config.Only = &fault
+	}
+	if config.IsVirtual {
+		ownBubbles.add(t)
+	}
+
+	report, err := torture.Run(t.Context(), config)
+	if err != nil {
+		t.Fatalf("TortureService: %v", err)
+	}
+	if report.Finding == nil {
+		t.Logf("TortureService: %s", strings.Join(report.Lines(""), "\n"))
+		return
+	}
+	replay := replayCommand(t, serviceFaultVariable+"="+torture.ShellWord(report.Finding.Fault.String()))
+	t.Fatalf("TortureService: %s", strings.Join(report.Lines(replay), "\n"))
+}
+
+// defaultParallel lets the default number of runs be side by side. They mostly wait.
+const defaultParallel = torture.DefaultMaxRuns
+
+func (s Service) config() torture.Config {
+	config := torture.Config{
+		NewService: func() (torture.Service, error) { return &serviceRun{Service: s}, nil },
+		Outputs:    s.Output, OtherTopics: s.OtherTopics, Partitions: s.Partitions, Group: s.Group,
+		ExactlyOnce: s.ExactlyOnce, Ignore: s.Ignore, HasCheck: s.Check != nil,
+		MaxRuns: s.MaxRuns, Parallel: cmp.Or(s.Parallel, defaultParallel), Quiet: s.Quiet, Patience: s.Patience,
+		IsVirtual: inVirtualTime(), Spell: spellField,
+	}
+	for _, topic := range slices.Sorted(maps.Keys(s.Input)) {
+		for _, value := range s.Input[topic] {
+			config.Input = append(config.Input, stream.Record{Topic: topic, Partition: -1, Value: []byte(value)})
+		}
+	}
+	for _, r := range s.InputRecords {
+		r.Partition = cmp.Or(r.Partition, -1)
+		config.Input = append(config.Input, r)
+	}
+	for _, kind := range s.Without {
+		config.Without = append(config.Without, torture.Kind(kind))
+	}
+	return config
+}
+
+var fieldNames = map[torture.Setting]string{
+	torture.SettingInput: "Input", torture.SettingOutput: "Output", torture.SettingOtherTopics: "OtherTopics",
+	torture.SettingPartitions: "Partitions", torture.SettingExactlyOnce: "ExactlyOnce", torture.SettingIgnore: "Ignore",
+	torture.SettingCheck: "Check", torture.SettingWithout: "Without", torture.SettingMaxRuns: "MaxRuns",
+	torture.SettingQuiet: "Quiet", torture.SettingPatience: "Patience",
+}
+
+// spellField writes a setting as a field of Service. All that have a value in messages are lists.
+func spellField(s torture.Setting, values ...string) string {
+	switch {
+	case len(values) == 0:
+		return "Service." + fieldNames[s]
+	case s == torture.SettingWithout:
+		return "Without: []streamtest.Fault" + strings.TrimPrefix(fmt.Sprintf("%#v", values), "[]string")
+	}
+	return fmt.Sprintf("%s: %#v", fieldNames[s], values)
+}
+
+// serviceRun is a Service in one run. It implements torture.Service.
+type serviceRun struct {
+	Service
+	mu     sync.Mutex
+	states map[*stateKey]any // each value is a pointer to the type of its State
+}
+
+// serviceKey is the key of the serviceCall in the context of Service.Run and Service.Check.
+type serviceKey struct{}
+
+type serviceCall struct {
+	run      *serviceRun
+	instance *torture.Instance // nil in a check
+}
+
+func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) (err error) {
+	defer catchPanic(&err)
+	return r.Service.Run(context.WithValue(ctx, serviceKey{}, serviceCall{r, in}), in.Addr)
+}
+
+func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {
+	// The check has a goroutine of its own, since it may end that by t.Fatal.
+	verdict := make(chan error, 1)
+	go func() {
+		err := fmt.Errorf("its goroutine has ended, as after t.Fatal; it should return an error instead")
+		defer func() { verdict <- err }()
+		defer catchPanic(&err)
+		err = r.Service.Check(context.WithValue(ctx, serviceKey{}, serviceCall{run: r}), output)
+	}()
+	select {
+	case err := <-verdict:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (r *serviceRun) Log() string  { return "" }
+func (r *serviceRun) Close() error { return nil }
+
+func catchPanic(err *error) {
+	if v := recover(); v != nil {
+		*err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
+	}
+}
+
+var errNoServiceCall = fmt.Errorf("%w: the context does not come from Service.Run or Service.Check", stream.ErrInvalidConfig)
+
+// DialService returns a function that connects to the broker in memory. ctx is the context of Service.Run, or one derived from it.
+// In real time a client can also use the address alone.
+func DialService(ctx context.Context) wire.DialFunc {
+	if call, _ := ctx.Value(serviceKey{}).(serviceCall); call.instance != nil {
+		return call.instance.Dial
+	}
+	return func(context.Context, string, string) (net.Conn, error) { return nil, errNoServiceCall }
+}
