@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/tool/pages"
 	"github.com/runnelmq/runnel/stream"
@@ -28,6 +30,7 @@ const passwordVariable = "RUNNEL_SASL_PASSWORD"
 type serveFlags struct {
 	wire            wire.Options
 	listen          string
+	alsoListen      []alsoListen
 	cert, key, user string
 	autoCreate      bool
 	partitions      *int32
@@ -45,7 +48,10 @@ The directory is created if it is missing. Other runnel commands work on it mean
 There are no ACLs: every client that is let in can read, write and delete everything.
 
 --monitor shows the names of topics, groups and queues to every client of its port: TLS and SASL do not apply there.
---allow-remote permits an address beyond loopback for both --listen and --monitor.
+--allow-remote permits an address beyond loopback for --listen, --also-listen and --monitor.
+
+A client connects to the address that the server advertises. In a container, the host and other containers need
+different ones, so give each a port with --also-listen. TLS and SASL apply to all ports.
 
 `+forwardHelp+`
 
@@ -64,6 +70,7 @@ instance has taken over without a handover.
 
 `+storeHelp,
 		"runnel serve ./data\n"+
+			"runnel serve /data --allow-remote --listen :9092 --advertise localhost:9092 --also-listen :19092=runnel:19092\n"+
 			"runnel serve ./data --forward kafka1:9092 --forward-topic readings\n"+
 			"runnel serve ./data --remote s3://backups/shop --remote-name shop --remote-sync\n"+
 			"runnel serve ./data --listen :9093 --allow-remote --tls-cert cert.pem --tls-key key.pem --sasl-user app",
@@ -71,6 +78,7 @@ instance has taken over without a handover.
 	flags := c.Flags()
 	flags.StringVar(&f.listen, "listen", "127.0.0.1:9092", "the `host:port` to listen on; port 0 picks a free one")
 	nameFlag(c, &f.wire.Advertise, "advertise", "the `host:port` that clients are told (advertised.listeners)")
+	flags.Func("also-listen", "listen on a further port, as `host:port=advertised:port`; can be repeated", f.addAlsoListen)
 	flags.BoolVar(&f.wire.AllowRemote, "allow-remote", false, "permit an address beyond loopback")
 	nameFlag(c, &f.cert, "tls-cert", "require TLS, with the certificate in this PEM `file`")
 	nameFlag(c, &f.key, "tls-key", "the PEM `file` with the certificate's key")
@@ -90,6 +98,18 @@ instance has taken over without a handover.
 	}
 	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
 	return c
+}
+
+// alsoListen is one value of --also-listen.
+type alsoListen struct{ address, advertised string }
+
+func (f *serveFlags) addAlsoListen(value string) error {
+	address, advertised, _ := strings.Cut(value, "=")
+	if address == "" || advertised == "" || (&wire.Options{Advertise: advertised}).Validate() != nil {
+		return errors.New("want the address to listen on, then =, then the host:port that clients are told, as in :19092=runnel:19092")
+	}
+	f.alsoListen = append(f.alsoListen, alsoListen{address, advertised})
+	return nil
 }
 
 // loadCredentials sets the options for TLS and SASL.
@@ -133,7 +153,8 @@ type server struct {
 	*app
 	instance    stream.Instance
 	flags       serveFlags
-	kafka, page net.Listener // nil while the port is closed
+	kafka, page net.Listener   // nil while the port is closed
+	alsoKafka   []net.Listener // one for each --also-listen, while kafka is open
 	isListening atomic.Bool
 }
 
@@ -197,6 +218,13 @@ func (s *server) openPorts() (err error) {
 	if s.kafka, err = listenOn("--listen", s.flags.listen, s.flags.wire.AllowRemote); err != nil {
 		return err
 	}
+	for _, also := range s.flags.alsoListen {
+		ln, err := listenOn("--also-listen", also.address, s.flags.wire.AllowRemote)
+		if err != nil {
+			return err
+		}
+		s.alsoKafka = append(s.alsoKafka, ln)
+	}
 	switch page := s.flags.page; {
 	case page.listen != "":
 		s.page, err = listenForPage("--web", page.listen)
@@ -209,12 +237,13 @@ func (s *server) openPorts() (err error) {
 }
 
 func (s *server) closePorts() {
-	for _, ln := range []net.Listener{s.kafka, s.page} {
+	for _, ln := range append(s.alsoKafka, s.kafka, s.page) {
 		if ln != nil {
 			_ = ln.Close() // its server may have closed it
 		}
 	}
 	s.kafka, s.page = nil, nil
+	s.alsoKafka = nil
 }
 
 // ready returns nil once the instance is ready and clients can connect.
@@ -235,14 +264,24 @@ func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
 		return err
 	}
 	kafka, page := s.kafka, s.page
+	alsoKafka := s.alsoKafka
 	s.kafka, s.page = nil, nil // their servers close them
+	s.alsoKafka = nil
 	if page != nil {
 		defer page.Close() // if there is no such server
+	}
+	options, advertised := s.flags.wire, map[net.Listener]string{}
+	hidden.Of(&options).MoreListeners = advertised
+	var alsoAddresses []string
+	for i, ln := range alsoKafka {
+		defer ln.Close() // the same
+		advertised[ln] = s.flags.alsoListen[i].advertised
+		alsoAddresses = append(alsoAddresses, ln.Addr().String())
 	}
 	if err := inspect.Serve(eng); err != nil {
 		s.out.Notef("other commands can read only topics and records: %v", err)
 	}
-	_, err := wire.Serve(eng, kafka, &s.flags.wire)
+	_, err := wire.Serve(eng, kafka, &options)
 	if errors.Is(err, stream.ErrClosed) { // another instance has taken over already
 		return nil
 	}
@@ -252,12 +291,16 @@ func (s *server) serveClients(ctx context.Context, eng *stream.Engine) error {
 	s.isListening.Store(true)
 	defer s.isListening.Store(false)
 
-	started := map[string]string{"address": kafka.Addr().String()}
-	text := "listening on " + started["address"]
+	started := struct {
+		Address       string   `json:"address"`
+		AlsoAddresses []string `json:"also_addresses,omitempty"`
+		URL           string   `json:"url,omitempty"`
+	}{Address: kafka.Addr().String(), AlsoAddresses: alsoAddresses}
+	text := "listening on " + strings.Join(append([]string{started.Address}, alsoAddresses...), " and ")
 	if page != nil {
 		address, stop := s.servePage(page, nameOf(s.instance.Dir), pages.UseClient(eng), s.flags.page)
 		defer stop()
-		started["url"] = address
+		started.URL = address
 		text += "; the page is at " + address
 	}
 	if err := s.out.result(started, "%s", text); err != nil {

@@ -8,16 +8,20 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
+	"fmt"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
@@ -78,4 +82,48 @@ func TestServe(t *testing.T) {
 	kit.Check(t, right.ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("tea")}).FirstErr())
 	t.Setenv(passwordVariable, "")
 	f.transcript("serve")
+}
+
+// With the command of the Compose example, each port advertises its own address. The further ports obey the rules of --listen.
+func TestServeUnderTwoNames(t *testing.T) {
+	compose := kit.Must(os.ReadFile("../../examples/deploy/compose.yaml"))(t)
+	line := string(regexp.MustCompile(`command: (.*\S)`).FindSubmatch(compose)[1])
+	line = strings.NewReplacer("/data", "$DIR", " :9092", " 127.0.0.1:0", " :19092", " 127.0.0.1:0").Replace(line)
+	f := newFixture(t, closed, nil)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r, w := io.Pipe()
+	status := make(chan int, 1)
+	go func() {
+		defer w.Close()
+		status <- newApp(ctx, nil, w, t.Output()).execute(f.args(line + " --also-listen 127.0.0.1:0=[::1]:7 --json"))
+	}()
+	var started struct {
+		Address string
+		Also    []string `json:"also_addresses"`
+	}
+	kit.Check(t, json.NewDecoder(r).Decode(&started))
+
+	addresses := append(started.Also, started.Address)
+	var advertised []string
+	for _, address := range addresses {
+		c := kit.Must(kgo.NewClient(kgo.SeedBrokers(address)))(t)
+		broker := kit.Must(kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.SeedBrokers()[0]))(t).Brokers[0]
+		c.Close()
+		advertised = append(advertised, fmt.Sprint(broker.Host, " ", broker.Port))
+	}
+	kit.Eq(t, "advertised", advertised, []string{"runnel 19092", "::1 7", "localhost 9092"})
+	interrupt()
+	kit.Eq(t, "exit status", <-status, 0)
+
+	for flag, want := range map[string]string{
+		":0=runnel:19092":    "add --allow-remote",
+		"127.0.0.1:0":        "then the host:port that clients are told",
+		"127.0.0.1:0=runnel": "then the host:port that clients are told",
+		"19092=runnel:19092": "--also-listen needs host:port",
+	} {
+		_, stderr, status := f.run("serve $DIR --listen 127.0.0.1:0 --also-listen "+flag, "")
+		kit.Eq(t, "exit status", status, 2)
+		kit.Contains(t, stderr, want)
+	}
 }
