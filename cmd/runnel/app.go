@@ -19,6 +19,7 @@ import (
 // Exit statuses. The last two are what a shell reports for SIGINT and SIGPIPE.
 const (
 	exitDamage      = 1 // the error matches stream.ErrCorrupt
+	exitFinding     = 1 // the error matches errFinding
 	exitError       = 2
 	exitInterrupted = 130
 	exitPipeClosed  = 141
@@ -30,6 +31,9 @@ type damageError string
 func (e damageError) Error() string { return string(e) }
 func (e damageError) Unwrap() error { return stream.ErrCorrupt }
 
+// errFinding ends a command whose result has told of a finding.
+var errFinding = errors.New("see the result")
+
 // app is one run of the command.
 type app struct {
 	ctx      context.Context // ends at Ctrl-C
@@ -37,6 +41,7 @@ type app struct {
 	out      *output
 	clock    func() time.Time // nil: time.Now
 	noSocket bool
+	args     []string     // the command line, without the command's own name
 	servers  clusterFlags // of the commands that accept them in place of a directory
 }
 
@@ -47,10 +52,11 @@ func newApp(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) *app
 
 // execute runs a command line and returns the exit status.
 func (a *app) execute(args []string) int {
+	a.args = args
 	root := a.rootCommand()
 	root.SetArgs(actionFirst(root, repeatPropertyFlags(args)))
 	err := root.ExecuteContext(a.ctx)
-	if err != nil && !a.out.json && slices.Contains(args, "--json") { // parsing stopped before it
+	if err != nil && !a.out.json && slices.Contains(ownArgs(args), "--json") { // parsing stopped before it
 		a.out.json = true
 	}
 	writeErr := a.out.close()
@@ -60,6 +66,8 @@ func (a *app) execute(args []string) int {
 	switch err = cmp.Or(writeErr, err); {
 	case err == nil:
 		return 0
+	case errors.Is(err, errFinding):
+		return exitFinding
 	case a.ctx.Err() != nil && errors.Is(err, context.Canceled):
 		a.out.message("error", "interrupted")
 		return exitInterrupted
@@ -73,6 +81,14 @@ func (a *app) execute(args []string) int {
 		return exitDamage
 	}
 	return exitError
+}
+
+// ownArgs returns the arguments before "--".
+func ownArgs(args []string) []string {
+	if end := slices.Index(args, "--"); end >= 0 {
+		return args[:end]
+	}
+	return args
 }
 
 func isClosedPipe(err error) bool {

@@ -274,7 +274,8 @@ func TestGrowthCoversEverything(t *testing.T) {
 		}
 	}
 	addLeaves(newApp(t.Context(), nil, io.Discard, io.Discard).rootCommand())
-	for _, name := range []string{"version", "monitor", "remote_list", "remote_points", "remote_rewind", "remote_verify"} { // these read no directory
+	readsNoDirectory := []string{"version", "monitor", "torture", "remote_list", "remote_points", "remote_rewind", "remote_verify"}
+	for _, name := range readsNoDirectory {
 		delete(missing, name)
 	}
 	delete(missing, "remote_status") // it needs a remote copy; produce makes the same call

@@ -17,6 +17,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asCommandVariable) != "" {
 		main()
 	}
+	if len(os.Args) > 1 && os.Args[1] == asServiceArgument {
+		actAsService(os.Args[2:])
+	}
 	// No test may use the keys or the role of this machine.
 	if err := errors.Join(realminio.SetEnvironment(), os.Unsetenv(keyVariable)); err != nil {
 		panic(err)

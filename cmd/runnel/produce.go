@@ -51,7 +51,10 @@ runnel produce ./data --topic events --key-field user.id --timestamp-field creat
 echo ann@example.com | runnel produce ./data --topic mail --id welcome-17 --delay 2h
 runnel consume ./old --topic orders --json | runnel produce ./data --topic orders --json`,
 		func(dir string) error {
-			if err := p.checkFormat(c); err != nil {
+			if !c.Flags().Changed("format") && a.out.json && !p.format.needsLines() {
+				p.format.syntax = jsonSyntax
+			}
+			if err := p.format.checkFlags(c); err != nil {
 				return err
 			}
 			return a.withTarget(dir, ops.Produce.Access, p.run)
@@ -59,34 +62,35 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	topicFlag(c, &p.req.Topic)
 	numberFlag(c, &p.partition, "partition", -1, "the partition's `number` for all records; -1: by key, also in JSON")
 	nameFlag(c, &p.req.Partitioner, "partitioner", "where the key decides, hash it by this `name`: crc32 (librdkafka) or fnv1a (sarama)")
-	choiceFlag(c, &p.format.syntax, "format",
-		map[string]inputSyntax{"lines": linesSyntax, "json": jsonSyntax, "csv": csvSyntax},
-		"the input's `format`: lines, csv, or json, which is the default with --json")
-	p.format.csv.addFlags(c)
-	encodingFlag(c, &p.format.encoding)
-	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
+	p.format.addFlags(c, "the input's `format`: lines, csv, or json, which is the default with --json")
 	c.Flags().BoolVar(&p.format.id, "parse-id", false, "each line begins with a job's id, before any key")
 	p.job.addFlags(c)
 	c.MarkFlagsMutuallyExclusive("id", "parse-id", "id-column")
-	p.format.separatorFlag(c)
-	nameFlag(c, &p.format.keyField, "key-field", "the `name` of the JSON field or CSV column that is also the key")
-	p.format.times.addFlags(c)
-	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
 	c.Flags().Func("skip-lines", "leave out the records that begin in these `lines`, like 1-900,912, to continue after an error", p.skipped.Set)
 	compressionFlag(c, &p.req.Compression, "compression-codec")
 	propertyFlag(c, "reader-property", "parse.key", "key.separator")
 	return a.acceptServers(c)
 }
 
-// checkFormat determines the input's format, and refuses flags that belong to another format.
-func (p *consoleProducer) checkFormat(c *cobra.Command) error {
-	f := &p.format
-	linesOnly := f.key || f.id || f.raw
-	if !c.Flags().Changed("format") && p.a.out.json && !linesOnly {
-		f.syntax = jsonSyntax
-	}
+// addFlags adds the flags that say how records are read. usage is that of --format.
+func (f *inputFormat) addFlags(c *cobra.Command, usage string) {
+	choiceFlag(c, &f.syntax, "format", map[string]inputSyntax{"lines": linesSyntax, "json": jsonSyntax, "csv": csvSyntax}, usage)
+	f.csv.addFlags(c)
+	encodingFlag(c, &f.encoding)
+	c.Flags().BoolVar(&f.key, "parse-key", false, "each line begins with a key")
+	f.separatorFlag(c)
+	nameFlag(c, &f.keyField, "key-field", "the `name` of the JSON field or CSV column that is also the key")
+	f.times.addFlags(c)
+	c.Flags().BoolVar(&f.raw, "raw", false, "split at LF and keep all other bytes as they are")
+}
+
+// needsLines reports whether a flag is set that only --format lines has.
+func (f *inputFormat) needsLines() bool { return f.key || f.id || f.raw }
+
+// checkFlags refuses flags that belong to another format.
+func (f *inputFormat) checkFlags(c *cobra.Command) error {
 	switch {
-	case linesOnly && f.syntax != linesSyntax:
+	case f.needsLines() && f.syntax != linesSyntax:
 		return usageError(c, "--parse-key, --parse-id, --key-separator and --raw are for --format lines")
 	case slices.ContainsFunc(csvFlags, c.Flags().Changed) && f.syntax != csvSyntax:
 		return usageError(c, "--key-column, --id-column, --delimiter, --header-line and --columns are for --format csv")

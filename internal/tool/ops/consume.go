@@ -270,7 +270,7 @@ func (r *topicReader) report(err error) {
 func (r *topicReader) send(rs []stream.Record) error {
 	records := make([]Record, len(rs))
 	for i := range rs {
-		records[i] = recordOf(&rs[i])
+		records[i] = RecordOf(&rs[i])
 	}
 	return r.sendRecords(records)
 }

@@ -83,7 +83,7 @@ func (r *topicReader) sendRefs(ctx context.Context, refs []recordRef) error {
 
 // copyOf is like recordOf, but copies the bytes, so that the result does not keep the record's whole batch in memory.
 func copyOf(r *stream.Record) Record {
-	c := recordOf(r)
+	c := RecordOf(r)
 	c.Key, c.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)
 	for i, h := range c.Headers {
 		c.Headers[i].Value = bytes.Clone(h.Value)
@@ -99,7 +99,7 @@ func (r *topicReader) tail(ctx context.Context, s span, n int) (refs []recordRef
 		window := span{s.tp, max(s.from, s.to-step), s.to}
 		if err := r.scan(ctx, window, func(rs []stream.Record) error {
 			for i := range rs {
-				rec := recordOf(&rs[i])
+				rec := RecordOf(&rs[i])
 				found = append(found, recordRef{rec.Timestamp, rec.Partition, rec.Offset, rec.Weight()})
 			}
 			found = lastOf(found, n-len(refs))

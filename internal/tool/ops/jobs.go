@@ -129,7 +129,7 @@ func (j *Job) RunMillis() (_ int64, ok bool) {
 
 func jobOf(j *stream.Job) Job {
 	return Job{
-		Topic: j.Topic, Record: recordOf(&j.Record), ID: Text(j.ID), State: j.State, Attempts: j.Attempts,
+		Topic: j.Topic, Record: RecordOf(&j.Record), ID: Text(j.ID), State: j.State, Attempts: j.Attempts,
 		Due: optionalMillis(j.Due), Ended: optionalMillis(j.Ended), LastError: j.LastError,
 		Outcome: j.Outcome, Started: optionalMillis(j.Started), Result: j.Result, Suspended: j.Suspended,
 	}

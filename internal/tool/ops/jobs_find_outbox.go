@@ -40,7 +40,7 @@ func findRows(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 				failed.add(fmt.Errorf("outbox %s could not be searched to its end: %v", kafka.Printable(name), err))
 				break
 			}
-			record := recordOf(&stream.Record{Key: row.Key, Value: row.Value, Headers: row.Headers})
+			record := RecordOf(&stream.Record{Key: row.Key, Value: row.Value, Headers: row.Headers})
 			if out.Send(FoundRow{Outbox: name, Row: row.ID, Topic: row.Topic, Record: record, Failure: row.Failure}) != nil {
 				break
 			}

@@ -111,7 +111,7 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 func validRecords(t Topic, records []Record) ([]stream.Record, error) {
 	rs := make([]stream.Record, 0, len(records))
 	for _, in := range records {
-		r := in.toStream(t.Topic)
+		r := in.ToStream(t.Topic)
 		if err := checkSize(&r, t.MaxMessageBytes()); err != nil {
 			return rs, err
 		}
@@ -127,8 +127,8 @@ func validRecords(t Topic, records []Record) ([]stream.Record, error) {
 	return rs, nil
 }
 
-// toStream returns the record as a producer takes it. It aliases r.
-func (r *Record) toStream(topic string) stream.Record {
+// ToStream returns the record as a producer takes it. It aliases r.
+func (r *Record) ToStream(topic string) stream.Record {
 	out := stream.Record{Topic: topic, Partition: r.Partition, Key: r.Key, Value: r.Value}
 	if r.Timestamp >= 0 {
 		out.Timestamp = time.UnixMilli(r.Timestamp)
@@ -145,7 +145,7 @@ func (r *Record) CheckSize(topic string, maxMessageBytes int) error {
 	if r.Weight() <= maxMessageBytes { // the weight is never less than the size
 		return nil
 	}
-	return checkSize(new(r.toStream(topic)), maxMessageBytes)
+	return checkSize(new(r.ToStream(topic)), maxMessageBytes)
 }
 
 func checkSize(r *stream.Record, maxMessageBytes int) error {

@@ -152,7 +152,7 @@ func deadLetters(ctx context.Context, b backendClient, req DeadRequest, out Out[
 		if err != nil {
 			continue
 		}
-		if err := out.Send(DeadLetter{d.Topic, recordOf(&d.Record), d.LastError, d.Ended.UnixMilli(), d.Attempts}); err != nil {
+		if err := out.Send(DeadLetter{d.Topic, RecordOf(&d.Record), d.LastError, d.Ended.UnixMilli(), d.Attempts}); err != nil {
 			return err
 		}
 	}

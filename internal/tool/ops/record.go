@@ -52,12 +52,13 @@ func (r *Record) Hidden(topic string, hide func(*stream.Record)) Record {
 		c.Headers = append(c.Headers, stream.Header{Key: string(h.Key), Value: bytes.Clone(h.Value)})
 	}
 	hide(&c)
-	hidden := recordOf(&c)
+	hidden := RecordOf(&c)
 	hidden.Partition, hidden.Offset = r.Partition, r.Offset
 	return hidden
 }
 
-func recordOf(r *stream.Record) Record {
+// RecordOf returns a record that a consumer has delivered. It aliases r.
+func RecordOf(r *stream.Record) Record {
 	out := Record{r.Partition, r.Offset, r.Timestamp.UnixMilli(), r.Key, r.Value, nil}
 	if r.Timestamp.IsZero() {
 		out.Timestamp = -1

@@ -175,7 +175,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 		if i < 0 {
 			return record, refusal("cron.Run does not store the record of a job, and no queue has that of an earlier tick to copy")
 		}
-		record = r.jobs[i].Record.toStream(r.Topic)
+		record = r.jobs[i].Record.ToStream(r.Topic)
 		record.Timestamp = time.Time{}
 		record.Headers = slices.DeleteFunc(record.Headers, func(h stream.Header) bool {
 			return h.Key == tickHeader || (h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value)))
@@ -234,7 +234,7 @@ func prepareRun(ctx context.Context, b backendClient, req OneSchedule, o Observe
 	} else if len(r.queues) == 0 {
 		run.Effects = append(run.Effects, "No queue reads that topic.")
 	}
-	return run, record, r.checkRuns(ctx, b, recordOf(&record))
+	return run, record, r.checkRuns(ctx, b, RecordOf(&record))
 }
 
 func planRunSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[ScheduleRun]) error {

@@ -1,0 +1,302 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/internal/torture"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func init() { register(tortureCommand) }
+
+const tortureHelp = `Find the fault with which a Kafka service loses a record
+
+The service can be in any language. It finds the broker in $KAFKA_BOOTSTRAP_SERVERS, or where its arguments have
+{broker}. Two runs without a fault show its output and its requests. Each later run has a new broker on loopback,
+and one fault at one of those requests. No record of the first runs may then be missing from the --output topics.
+Only committed keys and values count, without their order. The first finding ends the command.
+
+Faults, at requests that produce, commit offsets or end a transaction:
+  crash-before, crash-after   the service is killed before the request has an effect, or before its response
+  lost-response               the connection closes in place of the response
+  stall                       the request waits for longer than an automatic commit, and the service is killed
+  retriable-refusal           an error that clients retry, such as NOT_ENOUGH_REPLICAS
+  final-refusal               an error that clients pass on, such as TOPIC_AUTHORIZATION_FAILED
+  eviction                    the service is removed from its group
+  rebalance                   with --second-instance: another instance joins the group
+  zombie                      with --second-instance: the service's requests wait until another has done its work
+
+A service that is killed or exits is started again, with another port. A kill takes its child processes too.
+Its group starts at offset 0, whatever auto.offset.reset says. The broker accepts PLAIN and OAUTHBEARER with any
+credentials, and has no TLS.
+
+Each run has a scratch directory that outlives its crashes: $RUNNEL_TORTURE_DIR, or {dir} in the arguments. Keep all
+state of the service there. $RUNNEL_TORTURE_INSTANCE is 2 in a second instance, and otherwise 1.
+
+--check replaces the comparison with a shell command, which has to exit with 0. It gets the same directory, and on
+its standard input the committed records of --output, as 'runnel consume --json' prints them. It may be called
+several times in a run, while the service is at rest. Only its last failure counts.
+
+Input files have the formats of 'runnel produce --help', and take the same flags. --json does not change how they are read.
+
+Exit status: 0 if the service has passed, 1 for a finding, and 2 otherwise, also if a fault has never fired and after Ctrl-C.`
+
+// tortureFlags are the flags of torture that are not fields of its configuration.
+type tortureFlags struct {
+	inputs                        []string // each is topic=file
+	format                        inputFormat
+	without                       []string
+	secondInstance, isVerbose     bool
+	check                         string
+	partitions, maxRuns, parallel *int32
+}
+
+func tortureCommand(a *app) *cobra.Command {
+	f := tortureFlags{partitions: new(int32(1)), maxRuns: new(int32(torture.DefaultMaxRuns)), parallel: new(int32(1))}
+	var config torture.Config
+	short, _, _ := strings.Cut(tortureHelp, "\n")
+	c := &cobra.Command{
+		Use: "torture --input TOPIC=FILE --output TOPIC -- COMMAND…", Short: short, Long: tortureHelp,
+		Example: `  runnel torture --input orders=orders.txt --group billing --output invoices -- python3 billing.py
+  runnel torture --input orders=orders.txt --output invoices --exactly-once --parallel 4 -- ./billing --brokers {broker}
+  runnel torture --input orders=orders.csv --format csv --check ./check.sh -- node ledger.js {dir}/ledger.db`,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 || c.ArgsLenAtDash() != 0 {
+				return usageError(c, "give the command of the service after --")
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := f.format.checkFlags(c); err != nil {
+				return err
+			}
+			return a.torture(config, f, args)
+		},
+	}
+	flags := c.Flags()
+	flags.StringArrayVar(&f.inputs, "input", nil, "fill a topic from a file, as `topic=file`; can be repeated")
+	namesFlag(c, &config.Outputs, "output", "the `topics` whose records must not be lost")
+	namesFlag(c, &config.OtherTopics, "other-topics", "further `topics` to create")
+	numberFlag(c, &f.partitions, "partitions", 1, "the `number` of partitions of each topic (default 1)")
+	nameFlag(c, &config.Group, "group", "the `name` of the group that reads the input (default: the first that does)")
+	flags.BoolVar(&config.ExactlyOnce, "exactly-once", false, "also forbid repeated records")
+	namesFlag(c, &config.Ignore, "ignore", "the `parts` of records that vary: key, value, or a JSON field like value.created_at")
+	nameFlag(c, &f.check, "check", "judge each run by this shell `command`, in place of the comparison")
+	namesFlag(c, &f.without, "without", "leave out these kinds of `faults`")
+	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")
+	flags.Func("only", "try only this `fault`, as a report prints it", func(s string) error {
+		fault, err := torture.ParseFault(s)
+		config.Only = &fault
+		return err
+	})
+	numberFlag(c, &f.maxRuns, "max-runs", 1, fmt.Sprintf("try at most this `number` of faults (default %d)", torture.DefaultMaxRuns))
+	numberFlag(c, &f.parallel, "parallel", 1, "the `number` of runs at a time (default 1)")
+	durationFlag(c, &config.Quiet, "quiet-time", "the `duration` without a write after which a service that has committed is done (default 3s)")
+	durationFlag(c, &config.Patience, "patience", "the `duration` that a service with uncommitted input may do nothing (default 1m)")
+	flags.BoolVar(&f.isVerbose, "verbose", false, "show what the service prints")
+	f.format.addFlags(c, "the `format` of the input files: lines, csv or json")
+	require(c, "input")
+	return c
+}
+
+// torture runs the command torture.
+func (a *app) torture(config torture.Config, f tortureFlags, command []string) (err error) {
+	if _, err := exec.LookPath(command[0]); err != nil {
+		return fmt.Errorf("cannot start the service: %w", err)
+	}
+	if config.Input, err = a.readTortureInput(f); err != nil {
+		return err
+	}
+	config.Partitions = int(*f.partitions)
+	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
+	for _, kind := range f.without {
+		config.Without = append(config.Without, torture.Kind(kind))
+	}
+	if !f.secondInstance {
+		config.Without = append(config.Without, torture.SecondInstanceKinds...)
+	}
+	config.HasCheck = f.check != ""
+	config.Spell, config.Progress = spellFlag, a.tortureProgress()
+	config.Server.ClampReplication = true
+	inside := hidden.Of(&config.Server)
+	inside.AcceptsAnyLogin, inside.SCRAMRefusal = true, errors.New("with SCRAM the broker has to know the password; use PLAIN or no login")
+
+	program := &serviceProgram{out: a.out, command: command, check: f.check, isVerbose: f.isVerbose}
+	config.NewService = program.newRun
+	// The service has a process group of its own, so the terminal's signal for a hang-up does not reach it.
+	ctx, stop := signal.NotifyContext(a.ctx, syscall.SIGHUP)
+	defer stop()
+	report, err := torture.Run(ctx, config)
+	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+		return errors.New("interrupted")
+	}
+	if err != nil {
+		return err
+	}
+	return a.printTortureReport(report)
+}
+
+// readTortureInput reads the files of --input.
+func (a *app) readTortureInput(f tortureFlags) (records []stream.Record, _ error) {
+	f.format.maxRecordBytes = broker.DefaultMaxMessageBytes
+	for _, input := range f.inputs {
+		topic, path, _ := strings.Cut(input, "=")
+		if topic == "" || path == "" {
+			return nil, fmt.Errorf("--input is %q; want a topic and a file, as in orders=orders.txt", input)
+		}
+		more, err := a.readRecords(&f.format, topic, path)
+		if err != nil {
+			return nil, fmt.Errorf("--input %s: %w", input, err)
+		}
+		records = append(records, more...)
+	}
+	return records, nil
+}
+
+// maxTortureInput limits an input file. Each run keeps the input, the output and the requests in memory.
+const maxTortureInput = 64 << 20
+
+func (a *app) readRecords(format *inputFormat, topic, path string) (records []stream.Record, _ error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	weight := 0
+	for r := range format.records(file, a.out.Notef) {
+		if r.err == nil {
+			r.err = r.CheckSize(topic, format.maxRecordBytes)
+		}
+		if r.err != nil {
+			return nil, fmt.Errorf("line %d: %w", r.line, r.err)
+		}
+		if weight += r.Weight(); weight > maxTortureInput {
+			return nil, fmt.Errorf("the records take over %s; a few are enough", formatSize(maxTortureInput))
+		}
+		records = append(records, r.ToStream(topic))
+	}
+	if len(records) == 0 {
+		return nil, errors.New("the file has no records")
+	}
+	return records, nil
+}
+
+var settingFlags = map[torture.Setting]string{
+	torture.SettingInput: "--input", torture.SettingOutput: "--output", torture.SettingOtherTopics: "--other-topics",
+	torture.SettingPartitions: "--partitions", torture.SettingExactlyOnce: "--exactly-once", torture.SettingIgnore: "--ignore",
+	torture.SettingCheck: "--check", torture.SettingWithout: "--without", torture.SettingMaxRuns: "--max-runs",
+	torture.SettingQuiet: "--quiet-time", torture.SettingPatience: "--patience",
+}
+
+func spellFlag(s torture.Setting, values ...string) string {
+	if len(values) == 0 {
+		return settingFlags[s]
+	}
+	return settingFlags[s] + " " + torture.ShellWord(strings.Join(values, ","))
+}
+
+// progressNoteInterval is the time between two notes of progress, where there is no terminal for a line that changes.
+const progressNoteInterval = 10 * time.Second
+
+// tortureProgress returns the function for torture.Config.Progress.
+func (a *app) tortureProgress() func(tried, planned int) {
+	var noted time.Time
+	return func(tried, planned int) {
+		switch {
+		case planned == 0:
+			a.out.Notef("making two runs without a fault")
+		case tried == 0:
+			a.out.Notef("faults to try: %d", planned)
+			noted = time.Now()
+		case a.out.progress.width == 0 && time.Since(noted) >= progressNoteInterval:
+			a.out.Notef("%d of %d faults tried", tried, planned)
+			noted = time.Now()
+		}
+		a.out.Progress(ops.Progress{What: "faults", Done: int64(tried), Total: int64(planned)})
+	}
+}
+
+// tortureResult is the report with --json.
+type tortureResult struct {
+	Passed  bool            `json:"passed"`
+	Runs    int             `json:"runs_passed"`
+	Planned int             `json:"faults_planned"`
+	Finding *tortureFinding `json:"finding"`
+	Untried []untriedSteps  `json:"untried,omitempty"`
+	Notes   []string        `json:"notes,omitempty"`
+}
+
+type tortureFinding struct {
+	Problem     torture.Problem `json:"problem"`
+	Records     []jsonRecord    `json:"records,omitempty"`
+	CheckError  string          `json:"check_error,omitempty"`
+	Fault       string          `json:"fault"`
+	Description string          `json:"fault_description"`
+	Requests    []string        `json:"requests"`
+	Cause       string          `json:"likely_cause"`
+	Replay      string          `json:"replay"`
+	Log         string          `json:"service_output,omitempty"`
+}
+
+type untriedSteps struct {
+	Request torture.Step `json:"request"`
+	Name    string       `json:"name,omitempty"`
+	Marks   []int64      `json:"at"`
+}
+
+func (a *app) printTortureReport(report *torture.Report) error {
+	result := tortureResult{Passed: report.Finding == nil, Runs: report.Passed, Planned: report.Planned, Notes: report.Notes}
+	for _, u := range report.Untried {
+		result.Untried = append(result.Untried, untriedSteps{u.Step, u.Name, u.Marks})
+	}
+	var replay string
+	var verdict error
+	if f := report.Finding; f != nil {
+		replay, verdict = replayCommand(a.args, f.Fault), errFinding
+		result.Finding = &tortureFinding{
+			Problem: f.Problem, CheckError: f.CheckError, Fault: f.Fault.String(), Description: f.Fault.Describe(),
+			Requests: f.Requests, Cause: f.Cause, Replay: replay, Log: f.Log,
+		}
+		for _, r := range f.Records {
+			result.Finding.Records = append(result.Finding.Records, toJSON(r.Topic, new(ops.RecordOf(&r))))
+		}
+	}
+
+	if a.out.json {
+		return errors.Join(a.out.result(result, ""), verdict)
+	}
+	for _, line := range report.Lines(replay) {
+		if err := a.out.textf("%s", line); err != nil {
+			return err
+		}
+	}
+	return verdict
+}
+
+// replayCommand returns the command line args with --only for a fault.
+func replayCommand(args []string, fault torture.Fault) string {
+	own := ownArgs(args)
+	only := []string{"--only", fault.String()}
+	if slices.ContainsFunc(own, func(arg string) bool { return arg == "--only" || strings.HasPrefix(arg, "--only=") }) {
+		only = nil
+	}
+	words := slices.Concat([]string{"runnel"}, own, only, args[len(own):])
+	for i, word := range words {
+		words[i] = torture.ShellWord(word)
+	}
+	return strings.Join(words, " ")
+}

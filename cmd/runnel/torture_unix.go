@@ -1,0 +1,26 @@
+//go:build unix
+
+package main
+
+import (
+	"os/exec"
+	"strings"
+	"syscall"
+
+	"github.com/runnelmq/runnel/internal/torture"
+)
+
+// startTree starts a command in a process group of its own, and returns the function that kills that group.
+func startTree(cmd *exec.Cmd) (kill func(), _ error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	dieWithParent(cmd.SysProcAttr)
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	return func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }, nil // the group may be gone
+}
+
+// shellCommand returns the command for a line of the shell, with dir in place of {dir}.
+func shellCommand(line, dir string) *exec.Cmd {
+	return exec.Command("/bin/sh", "-c", strings.ReplaceAll(line, "{dir}", torture.ShellWord(dir)))
+}
