@@ -4,7 +4,7 @@
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
   fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
-  command flink jitter torture leakprofile jsonv2 install allsystems architectures wine packaging fuzzing)
+  command flink jitter torture services leakprofile jsonv2 install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
 
@@ -69,6 +69,15 @@ step_jitter() {
 # Each kind of correct program runs 100 000 times.
 step_torture() {
   .ci/jitter -v -timeout 0 ./stream/streamtest -run TestTortureRaisesNoFalseAlarm -long -scale "$(size 5000 5)" | require_tests
+}
+
+# Correct and wrong services on six clients, beside two processes that keep the cores busy.
+step_services() {
+  local dir=${XDG_CACHE_HOME:-$HOME/.cache}/runnel-clients
+  stream/wire/interop/install.sh "$dir"
+  cd stream/wire/interop
+  verbose -count=1 -run TestTorture -clients "$dir" -torture -torture.tries "$(size 20 1)" -torture.runs "$(size 1000 1)" \
+    -torture.busy "$(size 2 0)"
 }
 
 step_fuzzing() {

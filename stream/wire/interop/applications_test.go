@@ -42,7 +42,7 @@ func TestApplications(t *testing.T) {
 	}
 	for _, name := range applicationNames {
 		t.Run(name, func(t *testing.T) {
-			classPath := buildApplication(t, name)
+			classPath := buildApplication(t, name, "Numbering.java")
 			engine := newEngineProcess(t)
 			disturbApplication(t, classPath, engine.address(), func() {
 				engine.kill()
@@ -76,13 +76,13 @@ func disturbApplication(t *testing.T, classPath, broker string, replaceEngine fu
 	numbers.await(ctx)
 }
 
-// buildApplication fetches the jars of testdata/name, compiles its program, and returns the class path.
-func buildApplication(t *testing.T, name string) string {
+// buildApplication fetches the jars of testdata/name, compiles a program there, and returns the class path.
+func buildApplication(t *testing.T, name, program string) string {
 	dir, source := t.TempDir(), filepath.Join("testdata", name)
 	classPath := dir + string(os.PathListSeparator) + filepath.Join(dir, "*")
 	runCommand(t, "mvn", "-B", "-q", "-f", filepath.Join(source, "pom.xml"), "-DoutputDirectory="+dir,
 		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies")
-	runCommand(t, "javac", "-proc:none", "-cp", classPath, "-d", dir, filepath.Join(source, "Numbering.java"))
+	runCommand(t, "javac", "-proc:none", "-cp", classPath, "-d", dir, filepath.Join(source, program))
 	return classPath
 }
 

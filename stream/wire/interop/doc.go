@@ -7,6 +7,7 @@
 //	go test -run Clients/sarama/static   one scenario of one client
 //	go test -broker HOST:PORT            against a real broker
 //	go test -run Applications -applications   Flink and Kafka Streams, while the engine is killed
+//	go test -run Torture -torture -clients DIR   streamtest.TortureService and runnel torture, on correct and wrong services
 //	go test -run Takeover -minio -applications   those and the Go clients, while instances take over a copy in MinIO
 //
 // A real broker must be a single node with id 1 that creates topics on demand. The run leaves topics, groups and

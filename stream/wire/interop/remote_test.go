@@ -40,7 +40,7 @@ func TestTakeoverUnderApplications(t *testing.T) {
 	}
 	for _, name := range applicationNames {
 		t.Run(name, func(t *testing.T) {
-			classPath := buildApplication(t, name)
+			classPath := buildApplication(t, name, "Numbering.java")
 			eachTakeover(t, func(t *testing.T, d *deployment, takeOver func()) {
 				disturbApplication(t, classPath, d.address(), takeOver)
 			})
