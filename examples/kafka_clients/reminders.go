@@ -1,5 +1,5 @@
-// Package reminders is ordinary franz-go code that knows nothing of Runnel: a consumer, and a worker of a share group.
-// Its tests run both on an engine in memory and in virtual time:
+// Package reminders is ordinary franz-go code that knows nothing of Runnel: a consumer, a worker of a share group, and a service that
+// turns orders into invoices. Its tests need no cluster:
 //
 //	go test -v ./examples/kafka_clients
 package reminders
