@@ -82,7 +82,7 @@ func readReadme(t *testing.T) readme {
 		}
 		return found
 	}
-	code := find("README.md", "go blocks", "(?s)```go\n(.+?)```", 4)
+	code := find("README.md", "go blocks", "(?s)```go\n(.+?)```", 5)
 	scripts := find(installPage, "sh blocks", "(?s)```sh\n(.+?)```", 3)
 	steps := commands(scripts[0])
 	return readme{
