@@ -252,7 +252,7 @@ func (c *campaign) try(ctx context.Context, b *baseline, fault Fault) (a attempt
 		}
 		a.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))
 		// The number of some steps varies, such as those that flush a buffer. The last of them then stands in.
-		if reached := res.levels[fault.Series]; reached > 0 && c.config.Only == nil && res.isRight(b, &c.config) {
+		if reached := res.levels[fault.Series]; reached > 0 && c.config.Only == nil && res.isRight(&c.config) {
 			fault.Mark = reached
 		}
 	}
@@ -271,21 +271,21 @@ func (res *result) withExit(err error) error {
 }
 
 // isRight reports whether a run has the right output, or has passed the check.
-func (res *result) isRight(b *baseline, config *Config) bool {
+func (res *result) isRight(config *Config) bool {
 	if config.HasCheck {
 		return res.checkErr == nil
 	}
-	d := res.output.differenceFrom(b.output)
+	d := res.difference
 	return d.isEmpty() || (!config.ExactlyOnce && len(d.missing) == 0)
 }
 
 // judge returns nil if a run whose fault has fired is right.
 func (c *campaign) judge(ctx context.Context, b *baseline, fault Fault, res *result) (*Finding, error) {
-	if res.isRight(b, &c.config) {
+	if res.isRight(&c.config) {
 		return nil, nil
 	}
 	// An output with the time in it can be equal in two runs that start together. So new records call for another clean run.
-	if d := res.output.differenceFrom(b.output); len(d.foreign) > 0 && !c.config.HasCheck {
+	if len(res.difference.foreign) > 0 && !c.config.HasCheck {
 		again, err := c.executeClean(ctx)
 		if err != nil {
 			return nil, err

@@ -21,7 +21,7 @@ func newFinding(config *Config, b *baseline, fault Fault, res *result) *Finding 
 	q := &inquiry{result: res, config: config, fault: fault}
 	q.struck = res.events[slices.IndexFunc(res.events, func(e *event) bool { return e.isFault })]
 	f := &Finding{Fault: fault, Log: res.log}
-	d := res.output.differenceFrom(b.output)
+	d := res.difference
 	isStuck := res.ending != endFinished && (!res.hasCommitted || res.ending == endRestless) &&
 		(sum(b.committed) > 0 || res.ending != endIdle)
 	switch {
@@ -68,14 +68,10 @@ func (q *inquiry) find(matches func(*event) bool) []*event {
 	return slices.DeleteFunc(slices.Clone(q.events), func(e *event) bool { return !matches(e) })
 }
 
-func (q *inquiry) isAfter(a, b *event) bool {
-	return slices.Index(q.events, a) > slices.Index(q.events, b)
-}
-
 // commitAround returns the first commit of an event's instance after the event, or else its last before it, or nil.
 func (q *inquiry) commitAround(e *event) (commit *event, isLater bool) {
 	for _, commit = range q.find(func(c *event) bool { return c.isCommit() && c.instance == e.instance }) {
-		if isLater = q.isAfter(commit, e); isLater {
+		if isLater = commit.index > e.index; isLater {
 			break
 		}
 	}

@@ -46,8 +46,9 @@ const (
 // supervisor is the state of supervise.
 type supervisor struct {
 	*run
-	readAfter int           // run.changes when the status was read
-	readAt    time.Duration // by the clock
+	seenChanges int           // run.changes at the last tick
+	readAfter   int           // run.changes when the status was read
+	readAt      time.Duration // by the clock
 	// nextCheck is the rest at which the check is called next, unless run.activities is no longer checkedAfter.
 	nextCheck     time.Duration
 	checkedAfter  int
@@ -78,12 +79,15 @@ func (r *run) supervise() (ending, error) {
 	return endRestless, nil
 }
 
-// refreshStatus reads the status after a change. It also does so each second, since a transaction can time out without a request.
+// refreshStatus reads the status when a series of changes has ended, since that takes time with a large output. It also does so each
+// second, since a transaction can time out without a request.
 func (s *supervisor) refreshStatus() error {
 	s.mu.Lock()
 	changes := s.changes
 	s.mu.Unlock()
-	if changes == s.readAfter && s.clock.now() < s.readAt+time.Second {
+	isChanging := changes != s.seenChanges
+	s.seenChanges = changes
+	if (isChanging || changes == s.readAfter) && s.clock.now() < s.readAt+time.Second {
 		return nil
 	}
 	status, err := s.readStatus()
@@ -123,14 +127,14 @@ func (s *supervisor) decide() ending {
 
 // decideByResult ends a run after its fault if the output decides it, and sets mayCheckEarly. mu is held.
 func (s *supervisor) decideByResult() ending {
-	settle := settleTime + 2*s.baseline.lateness
+	settle := settleTime + s.baseline.writeDelay
 	isSettled := s.isReading && s.rest() >= settle && (s.isFinished() || s.rest() >= idleTime)
 	if s.config.HasCheck {
 		s.mayCheckEarly = isSettled && !s.hasCheckHung
 		return notEnded
 	}
 
-	d := s.status.output.differenceFrom(s.baseline.output)
+	d := s.status.difference
 	switch {
 	case s.config.ExactlyOnce && len(d.repeated) > 0:
 		return endFinished
@@ -152,7 +156,7 @@ func (r *run) finalRest() time.Duration {
 	if r.victim != nil && r.victim.isAlive() { // it may still have the record in its memory
 		rest = max(rest, retryTime)
 	}
-	return rest + 2*r.baseline.lateness
+	return rest + r.baseline.writeDelay
 }
 
 // idleRest returns the rest after which a run ends although the service has not finished. mu is held.

@@ -32,6 +32,7 @@ type Instance struct {
 	members      map[member]bool
 	txnIDs       map[string]bool
 	hasConnected bool
+	hasJoined    bool // it has asked to join a group
 	isPaused     bool
 	hasReturned  bool          // from Service.Run
 	isCleared    bool          // its members and transactions are gone

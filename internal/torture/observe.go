@@ -18,8 +18,8 @@ type habits struct {
 	committed map[stream.TopicPartition]int64
 	// commitDelay is the longest rest that a commit has ended.
 	commitDelay time.Duration
-	// lateness is the longest rest that a write has ended although all input was committed.
-	lateness time.Duration
+	// writeDelay is the longest rest that a record of the output or a call of Do has ended.
+	writeDelay time.Duration
 }
 
 // isUnacknowledged reports whether the steps of a series are Produce requests with acks=0.
@@ -34,7 +34,7 @@ func (h habits) merge(other habits) habits {
 		unacknowledged: slices.Concat(h.unacknowledged, other.unacknowledged),
 		committed:      map[stream.TopicPartition]int64{},
 		commitDelay:    max(h.commitDelay, other.commitDelay),
-		lateness:       max(h.lateness, other.lateness),
+		writeDelay:     max(h.writeDelay, other.writeDelay),
 	}
 	for tp, offset := range h.committed {
 		merged.committed[tp] = min(offset, other.committed[tp])
@@ -91,9 +91,13 @@ func (r *run) noteArrival(in *Instance, e *event) Kind {
 	}
 
 	raised := r.raiseLevels(e)
-	isRepeat := len(raised) == 0 && (e.step == stepCommit || e.step == stepEndTxn && e.request.IsCommit)
-	if !isRepeat { // some clients commit the same offsets at each interval
+	// Some clients commit the same offsets at each interval, which would crowd out the other events.
+	isRoutine := e.step == stepCommit && len(raised) == 0 && r.lastCommit != nil && r.lastCommit.outcome == succeeded
+	if !isRoutine {
 		r.trace(in, e)
+	}
+	if e.step == stepCommit {
+		r.lastCommit = e
 	}
 	if len(raised) > 0 {
 		r.noteProgress(e)
@@ -119,9 +123,8 @@ func (r *run) noteRequest(in *Instance, request intercept.Request) {
 		r.isReading = true
 		r.noteActivity()
 	}
-	if joins(request) && !slices.Contains(r.joiners, in) {
-		r.joiners = append(r.joiners, in)
-		r.habits.joinsGroup = true
+	if joins(request) {
+		in.hasJoined, r.habits.joinsGroup = true, true
 	}
 	namesInput := slices.ContainsFunc(request.Topics, r.isInput)
 	if r.group == "" && namesInput && len(request.Groups) == 1 {
@@ -195,8 +198,8 @@ func (r *run) noteProgress(e *event) {
 	case e.step != stepProduce && e.step != stepDo:
 		r.habits.commitDelay = max(r.habits.commitDelay, r.rest())
 		r.exitsInARow = 0
-	case r.status.hasCommitted:
-		r.habits.lateness = max(r.habits.lateness, r.rest())
+	default:
+		r.habits.writeDelay = max(r.habits.writeDelay, r.rest())
 	}
 	r.noteActivity()
 }
@@ -232,12 +235,14 @@ func (r *run) noteOutcome(in *Instance, e *event, answer intercept.Answer, isAns
 	}
 }
 
-// endFault notes that the fault has done all that it does.
-func (r *run) endFault() {
+// endStep notes the end of a step, and with it that of a fault which has come there.
+func (r *run) endStep(e *event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.phase = afterFault
-	r.noteActivity()
+	if e.isFault {
+		r.phase = afterFault
+		r.noteActivity()
+	}
 }
 
 // noteExit notes that an instance has ended by itself. mu is held.
@@ -274,6 +279,7 @@ func (r *run) rest() time.Duration { return r.clock.now() - r.lastActive }
 
 // trace adds an event. mu is held.
 func (r *run) trace(in *Instance, e *event) {
+	e.index = len(r.events)
 	e.at, e.instance = time.Since(r.began), in.number
 	r.events = append(r.events, e)
 }

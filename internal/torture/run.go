@@ -43,8 +43,7 @@ type run struct {
 	misfire error     // why a fault that has begun does not count
 
 	instances   []*Instance
-	joiners     []*Instance // those that have asked to join a group
-	exitsInARow int         // since the last new commit
+	exitsInARow int // since the last new commit
 	lastExit    error
 	// isReading says that an instance has fetched since the last crash. Until then, a rest only means that the service is starting.
 	isReading bool
@@ -54,7 +53,8 @@ type run struct {
 	changes                 int           // counts what may have changed the status
 
 	highestOffsets map[offsetKey]int64
-	sentInTxns     int64 // records and offsets
+	sentInTxns     int64  // records and offsets
+	lastCommit     *event // the last OffsetCommit
 }
 
 // observations are what is kept of a run for its result.

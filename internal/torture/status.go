@@ -12,8 +12,9 @@ import (
 
 // status is what the engine of a run holds at one moment.
 type status struct {
-	output    multiset
-	committed map[stream.TopicPartition]int64 // by the group, in the input
+	output     multiset
+	difference difference                      // from the output of the baseline, if there is one
+	committed  map[stream.TopicPartition]int64 // by the group, in the input
 	// hasCommitted says that the group has committed all input, or as much of it as in the clean runs.
 	hasCommitted bool
 	hasOpenTxn   bool
@@ -42,6 +43,9 @@ func (r *run) readStatus() (s status, err error) {
 		return s, fmt.Errorf("read the output: %w", err)
 	}
 	s.output = newMultiset(records, r.config.Ignore)
+	if r.baseline != nil {
+		s.difference = s.output.differenceFrom(r.baseline.output)
+	}
 	return s, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -25,6 +24,7 @@ func (in *Instance) Do(change func()) error {
 	defer in.steps.Done()
 	e := &event{step: stepDo}
 	kind := in.run.noteArrival(in, e)
+	defer in.run.endStep(e)
 	if !in.strikeBefore(kind) {
 		return ErrCrashed
 	}
@@ -71,6 +71,7 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 
 	e := &event{step: stepOf(x.Kind), request: x.Request}
 	kind := in.run.noteArrival(in, e)
+	defer in.run.endStep(e)
 	if !in.strikeBefore(kind) {
 		return intercept.ErrDisconnect
 	}
@@ -137,9 +138,6 @@ func (in *Instance) strikeBefore(kind Kind) bool {
 	case Zombie:
 		in.outliveTakeover()
 	}
-	if kind != "" && !in.isAlive() {
-		r.endFault()
-	}
 	return in.isAlive()
 }
 
@@ -150,9 +148,6 @@ func (in *Instance) strikeAfter(kind Kind, e *event, answer intercept.Answer) bo
 	}
 	isAnswered := in.isAlive() && kind != LostResponse
 	in.run.noteOutcome(in, e, answer, isAnswered)
-	if kind != "" {
-		in.run.endFault()
-	}
 	return isAnswered
 }
 
@@ -204,16 +199,13 @@ func (in *Instance) startSecond() *Instance {
 		r.fail(err)
 		return nil
 	}
-	hasJoined := false
-	in.waitUntil(r.config.Patience, func() bool {
-		hasJoined = slices.Contains(r.joiners, second)
-		return hasJoined || !second.isAlive()
-	})
+	// The first instance may give up its request and exit meanwhile. The second then carries on alone.
+	second.waitUntil(r.config.Patience, func() bool { return second.hasJoined })
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.noteActivity()
-	if !hasJoined {
+	if !second.hasJoined {
 		r.misfire = errNoSecondInstance
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 
 // event is a step of the service, or something that the run has done to it. run.mu guards it.
 type event struct {
+	index    int           // among the events of its run
 	at       time.Duration // since the run began
 	instance int
 

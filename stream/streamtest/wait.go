@@ -82,8 +82,14 @@ func SetWaitLimit(t testing.TB, limit time.Duration) {
 	if limit <= 0 {
 		t.Fatalf("streamtest: the wait limit is %v, and must be above 0", limit)
 	}
-	ownLimits.Store(t.Name(), limit)
-	t.Cleanup(func() { ownLimits.Delete(t.Name()) })
+	earlier, hadLimit := ownLimits.Swap(t.Name(), limit) // the test inside a bubble has the name of the one outside
+	t.Cleanup(func() {
+		if hadLimit {
+			ownLimits.Store(t.Name(), earlier)
+		} else {
+			ownLimits.Delete(t.Name())
+		}
+	})
 }
 
 // waitLimitOf returns the limit that SetWaitLimit has set for t or the nearest test above it, or else waitLimit.
