@@ -95,8 +95,8 @@ func (x *Exchange) Serve() (Answer, error) {
 // would then stand still. A delay of the others could stop it too, since franz-go holds a mutex during the requests of a group.
 const refusalDelay = 10 * time.Millisecond
 
-// Refuse makes the response that refuses the request with an error code, and keeps it for Send. If topic is not empty, and the request
-// has a result for each topic, only that topic is refused, and the others take effect.
+// Refuse makes the response that refuses the request with an error code, and keeps it for Send. If topic is not empty, the most common
+// kinds of request refuse only that topic, and serve the others.
 //
 // For a Produce with acks=0 it returns ErrDisconnect, since Kafka tells such a producer of an error by closing the connection.
 func (x *Exchange) Refuse(code Code, topic string) (err error) {

@@ -24,6 +24,10 @@ func refuse(conn Conn, req kmsg.Request, code Code, topic string) (kmsg.Response
 		return refuseFetch(conn, req, code, isRefused)
 	case *kmsg.MetadataRequest:
 		return refuseMetadata(conn, req, code, isRefused)
+	case *kmsg.OffsetFetchRequest:
+		if slices.Contains(offsetErrors, kerr.ErrorForCode(int16(code))) {
+			return refuseOffsets(conn, req, code, isRefused)
+		}
 	}
 	if !slices.Contains(refusedByTopic, kmsg.Key(req.Key())) {
 		return refusalOf(req, code), nil
@@ -103,6 +107,10 @@ func refuseFetch(conn Conn, req *kmsg.FetchRequest, code Code, isRefused func(to
 
 // refuseMetadata refuses topics of a Metadata request. The response still names the broker, as Kafka's does.
 func refuseMetadata(conn Conn, req *kmsg.MetadataRequest, code Code, isRefused func(topic string) bool) (kmsg.Response, error) {
+	others := withTopics(conn, req, func(name string) bool { return !isRefused(name) })
+	if _, err := conn.Serve(others); err != nil { // this may create them
+		return nil, err
+	}
 	req.AllowAutoTopicCreation = false
 	served, err := conn.Serve(req)
 	if err != nil {
@@ -112,6 +120,38 @@ func refuseMetadata(conn Conn, req *kmsg.MetadataRequest, code Code, isRefused f
 	for i, t := range resp.Topics {
 		if isRefused(textOf(reflect.ValueOf(t.Topic))) {
 			resp.Topics[i].ErrorCode, resp.Topics[i].Partitions = int16(code), nil
+		}
+	}
+	return resp, nil
+}
+
+// offsetErrors are the errors of an OffsetFetch that Kafka gives to a partition. The others are those of the whole group.
+var offsetErrors = []error{kerr.UnstableOffsetCommit, kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID}
+
+// refuseOffsets refuses partitions of an OffsetFetch.
+func refuseOffsets(conn Conn, req *kmsg.OffsetFetchRequest, code Code, isRefused func(topic string) bool) (kmsg.Response, error) {
+	served, err := conn.Serve(req)
+	if err != nil {
+		return nil, err
+	}
+	refused := func(partition int32) kmsg.OffsetFetchResponseTopicPartition {
+		return kmsg.OffsetFetchResponseTopicPartition{Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(""), ErrorCode: int16(code)}
+	}
+	resp := served.(*kmsg.OffsetFetchResponse)
+	for _, t := range resp.Topics { // before version 8
+		for i, p := range t.Partitions {
+			if isRefused(t.Topic) {
+				t.Partitions[i] = refused(p.Partition)
+			}
+		}
+	}
+	for _, g := range resp.Groups {
+		for _, t := range g.Topics {
+			for i, p := range t.Partitions {
+				if isRefused(topicName(conn, t.Topic, t.TopicID)) {
+					t.Partitions[i] = kmsg.OffsetFetchResponseGroupTopicPartition(refused(p.Partition))
+				}
+			}
 		}
 	}
 	return resp, nil

@@ -15,7 +15,7 @@ type Witness struct {
 	mu       sync.Mutex
 	evidence Evidence
 	conns    map[*Conn]bool  // those that are open
-	waiting  map[string]bool // the client ids that have sent a Produce which asks for a response
+	waiting  map[string]bool // the client ids that have had a connection in RoleWaiting
 }
 
 // Evidence is what Kafka clients have done.
@@ -26,6 +26,8 @@ type Evidence struct {
 	Written map[string]int
 	// Refused has the error of each topic whose last batch was refused.
 	Refused map[string]error
+	// Closed is why the server has last closed a connection, such as a failed login. It is nil if there has been no such error.
+	Closed error
 	// Reads has the partitions that a client has fetched.
 	Reads map[kafka.TopicPartition]Reads
 	// Groups has the groups that a client has joined, or has committed for.
@@ -48,7 +50,8 @@ func (r Reads) HasDelivered(offset int64) bool {
 
 // Group is what Kafka clients have done in one group.
 type Group struct {
-	Topics []string // those that a member has subscribed to or has committed in, sorted
+	Subscribed []string // the topics that a member has subscribed to, sorted
+	Topics     []string // those, and the topics in which a client has committed
 	// JoinedWithout lists the topics of the last subscription that did not exist at that time.
 	JoinedWithout []string
 	Commits       int   // requests, with those that were refused
@@ -64,7 +67,7 @@ func (w *Witness) Evidence() Evidence {
 	for tp, r := range reads {
 		reads[tp] = Reads{r.Lowest, slices.Clone(r.spans)}
 	}
-	return Evidence{maps.Clone(e.Missing), maps.Clone(e.Written), maps.Clone(e.Refused), reads, maps.Clone(e.Groups)}
+	return Evidence{maps.Clone(e.Missing), maps.Clone(e.Written), maps.Clone(e.Refused), e.Closed, reads, maps.Clone(e.Groups)}
 }
 
 // MayHaveUnreadRecords reports whether a client may have finished a call that produces, although the server has not read its records yet.
@@ -73,29 +76,30 @@ func (w *Witness) MayHaveUnreadRecords() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for c := range w.conns {
-		// Most clients keep one connection only for metadata. It does not count once that client has shown that it waits.
-		if c.role == roleNew || c.role == roleUnacknowledged || (c.role == roleMetadata && !w.waiting[c.clientID]) {
+		// Most clients keep one connection only for metadata. It does not count once that client has used another.
+		if c.role == RoleNew || c.role == RoleUnacknowledged || (c.role == RoleMetadata && !w.waiting[c.clientID]) {
 			return true
 		}
 	}
 	return false
 }
 
-// role is what a connection has been used for. It only rises.
-type role int8
+// Role is what a connection has been used for. It only rises.
+type Role int8
 
+// These are the roles, in their order.
 const (
-	roleNew            role = iota // at most a handshake
-	roleMetadata                   // only Metadata since then
-	roleWaiting                    // requests that have a response
-	roleUnacknowledged             // a Produce with acks=0
+	RoleNew            Role = iota // at most a handshake
+	RoleMetadata                   // only Metadata since then, by a client that may also produce there
+	RoleWaiting                    // other requests that have a response
+	RoleUnacknowledged             // a Produce with acks=0
 )
 
 // Conn reports the requests of one connection. All methods of a nil Conn do nothing.
 type Conn struct {
 	w        *Witness
 	clientID string
-	role     role
+	role     Role
 }
 
 // Connect notes a new connection. It returns nil if w is nil.
@@ -131,26 +135,17 @@ func (c *Conn) Close() {
 	c.note(func(*Evidence) { delete(c.w.conns, c) })
 }
 
-// Asked notes a request other than a Produce or a handshake.
-func (c *Conn) Asked(clientID string, isMetadata bool) {
-	c.note(func(*Evidence) {
-		c.clientID = clientID
-		if isMetadata {
-			c.role = max(c.role, roleMetadata)
-		} else {
-			c.role = max(c.role, roleWaiting)
-		}
-	})
+// Failed notes the error for which the server closes the connection.
+func (c *Conn) Failed(err error) {
+	c.note(func(e *Evidence) { e.Closed = err })
 }
 
-// Produced notes a Produce request.
-func (c *Conn) Produced(clientID string, isAcknowledged bool) {
+// Used notes a request that gives the connection at least this role.
+func (c *Conn) Used(clientID string, role Role) {
 	c.note(func(*Evidence) {
-		if isAcknowledged {
-			c.role = max(c.role, roleWaiting)
+		c.clientID, c.role = clientID, max(c.role, role)
+		if role == RoleWaiting {
 			put(&c.w.waiting, clientID, true)
-		} else {
-			c.role = roleUnacknowledged
 		}
 	})
 }
@@ -193,7 +188,8 @@ func (c *Conn) Fetched(tp kafka.TopicPartition, start, end int64) {
 func (c *Conn) Subscribed(group string, topics, missing []string) {
 	c.note(func(e *Evidence) {
 		g := e.Groups[group]
-		g.Topics, g.JoinedWithout = union(g.Topics, topics), missing
+		g.Subscribed, g.Topics = union(g.Subscribed, topics), union(g.Topics, topics)
+		g.JoinedWithout = missing
 		put(&e.Groups, group, g)
 	})
 }

@@ -43,7 +43,7 @@ type conn struct {
 	clientHost string             // in Kafka's form: "/127.0.0.1"
 	host       string             // the address to advertise
 	port       int32
-	software   string // from ApiVersions, if it is a name that share sessions look for
+	software   string // from ApiVersions, if it is franz-go or Runnel's client on top of it
 
 	advertise string // that of its listener; "": the address at which the connection has arrived
 
@@ -97,10 +97,14 @@ func (c *conn) serve() {
 	for err == nil {
 		err = c.serveRequest()
 	}
-	_, lost := errors.AsType[*net.OpError](err)
+	op, lost := errors.AsType[*net.OpError](err)
+	if lost && op.Op == "remote error" { // an alert of TLS, as for a certificate that the client does not trust
+		c.witness.Failed(err)
+	}
 	isIntended := err == io.EOF || errors.Is(err, intercept.ErrDisconnect)
 	if c.ctx.Err() == nil && !isIntended && (!lost || errors.Is(err, os.ErrDeadlineExceeded)) {
 		c.warn("closing Kafka connection", "remote", nc.RemoteAddr(), "error", *errorMessage(err))
+		c.witness.Failed(err)
 	}
 	_ = c.flush() // earlier requests keep their answers
 }
@@ -296,6 +300,7 @@ func (c *conn) handle(h header, body []byte) error {
 	if !c.auth.permits(h.key) {
 		return errors.New("the client has not authenticated")
 	}
+	c.witnessRole(h.key)
 	if h.key == keeper.APIKey {
 		return c.queueCall(h, body)
 	}

@@ -195,3 +195,32 @@ func TestInterceptedResponsesAreUnchanged(t *testing.T) {
 		}
 	})
 }
+
+// An error of a topic stands at its partitions in an OffsetFetch, and a refused topic is the only one that Metadata does not create.
+func TestRefusalsInAServedResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o Options
+		hidden.Of(&o).Interceptor = refusing(kerr.TopicAuthorizationFailed, "a")
+		eng := kit.Must(stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}}))(t)
+		defer eng.Close()
+		c := connect(t, kit.Must(Serve(eng, nil, &o))(t))
+		code := kerr.TopicAuthorizationFailed.Code
+
+		topics := call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{
+			Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("a")}, {Topic: new("b")}},
+		}).Topics
+		kit.Eq(t, "codes", []int16{topics[0].ErrorCode, topics[1].ErrorCode}, []int16{code, 0})
+		kit.Eq(t, "topics that exist", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
+
+		for version, want := range map[int16]string{7: "/Topics/Partitions", 9: "/Groups/Topics/Partitions"} {
+			resp := call[kmsg.Response](c, &kmsg.OffsetFetchRequest{
+				Version: version, Group: "g",
+				Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "a", Partitions: []int32{0}}, {Topic: "b", Partitions: []int32{0}}},
+				Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", Topics: []kmsg.OffsetFetchRequestGroupTopic{
+					{Topic: "a", Partitions: []int32{0}}, {Topic: "b", Partitions: []int32{0}},
+				}}},
+			})
+			kit.Eq(t, "places", placesOf(reflect.ValueOf(resp), "", code), []string{want})
+		}
+	})
+}

@@ -147,7 +147,7 @@ func (c *conn) produce(h header, body []byte) error {
 		c.witnessBatch(p, b, err)
 		b.records = nil
 	}
-	c.witness.Produced(c.clientID, p.acks != 0)
+	c.witnessProduce(p)
 	p.resp.ThrottleMillis = c.throttle(&c.produceQuota, len(body))
 	if p.acks == 0 {
 		p.free()

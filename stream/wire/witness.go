@@ -8,26 +8,47 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/internal/witness"
 )
 
 // This file reports to the witness of a test's engine. Without one, each function returns at once.
 
-// witnessRequest reports a request that has been handled. Produce and Fetch have their own functions.
+// witnessRole reports the kind of a request that has arrived. A Produce has no role yet, since its acks decide.
+func (c *conn) witnessRole(key int16) {
+	switch kmsg.Key(key) {
+	case kmsg.Produce, kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
+	case kmsg.Metadata:
+		role := witness.RoleMetadata
+		if c.software != "" { // franz-go has other connections for Produce
+			role = witness.RoleWaiting
+		}
+		c.witness.Used(c.clientID, role)
+	default:
+		c.witness.Used(c.clientID, witness.RoleWaiting)
+	}
+}
+
+// witnessProduce reports a Produce request that has been handled.
+func (c *conn) witnessProduce(call *produceCall) {
+	role := witness.RoleWaiting
+	if call.acks == 0 {
+		role = witness.RoleUnacknowledged
+	}
+	c.witness.Used(c.clientID, role)
+}
+
+// witnessRequest reports a request that has been handled. Produce, Fetch and commits have their own functions.
 func (c *conn) witnessRequest(req kmsg.Request, resp kmsg.Response) {
 	if c.witness == nil {
 		return
 	}
 	switch req := req.(type) {
-	case *kmsg.ApiVersionsRequest, *kmsg.SASLHandshakeRequest, *kmsg.SASLAuthenticateRequest:
-		return // every connection begins with these
 	case *kmsg.MetadataRequest:
-		c.witness.Asked(c.clientID, true)
 		for _, t := range resp.(*kmsg.MetadataResponse).Topics {
 			if t.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 				c.witness.Missed(orEmpty(t.Topic))
 			}
 		}
-		return
 	case *kmsg.JoinGroupRequest:
 		if len(req.Protocols) > 0 {
 			subscription, _ := group.ParseSubscription(req.Protocols[0].Metadata) // another kind of group has no topics
@@ -38,7 +59,6 @@ func (c *conn) witnessRequest(req kmsg.Request, resp kmsg.Response) {
 			c.witnessSubscription(req.Group, req.SubscribedTopicNames)
 		}
 	}
-	c.witness.Asked(c.clientID, false)
 }
 
 func (c *conn) witnessSubscription(group string, topics []string) {
@@ -80,7 +100,6 @@ func (c *conn) witnessFetch() {
 	if c.witness == nil {
 		return
 	}
-	c.witness.Asked(c.clientID, false)
 	for i := range c.fetcher.parts {
 		if p := &c.fetcher.parts[i]; p.err == nil {
 			c.witness.Fetched(p.p.TopicPartition(), p.offset, p.offset)
