@@ -61,6 +61,10 @@ func cluesOf(c stream.Client, group string) string {
 		return ""
 	}
 
+	if d.Closed != nil {
+		reason := strings.ReplaceAll(d.Closed.Error(), "wire.Options.TLS is not set", "the broker has no streamtest.WithTLS")
+		d.notef("A connection has failed: %s.", reason)
+	}
 	d.examineTopics()
 	groups := slices.Sorted(maps.Keys(d.Groups))
 	switch {

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -68,6 +70,10 @@ func TestFailureSaysWhy(t *testing.T) {
 			},
 			`The last write to "out" was refused`,
 		},
+		"TLS for a broker without": {
+			func(f kafkaFixture) { f.poll(f.member(kgo.Dialer(streamtest.NewCertificate(f).Dialer(f.Dial)))) },
+			"A connection has failed: the client uses TLS, but the broker has no streamtest.WithTLS.",
+		},
 		"a start at the end": {
 			func(f kafkaFixture) { f.poll(f.member(kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))) },
 			`The group "g" started at offset 3 of in-0`,
@@ -104,13 +110,15 @@ func TestAnyFailureHasClues(t *testing.T) {
 		trap := &cleanupTrap{TB: t}
 		f := kafkaFixture{t, streamtest.Kafka(trap, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))}
 		f.Watch(trap, produceToOut)
+		f.Delay(trap, streamtest.Match{Kind: "Produce"}, time.Second)
 		c := f.client(kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("otu"))
 		kit.Check(t, f.produce(c, "a"))
 		c.Close()
 		for i := range trap.cleanups {
 			trap.cleanups[len(trap.cleanups)-1-i]()
 		}
-		kit.Contains(t, trap.log.String(), `1 to "otu"`, `the hook for Produce requests of topic "out" has never applied`)
+		kit.Contains(t, trap.log.String(), `1 to "otu"`, `the hook for Produce requests of topic "out" has never applied`,
+			"a hook has disturbed 1 of the Produce requests")
 	})
 }
 
@@ -138,19 +146,27 @@ func TestSetWaitLimit(t *testing.T) {
 	}
 	t.Run("limited", func(t *testing.T) {
 		streamtest.SetWaitLimit(t, 5*time.Second)
+		synctest.Test(t, func(t *testing.T) { streamtest.SetWaitLimit(t, time.Second) })
 		t.Run("inner", func(t *testing.T) { giveUp(t, "after 5s") })
 	})
 	giveUp(t, "after 24h0m0s")
 	failsWith(t, "must be above 0", func(t testing.TB) { streamtest.SetWaitLimit(t, 0) })
 }
 
-// ReadAll finds the record of a producer with acks=0, and does not wait for a producer that has waited itself.
+// ReadAll finds the record of a producer with acks=0, and does not wait for other clients.
 func TestReadAllWaitsOnlyForUnacknowledgedWrites(t *testing.T) {
 	for range 20 {
 		withKafka(t, func(f kafkaFixture) {
 			seen := internals.Broker(f.Engine).Injection.Witness
+			streamtest.Produce(f, f.Engine, "in", "a")
+			f.poll(f.member(kgo.SoftwareNameAndVersion("other", "1"), kgo.ClientID("reader")))
+			kit.Check(f, f.client(kgo.ClientID("admin")).Ping(f.Context()))
+			remote := kit.Must(cluster.Connect(f.Context(), []string{f.Addr}, &cluster.Options{Dial: f.Dial, FullQueues: true}))(f)
+			defer remote.Close()
+			kit.Must(remote.NewQueue(f.Context(), stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(f)
 			kit.Check(f, f.produce(f.client(), "a"))
-			kit.Eq(f, "waits after acks=all", seen.MayHaveUnreadRecords(), false)
+			synctest.Wait()
+			kit.Eq(f, "waits for consumers, or after acks=all", seen.MayHaveUnreadRecords(), false)
 
 			c := f.client(kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
 			kit.Check(f, f.produce(c, "b"))
@@ -176,6 +192,7 @@ func TestKafkaWithTLSAndOAuth(t *testing.T) {
 		conn := kit.Must(f.Dial(f.Context(), "tcp", f.Addr))(f)
 		defer conn.Close()
 		kit.Contains(f, fmt.Sprint(tls.Client(conn, &tls.Config{ServerName: "localhost"}).Handshake()), "certificate")
+		failsWith(f, "tls: bad certificate", func(t testing.TB) { streamtest.WaitRecords(t, f.Engine, "in", 1) })
 	}, streamtest.WithTLS(certificate))
 }
 
@@ -208,7 +225,31 @@ func TestAtLeastOnceWithKafkaClients(t *testing.T) {
 	}
 }
 
-// The same holds across the crash of Torture.
+// A Kafka client that only commits for a group of recorded consumers, or reads their topic for itself, changes no verdict.
+func TestAtLeastOnceBesideKafkaClients(t *testing.T) {
+	for reset, want := range map[stream.Reset]string{stream.ResetEarliest: "<nil>", stream.ResetLatest: `never got record "a"`} {
+		withKafka(t, func(f kafkaFixture) {
+			var h streamtest.History
+			c := h.Wrap(f.Engine)
+			streamtest.Produce(f, c, "in", "a")
+			streamtest.Produce(f, c, "out", "unread")
+			tool := f.client(kgo.ConsumeTopics("in"))
+			f.poll(tool)
+			commit := kmsg.NewPtrOffsetCommitRequest()
+			commit.Group, commit.Topics = "g", []kmsg.OffsetCommitRequestTopic{{
+				Topic: "out", TopicID: kit.Must(internals.Broker(f.Engine).Catalog.Topic("out"))(f).ID(),
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
+			}}
+			kit.Eq(f, "code", kit.Must(commit.RequestWith(f.Context(), tool))(f).Topics[0].Partitions[0].ErrorCode, 0)
+
+			config := stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: reset, MaxWait: time.Second}
+			kit.Must(kit.Must(c.NewConsumer(f.Context(), config))(f).Poll(f.Context(), 0))(f)
+			kit.Contains(f, fmt.Sprint(h.Check(f.Context(), c, streamtest.AtLeastOnce("g"))), want)
+		})
+	}
+}
+
+// AtLeastOnce passes a correct Kafka client across the crash of Torture.
 func TestExpectAtLeastOnceWithAKafkaClient(t *testing.T) {
 	streamtest.Torture(t, kit.Rounds(20, 200), func(t *streamtest.Trial[struct{}], c stream.Client) error {
 		streamtest.Produce(t, c, "in", "a", "b")

@@ -49,8 +49,8 @@ type Request struct {
 // Hook watches or disturbs requests, from the call that has returned it until Remove or the end of the test. It stays through Restart and
 // PowerCut. It is safe for concurrent use.
 //
-// Of the hooks that disturb, only the oldest that fits applies to a request. If the test fails, its output names the hooks that have
-// never applied.
+// Of the hooks that disturb, only the oldest that fits applies to a request. If the test fails, its output says how often each of
+// them has applied.
 type Hook struct {
 	set   *hooks
 	match Match
@@ -75,7 +75,7 @@ func (k *KafkaBroker) Watch(t testing.TB, m Match) *Hook {
 // Refuse answers requests with an error, in the place of the response where Kafka puts it. code is Kafka's name for the error. Producers
 // retry "NOT_ENOUGH_REPLICAS", for example, and give up at "TOPIC_AUTHORIZATION_FAILED".
 //
-// A refused request has no effect. If m has a Topic, and the request has a result for each topic, its other topics are
+// A refused request has no effect. If m has a Topic, the other topics of a Produce, a Fetch, a Metadata, a ListOffsets or a commit are
 // served. A Produce with acks=0 has no response, so its connection is closed, as on Kafka.
 func (k *KafkaBroker) Refuse(t testing.TB, m Match, code string) *Hook {
 	t.Helper()
@@ -140,8 +140,12 @@ func (k *KafkaBroker) addHook(t testing.TB, m Match, h *Hook) *Hook {
 	k.hooks.add(h)
 	t.Cleanup(func() {
 		h.Remove()
-		if t.Failed() && h.Count() == 0 {
+		switch count := h.Count(); {
+		case !t.Failed():
+		case count == 0:
 			t.Logf("streamtest: the hook for %s has never applied", h.subject())
+		case h.disturb != nil:
+			t.Logf("streamtest: a hook has disturbed %d of the %s", count, h.subject())
 		}
 	})
 	return h

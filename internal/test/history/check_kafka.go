@@ -26,28 +26,42 @@ func (s *Snapshot) kafkaTopics(group string) (topics []string) {
 	return topics
 }
 
-// hasKafkaClients reports whether a group has members that are not recorded. A recorded client of package cluster also looks like a Kafka
-// client to the server, but its own calls are the better evidence.
-func (c *checker) hasKafkaClients(group string) bool {
-	isRemote := func(r *reader) bool { return r.session.engine == nil }
-	return len(c.log.kafkaTopics(group)) > 0 && !slices.ContainsFunc(c.readersOf(group), isRemote)
+// fetchedTopics returns the topics in which the records of a group are judged by the fetches of Kafka clients.
+//
+// Beside recorded readers, only the subscriptions of members count, since a tool can commit for any group. A recorded client of package
+// cluster also looks like a Kafka client to the server, but its own calls are the better evidence.
+func (c *checker) fetchedTopics(group string) (topics []string) {
+	readers := c.readersOf(group)
+	if len(readers) == 0 {
+		return c.log.kafkaTopics(group)
+	}
+	if slices.ContainsFunc(readers, func(r *reader) bool { return r.session.engine == nil || r.blind }) {
+		return nil
+	}
+	for _, e := range c.log.evidence {
+		topics = append(topics, e.Groups[group].Subscribed...)
+	}
+	return topics
 }
 
-// checkFetched reports the records of a group's topics that neither a recorded reader nor a Kafka client has got.
-func (c *checker) checkFetched(group string) {
-	topics := c.log.kafkaTopics(group)
+// checkFetched reports the records that a group has not got, by a recorded reader or, in these topics, by a Kafka client.
+func (c *checker) checkFetched(group string, topics []string) {
 	got, missed := c.splitInput(c.readersOf(group))
-	isSettled := map[*stored]bool{}
+	isRecorded := map[*stored]bool{}
 	for _, r := range got {
-		isSettled[r] = true
+		isRecorded[r] = true
 	}
+	isFetched := func(r *stored) bool {
+		return slices.ContainsFunc(c.log.evidence, func(e witness.Evidence) bool { return e.Reads[r.TopicPartition].HasDelivered(r.offset) })
+	}
+
+	missed = slices.DeleteFunc(missed, func(r *stored) bool { return slices.Contains(topics, r.Topic) })
 	for r := range c.log.all {
-		isOwed := (r.visible && slices.Contains(topics, r.Topic)) || slices.Contains(missed, r)
-		isFetched := slices.ContainsFunc(c.log.evidence, func(e witness.Evidence) bool {
-			return e.Reads[r.TopicPartition].HasDelivered(r.offset)
-		})
-		if isOwed && !isSettled[r] && !isFetched {
-			c.add(atLeastOnce, "no member of group %q has got %v", group, r)
+		if r.visible && slices.Contains(topics, r.Topic) && !isRecorded[r] && !isFetched(r) {
+			missed = append(missed, r)
 		}
+	}
+	for _, r := range missed {
+		c.add(atLeastOnce, "no member of group %q has got %v", group, r)
 	}
 }

@@ -35,8 +35,8 @@ func NoDuplicates(topic string) Rule {
 // AtLeastOnce promises that a group or queue has got every committed record of its topics that it is owed.
 func AtLeastOnce(group string) Rule {
 	return Rule{group: group, check: func(c *checker) {
-		if c.hasKafkaClients(group) {
-			c.checkFetched(group)
+		if topics := c.fetchedTopics(group); len(topics) > 0 {
+			c.checkFetched(group, topics)
 		} else {
 			c.checkDelivered(atLeastOnce, group)
 		}
@@ -46,7 +46,7 @@ func AtLeastOnce(group string) Rule {
 // ExactlyOnce promises that each committed record of a group's topics is an input of one committed transaction.
 func ExactlyOnce(group string) Rule {
 	return Rule{check: func(c *checker) {
-		if c.hasKafkaClients(group) && len(c.readersOf(group)) == 0 {
+		if len(c.readersOf(group)) == 0 && len(c.fetchedTopics(group)) > 0 {
 			c.add(exactlyOnce, "cannot follow the transactions of the Kafka clients in group %q; use streamtest.TortureService", group)
 			return
 		}
