@@ -23,8 +23,9 @@ import (
 )
 
 func main() {
-	// A closed pipe becomes a write error, so that an open engine is closed in order.
-	signal.Ignore(syscall.SIGPIPE)
+	// A closed pipe becomes a write error, so that an open engine is closed in order. The signal is caught and not ignored, since the
+	// processes that torture starts would ignore it too.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	os.Exit(newApp(ctx, os.Stdin, os.Stdout, os.Stderr).execute(os.Args[1:]))

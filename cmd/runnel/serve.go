@@ -106,7 +106,8 @@ type alsoListen struct{ address, advertised string }
 func (f *serveFlags) addAlsoListen(value string) error {
 	address, advertised, _ := strings.Cut(value, "=")
 	if address == "" || advertised == "" || (&wire.Options{Advertise: advertised}).Validate() != nil {
-		return errors.New("want the address to listen on, then =, then the host:port that clients are told, as in :19092=runnel:19092")
+		return errors.New("want the address to listen on, then =, then the host:port that clients are told, whose port is not 0, " +
+			"as in :19092=runnel:19092")
 	}
 	f.alsoListen = append(f.alsoListen, alsoListen{address, advertised})
 	return nil

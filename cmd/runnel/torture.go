@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -40,26 +39,26 @@ Faults, at requests that produce, commit offsets or end a transaction:
   rebalance                   with --second-instance: another instance joins the group
   zombie                      with --second-instance: the service's requests wait until another has done its work
 
-A service that is killed or exits is started again, with another port. A kill takes its child processes too.
-Its group starts at offset 0, whatever auto.offset.reset says. The broker accepts PLAIN and OAUTHBEARER with any
-credentials, and has no TLS.
+A service that is killed or exits is started again, with another port. A kill takes its child processes too, but
+not a daemon or a container. Its group starts at offset 0, whatever auto.offset.reset says. The broker accepts PLAIN
+and OAUTHBEARER with any credentials, and has no TLS.
 
 Each run has a scratch directory that outlives its crashes: $RUNNEL_TORTURE_DIR, or {dir} in the arguments. Keep all
-state of the service there. $RUNNEL_TORTURE_INSTANCE is 2 in a second instance, and otherwise 1.
+state of the service there. $RUNNEL_TORTURE_SLOT is 2 in a second instance, and otherwise 1.
 
 --check replaces the comparison with a shell command, which has to exit with 0. It gets the same directory, and on
 its standard input the committed records of --output, as 'runnel consume --json' prints them. It may be called
 several times in a run, while the service is at rest. Only its last failure counts.
 
-Input files have the formats of 'runnel produce --help', and take the same flags. --json does not change how they are read.
+Input files have the formats of 'runnel produce --help', and take the same flags. Only --format json reads JSON.
 
-Exit status: 0 if the service has passed, 1 for a finding, and 2 otherwise, also if a fault has never fired and after Ctrl-C.`
+Exit status: 0 if the service has passed, 1 for a finding, and 2 otherwise, also if a fault has never fired, and
+after Ctrl-C.`
 
 // tortureFlags are the flags of torture that are not fields of its configuration.
 type tortureFlags struct {
 	inputs                        []string // each is topic=file
 	format                        inputFormat
-	without                       []string
 	secondInstance, isVerbose     bool
 	check                         string
 	partitions, maxRuns, parallel *int32
@@ -70,7 +69,7 @@ func tortureCommand(a *app) *cobra.Command {
 	var config torture.Config
 	short, _, _ := strings.Cut(tortureHelp, "\n")
 	c := &cobra.Command{
-		Use: "torture --input TOPIC=FILE --output TOPIC -- COMMAND…", Short: short, Long: tortureHelp,
+		Use: "torture --input TOPIC=FILE [flags] -- COMMAND…", DisableFlagsInUseLine: true, Short: short, Long: tortureHelp,
 		Example: `  runnel torture --input orders=orders.txt --group billing --output invoices -- python3 billing.py
   runnel torture --input orders=orders.txt --output invoices --exactly-once --parallel 4 -- ./billing --brokers {broker}
   runnel torture --input orders=orders.csv --format csv --check ./check.sh -- node ledger.js {dir}/ledger.db`,
@@ -88,6 +87,7 @@ func tortureCommand(a *app) *cobra.Command {
 		},
 	}
 	flags := c.Flags()
+	flags.SetInterspersed(false) // without "--", the flags of the service would be called unknown
 	flags.StringArrayVar(&f.inputs, "input", nil, "fill a topic from a file, as `topic=file`; can be repeated")
 	namesFlag(c, &config.Outputs, "output", "the `topics` whose records must not be lost")
 	namesFlag(c, &config.OtherTopics, "other-topics", "further `topics` to create")
@@ -96,7 +96,7 @@ func tortureCommand(a *app) *cobra.Command {
 	flags.BoolVar(&config.ExactlyOnce, "exactly-once", false, "also forbid repeated records")
 	namesFlag(c, &config.Ignore, "ignore", "the `parts` of records that vary: key, value, or a JSON field like value.created_at")
 	nameFlag(c, &f.check, "check", "judge each run by this shell `command`, in place of the comparison")
-	namesFlag(c, &f.without, "without", "leave out these kinds of `faults`")
+	namesFlag(c, &config.Without, "without", "leave out these kinds of `faults`; final-refusal:invoices does so only for that topic")
 	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")
 	flags.Func("only", "try only this `fault`, as a report prints it", func(s string) error {
 		fault, err := torture.ParseFault(s)
@@ -123,9 +123,6 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	}
 	config.Partitions = int(*f.partitions)
 	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
-	for _, kind := range f.without {
-		config.Without = append(config.Without, torture.Kind(kind))
-	}
 	if !f.secondInstance {
 		config.Without = append(config.Without, torture.SecondInstanceKinds...)
 	}
@@ -137,15 +134,19 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 
 	program := &serviceProgram{out: a.out, command: command, check: f.check, isVerbose: f.isVerbose}
 	config.NewService = program.newRun
-	// The service has a process group of its own, so the terminal's signal for a hang-up does not reach it.
-	ctx, stop := signal.NotifyContext(a.ctx, syscall.SIGHUP)
+	// No signal may end this process before it has ended the service, which is out of the terminal's reach. That takes only a moment.
+	ctx, stop := signal.NotifyContext(a.ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	report, err := torture.Run(ctx, config)
-	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+	if err != nil && ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
 	if err != nil {
 		return err
+	}
+	if report.Finding == nil && config.HasCheck && program.passesUntouched(ctx) {
+		report.Notes = append(report.Notes, "The check also passes in an empty scratch directory, so it cannot show a lost record. "+
+			"If the service keeps its state elsewhere, the first run has satisfied the check for all others.")
 	}
 	return a.printTortureReport(report)
 }

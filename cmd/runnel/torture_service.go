@@ -22,9 +22,9 @@ import (
 
 // The environment of a service and of its check.
 const (
-	brokerVariable   = "KAFKA_BOOTSTRAP_SERVERS"
-	scratchVariable  = "RUNNEL_TORTURE_DIR"
-	instanceVariable = "RUNNEL_TORTURE_INSTANCE"
+	brokerVariable  = "KAFKA_BOOTSTRAP_SERVERS"
+	scratchVariable = "RUNNEL_TORTURE_DIR"
+	slotVariable    = "RUNNEL_TORTURE_SLOT"
 )
 
 // serviceProgram is the service that torture tests.
@@ -55,17 +55,31 @@ func (p *serviceProgram) newRun() (torture.Service, error) {
 	return &serviceRun{serviceProgram: p, dir: dir}, nil
 }
 
+// untouchedCheckTime limits the check of passesUntouched.
+const untouchedCheckTime = 10 * time.Second
+
+// passesUntouched reports whether the check passes although no service has run.
+func (p *serviceProgram) passesUntouched(ctx context.Context) bool {
+	run, err := p.newRun()
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, untouchedCheckTime)
+	defer cancel()
+	return errors.Join(run.Check(ctx, nil), run.Close()) == nil
+}
+
 func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) error {
 	placeholders := strings.NewReplacer("{broker}", in.Addr, "{dir}", r.dir)
 	cmd := exec.Command(r.command[0])
 	for _, arg := range r.command[1:] {
 		cmd.Args = append(cmd.Args, placeholders.Replace(arg))
 	}
-	instance := "1"
+	slot := "1"
 	if in.IsSecond {
-		instance = "2"
+		slot = "2"
 	}
-	cmd.Env = append(os.Environ(), brokerVariable+"="+in.Addr, scratchVariable+"="+r.dir, instanceVariable+"="+instance)
+	cmd.Env = append(os.Environ(), brokerVariable+"="+in.Addr, scratchVariable+"="+r.dir, slotVariable+"="+slot)
 	log := io.Writer(&r.log)
 	if r.isVerbose {
 		log = io.MultiWriter(log, noteWriter{r.out})
@@ -146,7 +160,7 @@ func (p *serviceProgram) runTree(ctx context.Context, cmd *exec.Cmd, log io.Writ
 	case <-closed:
 	case <-time.After(deathTime):
 		p.escapeNote.Do(func() {
-			p.out.Notef("a process has left the process group of %s, and so cannot be ended; run it in the foreground", cmd.Args[0])
+			p.out.Notef("a process has detached itself from %s, and so cannot be ended; run it in the foreground", cmd.Args[0])
 		})
 	}
 	if errors.Is(err, exec.ErrWaitDelay) {

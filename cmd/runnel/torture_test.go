@@ -32,7 +32,11 @@ func actAsService(args []string) {
 		fmt.Println("no \x1b[2Jsettings")
 		os.Exit(3)
 	case "forks":
-		_ = exec.Command(os.Args[0], asServiceArgument, "calls", args[1]).Run()
+		command := []string{os.Args[0], asServiceArgument, "calls", args[1]}
+		if _, err := exec.LookPath("timeout"); err == nil && runtime.GOOS == "linux" {
+			command = append([]string{"timeout", "600"}, command...) // it makes a process group of its own
+		}
+		_ = exec.Command(command[0], command[1:]...).Run()
 		os.Exit(1)
 	case "calls": // it holds a connection for as long as it lives
 		conn, _ := net.Dial("tcp", args[1])
@@ -125,7 +129,10 @@ func TestTortureWithACheck(t *testing.T) {
 	_, stderr, status := f.run("correct", append(flags, `grep -q '"value":"milk"' && grep -q tea {dir}/rows`)...)
 	kit.Eq(t, "exit status after "+stderr, status, 0)
 
-	stdout, _, status := f.run("correct", append(flags, `sort "$RUNNEL_TORTURE_DIR/rows" | uniq -d | grep . && exit 4; exit 0`)...)
+	stdout, _, _ := f.run("correct", append(flags, "true")...)
+	kit.Contains(t, stdout, "has passed", "The check also passes in an empty scratch directory")
+
+	stdout, _, status = f.run("correct", append(flags, `sort "$RUNNEL_TORTURE_DIR/rows" | uniq -d | grep . && exit 4; exit 0`)...)
 	kit.Eq(t, "exit status", status, 1)
 	kit.Contains(t, stdout, "check: milk (exit status 4)")
 }
@@ -173,7 +180,7 @@ func TestTortureErrors(t *testing.T) {
 		`"stall:3" is not a fault`:       {"--only", "stall:3"},
 		"are for --format lines":         {"--format", "csv"},
 		"--check replaces the":           {"--check", "true", "--exactly-once"},
-		"after --":                       {"python3"},
+		"after --":                       {"python3", "-u"},
 	} {
 		stdout, stderr, status := f.run("fails", flags...)
 		kit.Eq(t, "exit status and output", fmt.Sprint(status, stdout), "2")

@@ -10,14 +10,17 @@ import (
 	"github.com/runnelmq/runnel/internal/torture"
 )
 
-// startTree starts a command in a process group of its own, and returns the function that kills that group.
+// startTree starts a command in a session and a process group of its own, and returns the function that kills them.
 func startTree(cmd *exec.Cmd) (kill func(), _ error) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	dieWithParent(cmd.SysProcAttr)
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	return func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }, nil // the group may be gone
+	return func() {
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the group may be gone
+		killSession(cmd.Process.Pid)
+	}, nil
 }
 
 // shellCommand returns the command for a line of the shell, with dir in place of {dir}.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/runnelmq/runnel/stream"
 )
 
 // campaign is all runs for one service.
@@ -94,15 +96,40 @@ func (c *campaign) runClean(ctx context.Context, report *Report) (*baseline, err
 		return nil, err
 	}
 
-	report.OutputRecords = len(first.output.records)
+	c.noteBlindSpots(first, report)
 	if left := shortfall(first.committed, first.inputEnds); left > 0 && first.group != "" {
-		report.notef("Without a fault, the group %q leaves %d of %d input records uncommitted, so it reads them again after each restart.",
-			first.group, left, sum(first.inputEnds))
+		report.notef("Without a fault, the group %q leaves %d of %d input records uncommitted, so it reads them again after each restart. "+
+			"That has made the clean runs wait for %s.", first.group, left, sum(first.inputEnds), c.config.Spell(SettingPatience))
 	}
 	if first.isLeaking {
 		report.notef("The service has not returned %v after its context ended. That makes each crash slow.", returnTime)
 	}
 	return newBaseline(first, results[1]), nil
+}
+
+// noteBlindSpots notes the topics in which the comparison cannot find a lost record.
+func (c *campaign) noteBlindSpots(clean *result, report *Report) {
+	if c.config.HasCheck {
+		return
+	}
+	var empty, unjudged []string
+	for _, topic := range c.config.Outputs {
+		if clean.evidence.Written[topic] == 0 {
+			empty = append(empty, topic)
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(clean.evidence.Written)) {
+		if _, isReadAgain := clean.delivered[stream.TopicPartition{Topic: topic}]; !isReadAgain && !slices.Contains(c.config.Outputs, topic) {
+			unjudged = append(unjudged, topic)
+		}
+	}
+	if len(empty) > 0 {
+		report.notef("The input leads to no record in %q, so the writes there are not tested.", empty)
+	}
+	if len(unjudged) > 0 {
+		report.notef("The service also writes to %q. A record that is lost there counts only if %s has the topic.",
+			unjudged, c.config.Spell(SettingOutput))
+	}
 }
 
 // executeClean makes a clean run, and returns an error unless the service has done its work in it.
@@ -127,8 +154,9 @@ func (c *campaign) problemOfClean(res *result) string {
 		return fmt.Sprintf("the service exits again and again: %v", res.lastExit)
 	case res.ending == endExiting:
 		return "the service exits again and again before it has committed its input"
-	case res.ending == endRestless:
-		return fmt.Sprintf("the service is still at work after %v, which is %d times %s", runLimit*config.Patience, runLimit, name(SettingPatience))
+	case res.ending == endRestless && len(res.events) > 0:
+		return fmt.Sprintf("the service is still at work after %v, which is %d times %s.\nThe last that it has done: %v",
+			runLimit*config.Patience, runLimit, name(SettingPatience), res.events[len(res.events)-1])
 	case !res.hasConnected:
 		return fmt.Sprintf("the service has not connected to the address that it was given in %v; if it starts slowly, raise %s",
 			config.Patience, name(SettingPatience))
@@ -137,8 +165,10 @@ func (c *campaign) problemOfClean(res *result) string {
 	case unread > 0 && !res.hasCommitted:
 		return fmt.Sprintf("the service has not fetched %d of the %d records in %q", unread, sum(res.inputEnds), config.inputTopics())
 	case res.checkErr != nil:
-		return fmt.Sprintf("%s fails: %v\nIf the service does its work over %v after it commits, raise %s.",
+		return fmt.Sprintf("%s fails: %v\nIf that is because the service does its work over %v after it commits, raise %s.",
 			name(SettingCheck), res.checkErr, config.Quiet, name(SettingQuiet))
+	case !config.HasCheck && len(res.output.records) == 0 && len(res.evidence.Written) > 0:
+		return fmt.Sprintf("the service has committed no record to %q.", config.Outputs)
 	case !config.HasCheck && len(res.output.records) == 0:
 		return fmt.Sprintf("the service has committed no record to %q.\nIf it writes over %v after it commits its input, raise %s.",
 			config.Outputs, config.Quiet, name(SettingQuiet))
@@ -149,10 +179,17 @@ func (c *campaign) problemOfClean(res *result) string {
 // withClues adds to an error what the broker has seen of topics, and the service's log.
 func (res *result) withClues(err error, config Config) error {
 	var clues strings.Builder
+	if res.evidence.Closed != nil {
+		reason := strings.ReplaceAll(res.evidence.Closed.Error(), "wire.Options.TLS is not set", "this broker has none")
+		fmt.Fprintf(&clues, "\nA connection has failed: %s.", reason)
+	}
 	for _, topic := range slices.Sorted(maps.Keys(res.evidence.Missing)) {
 		if res.evidence.Written[topic] == 0 {
 			fmt.Fprintf(&clues, "\nIt has asked for the topic %q, which did not exist. %s creates it.", topic, config.Spell(SettingOtherTopics, topic))
 		}
+	}
+	for _, group := range slices.Sorted(maps.Keys(res.evidence.Groups)) {
+		fmt.Fprintf(&clues, "\nIts group %q reads %q.", group, res.evidence.Groups[group].Topics)
 	}
 	if written := slices.Sorted(maps.Keys(res.evidence.Written)); len(written) > 0 {
 		fmt.Fprintf(&clues, "\nIt has written to %q.", written)
@@ -247,7 +284,7 @@ func (c *campaign) try(ctx context.Context, b *baseline, fault Fault) (a attempt
 		}
 		if res.misfire != nil {
 			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s.",
-				fault.Describe(), res.misfire, c.config.Spell(SettingWithout, string(Rebalance), string(Zombie)))
+				fault.Describe(), res.misfire, c.config.Spell(SettingWithout, SecondInstanceKinds...))
 			return attempt{misfire: res.withExit(err)}, nil
 		}
 		a.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))

@@ -45,20 +45,27 @@ func newFinding(config *Config, b *baseline, fault Fault, res *result) *Finding 
 		f.Problem, f.Records = Loses, q.struckFirst(d.missing)
 		f.Cause = q.whyLost(f.Records[0], d.foreign)
 	}
+	q.named = append(q.named, q.find(func(e *event) bool { return e.remark == remarkContinues })...)
 	f.Requests = excerpt(res.events, q.named)
 	return f
 }
 
 // carries reports whether an event is a Produce with this record.
 func (q *inquiry) carries(e *event, record stream.Record) bool {
-	id := identityOf(record, q.config.Ignore)
-	return slices.ContainsFunc(e.request.Records, func(r stream.Record) bool { return identityOf(r, q.config.Ignore) == id })
+	return slices.ContainsFunc(e.request.Records, func(r stream.Record) bool { return q.areEqual(r, record) })
+}
+
+func (q *inquiry) areEqual(a, b stream.Record) bool {
+	return identityOf(a, q.config.Ignore) == identityOf(b, q.config.Ignore)
 }
 
 // struckFirst moves a record that the fault has met to the front, since its story is the clearest.
 func (q *inquiry) struckFirst(records []stream.Record) []stream.Record {
-	if i := slices.IndexFunc(records, func(r stream.Record) bool { return q.carries(q.struck, r) }); i > 0 {
-		records[0], records[i] = records[i], records[0]
+	for _, struck := range q.struck.request.Records {
+		if i := slices.IndexFunc(records, func(r stream.Record) bool { return q.areEqual(r, struck) }); i >= 0 {
+			struck.Offset = records[i].Offset // the two may differ in what is ignored
+			return slices.Concat([]stream.Record{struck}, records[:i], records[i+1:])
+		}
 	}
 	return records
 }
@@ -104,10 +111,13 @@ func (q *inquiry) whyLost(record stream.Record, foreign []stream.Record) string 
 		return q.whyNeverSent(foreign)
 	}
 	sent := attempts[len(attempts)-1]
+	if slices.Contains(attempts, q.struck) && !q.struck.hasEffect() && sent.hasEffect() { // the later one was an equal record
+		sent = q.struck
+	}
 	commit, isLater := q.commitAround(sent)
 	if commit == nil {
-		return "The service has not sent the record again, although the broker never stored it. It keeps its position outside of Kafka, " +
-			"and has moved that position too early."
+		return "The service has not sent the record again, although the broker never stored it. It may keep its position outside of " +
+			"Kafka, and move that position too early. " + q.outboxAdvice()
 	}
 	offsets := describeOffsets(commit.request.Offsets)
 	switch {
@@ -118,15 +128,35 @@ func (q *inquiry) whyLost(record stream.Record, foreign []stream.Record) string 
 			"After an abort, seek back to the committed offsets, or exit.", offsets)
 	case !isLater:
 		return fmt.Sprintf("The group committed %s before the service produced this record. That happens with kafka-go's "+
-			"ReadMessage, with marking a message before it is handled, and with a buffer or a pool of workers. %s", offsets, commitLastAdvice)
+			"ReadMessage, with marking a message before it is handled, and with a buffer or a pool of workers. %s %s",
+			offsets, commitLastAdvice, q.outboxAdvice())
+	case sent.outcome == refused && q.divertedTo(sent) != "":
+		return fmt.Sprintf("The broker refused the Produce request with this record (%v), and the service wrote to %q next. If it sends "+
+			"refused records there on purpose, use %s. Otherwise it ignores the error: the group committed %s.",
+			sent.code, q.divertedTo(sent), q.config.Spell(SettingWithout, q.fault.inSeries()), offsets)
 	case sent.outcome == refused:
 		return fmt.Sprintf("The broker refused the Produce request with this record (%v), but the group committed %s. The service ignores "+
 			"the error, or its client commits automatically. Check the result of each write, and do not commit past one that has failed. "+
-			"If the service sends such records elsewhere on purpose, use %s.",
-			sent.code, offsets, q.config.Spell(SettingWithout, string(q.fault.Kind)))
+			"If the service gives up such records on purpose, use %s.",
+			sent.code, offsets, q.config.Spell(SettingWithout, q.fault.inSeries()))
 	}
 	return fmt.Sprintf("The group committed %s while the Produce request for this record had no response. An automatic commit does not "+
-		"wait for the producer, and the commit of one worker does not wait for the others. %s", offsets, commitLastAdvice)
+		"wait for the producer, the commit of one worker does not wait for the others, and a flush does not report a timeout. %s",
+		offsets, commitLastAdvice)
+}
+
+// divertedTo returns the topic of the next Produce after a refused one, if that is another topic, and otherwise "".
+func (q *inquiry) divertedTo(refused *event) string {
+	for _, e := range q.events[refused.index+1:] {
+		if e.step != stepProduce || e.instance != refused.instance || len(e.request.Topics) == 0 {
+			continue
+		}
+		if topic := e.request.Topics[0]; !slices.Contains(refused.request.Topics, topic) {
+			return topic
+		}
+		break
+	}
+	return ""
 }
 
 func (q *inquiry) whyNeverSent(foreign []stream.Record) string {
@@ -148,7 +178,12 @@ func (q *inquiry) whyNeverSent(foreign []stream.Record) string {
 			offsets, sendOffsetsAdvice)
 	}
 	return fmt.Sprintf("The group committed %s while this record was only in the service's memory: in a buffer, with a worker, or not "+
-		"handled yet. %s", offsets, commitLastAdvice)
+		"handled yet. %s %s", offsets, commitLastAdvice, q.outboxAdvice())
+}
+
+// outboxAdvice is for a service that may commit early because it has a durable copy of its output.
+func (q *inquiry) outboxAdvice() string {
+	return fmt.Sprintf("If the service has stored the record elsewhere and only sends it later, raise %s.", q.config.Spell(SettingQuiet))
 }
 
 func (q *inquiry) whyRepeated(record stream.Record) string {
@@ -184,9 +219,12 @@ func (q *inquiry) whyRepeated(record stream.Record) string {
 func (q *inquiry) whyCheckFails() string {
 	commit, isLater := q.commitAround(q.struck)
 	switch {
+	case q.fault.Kind == Zombie || q.fault.Kind == Rebalance:
+		return "Two instances have handled the same records, and the first has finished its step after it had lost the partition. " +
+			"A check for duplicates and the write have to be one atomic step, and an old write must not replace a newer one."
 	case commit != nil && isLater && q.struck.step == stepDo && !q.struck.hasEffect():
-		return fmt.Sprintf("The group committed %s while the change of the state was not done. Commit an offset only after the work "+
-			"for all records before it is durable.", describeOffsets(commit.request.Offsets))
+		return fmt.Sprintf("The group committed %s while the change of the state was not done. Check its error, and commit an offset only "+
+			"after the work for all records before it is durable.", describeOffsets(commit.request.Offsets))
 	case commit == nil:
 		return "The group had committed nothing when the fault came, so all input was delivered again. " +
 			"Work that is done twice must have the effect of doing it once."

@@ -37,7 +37,8 @@ type Config struct {
 	// HasCheck says that Service.Check replaces the comparison of outputs.
 	HasCheck bool
 
-	Without []Kind
+	// Without has the names of kinds that are left out. A name can be followed by a colon, and the one topic or group that it is for.
+	Without []string
 	// Only, if set, is the one fault that is tried.
 	Only *Fault
 
@@ -116,8 +117,8 @@ func (c Config) withDefaults() (Config, error) {
 	for _, part := range c.Ignore {
 		refuse(!isPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(SettingIgnore), part)
 	}
-	for _, kind := range c.Without {
-		errs = append(errs, kind.check())
+	for _, entry := range c.Without {
+		errs = append(errs, checkWithout(entry))
 	}
 	for _, topic := range c.topics() {
 		errs = append(errs, kafka.CheckTopicName(topic))

@@ -14,6 +14,7 @@
 //	status.go     what its engine holds
 //	ending.go     when a run is over
 //	instance.go   the life of an instance, and what is left after its crash
+//	ports.go      the ports of the instances
 //	step.go       a request or a change of the service's state, on its way through the fault
 //	trace.go      the events of a run
 //	output.go     the comparison of outputs
@@ -23,7 +24,7 @@
 //
 // # Invariants
 //
-//   - Once an instance has crashed, no later request or State.Do of it has an effect.
+//   - Once an instance has crashed, no later request or State.Do of it changes a record, an offset, a group or the state.
 //   - A run passes only if its fault has fired.
 //   - A run passes as soon as it can, but fails for a missing record only after the service has been at rest for a while.
 package torture

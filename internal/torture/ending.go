@@ -29,10 +29,12 @@ const (
 const (
 	// settleTime is the rest after which a run passes, if it could still fail by a record too many.
 	settleTime = 700 * time.Millisecond
-	// retryTime is ample for a client to repeat a request that has failed. franz-go and kafka-go wait up to 5 s.
-	retryTime = 8 * time.Second
-	// idleTime is the rest after which a service counts as finished although it has not committed all input.
+	// retryTime is ample for a client to repeat a request that has failed. franz-go and kafka-go wait up to 5 s, and librdkafka 10.
+	retryTime = 12 * time.Second
+	// idleTime is the rest after which such a run passes although the service has not committed its input.
 	idleTime = 10 * time.Second
+	// earlyCheckTime is how long a check may take while the service runs.
+	earlyCheckTime = 10 * time.Second
 	// runLimit times Config.Patience is the longest that a run takes.
 	runLimit = 10
 )
@@ -119,7 +121,7 @@ func (s *supervisor) decide() ending {
 		}
 	case s.exitsInARow >= maxExits, s.exitsInARow >= maxFailedStart && !s.hasConnected:
 		return endExiting
-	case s.rest() >= s.idleRest():
+	case s.rest() >= s.config.Patience, s.rest() >= idleTime && s.isGroupWrong():
 		return endIdle
 	}
 	return notEnded
@@ -159,16 +161,9 @@ func (r *run) finalRest() time.Duration {
 	return rest + r.baseline.writeDelay
 }
 
-// idleRest returns the rest after which a run ends although the service has not finished. mu is held.
-//
-// After a fault, that ending is a finding, so it takes all the patience. So does a service that is starting, or that may commit its first
-// offset at a long interval. Any other may just not commit the records for which it writes nothing.
-func (r *run) idleRest() time.Duration {
-	isMember := r.habits.joinsGroup && slices.Contains(r.groups, r.group)
-	if r.phase == afterFault || !r.isReading || r.status.hasOpenTxn || (isMember && sum(r.status.committed) == 0) {
-		return r.config.Patience
-	}
-	return min(max(idleTime, r.config.Quiet, 3*r.longestRest), r.config.Patience)
+// isGroupWrong reports whether the service commits for other groups, and has never used the one that the user has named. mu is held.
+func (r *run) isGroupWrong() bool {
+	return r.config.Group != "" && !slices.Contains(r.groups, r.config.Group) && len(r.highestOffsets) > 0
 }
 
 // passesEarlyCheck calls the check while the service is at rest. A failure only means that the service may not be done yet, so the check
@@ -183,7 +178,7 @@ func (s *supervisor) passesEarlyCheck() bool {
 	}
 	s.checkedAfter, s.nextCheck = activities, 2*rest
 
-	hasEnded, verdict := s.check(output, idleTime)
+	hasEnded, verdict := s.check(output, earlyCheckTime)
 	s.hasCheckHung = !hasEnded
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,7 +29,7 @@ const (
 var Kinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
 
 // SecondInstanceKinds are the kinds that start a second instance.
-var SecondInstanceKinds = []Kind{Rebalance, Zombie}
+var SecondInstanceKinds = []string{string(Rebalance), string(Zombie)}
 
 // kindPhrases are followed by the name of a step.
 var kindPhrases = map[Kind]string{
@@ -45,11 +45,12 @@ var kindPhrases = map[Kind]string{
 }
 
 // movesPartitions reports whether the kind takes partitions from a member of a group.
-func (k Kind) movesPartitions() bool { return k == Eviction || slices.Contains(SecondInstanceKinds, k) }
+func (k Kind) movesPartitions() bool { return k == Eviction || k == Rebalance || k == Zombie }
 
-func (k Kind) check() error {
-	if !slices.Contains(Kinds, k) {
-		return fmt.Errorf("there is no fault named %q; the faults are %v", k, Kinds)
+// checkWithout returns an error unless text can be an entry of Config.Without.
+func checkWithout(text string) error {
+	if kind, _, _ := strings.Cut(text, ":"); !slices.Contains(Kinds, Kind(kind)) {
+		return fmt.Errorf("there is no fault named %q; the faults are %v", kind, Kinds)
 	}
 	return nil
 }
@@ -71,7 +72,7 @@ var kindsAt = map[Step][]Kind{
 	stepCommit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
 	stepTxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
 	stepEndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
-	stepDo:        {CrashAfter, Stall, CrashBefore, Eviction, Rebalance, Zombie},
+	stepDo:        {CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, Eviction, Rebalance, Zombie},
 }
 
 // refusalCode returns the error with which a refusal of this kind answers a request.
@@ -122,6 +123,14 @@ func ParseFault(text string) (Fault, error) {
 		return Fault{}, fmt.Errorf("%q is not a fault as a report prints it, such as stall:Produce:invoices:3", text)
 	}
 	return Fault{Kind(kind), Series{Step(step), rest[:end]}, mark}, nil
+}
+
+// inSeries returns the entry of Config.Without that leaves out the fault's kind only in its series.
+func (f Fault) inSeries() string { return string(f.Kind) + ":" + f.Name }
+
+// isAmong reports whether an entry of Config.Without leaves the fault out.
+func (f Fault) isAmong(without []string) bool {
+	return slices.Contains(without, string(f.Kind)) || slices.Contains(without, f.inSeries())
 }
 
 // Describe returns the fault in words.

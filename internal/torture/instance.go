@@ -200,35 +200,3 @@ func (in *Instance) waitUntil(limit time.Duration, holds func() bool) bool {
 	}
 	return false
 }
-
-// ports are the ports of all instances of a campaign. They stay bound until its end. Otherwise a client that a crashed instance has
-// left behind could reach another run.
-type ports struct {
-	mu        sync.Mutex
-	listeners []*net.TCPListener
-}
-
-// listen returns a listener on a free port of loopback, whose Close does not free the port.
-func (p *ports) listen() (net.Listener, error) {
-	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		return nil, fmt.Errorf("listen on loopback: %w", err)
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.listeners = append(p.listeners, ln)
-	return keptListener{ln}, nil
-}
-
-func (p *ports) close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, ln := range p.listeners {
-		_ = ln.Close() // nothing depends on it
-	}
-}
-
-// keptListener is a listener whose Close only ends Accept.
-type keptListener struct{ *net.TCPListener }
-
-func (ln keptListener) Close() error { return ln.SetDeadline(time.Unix(1, 0)) }

@@ -3,6 +3,7 @@ package torture
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,6 +17,8 @@ type habits struct {
 	unacknowledged []string // the topics to which it produces with acks=0
 	// committed has the offsets of its group at the end of the run. Some services never commit the last records of their input.
 	committed map[stream.TopicPartition]int64
+	// startLevels are the levels at which it gets its first input. Before that it may be in no group.
+	startLevels map[Series]int64
 	// commitDelay is the longest rest that a commit has ended.
 	commitDelay time.Duration
 	// writeDelay is the longest rest that a record of the output or a call of Do has ended.
@@ -33,8 +36,14 @@ func (h habits) merge(other habits) habits {
 		joinsGroup:     h.joinsGroup && other.joinsGroup,
 		unacknowledged: slices.Concat(h.unacknowledged, other.unacknowledged),
 		committed:      map[stream.TopicPartition]int64{},
+		startLevels:    map[Series]int64{},
 		commitDelay:    max(h.commitDelay, other.commitDelay),
 		writeDelay:     max(h.writeDelay, other.writeDelay),
+	}
+	for _, levels := range []map[Series]int64{h.startLevels, other.startLevels} {
+		for series, level := range levels {
+			merged.startLevels[series] = max(merged.startLevels[series], level)
+		}
 	}
 	for tp, offset := range h.committed {
 		merged.committed[tp] = min(offset, other.committed[tp])
@@ -103,6 +112,9 @@ func (r *run) noteArrival(in *Instance, e *event) Kind {
 		r.noteProgress(e)
 	}
 	if r.fault == nil || r.phase != beforeFault || !slices.Contains(raised, r.fault.Series) || r.levels[r.fault.Series] < r.fault.Mark {
+		return ""
+	}
+	if r.fault.Kind.movesPartitions() && len(in.members) == 0 { // there is nothing to take away yet
 		return ""
 	}
 	e.isFault = true
@@ -196,12 +208,21 @@ func (r *run) noteProgress(e *event) {
 	case e.step == stepProduce && !slices.ContainsFunc(e.request.Topics, isOutput):
 		return // a service may write metrics or heartbeats for ever
 	case e.step != stepProduce && e.step != stepDo:
+		if e.step != stepEndTxn && !r.isAboutWork(e.request.Topics) {
+			return
+		}
 		r.habits.commitDelay = max(r.habits.commitDelay, r.rest())
 		r.exitsInARow = 0
 	default:
 		r.habits.writeDelay = max(r.habits.writeDelay, r.rest())
 	}
 	r.noteActivity()
+}
+
+// isAboutWork reports whether a fetch or a commit in these topics is a sign of work. A service may read its own heartbeats for ever, so
+// other topics count only until it has committed its input. mu is held.
+func (r *run) isAboutWork(topics []string) bool {
+	return !r.status.hasCommitted || slices.ContainsFunc(topics, r.isInput)
 }
 
 // noteOutcome notes what has become of a request or a call of Do.
@@ -227,10 +248,22 @@ func (r *run) noteOutcome(in *Instance, e *event, answer intercept.Answer, isAns
 		}
 	}
 	if len(answer.Delivered) > 0 && isAnswered {
-		for _, p := range answer.Delivered {
-			r.delivered[p.TopicPartition] = max(r.delivered[p.TopicPartition], p.Offset)
-		}
-		r.remark(in, "Fetch up to "+describeOffsets(answer.Delivered))
+		r.noteDelivery(in, answer.Delivered)
+	}
+}
+
+// noteDelivery notes the records that a Fetch has got. mu is held.
+func (r *run) noteDelivery(in *Instance, ends []intercept.Position) {
+	var topics []string
+	for _, p := range ends {
+		r.delivered[p.TopicPartition] = max(r.delivered[p.TopicPartition], p.Offset)
+		topics = append(topics, p.Topic)
+	}
+	if r.habits.startLevels == nil && slices.ContainsFunc(topics, r.isInput) {
+		r.habits.startLevels = maps.Clone(r.levels)
+	}
+	if r.isAboutWork(topics) {
+		r.remark(in, "Fetch up to "+describeOffsets(ends))
 		r.noteActivity()
 	}
 }
@@ -269,7 +302,6 @@ func (r *run) noteDeath() {
 
 // noteActivity ends the service's rest. mu is held.
 func (r *run) noteActivity() {
-	r.longestRest = max(r.longestRest, r.rest())
 	r.lastActive = r.clock.now()
 	r.activities++
 }

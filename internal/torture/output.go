@@ -72,13 +72,20 @@ func parseObject(value []byte) (object map[string]any) {
 	return object
 }
 
-// deleteField removes the field at a path such as "user.id". A dot may also be part of a name.
-func deleteField(object map[string]any, path string) {
-	delete(object, path)
-	for name, value := range object {
-		inner, isObject := value.(map[string]any)
-		if rest, ok := strings.CutPrefix(path, name+"."); ok && isObject {
-			deleteField(inner, rest)
+// deleteField removes the field at a path such as "user.id" from a decoded JSON value. In an array it does so in each element. A dot may
+// also be part of a name.
+func deleteField(value any, path string) {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			deleteField(element, path)
+		}
+	case map[string]any:
+		delete(value, path)
+		for name, inner := range value {
+			if rest, ok := strings.CutPrefix(path, name+"."); ok {
+				deleteField(inner, rest)
+			}
 		}
 	}
 }
@@ -167,14 +174,18 @@ func varyingFields(a, b multiset) (parts []string) {
 // fieldValues counts the values of each field in an output.
 func fieldValues(m multiset) map[string]map[string]int {
 	counts := map[string]map[string]int{}
-	var add func(prefix string, object map[string]any)
-	add = func(prefix string, object map[string]any) {
-		for name, value := range object {
-			path := prefix + name
-			if inner, isObject := value.(map[string]any); isObject {
-				add(path+".", inner)
-				continue
+	var add func(path string, value any)
+	add = func(path string, value any) {
+		switch value := value.(type) {
+		case []any:
+			for _, element := range value {
+				add(path, element)
 			}
+		case map[string]any:
+			for name, inner := range value {
+				add(path+"."+name, inner)
+			}
+		default:
 			if counts[path] == nil {
 				counts[path] = map[string]int{}
 			}
@@ -182,7 +193,7 @@ func fieldValues(m multiset) map[string]map[string]int {
 		}
 	}
 	for _, r := range m.records {
-		add(fieldPrefix, parseObject(r.Value))
+		add(valuePart, parseObject(r.Value))
 	}
 	return counts
 }

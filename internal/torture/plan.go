@@ -27,7 +27,7 @@ func newBaseline(first, second *result) *baseline {
 
 // plan returns all faults that apply to the service. Each kind comes at one step of each series before any comes at a second step, so a
 // bounded number of runs misses steps rather than kinds.
-func (b *baseline) plan(without []Kind) (faults []Fault) {
+func (b *baseline) plan(without []string) (faults []Fault) {
 	allSeries := slices.SortedFunc(maps.Keys(b.marks), func(x, y Series) int {
 		return cmp.Or(cmp.Compare(x.Step, y.Step), cmp.Compare(x.Name, y.Name))
 	})
@@ -40,8 +40,11 @@ func (b *baseline) plan(without []Kind) (faults []Fault) {
 	for round := range rounds {
 		for _, kind := range Kinds {
 			for _, series := range allSeries {
-				if round < len(spread[series]) && !slices.Contains(without, kind) && b.applies(kind, series) {
-					faults = append(faults, Fault{kind, series, spread[series][round]})
+				if round >= len(spread[series]) {
+					continue
+				}
+				if fault := (Fault{kind, series, spread[series][round]}); b.applies(fault) && !fault.isAmong(without) {
+					faults = append(faults, fault)
 				}
 			}
 		}
@@ -49,16 +52,16 @@ func (b *baseline) plan(without []Kind) (faults []Fault) {
 	return faults
 }
 
-// applies reports whether a kind of fault can happen to the service at the steps of a series.
-func (b *baseline) applies(kind Kind, series Series) bool {
-	if b.isUnacknowledged(series) {
+// applies reports whether a fault can happen to the service.
+func (b *baseline) applies(f Fault) bool {
+	if b.isUnacknowledged(f.Series) {
 		// The service has carried on by the time that such a request arrives. So only the broker's own failures can come there.
-		return kind == Stall || kind == RetriableRefusal || kind == FinalRefusal
+		return f.Kind == Stall || f.Kind == RetriableRefusal || f.Kind == FinalRefusal
 	}
-	if kind.movesPartitions() && !b.joinsGroup {
+	if f.Kind.movesPartitions() && (!b.joinsGroup || f.Mark <= b.startLevels[f.Series]) {
 		return false
 	}
-	return slices.Contains(kindsAt[series.Step], kind)
+	return slices.Contains(kindsAt[f.Step], f.Kind)
 }
 
 // spreadOut orders marks so that each prefix covers them evenly: the first, the last, the middle one, and then the middles of the halves.

@@ -15,8 +15,6 @@ type Report struct {
 	Finding *Finding
 	// Passed counts the runs in which a fault has fired and has done no harm. Planned counts all faults that apply to the service.
 	Passed, Planned int
-	// OutputRecords counts the records of a clean run.
-	OutputRecords int
 	// Untried has the steps at which a planned fault has not been tried. It is empty after a finding.
 	Untried []Untried
 	// Notes are sentences about things that weaken or slow down the test.
@@ -113,7 +111,11 @@ func (r *Report) Lines(replay string) []string {
 	if r.Finding != nil {
 		lines = append(r.Finding.lines(), "replay: "+replay)
 	} else {
-		lines = append(lines, fmt.Sprintf("the service has passed %d runs, each with a fault", r.Passed))
+		runs := fmt.Sprintf("%d runs, each", r.Passed)
+		if r.Passed == 1 {
+			runs = "1 run"
+		}
+		lines = append(lines, "the service has passed "+runs+" with a fault")
 	}
 	switch {
 	case len(r.Untried) == 0:

@@ -48,9 +48,9 @@ type run struct {
 	// isReading says that an instance has fetched since the last crash. Until then, a rest only means that the service is starting.
 	isReading bool
 
-	lastActive, longestRest time.Duration // by the clock
-	activities              int           // counts the calls of noteActivity
-	changes                 int           // counts what may have changed the status
+	lastActive time.Duration // by the clock
+	activities int           // counts the calls of noteActivity
+	changes    int           // counts what may have changed the status
 
 	highestOffsets map[offsetKey]int64
 	sentInTxns     int64  // records and offsets

@@ -15,6 +15,12 @@ import (
 // ErrCrashed is the error of Instance.Do after the crash.
 var ErrCrashed = fmt.Errorf("%w: the instance has crashed", stream.ErrClosed)
 
+// These are the errors of Instance.Do at a fault that is no crash.
+var (
+	errDatabaseRefuses = errors.New("a fault: the database has refused the change")
+	errDatabaseIsLost  = fmt.Errorf("%w: a fault: the connection to the database is lost", stream.ErrOutcomeUnknown)
+)
+
 // Do calls change, which stands for one transaction of the service's database. It is a step at which a fault can come. It returns
 // ErrCrashed if the instance has crashed, before or after the call of change.
 func (in *Instance) Do(change func()) error {
@@ -28,11 +34,18 @@ func (in *Instance) Do(change func()) error {
 	if !in.strikeBefore(kind) {
 		return ErrCrashed
 	}
-	change()
-	if !in.strikeAfter(kind, e, intercept.Answer{}) {
-		return ErrCrashed
+	if kind == FinalRefusal {
+		in.strikeAfter(kind, e, intercept.Answer{Code: intercept.UnknownServerError})
+		return errDatabaseRefuses
 	}
-	return nil
+	change()
+	switch {
+	case in.strikeAfter(kind, e, intercept.Answer{}):
+		return nil
+	case kind == LostResponse:
+		return errDatabaseIsLost
+	}
+	return ErrCrashed
 }
 
 // beginStep waits while the instance is paused. If the instance is then alive, it counts a step in steps and returns true.
@@ -168,11 +181,14 @@ func (in *Instance) rebalance() {
 	}
 }
 
+// remarkContinues is in the trace where the step of a zombie has its effect.
+const remarkContinues = "continues with the marked step"
+
 // outliveTakeover pauses the instance, as a long garbage collection would, until a second instance has done its work.
 func (in *Instance) outliveTakeover() {
 	r := in.run
 	in.setPaused(true, "pauses, and is removed from the group")
-	defer in.setPaused(false, "continues")
+	defer in.setPaused(false, remarkContinues)
 	in.evict()
 	if second := in.startSecond(); second != nil {
 		// The second instance can be blocked by the open transaction of the first.

@@ -63,6 +63,8 @@ func (e *event) String() string {
 	}
 
 	switch {
+	case e.outcome == refused && e.step == stepDo:
+		return text + ": fails"
 	case e.outcome == refused:
 		return fmt.Sprintf("%s: refused with %v", text, e.code)
 	case e.outcome == responseLost:

@@ -46,13 +46,13 @@ type Service struct {
 	// ExactlyOnce also fails a run that has a record more often than the run without faults.
 	ExactlyOnce bool
 	// Ignore lists the parts of records that are not compared, because they differ from run to run: "key", "value", or a field of a JSON
-	// value, such as "value.created_at" or "value.user.id".
+	// value, such as "value.created_at" or "value.user.id". In an array, "value.items.id" is that field of each element.
 	Ignore []string
 	// Check, if set, replaces the comparison. It returns an error if the committed records of Output, or a State, are wrong. It may be
-	// called several times in a run while the service is at rest, and only its last error counts. It must return when ctx ends.
+	// called several times in a run while the service is at rest, and only its last error counts. So it must not fail the test itself.
 	Check func(ctx context.Context, output []stream.Record) error
 
-	// Without lists the kinds of faults that are not tried.
+	// Without lists the kinds of faults that are not tried. See also Fault.At.
 	Without []Fault
 	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's log names the requests that are left.
 	// Default: 100.
@@ -64,7 +64,7 @@ type Service struct {
 	// Patience is how long a service that has not committed all input may do nothing, also at its start. No run takes more than ten times
 	// as long. Default: one minute, or three times Quiet if that is more.
 	//
-	// Both durations pass more slowly while the machine is busy.
+	// Both durations pass more slowly while the machine is busy, as far as this process can tell.
 	Patience time.Duration
 }
 
@@ -77,13 +77,14 @@ const (
 	FaultCrashBefore Fault = "crash-before"
 	// FaultCrashAfter crashes the service after the request has had its effect, and before the response.
 	FaultCrashAfter Fault = "crash-after"
-	// FaultLostResponse closes the connection in place of the response.
+	// FaultLostResponse closes the connection in place of the response. State.Do makes its change, and returns an error.
 	FaultLostResponse Fault = "lost-response"
 	// FaultStall holds the request for longer than the interval of automatic commits, and then crashes the service.
 	FaultStall Fault = "stall"
 	// FaultRetriableRefusal answers with an error that clients retry, such as NOT_ENOUGH_REPLICAS.
 	FaultRetriableRefusal Fault = "retriable-refusal"
-	// FaultFinalRefusal answers with an error that clients pass on to the service, such as TOPIC_AUTHORIZATION_FAILED.
+	// FaultFinalRefusal answers with an error that clients pass on to the service, such as TOPIC_AUTHORIZATION_FAILED. State.Do
+	// returns an error, and makes no change.
 	FaultFinalRefusal Fault = "final-refusal"
 	// FaultEviction removes the service from its group, as a session timeout does.
 	FaultEviction Fault = "eviction"
@@ -92,6 +93,9 @@ const (
 	// FaultZombie holds all requests of the service until a second instance has taken over its partitions and has done its work.
 	FaultZombie Fault = "zombie"
 )
+
+// At returns the entry of Service.Without that leaves out this kind only at the writes to one topic, or at the commits of one group.
+func (f Fault) At(topicOrGroup string) Fault { return f + Fault(":"+topicOrGroup) }
 
 // serviceFaultVariable names the one fault that TortureService tries.
 const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
@@ -102,6 +106,7 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 // Two runs without a fault show the service's output and its requests. Each later run has a new broker, and one fault at one of those
 // requests. No record of the first runs may then be missing. A failure names the record, the fault, the requests around it, the likely
 // cause, and the command that repeats the run. The test also fails if the first two runs differ, or if a fault never fires.
+// That command names its fault in an environment variable, so give each call of TortureService a test or a subtest of its own.
 //
 // A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
 // graceful shutdown has no effect. Its members and transactions end at once, and Run is called again with another address.
@@ -160,7 +165,7 @@ func (s Service) config() torture.Config {
 		config.Input = append(config.Input, r)
 	}
 	for _, kind := range s.Without {
-		config.Without = append(config.Without, torture.Kind(kind))
+		config.Without = append(config.Without, string(kind))
 	}
 	return config
 }

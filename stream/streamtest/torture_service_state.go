@@ -12,8 +12,10 @@ type State[S any] struct{ key stateKey }
 // stateKey is not empty, so that two States have different addresses.
 type stateKey byte
 
-// Do changes the value in one atomic, durable step, as a database transaction does. A fault may come just before or after it. Once the
-// instance has crashed, Do returns an error that matches stream.ErrClosed. fn must not keep its argument, or use a State.
+// Do changes the value in one atomic, durable step, as a database transaction does. A fault may come just before or after it, so Do
+// can fail with or without the change. Once the instance has crashed, its error matches stream.ErrClosed.
+//
+// fn must not keep its argument, or use a State.
 func (s *State[S]) Do(ctx context.Context, fn func(*S)) error {
 	call, _ := ctx.Value(serviceKey{}).(serviceCall)
 	if call.instance == nil {

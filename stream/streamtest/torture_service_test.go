@@ -157,8 +157,8 @@ func TestServiceReport(t *testing.T) {
 		`instance 1 Produce "c" in "out" instance 1 OffsetCommit offset 3 of in-0 `+
 		`likely cause: The broker refused the Produce request with this record (TOPIC_AUTHORIZATION_FAILED), but the group committed `+
 		`offset 1 of in-0. The service ignores the error, or its client commits automatically. Check the result of each write, and do `+
-		`not commit past one that has failed. If the service sends such records elsewhere on purpose, use `+
-		`Without: []streamtest.Fault{"final-refusal"}. `+
+		`not commit past one that has failed. If the service gives up such records on purpose, use `+
+		`Without: []streamtest.Fault{"final-refusal:out"}. `+
 		`replay: RUNNEL_SERVICE_FAULT=final-refusal:Produce:out:1 go test -run '^TestServiceReport$'`)
 
 	s.Without = []streamtest.Fault{streamtest.FaultFinalRefusal}
@@ -167,7 +167,7 @@ func TestServiceReport(t *testing.T) {
 	t.Setenv("RUNNEL_SERVICE_FAULT", "final-refusal:Produce:out:3")
 	fails(t, s, `record: "c"`)
 	t.Setenv("RUNNEL_SERVICE_FAULT", "stall:Produce:out:3")
-	passes(t, s, 1)
+	kit.Contains(t, reportOn(t, s), "has passed 1 run with a fault")
 	t.Setenv("RUNNEL_SERVICE_FAULT", "stall:Produce:out:4")
 	fails(t, s, "1 of 1 faults have never fired")
 	t.Setenv("RUNNEL_SERVICE_FAULT", "stall")
@@ -329,6 +329,39 @@ func TestNoFalseAlarm(t *testing.T) {
 		s.OtherTopics = []string{"heartbeats"}
 		kit.Contains(t, reportOn(t, only(s, streamtest.FaultCrashBefore)), "TortureService: the service has passed")
 	})
+	t.Run("reads its own heartbeats", func(t *testing.T) {
+		s := serviceOf(nil)
+		s.OtherTopics = []string{"heartbeats"}
+		s.Run = func(ctx context.Context, addr string) error {
+			c := kit.Must(kgo.NewClient(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), kgo.ConsumeTopics("heartbeats")))(t)
+			defer c.Close()
+			go func() {
+				for kit.Pause(ctx, time.Second) {
+					c.Produce(ctx, &kgo.Record{Topic: "heartbeats"}, nil)
+					c.PollFetches(ctx)
+				}
+			}()
+			return serviceOf(copies).Run(ctx, addr)
+		}
+		kit.Contains(t, reportOn(t, only(s, streamtest.FaultEviction)), "TortureService: the service has passed")
+	})
+	t.Run("retries late from an outbox", func(t *testing.T) {
+		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+			err := c.CommitRecords(ctx, records...)
+			for err == nil && write(ctx, c, string(records[0].Value)) != nil && kit.Pause(ctx, 10*time.Second) {
+			}
+			return err
+		})
+		passes(t, only(s, streamtest.FaultFinalRefusal), 3)
+	})
+	t.Run("backs off for long", func(t *testing.T) {
+		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+			for copies(ctx, c, records) != nil && kit.Pause(ctx, 50*time.Second) {
+			}
+			return nil
+		})
+		passes(t, only(s, streamtest.FaultFinalRefusal), 3)
+	})
 	t.Run("has no group", func(t *testing.T) {
 		s := serviceOf(nil)
 		s.Run = func(ctx context.Context, addr string) error {
@@ -355,6 +388,77 @@ func TestNoFalseAlarm(t *testing.T) {
 	})
 }
 
+// A record that takes long does not end the clean run, which would hide the mistake behind it.
+func TestSlowServiceIsTestedToItsEnd(t *testing.T) {
+	fails(t, serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		if records[0].Offset < 2 {
+			return copies(ctx, c, records)
+		}
+		kit.Pause(ctx, 40*time.Second)
+		return commitsFirst(0)(ctx, c, records)
+	}), `loses a record record: "c"`)
+}
+
+// The stall outlasts the service's own interval of commits.
+func TestStallOutlastsALongInterval(t *testing.T) {
+	fails(t, only(serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		c.Produce(ctx, kgo.SliceRecord(records[0].Value), nil)
+		kit.Pause(ctx, 15*time.Second)
+		return c.CommitRecords(ctx, records...)
+	}), streamtest.FaultStall), "loses a record")
+}
+
+// A repeat counts also if it comes a while after all input is committed.
+func TestLateRepeatIsFound(t *testing.T) {
+	s := exactlyOnce(serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		kit.Pause(ctx, 2*time.Second)
+		value := string(records[0].Value)
+		err := write(ctx, c, value)
+		if err != nil {
+			_ = write(ctx, c, value)
+		}
+		_ = c.CommitRecords(ctx, records...)
+		if err != nil && value == "c" && kit.Pause(ctx, 2*time.Second) {
+			return write(ctx, c, value)
+		}
+		return nil
+	}))
+	fails(t, only(s, streamtest.FaultFinalRefusal), `repeats a record record: "c"`)
+}
+
+// A refusal can be left out for one topic. The report says which topics are not tested.
+func TestServiceWithDeadLetters(t *testing.T) {
+	s := only(serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		if value := records[0].Value; string(value) == "bad" || write(ctx, c, string(value)) != nil {
+			c.ProduceSync(ctx, &kgo.Record{Topic: "dead", Value: value}) // the error is ignored
+		}
+		return c.CommitRecords(ctx, records...)
+	}), streamtest.FaultFinalRefusal)
+	s.Input, s.Output = map[string][]string{"in": {"a", "bad"}}, []string{"out", "dead"}
+	s.Without = append(s.Without, streamtest.FaultFinalRefusal.At("dead"))
+	fails(t, s, `the service wrote to "dead" next`, `Without: []streamtest.Fault{"final-refusal:out"}`)
+	s.Without[len(s.Without)-1] = streamtest.FaultFinalRefusal.At("out")
+	fails(t, s, `record: "bad" in "dead"`)
+
+	s.Output, s.OtherTopics = []string{"out", "unused"}, []string{"dead"}
+	kit.Contains(t, reportOn(t, s), "has passed", `no record in ["unused"]`, `The service also writes to ["dead"]`)
+}
+
+// An eviction is not tried at a step before the service has joined its group.
+func TestNoEvictionBeforeTheJoin(t *testing.T) {
+	s := serviceOf(nil)
+	s.Output = []string{"out", "log"}
+	s.Run = func(ctx context.Context, addr string) error {
+		c := kit.Must(kgo.NewClient(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx))))(t)
+		defer c.Close()
+		c.ProduceSync(ctx, &kgo.Record{Topic: "log"})
+		return serviceOf(copies).Run(ctx, addr)
+	}
+	passes(t, only(s, streamtest.FaultEviction), 6)
+	t.Setenv("RUNNEL_SERVICE_FAULT", "eviction:Produce:log:1")
+	fails(t, s, "never fired")
+}
+
 // If two clean runs differ, the error says what to ignore, and that advice works.
 func TestVaryingOutput(t *testing.T) {
 	for _, c := range []struct {
@@ -364,6 +468,9 @@ func TestVaryingOutput(t *testing.T) {
 		{func(r *kgo.Record) *kgo.Record {
 			return kgo.StringRecord(fmt.Sprintf(`{"n": %q, "meta": {"id": %q, "v": 1}}`, r.Value, rand.Text()))
 		}, []string{"value.meta.id"}},
+		{func(r *kgo.Record) *kgo.Record {
+			return kgo.StringRecord(fmt.Sprintf(`{"lines": [{"n": %q, "id": %q}, {"id": %[2]q}]}`, r.Value, rand.Text()))
+		}, []string{"value.lines.id"}},
 		{func(r *kgo.Record) *kgo.Record { return kgo.KeySliceRecord([]byte(rand.Text()), r.Value) }, []string{"key"}},
 		{func(r *kgo.Record) *kgo.Record { return kgo.KeySliceRecord(r.Value, []byte(rand.Text())) }, []string{"value"}},
 	} {
@@ -387,6 +494,9 @@ func TestEqualRecordsAreCounted(t *testing.T) {
 	s := only(serviceOf(ignoresErrors), streamtest.FaultFinalRefusal)
 	s.Input = map[string][]string{"in": {"a", "a"}}
 	fails(t, s, `loses a record record: "a"`)
+
+	s.Input, s.Ignore = map[string][]string{"in": {"a", "b"}}, []string{"value"}
+	fails(t, s, `record: "a"`, "The broker refused the Produce request with this record")
 }
 
 func TestStateInMemoryIsFound(t *testing.T) {
@@ -468,14 +578,33 @@ func TestServiceWithState(t *testing.T) {
 		}
 	}
 
-	passes(t, withLedger(thenCommit(insert(true))), 3*4+3*5)
+	passes(t, withLedger(thenCommit(insert(true))), 3*6+3*5)
 	fails(t, withLedger(thenCommit(insert(false))), "check: the rows are aabc", "a crash after call 1 of State.Do", "delivered again")
 	inBackground := func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
 		go insert(true)(ctx, c, records)
 		kit.Pause(ctx, time.Second)
 		return nil
 	}
-	fails(t, withLedger(thenCommit(inBackground)), "check: the rows are bc", "while the change of the state was not done")
+	fails(t, only(withLedger(thenCommit(inBackground)), streamtest.FaultStall), "check: the rows are bc", "the change of the state was not done")
+	ignoresError := func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		_ = insert(true)(ctx, c, records)
+		return nil
+	}
+	fails(t, withLedger(thenCommit(ignoresError)), "a final refusal of call 1 of State.Do", "State.Do: fails", "Check its error")
+	retries := func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		if insert(false)(ctx, c, records) == nil {
+			return nil
+		}
+		return insert(false)(ctx, c, records)
+	}
+	fails(t, only(withLedger(thenCommit(retries)), streamtest.FaultLostResponse), "the rows are aabc")
+	// The second call is after the crash, and must change nothing.
+	passes(t, only(withLedger(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		if err := insert(true)(ctx, c, records); err != nil {
+			return insert(false)(ctx, c, records)
+		}
+		return c.CommitRecords(ctx, records...)
+	}), streamtest.FaultCrashAfter), 6)
 	fails(t, withLedger(thenCommit(func(context.Context, *kgo.Client, []*kgo.Record) error { return nil })),
 		"without any fault, Service.Check fails: the rows are")
 
@@ -503,7 +632,7 @@ func TestServiceCheckOfOutput(t *testing.T) {
 	}
 	byKey := stream.KeyPartitioner().Partition(&s.InputRecords[1], 3)
 	s.Check = func(_ context.Context, output []stream.Record) error {
-		streamtest.RequireValuesInAnyOrder(t, output, "k 1 0", fmt.Sprintf("k %d 1", byKey))
+		streamtest.RequireValuesInAnyOrder(t, output, "k 1 0", fmt.Sprintf("k %d 1", byKey)) // this service passes at the first call
 		return nil
 	}
 	passes(t, s, 4)
@@ -563,7 +692,11 @@ func TestServiceThatDoesNotWork(t *testing.T) {
 		"is still at work after 10m0s":            serviceOf(restless),
 		`has not fetched 3 of the 3 records in`:   serviceOf(copies, kgo.ConsumeTopics("ni")),
 		`OtherTopics: []string{"otu"} creates it`: serviceOf(copies, kgo.DefaultProduceTopic("otu")),
-		`no record to ["out"]. If it writes over 3s after it commits its input, raise Service.Quiet. It has written to ["otu"]`: serviceOf(
+		`over 3s after it commits its input, raise Service.Quiet`: serviceOf(
+			func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+				return c.CommitRecords(ctx, records...)
+			}),
+		`no record to ["out"]. Its group "g" reads ["in"]. It has written to ["otu"]`: serviceOf(
 			copies, kgo.DefaultProduceTopic("otu"), kgo.AllowAutoTopicCreation()),
 		`not used the group "h"; its groups are ["g"]`: with(func(s *streamtest.Service) { s.Group = "h" }),
 		"Service.Input has no records":                 with(func(s *streamtest.Service) { s.Input = nil }),

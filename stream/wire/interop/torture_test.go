@@ -37,6 +37,7 @@ type tortured struct {
 	program string
 
 	exactlyOnce bool
+	patience    time.Duration
 	without     []streamtest.Fault
 	// finding matches the report on a wrong service, without its line breaks. It is "" for a correct service.
 	finding  string
@@ -63,7 +64,7 @@ var torturedServices = []tortured{
 	{name: "franz-go/transaction", run: franzTransaction(), exactlyOnce: true},
 	{name: "franz-go/pool", run: pool(true)},
 	{name: "franz-go/buffer", run: buffer(true, 300*time.Millisecond)},
-	{name: "franz-go/filters", run: withFranz(filters, manual)},
+	{name: "franz-go/filters", run: withFranz(filters, manual), patience: 20 * time.Second},
 	{name: "franz-go/starts-slowly", run: startsAfter(12*time.Second, withFranz(commitsLast, manual))},
 	{name: "franz-go/writes-late", run: buffer(false, 2*time.Second), without: allCrashes},
 	{name: "kafka-go/fetch-message", run: kafkaGoService(true, kafkago.RequireAll), isInGate: true},
@@ -123,7 +124,7 @@ func TestTorture(t *testing.T) {
 	}
 }
 
-var runsPassed = regexp.MustCompile(`has passed (\d+) runs`)
+var runsPassed = regexp.MustCompile(`has passed (\d+) run`)
 
 func (s tortured) prove(t *testing.T, programs *programs) {
 	switch {
@@ -179,7 +180,7 @@ func (s tortured) tryFunction(t *testing.T) string {
 	call.Go(func() {
 		streamtest.TortureService(trap, streamtest.Service{
 			Run: s.run, Input: map[string][]string{"orders": {"order 1", "order 2", "order 3", "order 4", "order 5", "order 6"}},
-			Output: []string{"invoices"}, ExactlyOnce: s.exactlyOnce, Without: s.without,
+			Output: []string{"invoices"}, ExactlyOnce: s.exactlyOnce, Without: s.without, Patience: s.patience,
 		})
 	})
 	call.Wait()

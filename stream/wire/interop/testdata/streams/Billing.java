@@ -16,7 +16,7 @@ public class Billing {
     settings.putAll(Map.of(
         "bootstrap.servers", System.getenv("KAFKA_BOOTSTRAP_SERVERS"),
         "application.id", "billing",
-        "state.dir", System.getenv("RUNNEL_TORTURE_DIR") + "/" + System.getenv("RUNNEL_TORTURE_INSTANCE"),
+        "state.dir", System.getenv("RUNNEL_TORTURE_DIR") + "/" + System.getenv("RUNNEL_TORTURE_SLOT"),
         "processing.guarantee", ownProducer ? "at_least_once" : args[0],
         "commit.interval.ms", "100"));
 
